@@ -4,8 +4,8 @@ import org.voltdb.client.Client2Config;
 import org.voltdb.client.ClientFactory;
 
 /**
- * A tap and a recharge through VoltDB's Java client: org.voltdb:voltdbclient on Maven Central, with an slf4j
- * binding beside it.
+ * Sends a tap and a recharge with VoltDB's Java client. Requires org.voltdb:voltdbclient from Maven Central
+ * and an SLF4J binding.
  */
 public final class Tap {
     private static final int CARD = 42;
@@ -17,7 +17,7 @@ public final class Tap {
     public static void main(String[] arguments) throws Exception {
         try (Client2 client = ClientFactory.createClient(new Client2Config())) {
             client.connectSync("127.0.0.1", Integer.parseInt(arguments[0]));
-            // A call that is refused throws a ProcCallException that says why; then nothing was changed.
+            // A rejected call changes nothing and throws a ProcCallException with the reason.
             VoltTable tap = client.callProcedureSync(
                 "ValidateEntry", CARD, System.currentTimeMillis(), HARVARD, ENTRY, 0).getResults()[0];
             tap.advanceRow();

@@ -1,4 +1,4 @@
-//! A café's vouchers: a schema, a procedure, and a server that has both.
+//! A custom server with a schema and a stored procedure for café vouchers.
 
 use tollgate::prelude::*;
 
@@ -6,8 +6,7 @@ use tollgate::prelude::*;
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator::new();
 
-// The DDL becomes Rust: a row type for each table, and a handle for each on the transaction. A column that
-// isn't there is an error of the compiler.
+// Generates a row type and a transaction handle for each table. Using an unknown column is a compile error.
 schema! {
     pub mod cafe {
         "CREATE TABLE vouchers (
@@ -27,21 +26,21 @@ schema! {
 
 use cafe::{Redemptions, Tables};
 
-/// Takes money from a voucher, and answers with what is left on it. The balance, the stream and the answer
-/// are one transaction: it is durable before anyone hears of it, and an abort leaves nothing behind.
+/// Deducts `amount` from a voucher and returns the remaining balance. The update and the stream row commit
+/// atomically before the client gets a response. An abort rolls both back.
 fn redeem(tx: &mut Tx<'_>, code: String, amount: Decimal) -> Result<Decimal, Abort> {
     if amount <= 0 {
         return Err(Abort::user(format!("the amount must be positive, not {amount:.2}")));
     }
     let Some(balance) = tx.vouchers().get(&code).map(|voucher| voucher.balance()) else {
-        return Err(Abort::user(format!("there is no voucher {code}")));
+        return Err(Abort::user(format!("unknown voucher {code}")));
     };
     let left = balance - amount;
     if left < 0 {
         return Err(Abort::user(format!("voucher {code} has {balance:.2}")));
     }
     tx.vouchers().update(&code, |voucher| voucher.set_balance(left))?;
-    // A procedure has no clock of its own: its time is the transaction's, so that it can be run again.
+    // Use the transaction's timestamp instead of the system clock to keep the procedure deterministic.
     let at = tx.now_us();
     tx.redemptions().append(Redemptions { code: &code, amount, at })?;
     Ok(left)
@@ -49,7 +48,7 @@ fn redeem(tx: &mut Tx<'_>, code: String, amount: Decimal) -> Result<Decimal, Abo
 
 fn registry() -> Registry {
     let procedures = vec![Procedure::single("Redeem", ["code", "amount"], redeem)];
-    Registry::new().schema("cafe", cafe::DDL, procedures).expect("the schema is right")
+    Registry::new().schema("cafe", cafe::DDL, procedures).expect("valid schema")
 }
 
 fn main() -> std::process::ExitCode {

@@ -19,7 +19,7 @@ with VoltClient(hosts=["127.0.0.1"], port=int(sys.argv[1])) as client:
         [VoltType.INTEGER, VoltType.BIGINT, VoltType.INTEGER, VoltType.TINYINT, VoltType.INTEGER],
         [CARD, int(time.time() * 1000), HARVARD, ENTRY, 0],
     )
-    # 1 is success; anything else says in its text what was refused, and nothing was changed.
+    # Status 1 means success. Otherwise, statusString explains the failure.
     if tap.status != 1:
         sys.exit(tap.statusString)
     accepted, message = tap.tables[0].tuples[0]

@@ -9,12 +9,12 @@ call() {
         --data "{\"parameters\": $2}" "http://$server/api/v1/procedures/$1"
 }
 
-# The first row of the first result table, without its brackets and quotes: [[1,"Remaining Balance: 7.50"]]
+# Prints the first result row without brackets and quotes, given rows like [[1,"Remaining Balance: 7.50"]].
 row() {
     sed -E 's/.*"rows":\[\[([^]]*)\].*/\1/; s/"//g'
 }
 
-# Parameters by name, or in order. An Idempotency-Key header makes a call safe to send again.
+# Pass parameters by name or by position. Add an Idempotency-Key header to make retries safe.
 now_ms=$(date +%s%3N)
 tap="{\"card_id\": 42, \"date_time\": $now_ms, \"station_id\": 4, \"activity_code\": 1, \"amount\": 0}"
 IFS=, read -r accepted message < <(call ValidateEntry "$tap" | row; echo)

@@ -1,7 +1,7 @@
--- The server's own tables. Each row belongs to the partition it is in, whatever its values. New ones
--- come at the end; code knows the numbers of those that were there first.
+-- System tables. They have no partition column: a row stays in the partition where it was written.
+-- Add new tables at the end, because code depends on the IDs of the existing ones.
 
--- Replies of calls that had an identity.
+-- Stored responses to calls that carried a request identity, used to deduplicate retries.
 CREATE TABLE TOLLGATE_SESSIONS (
   IDENTITY       VARBINARY(640)      NOT NULL,
   AT             TIMESTAMP           NOT NULL,
@@ -11,7 +11,7 @@ CREATE TABLE TOLLGATE_SESSIONS (
 );
 CREATE INDEX TOLLGATE_SESSIONS_AT ON TOLLGATE_SESSIONS (AT);
 
--- Topics that were made while the server ran; in partition 0.
+-- Topics created at run time. Stored in partition 0.
 CREATE TABLE TOLLGATE_TOPICS (
   NAME           VARCHAR(249 BYTES)  NOT NULL,
   ID             VARBINARY(16)       NOT NULL,
@@ -21,7 +21,7 @@ CREATE TABLE TOLLGATE_TOPICS (
   PRIMARY KEY (NAME)
 );
 
--- One partition of a topic whose records are kept as batches.
+-- The offset range and size of each topic partition whose records are in TOLLGATE_BATCHES.
 CREATE TABLE TOLLGATE_LOGS (
   TOPIC          BIGINT              NOT NULL,
   PART           INTEGER             NOT NULL,
@@ -31,11 +31,12 @@ CREATE TABLE TOLLGATE_LOGS (
   PRIMARY KEY (TOPIC, PART)
 );
 
--- Its batches. Offsets and times are the log's; inside the bytes they may be the producer's.
+-- Kafka record batches. The offset and time columns are authoritative; the encoded batch may still contain
+-- the values that the producer sent.
 CREATE TABLE TOLLGATE_BATCHES (
   TOPIC          BIGINT              NOT NULL,
   PART           INTEGER             NOT NULL,
-  NEXT_OFFSET    BIGINT              NOT NULL,  -- behind the batch's last record
+  NEXT_OFFSET    BIGINT              NOT NULL,  -- offset of the last record plus 1
   BASE_OFFSET    BIGINT              NOT NULL,
   MAX_TIME       TIMESTAMP           NOT NULL,
   BATCH          VARBINARY(1048576)  NOT NULL,
@@ -43,7 +44,7 @@ CREATE TABLE TOLLGATE_BATCHES (
 );
 CREATE INDEX TOLLGATE_BATCHES_IN_ORDER ON TOLLGATE_BATCHES (TOPIC, PART, NEXT_OFFSET);
 
--- What is known here of idempotent producers: the last batches of each, in each partition of a topic.
+-- Idempotent producer state: the most recent batches of each producer in each topic partition.
 CREATE TABLE TOLLGATE_PRODUCERS (
   TOPIC          BIGINT              NOT NULL,
   PART           INTEGER             NOT NULL,
@@ -54,7 +55,7 @@ CREATE TABLE TOLLGATE_PRODUCERS (
   PRIMARY KEY (TOPIC, PART, PRODUCER)
 ) USING TTL 24 HOURS ON COLUMN AT;
 
--- Consumer groups, each in the partition of its name.
+-- Consumer groups, partitioned by group ID.
 CREATE TABLE TOLLGATE_GROUPS (
   GROUP_ID       VARCHAR(249 BYTES)  NOT NULL,
   STATE          VARBINARY(1048576)  NOT NULL,
@@ -73,8 +74,8 @@ CREATE TABLE TOLLGATE_OFFSETS (
 );
 CREATE INDEX TOLLGATE_OFFSETS_OF_GROUP ON TOLLGATE_OFFSETS (GROUP_ID, TOPIC, PART);
 
--- How far each export has come with the stream's rows of this partition. The lake also keeps NAME/claim,
--- the end of the file that it writes, and NAME/picture, when the period of a table's last picture began.
+-- The position of each export in this partition's streams. A Parquet export also stores NAME/claim (the end
+-- offset of the file being written) and NAME/picture (the start of the period of the last full table export).
 CREATE TABLE TOLLGATE_EXPORTS (
   NAME           VARCHAR(128 BYTES)  NOT NULL,
   STREAM         VARCHAR(249 BYTES)  NOT NULL,
@@ -83,14 +84,14 @@ CREATE TABLE TOLLGATE_EXPORTS (
   PRIMARY KEY (NAME, STREAM)
 );
 
--- Numbers that are given out once: producer ids, schema ids; in partition 0.
+-- Counters that allocate unique producer IDs and schema IDs. Stored in partition 0.
 CREATE TABLE TOLLGATE_COUNTERS (
   NAME           VARCHAR(64 BYTES)   NOT NULL,
   NEXT_NUMBER    BIGINT              NOT NULL,
   PRIMARY KEY (NAME)
 );
 
--- What the schema registry was told, in order; in partition 0.
+-- The change log of the schema registry. Stored in partition 0.
 CREATE TABLE TOLLGATE_SCHEMAS (
   CHANGE_NUMBER  BIGINT              NOT NULL,
   CHANGE         VARBINARY(1048576)  NOT NULL,
@@ -98,30 +99,30 @@ CREATE TABLE TOLLGATE_SCHEMAS (
 );
 CREATE INDEX TOLLGATE_SCHEMAS_IN_ORDER ON TOLLGATE_SCHEMAS (CHANGE_NUMBER);
 
--- What the schemas of the build and of the configuration declared when that was last brought into this data;
--- the same in every partition.
+-- The objects that the compiled-in and configured schemas declared when they were last applied to this
+-- database. Replicated to every partition.
 CREATE TABLE TOLLGATE_DECLARATIONS (
-  NAME           VARCHAR(256 BYTES)  NOT NULL,  -- its kind, and its name
+  NAME           VARCHAR(256 BYTES)  NOT NULL,  -- object kind and name
   DDL            VARCHAR(1048576 BYTES) NOT NULL,
   PRIMARY KEY (NAME)
 );
 
--- What policies decided, each in the partition of its event: enough to answer a repetition, and to explain it
--- when rules, lists and histories have changed.
+-- Policy decisions, each stored in the partition of its event. A row holds enough to respond to a retry, and
+-- to explain the decision after rules, lists and history tables have changed.
 CREATE TABLE TOLLGATE_DECISIONS (
-  ID             VARBINARY(16)       NOT NULL,  -- of the event's own id, or made up
+  ID             VARBINARY(16)       NOT NULL,  -- derived from the event ID, or generated
   AT             TIMESTAMP           NOT NULL,
-  EXPIRES        TIMESTAMP           NOT NULL,  -- by the TTL of that time, which may have changed
+  EXPIRES        TIMESTAMP           NOT NULL,  -- based on the TTL at decision time
   DECISION       VARBINARY(1048576)  NOT NULL,
   PRIMARY KEY (ID)
 ) USING TTL 1 SECONDS ON COLUMN EXPIRES;
 CREATE INDEX TOLLGATE_DECISIONS_IN_ORDER ON TOLLGATE_DECISIONS (AT);
 
--- Entries of the lists that rules ask; the same in every partition. The entry '' says that the list was made.
+-- Entries of the lists used by rules. Replicated to every partition. The entry '' records that a list exists.
 CREATE TABLE TOLLGATE_LISTS (
   LIST           VARCHAR(128 BYTES)  NOT NULL,
   ENTRY          VARCHAR(1024 BYTES) NOT NULL,
-  UNTIL          TIMESTAMP,                     -- null: for good
+  UNTIL          TIMESTAMP,                     -- NULL means no expiration
   REASON         VARCHAR(1024 BYTES),
   AUTHOR         VARCHAR(128 BYTES),
   AT             TIMESTAMP           NOT NULL,
@@ -129,7 +130,7 @@ CREATE TABLE TOLLGATE_LISTS (
 );
 CREATE INDEX TOLLGATE_LISTS_IN_ORDER ON TOLLGATE_LISTS (LIST, ENTRY);
 
--- The rules that were in force, with the tables they were written for; in partition 0.
+-- Deployed rule sets, with the table definitions they were written for. Stored in partition 0.
 CREATE TABLE TOLLGATE_RULESETS (
   PACK           VARCHAR(128 BYTES)  NOT NULL,
   RULESET        BIGINT              NOT NULL,
@@ -138,10 +139,10 @@ CREATE TABLE TOLLGATE_RULESETS (
   PRIMARY KEY (PACK, RULESET)
 );
 
--- Who did what with the rules of a pack; in partition 0.
+-- The deployment history of each pack. Stored in partition 0.
 CREATE TABLE TOLLGATE_DEPLOYMENTS (
   PACK           VARCHAR(128 BYTES)  NOT NULL,
-  SERIAL         BIGINT              NOT NULL,  -- from 1
+  SERIAL         BIGINT              NOT NULL,  -- starts at 1
   AT             TIMESTAMP           NOT NULL,
   KIND           VARCHAR(16 BYTES)   NOT NULL,
   RULESET        BIGINT              NOT NULL,
@@ -152,7 +153,7 @@ CREATE TABLE TOLLGATE_DEPLOYMENTS (
 );
 CREATE INDEX TOLLGATE_DEPLOYMENTS_IN_ORDER ON TOLLGATE_DEPLOYMENTS (PACK, SERIAL);
 
--- Entries that lists had, for back-tests; in partition 0.
+-- Removed and replaced list entries, retained for backtests. Stored in partition 0.
 CREATE TABLE TOLLGATE_FORMER_ENTRIES (
   LIST           VARCHAR(128 BYTES)  NOT NULL,
   ENTRY          VARCHAR(1024 BYTES) NOT NULL,
@@ -160,7 +161,7 @@ CREATE TABLE TOLLGATE_FORMER_ENTRIES (
   UNTIL          TIMESTAMP,
   AUTHOR         VARCHAR(128 BYTES),
   ENDED_AT       TIMESTAMP           NOT NULL,
-  WAS_REMOVED    TINYINT             NOT NULL,  -- 0: another entry took its place
+  WAS_REMOVED    TINYINT             NOT NULL,  -- 0 if the entry was replaced
   PRIMARY KEY (LIST, ENTRY, AT)
 ) USING TTL 400 DAYS ON COLUMN ENDED_AT;
 
@@ -187,7 +188,8 @@ CREATE TABLE TOLLGATE_LEDGERS (
 CREATE INDEX TOLLGATE_LEDGERS_OF_HOLDER ON TOLLGATE_LEDGERS (LEDGER, HOLDER, UNTIL);
 CREATE INDEX TOLLGATE_LEDGERS_BY_STATE ON TOLLGATE_LEDGERS (LEDGER, STATE, AT);
 
--- When an event got which label, beside its decision. The event's row has only the latest.
+-- The label history of each event, stored in the partition of its decision. The event row holds only the
+-- latest label.
 CREATE TABLE TOLLGATE_LABELS (
   ID             VARBINARY(16)       NOT NULL,
   AT             TIMESTAMP           NOT NULL,
@@ -197,7 +199,7 @@ CREATE TABLE TOLLGATE_LABELS (
   PRIMARY KEY (ID, AT, COLUMN_NAME)
 ) USING TTL 1 SECONDS ON COLUMN EXPIRES;
 
--- Rules that have yet to run after a decision, beside it.
+-- Timers for rules that run after a decision, stored in the partition of that decision.
 CREATE TABLE TOLLGATE_TIMERS (
   ID             VARBINARY(16)       NOT NULL,
   DELAY_US       BIGINT              NOT NULL,
@@ -206,15 +208,15 @@ CREATE TABLE TOLLGATE_TIMERS (
 );
 CREATE INDEX TOLLGATE_TIMERS_IN_ORDER ON TOLLGATE_TIMERS (DUE);
 
--- The last period in which each scheduled policy ran to its end, and the time that the schedule of each task
--- counts from; in partition 0. A run that has not ended has a second row, with its last turn.
+-- The last completed period of each scheduled policy, and the reference time of each task's schedule. An
+-- unfinished run has a second row that records its progress. Stored in partition 0.
 CREATE TABLE TOLLGATE_RUNS (
-  POLICY         VARCHAR(512 BYTES)  NOT NULL,  -- pack.name every …, pack.name so far, or task NAME
-  PERIOD_START   TIMESTAMP           NOT NULL,  -- of more than an hour: as clocks in its zone show it
+  POLICY         VARCHAR(512 BYTES)  NOT NULL,  -- 'pack.name every …', 'pack.name so far' or 'task NAME'
+  PERIOD_START   TIMESTAMP           NOT NULL,  -- local time if the period is longer than an hour
   PRIMARY KEY (POLICY)
 );
 
--- Decisions that a person has to look at, beside them.
+-- Manual reviews, each stored in the partition of its decision.
 CREATE TABLE TOLLGATE_REVIEWS (
   ID             VARBINARY(16)       NOT NULL,
   POLICY         VARCHAR(512 BYTES)  NOT NULL,
@@ -230,17 +232,17 @@ CREATE TABLE TOLLGATE_REVIEWS (
 ) USING TTL 1 SECONDS ON COLUMN EXPIRES;
 CREATE INDEX TOLLGATE_REVIEWS_IN_ORDER ON TOLLGATE_REVIEWS (POLICY, STATE, AT);
 
--- Users, roles and browsers' sessions; in partition 0. The entry '' has the version of them all.
+-- Users, roles and browser sessions. Stored in partition 0. The row named '' holds the version of this data.
 CREATE TABLE TOLLGATE_ACCOUNTS (
-  NAME           VARCHAR(512 BYTES)  NOT NULL,  -- its kind, a slash, and its name
+  NAME           VARCHAR(512 BYTES)  NOT NULL,  -- kind/name
   ENTRY          VARCHAR(65536 BYTES) NOT NULL, -- JSON
   PRIMARY KEY (NAME)
 );
 CREATE INDEX TOLLGATE_ACCOUNTS_IN_ORDER ON TOLLGATE_ACCOUNTS (NAME);
 
--- Who logged in, was refused, changed something or read personal data; in partition 0.
+-- The audit log: logins, rejected requests, changes and reads of personal data. Stored in partition 0.
 CREATE STREAM TOLLGATE_AUDIT (
-  SERIAL         BIGINT              NOT NULL,  -- its offset
+  SERIAL         BIGINT              NOT NULL,  -- stream offset of the row
   AT_US          BIGINT              NOT NULL,
   KIND           VARCHAR(1024 BYTES) NOT NULL,
   USER_NAME      VARCHAR(1024 BYTES) NOT NULL,

@@ -1,4 +1,4 @@
--- A metro's card taps: stations, trains, cards, the history of every card, and what the decisions publish.
+-- The metro fare schema: stations, trains, cards, card history and output streams.
 
 DROP PROCEDURE ProcessExit       IF EXISTS;
 DROP PROCEDURE ValidateEntry     IF EXISTS;
@@ -19,7 +19,7 @@ DROP TABLE train_events          IF EXISTS;
 DROP TABLE trains                IF EXISTS;
 DROP TABLE stations              IF EXISTS;
 
--- The line --------------------------------------------------------------------------------------------------
+-- Stations and trains ---------------------------------------------------------------------------------------
 
 CREATE TABLE stations (
   station_id     SMALLINT          NOT NULL,
@@ -57,7 +57,7 @@ CREATE TABLE cards (
   phone          VARCHAR(10)       PERSONAL,
   email          VARCHAR(50)       PERSONAL,
   notify         TINYINT           DEFAULT 0 NOT NULL, -- 0 none, 1 email, 2 text
-  accepted_entries INTEGER         DEFAULT 0 NOT NULL HIDDEN, -- rides are numbered by it
+  accepted_entries INTEGER         DEFAULT 0 NOT NULL HIDDEN, -- used to number rides
   PRIMARY KEY (card_id)
 );
 PARTITION TABLE cards ON COLUMN card_id;
@@ -69,8 +69,8 @@ CREATE TABLE card_events (
   activity_code  TINYINT           NOT NULL, -- 1 entry, 2 purchase, -1 exit
   amount         INTEGER           NOT NULL, -- cents
   accept         TINYINT           NOT NULL, -- 1 accepted, 0 rejected, -1 fraud
-  ride           INTEGER           DEFAULT 0 NOT NULL HIDDEN -- n: entry n waits for its exit, -n: it had one,
-                                                             -- of a rejected entry: the check that it failed
+  ride           INTEGER           DEFAULT 0 NOT NULL HIDDEN -- n: ride n is open, -n: ride n has ended.
+                                                             -- For a rejected entry, the check that failed.
 );
 PARTITION TABLE card_events ON COLUMN card_id;
 CREATE INDEX card_events_by_card ON card_events (card_id, date_time, activity_code);
@@ -81,7 +81,7 @@ CREATE VIEW card_history_second AS
   FROM card_events
   GROUP BY card_id, second;
 
--- What the decisions publish --------------------------------------------------------------------------------
+-- Output streams --------------------------------------------------------------------------------------------
 
 CREATE STREAM card_alert_export PARTITION ON COLUMN card_id (
   card_id        INTEGER           NOT NULL,

@@ -14,7 +14,7 @@ pub use tollgate_procedures::{self as procedures, results, schema, storage};
 use tollgate_registry::Registry;
 pub use tollgate_registry::testing;
 
-/// What a crate with procedures of its own needs, its `main` too: `use tollgate::prelude::*;`.
+/// Common imports for a crate with custom stored procedures: `use tollgate::prelude::*;`.
 pub mod prelude {
     pub use tollgate_procedures::prelude::*;
     pub use tollgate_registry::Registry;
@@ -23,10 +23,11 @@ pub mod prelude {
 
 #[cfg(panic = "abort")]
 compile_error!(
-    "a procedure that panics is rolled back, which needs unwinding: take `panic = \"abort\"` out of the profile"
+    "Tollgate requires unwinding to roll back a procedure that panics; remove `panic = \"abort\"` from \
+     the Cargo profile"
 );
 
-/// Runs the command line with these schemas and procedures: what a crate with its own calls from its `main`.
+/// Runs the command-line interface with the schemas and procedures in `registry`. Call it from your `main`.
 pub fn main(registry: Registry) -> ExitCode {
     cli::main(cli::Program::Custom(Box::new(registry)))
 }
@@ -43,7 +44,7 @@ pub fn product_registry() -> Registry {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_product_s_schemas_are_sound() {
+    fn product_registry_contains_metro_example() {
         let registry = super::product_registry();
         assert!(registry.find("CARDS.insert").is_some() && registry.find("ValidateEntry").is_some());
     }

@@ -1,4 +1,4 @@
-//! The shipped binary.
+//! Entry point of the `tollgate` binary.
 
 use std::process::ExitCode;
 use tollgate::prelude::Allocator;

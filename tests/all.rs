@@ -1,7 +1,7 @@
 //! Integration and simulation tests that require no third-party programs. They are one target so that they
 //! are linked once. `cargo test --test all MODULE` runs one module.
 
-#![allow(clippy::unwrap_used, reason = "what a test unwraps says where it failed")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod avro;
 mod backup;
@@ -9,6 +9,7 @@ mod cluster;
 mod command_line;
 mod custom_procedures;
 mod defects;
+mod doc_examples;
 mod exactly_once;
 mod examples;
 mod full_node;
@@ -17,9 +18,9 @@ mod hostile;
 mod http_sql;
 mod in_process;
 mod invariants;
-mod kafka_keeping;
 mod kafka_lag;
 mod kafka_port;
+mod kafka_retention;
 mod kill9;
 mod lake;
 mod long_calls;
@@ -27,7 +28,6 @@ mod new_project;
 mod online_ddl;
 mod postgres;
 mod procedure_results;
-mod readme;
 mod rules;
 mod schema_change;
 mod schema_files;

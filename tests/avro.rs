@@ -9,7 +9,7 @@ use rdkafka::{Message as _, message::OwnedMessage};
 use serde_json::{Value as Json, json};
 use tollgate_schema::value::Value;
 
-/// Two topics of one stream, each in its own format.
+/// Two topics can publish the same stream in different formats.
 #[test]
 fn one_stream_in_two_formats() {
     let server = start(String::new());
@@ -27,22 +27,22 @@ fn one_stream_in_two_formats() {
     }
 }
 
-/// What was registered is there after a kill, under the same numbers; names with odd characters too.
+/// Registered schemas keep their IDs after a crash, including subjects with special characters.
 #[test]
-fn the_registry_survives_a_kill() {
+fn schema_registry_survives_crash() {
     let mut server = Server::start();
     let schema =
         |name: &str| json!({ "schema": format!(r#"{{"type":"record","name":"{name}","fields":[]}}"#) });
     let mut ids = Vec::new();
     for (subject, name) in [("plain", "A"), ("a%2Fb%20c", "B"), ("plain%20", "C")] {
-        let (status, answer) = post(server.http, &format!("/subjects/{subject}/versions"), &schema(name));
-        assert_eq!(status, 200, "{answer}");
-        ids.push(answer["id"].clone());
+        let (status, response) = post(server.http, &format!("/subjects/{subject}/versions"), &schema(name));
+        assert_eq!(status, 200, "{response}");
+        ids.push(response["id"].clone());
     }
-    let reply = http::get(server.http, "/subjects/nobody/versions").expect("an answer");
+    let reply = http::get(server.http, "/subjects/nobody/versions").expect("the server responds");
     assert_eq!((reply.status, reply.json()["error_code"].clone()), (404, json!(40401)));
-    let (status, answer) = post(server.http, "/subjects/plain/versions", &json!({ "schema": "{" }));
-    assert_eq!((status, answer["error_code"].clone()), (422, json!(42201)), "{answer}");
+    let (status, response) = post(server.http, "/subjects/plain/versions", &json!({ "schema": "{" }));
+    assert_eq!((status, response["error_code"].clone()), (422, json!(42201)), "{response}");
     server.kill();
     server.restart();
     assert_eq!(get(server.http, "/subjects"), json!(["a/b c", "plain", "plain "]));
@@ -53,6 +53,6 @@ fn the_registry_survives_a_kill() {
         let text = get(server.http, &format!("/schemas/ids/{id}"));
         assert_eq!(text["schema"], schema(name)["schema"]);
     }
-    let (_, answer) = post(server.http, "/subjects/new/versions", &schema("D"));
-    assert_eq!(answer["id"], 4, "numbers go on");
+    let (_, response) = post(server.http, "/subjects/new/versions", &schema("D"));
+    assert_eq!(response["id"], 4, "schema IDs must continue after a restart");
 }

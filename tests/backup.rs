@@ -1,5 +1,5 @@
-//! Backups of a node that works, and data directories made of them: all that was acknowledged, all partitions
-//! of one moment, only what is new copied, no damage believed.
+//! Online backup and restore: cross-partition consistency, point-in-time recovery, incremental copies and
+//! corruption detection.
 
 use crate::support::{node::config, wait};
 use std::{
@@ -37,7 +37,6 @@ fn registry() -> Registry {
     Registry::new().schema("test", DDL, []).unwrap()
 }
 
-/// A node on a data directory.
 fn start(data: &Path) -> Node {
     Node::start(config(data, PARTITIONS), Arc::new(registry())).unwrap()
 }
@@ -47,55 +46,55 @@ fn connect(node: &Node) -> Connection {
 }
 
 fn snapshot(node: &Node) {
-    node.take_snapshot().expect("it is asked").expect("it succeeds");
+    node.take_snapshot().expect("the snapshot is requested").expect("the snapshot succeeds");
 }
 
-/// Adds a rule: a transaction over all partitions.
+/// Inserts into the replicated table, which requires a multi-partition transaction.
 fn add_rule(connection: &mut Connection, id: i64) {
-    let answer = connection.call("RULES.insert", &[Value::Integer(id as i32)]).unwrap();
-    assert!(answer.is_success(), "{}", answer.status_text);
+    let response = connection.call("RULES.insert", &[Value::Integer(id as i32)]).unwrap();
+    assert!(response.is_success(), "{}", response.status_text);
 }
 
 fn add_tap(connection: &mut Connection, number: i64) {
     let note = Value::Varchar("x".repeat(500));
     let row = [Value::Integer((number % 50) as i32), Value::BigInt(number), note];
-    let answer = connection.call("TAPS.insert", &row).unwrap();
-    assert!(answer.is_success(), "{}", answer.status_text);
+    let response = connection.call("TAPS.insert", &row).unwrap();
+    assert!(response.is_success(), "{}", response.status_text);
 }
 
-/// A backup of which at most so many bytes arrive.
+/// Takes a backup, truncating the node's response after `bytes_max` bytes.
 fn back_up(node: &Node, target: &Path, keep_s: u64, bytes_max: u64) -> anyhow::Result<BackupSummary> {
     let address = node.http_address.into();
-    let mut ask = |request: &Request| {
-        let answer = http::post(&address, "/api/v1/admin/backup", &serde_json::to_vec(request)?)?;
-        Ok(Box::new(answer.take(bytes_max)) as Box<dyn Read>)
+    let mut send_request = |request: &Request| {
+        let response = http::post(&address, "/api/v1/admin/backup", &serde_json::to_vec(request)?)?;
+        Ok(Box::new(response.take(bytes_max)) as Box<dyn Read>)
     };
-    save::run(&Directory::to_write(target)?, Some(keep_s), &mut ask, &mut ())
+    save::run(&Directory::open_for_write(target)?, Some(keep_s), &mut send_request, &mut ())
 }
 
 fn restore(target: &Path, data: &Path, until_us: Option<i64>) -> anyhow::Result<Contents> {
-    let target = Directory::to_read(target)?;
+    let target = Directory::open_for_read(target)?;
     let archive = Archive::open(&target)?;
     let restorable = Restorable::verify(&archive, until_us, &mut ())?;
-    assert_eq!(restorable.damaged, Vec::<String>::new());
+    assert_eq!(restorable.corrupt, Vec::<String>::new());
     restorable.write(data, &mut ())
 }
 
-/// The rows of a table in each partition.
+/// Returns the table's row count in each partition.
 fn rows(connection: &mut Connection, table: &str) -> Vec<i64> {
     let parameters = [Value::Varchar("TABLE".to_string()), Value::Integer(0)];
-    let answer = connection.call("@Statistics", &parameters).unwrap().into_first_table();
-    let of_table = answer.rows.iter().filter(|row| answer.text(row, "TABLE_NAME") == Some(table));
-    of_table.map(|row| answer.integer(row, "TUPLE_COUNT").unwrap()).collect()
+    let response = connection.call("@Statistics", &parameters).unwrap().into_first_table();
+    let table_rows = response.rows.iter().filter(|row| response.text(row, "TABLE_NAME") == Some(table));
+    table_rows.map(|row| response.integer(row, "TUPLE_COUNT").unwrap()).collect()
 }
 
-fn number(connection: &mut Connection, sql: &str) -> i64 {
-    let answer = connection.call("@AdHoc", &[Value::Varchar(sql.to_string())]).unwrap().into_first_table();
-    answer.rows[0][0].as_integer().unwrap_or(0)
+fn query_integer(connection: &mut Connection, sql: &str) -> i64 {
+    let response = connection.call("@AdHoc", &[Value::Varchar(sql.to_string())]).unwrap().into_first_table();
+    response.rows[0][0].as_integer().unwrap_or(0)
 }
 
 #[test]
-fn a_backup_under_load_is_of_one_moment_and_has_all_that_was_acknowledged() {
+fn backup_under_load_is_consistent_and_complete() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
     let node = start(&path("data"));
@@ -114,9 +113,9 @@ fn a_backup_under_load_is_of_one_moment_and_has_all_that_was_acknowledged() {
         let mut saved = Vec::new();
         for round in 1..=3 {
             let before = done();
-            let went_on =
+            let progressed =
                 wait::until(|| (done().0 > before.0 + 50 && done().1 > before.1 + 50).then_some(()));
-            assert!(went_on.is_some(), "the node serves");
+            assert!(progressed.is_some(), "the node stopped serving calls");
             let before = done();
             saved.push(back_up(&node, &path("backup"), 3600, u64::MAX).unwrap());
             snapshot(&node);
@@ -124,7 +123,7 @@ fn a_backup_under_load_is_of_one_moment_and_has_all_that_was_acknowledged() {
             assert!(contents.rows >= (before.0 + before.1) as u64 && contents.tables == 2, "{contents:?}");
         }
         stop.store(true, Ordering::Relaxed);
-        assert!(saved[1].new_bytes < saved[1].bytes, "what was there is not copied again: {saved:?}");
+        assert!(saved[1].new_bytes < saved[1].bytes, "the second backup must be incremental: {saved:?}");
         assert_eq!(saved[2].backups, 3);
     });
     node.stop();
@@ -137,59 +136,59 @@ fn a_backup_under_load_is_of_one_moment_and_has_all_that_was_acknowledged() {
         "{rules:?}"
     );
     let (count, last) = ("SELECT COUNT(*) FROM taps", "SELECT MAX(number) FROM taps");
-    let (count, last) = (number(&mut connection, count), number(&mut connection, last));
-    assert_eq!(count, last + 1, "one after the other was made, none is missing");
-    // And it goes on, with backups of its own beside those it came from.
+    let (count, last) = (query_integer(&mut connection, count), query_integer(&mut connection, last));
+    assert_eq!(count, last + 1, "sequential inserts must be restored without gaps");
+    // The restored node accepts writes and can back up to the same destination.
     add_rule(&mut connection, 1_000_000);
     back_up(&node, &path("backup"), 3600, u64::MAX).unwrap();
     node.stop();
     restore(&path("backup"), &path("again"), None).unwrap();
 }
 
-/// A moment after all that was answered and before all that comes.
-fn moment_between() -> i64 {
-    let moment_us = clock::wall_us();
-    wait::until(|| (clock::wall_us() > moment_us).then_some(moment_us)).unwrap()
+/// Returns a timestamp that separates all completed transactions from all future ones.
+fn timestamp_barrier() -> i64 {
+    let timestamp_us = clock::wall_us();
+    wait::until(|| (clock::wall_us() > timestamp_us).then_some(timestamp_us)).unwrap()
 }
 
 #[test]
-fn a_restore_goes_back_to_any_moment_between_backups() {
+fn point_in_time_restore_between_backups() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
     let before_us = clock::wall_us() - 1_000_000;
     let node = start(&path("data"));
     let mut connection = connect(&node);
-    let (mut moments, mut taken) = (Vec::new(), 0);
+    let (mut checkpoints, mut backup_count) = (Vec::new(), 0);
     for rule in 0..24 {
         add_rule(&mut connection, rule);
         add_tap(&mut connection, rule);
-        moments.push((moment_between(), 2 * (rule as u64 + 1)));
+        checkpoints.push((timestamp_barrier(), 2 * (rule as u64 + 1)));
         match rule % 8 {
             2 | 4 | 6 => snapshot(&node),
             7 => {
-                taken += 1;
-                assert_eq!(back_up(&node, &path("backup"), 3600, u64::MAX).unwrap().backups, taken);
+                backup_count += 1;
+                assert_eq!(back_up(&node, &path("backup"), 3600, u64::MAX).unwrap().backups, backup_count);
             }
             _ => {}
         }
     }
     node.stop();
-    for (place, &(moment_us, rows)) in moments.iter().enumerate().step_by(3) {
+    for (index, &(timestamp_us, rows)) in checkpoints.iter().enumerate().step_by(3) {
         let restored =
-            restore(&path("backup"), &path(&format!("restored-{place}")), Some(moment_us)).unwrap();
-        assert_eq!(restored.rows, rows, "after {} rules", place + 1);
+            restore(&path("backup"), &path(&format!("restored-{index}")), Some(timestamp_us)).unwrap();
+        assert_eq!(restored.rows, rows, "after {} rules", index + 1);
     }
-    let refused = |until_us| {
+    let restore_error = |until_us| {
         let error = restore(&path("backup"), &path("refused"), Some(until_us)).unwrap_err();
-        assert!(!path("refused").exists(), "nothing was written");
+        assert!(!path("refused").exists(), "a failed restore must not create the directory");
         error.to_string()
     };
-    assert!(refused(before_us).contains("there is every moment from"));
-    assert!(refused(clock::wall_us()).contains("reaches up to"));
+    assert!(restore_error(before_us).contains("available ranges: from"));
+    assert!(restore_error(clock::wall_us()).contains("the newest backup ends at"));
     let error = restore(&path("backup"), &path("restored-0"), None).unwrap_err().to_string();
     assert!(error.contains("is not empty"), "{error}");
 
-    // The end of what was restored is the end of its log: nothing later is left in it.
+    // The restored log must not contain entries after the recovery point.
     let node = start(&path("restored-12"));
     let mut connection = connect(&node);
     assert_eq!(rows(&mut connection, "RULES"), [13; PARTITIONS as usize]);
@@ -197,94 +196,104 @@ fn a_restore_goes_back_to_any_moment_between_backups() {
     node.stop();
 }
 
-/// A directory with a node's backup of thirty rows, and the moment after the first twenty.
-fn one_backup() -> (TempDir, PathBuf, Node, i64) {
+/// Starts a node, inserts 30 rows and takes a backup. Returns the temporary directory, the backup path, the
+/// node and a timestamp after the first 20 rows.
+fn node_with_backup() -> (TempDir, PathBuf, Node, i64) {
     let directory = tempfile::tempdir().unwrap();
     let node = start(&directory.path().join("data"));
     let mut connection = connect(&node);
     (0..20).for_each(|number| add_tap(&mut connection, number));
-    let moment_us = moment_between();
+    let timestamp_us = timestamp_barrier();
     snapshot(&node);
     (20..30).for_each(|number| add_tap(&mut connection, number));
     let target = directory.path().join("backup");
     back_up(&node, &target, 0, u64::MAX).unwrap();
-    (directory, target, node, moment_us)
+    (directory, target, node, timestamp_us)
 }
 
 #[test]
-fn a_flipped_bit_in_a_backup_is_found() {
-    let (_directory, target, node, moment_us) = one_backup();
+fn verify_detects_flipped_bit() {
+    let (_directory, target, node, timestamp_us) = node_with_backup();
     node.stop();
-    let files = |folder: &str| fs::read_dir(target.join(folder)).unwrap().map(|entry| entry.unwrap().path());
+    let files = |subdirectory: &str| {
+        fs::read_dir(target.join(subdirectory)).unwrap().map(|entry| entry.unwrap().path())
+    };
     let files: Vec<PathBuf> = files("pieces").chain(files("backups")).collect();
     assert!(files.len() > usize::from(PARTITIONS) + 1);
     for path in files {
-        let whole = fs::read(&path).unwrap();
-        let mut flipped = whole.clone();
-        flipped[whole.len() / 2] ^= 4;
+        let original = fs::read(&path).unwrap();
+        let mut flipped = original.clone();
+        flipped[original.len() / 2] ^= 4;
         fs::write(&path, &flipped).unwrap();
-        let directory = Directory::to_read(&target).unwrap();
+        let directory = Directory::open_for_read(&target).unwrap();
         let archive = Archive::open(&directory).unwrap();
         let found = match Restorable::verify(&archive, None, &mut ()) {
-            // The log has what the damaged snapshot had.
-            Ok(restorable) => restorable.damaged.join(" "),
+            // A corrupt snapshot is only a warning, because the log contains the same data.
+            Ok(restorable) => restorable.corrupt.join(" "),
             Err(error) => format!("{error:#}"),
         };
         let name = path.file_name().unwrap().to_str().unwrap();
         assert!(found.contains(name), "{name}: {found}");
         if name.contains(".log") {
-            flipped[whole.len() / 2] ^= 4;
-            flipped[whole.len() - 9] ^= 4;
+            flipped[original.len() / 2] ^= 4;
+            flipped[original.len() - 9] ^= 4;
             fs::write(&path, &flipped).unwrap();
             assert!(Restorable::verify(&archive, None, &mut ()).is_err());
-            let before = Restorable::verify(&archive, Some(moment_us), &mut ()).unwrap();
-            assert!(before.plan.moment_us <= moment_us, "what comes later does not matter");
+            let before = Restorable::verify(&archive, Some(timestamp_us), &mut ()).unwrap();
+            assert!(
+                before.plan.last_change_us <= timestamp_us,
+                "corruption after the recovery point must be ignored"
+            );
         }
-        fs::write(&path, &whole).unwrap();
+        fs::write(&path, &original).unwrap();
     }
 }
 
 #[test]
-fn a_backup_that_was_cut_off_leaves_the_one_before_and_goes_on() {
-    let (directory, target, node, _) = one_backup();
+fn interrupted_backup_preserves_previous_and_resumes() {
+    let (directory, target, node, _) = node_with_backup();
     let mut connection = connect(&node);
     (30..600).for_each(|number| add_tap(&mut connection, number));
     snapshot(&node);
     let error = back_up(&node, &target, 0, 250_000).unwrap_err();
     let error = format!("{error:#}");
-    assert!(error.contains("Run the command again") && error.contains("the connection ended"), "{error}");
+    assert!(error.contains("run the command again") && error.contains("the connection closed"), "{error}");
     assert_eq!(restore(&target, &directory.path().join("before"), None).unwrap().rows, 30);
 
-    let held = |directory: &Directory| Archive::open(directory).unwrap().held(&mut ()).unwrap().files;
-    let held: u64 = held(&Directory::to_read(&target).unwrap()).iter().map(|file| file.bytes()).sum();
+    let held =
+        |directory: &Directory| Archive::open(directory).unwrap().reusable_files(&mut ()).unwrap().files;
+    let held: u64 = held(&Directory::open_for_read(&target).unwrap()).iter().map(|file| file.bytes()).sum();
     let saved = back_up(&node, &target, 0, u64::MAX).unwrap();
-    assert!(saved.new_bytes <= saved.bytes - held.min(100_000), "{saved:?}, {held} bytes were there");
+    assert!(
+        saved.new_bytes <= saved.bytes - held.min(100_000),
+        "{saved:?}, {held} bytes were already stored"
+    );
     assert_eq!(
         (saved.backups, restore(&target, &directory.path().join("after"), None).unwrap().rows),
         (1, 600)
     );
     node.stop();
 
-    // Another node's backups have no place beside them.
+    // A destination cannot be shared with another database.
     let other = start(&directory.path().join("other"));
     let error = back_up(&other, &target, 0, u64::MAX).unwrap_err().to_string();
-    assert!(error.contains("another node's data"), "{error}");
+    assert!(error.contains("backups of another database"), "{error}");
     other.stop();
 }
 
-/// Files of a backup's pieces.
+/// Lists the data files in a backup directory.
 fn pieces(target: &Path) -> Vec<PathBuf> {
     fs::read_dir(target.join("pieces")).unwrap().map(|entry| entry.unwrap().path()).collect()
 }
 
 #[test]
-fn what_is_damaged_or_missing_in_a_backup_is_copied_again() {
-    let (directory, target, node, _) = one_backup();
+fn corrupt_or_missing_pieces_are_copied_again() {
+    let (directory, target, node, _) = node_with_backup();
     let mut connection = connect(&node);
     add_tap(&mut connection, 30);
     let first = back_up(&node, &target, 3600, u64::MAX).unwrap();
-    assert_eq!(first.damaged, Vec::<String>::new());
-    let damages: [fn(&Path); 3] = [
+    assert_eq!(first.corrupt, Vec::<String>::new());
+    let corruptions: [fn(&Path); 3] = [
         |path| fs::remove_file(path).unwrap(),
         |path| {
             let mut content = fs::read(path).unwrap();
@@ -296,31 +305,31 @@ fn what_is_damaged_or_missing_in_a_backup_is_copied_again() {
     ];
     let (all, mut rows) = (pieces(&target), 31);
     assert!(all.iter().filter(|path| path.to_str().unwrap().contains(".log-")).count() > 1, "{all:?}");
-    for (place, path) in all.iter().enumerate() {
-        damages[place % damages.len()](path);
-        if place % 2 == 0 {
+    for (index, path) in all.iter().enumerate() {
+        corruptions[index % corruptions.len()](path);
+        if index % 2 == 0 {
             add_tap(&mut connection, rows);
             rows += 1;
         }
         let saved = back_up(&node, &target, 3600, u64::MAX).unwrap();
         let name = path.file_name().unwrap().to_str().unwrap();
-        let [damaged] = &saved.damaged[..] else { panic!("{name}: {saved:?}") };
-        assert!(damaged.contains(name) && damaged.contains("copied again from the node"), "{damaged}");
+        let [warning] = &saved.corrupt[..] else { panic!("{name}: {saved:?}") };
+        assert!(warning.contains(name) && warning.contains("copied again from the node"), "{warning}");
         let restored = |name: &str, until_us| {
-            restore(&target, &directory.path().join(format!("{name}-{place}")), until_us).unwrap().rows
+            restore(&target, &directory.path().join(format!("{name}-{index}")), until_us).unwrap().rows
         };
         assert_eq!(restored("newest", None), rows as u64, "{name}");
-        assert_eq!(restored("first", Some(first.taken_us)), 31, "the backups before have it again, too");
+        assert_eq!(restored("first", Some(first.taken_us)), 31, "earlier backups must be repaired too");
     }
     node.stop();
 }
 
 #[test]
-fn a_moment_that_is_not_there_is_answered_with_all_that_are() {
-    let (directory, target, node, _) = one_backup();
+fn restore_out_of_range_lists_available_ranges() {
+    let (directory, target, node, _) = node_with_backup();
     let mut connection = connect(&node);
     let first = back_up(&node, &target, 3600, u64::MAX).unwrap();
-    // The log goes on in another segment, and the first is let go.
+    // Roll over to a new log segment and compact the first, leaving a gap between the two backups.
     (30..2500).for_each(|number| add_tap(&mut connection, number));
     for number in 2500..2503 {
         snapshot(&node);
@@ -328,34 +337,39 @@ fn a_moment_that_is_not_there_is_answered_with_all_that_are() {
     }
     let second = back_up(&node, &target, 3600, u64::MAX).unwrap();
     node.stop();
-    let refused = restore(&target, &directory.path().join("refused"), Some(1)).unwrap_err().to_string();
+    let restore_error = restore(&target, &directory.path().join("refused"), Some(1)).unwrap_err().to_string();
     let ends = [&first, &second].map(|saved| format!(" to {}", PointInTime(saved.taken_us)));
-    assert!(ends.iter().all(|end| refused.contains(end)), "{ends:?} in {refused}");
-    assert_eq!(refused.matches("from ").count(), 2, "{refused}");
+    assert!(ends.iter().all(|end| restore_error.contains(end)), "{ends:?} in {restore_error}");
+    assert_eq!(restore_error.matches("from ").count(), 2, "{restore_error}");
 }
 
-/// Whoever copies files by hand gets them one directory after the other.
+/// A manual copy of a running node's files captures the log and the snapshots at different times.
 #[test]
-fn a_copy_of_a_running_nodes_files_is_of_one_moment_or_refused() {
-    let (directory, _, node, _) = one_backup();
+fn manual_copy_is_consistent_or_rejected() {
+    let (directory, _, node, _) = node_with_backup();
     let mut connection = connect(&node);
-    let copy = |folder: &str, to: &str| {
-        let (from, to) = (directory.path().join("data").join(folder), directory.path().join(to).join(folder));
+    let copy = |subdirectory: &str, to: &str| {
+        let (from, to) =
+            (directory.path().join("data").join(subdirectory), directory.path().join(to).join(subdirectory));
         fs::create_dir_all(&to).unwrap();
         for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
             fs::copy(entry.path(), to.join(entry.file_name())).unwrap();
         }
     };
-    let look = |name: &str| offline::look(&directory.path().join(name), PARTITIONS);
+    let inspect = |name: &str| offline::recover_and_count(&directory.path().join(name), PARTITIONS);
     copy("snapshots", "older-snapshots");
     copy("log", "older-log");
     (30..40).for_each(|number| add_tap(&mut connection, number));
     copy("log", "older-snapshots");
-    assert_eq!(look("older-snapshots").unwrap().rows, 40, "the log has what the snapshots lack");
+    assert_eq!(
+        inspect("older-snapshots").unwrap().rows,
+        40,
+        "log replay must restore the rows missing from the snapshots"
+    );
 
     snapshot(&node);
     copy("snapshots", "older-log");
-    assert!(look("older-log").is_err(), "a snapshot is ahead of the log");
+    assert!(inspect("older-log").is_err(), "a snapshot is ahead of the log");
 
     copy("snapshots", "cut-log");
     for number in 40..43 {
@@ -363,6 +377,6 @@ fn a_copy_of_a_running_nodes_files_is_of_one_moment_or_refused() {
         add_tap(&mut connection, number);
     }
     copy("log", "cut-log");
-    assert!(look("cut-log").is_err(), "the log was cut for later snapshots");
+    assert!(inspect("cut-log").is_err(), "the log was compacted past these snapshots");
     node.stop();
 }

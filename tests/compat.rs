@@ -11,6 +11,7 @@ mod compat {
     mod backup_to_s3;
     mod console;
     mod demo;
+    mod documentation;
     mod examples;
     mod export;
     mod java_client;

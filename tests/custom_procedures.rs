@@ -1,5 +1,5 @@
-//! What a crate with procedures of its own can write, and what `docs/guides/stored-procedures.md` shows of it: a café's
-//! vouchers.
+//! Tests the public API for custom stored procedures, using a café's vouchers as the example.
+//! `docs/guides/stored-procedures.md` quotes this file verbatim.
 
 use tollgate::{prelude::*, testing::Database};
 
@@ -14,7 +14,7 @@ schema! {
          );
          PARTITION TABLE vouchers ON COLUMN code;
 
-         -- The sales of one voucher lie together, in the order of their times.
+         -- A history table: each voucher's sales are stored together, in time order.
          CREATE TABLE sales (
            code    VARCHAR(20) NOT NULL,
            at      TIMESTAMP   DEFAULT NOW NOT NULL,
@@ -32,48 +32,48 @@ use cafe::{Sales, Tables, Winners};
 
 const HOUR_US: i64 = 3_600_000_000;
 
-/// What the till prints.
+/// The result of a purchase.
 #[derive(ToRow)]
 struct Receipt {
     paid: Decimal,
-    left: Decimal,
+    remaining: Decimal,
     won: bool,
 }
 
-/// Sells something for a voucher: five times an hour at most, and for nothing once in a hundred times.
+/// Charges a purchase to a voucher, up to five times per hour. One purchase in a hundred is free.
 fn buy(tx: &mut Tx<'_>, code: String, product: String) -> Result<Receipt, Abort> {
     let Some(price) = tx.prices().get(&product).map(|product| product.price()) else {
         return Err(Abort::user(format!("{product} is not on the menu")));
     };
     let Some(balance) = tx.vouchers().get(&code).map(|voucher| voucher.balance()) else {
-        return Err(Abort::user(format!("there is no voucher {code}")));
+        return Err(Abort::user(format!("unknown voucher {code}")));
     };
     let hour_ago = tx.now_us() - HOUR_US;
     if tx.sales().history(&code).take_while(|sale| sale.at() > hour_ago).count() >= 5 {
-        return Err(Abort::user("that is enough coffee for now"));
+        return Err(Abort::user("the limit is five purchases per hour"));
     }
     let won = tx.random().is_multiple_of(100);
     let paid = if won { Decimal::ZERO } else { price };
-    let left = balance - paid;
-    if left < 0 {
-        return Err(Abort::user(format!("{product} costs {price:.2}, {code} has {balance:.2}")));
+    let remaining = balance - paid;
+    if remaining < 0 {
+        return Err(Abort::user(format!("{product} costs {price:.2}, but {code} has {balance:.2}")));
     }
-    tx.vouchers().update(&code, |voucher| voucher.set_balance(left))?;
+    tx.vouchers().update(&code, |voucher| voucher.set_balance(remaining))?;
     tx.sales().insert(Sales { code: &code, product: &product, paid, ..Sales::default() })?;
     if won {
         let at = tx.now_us();
         tx.winners().append(Winners { code: &code, at })?;
     }
-    Ok(Receipt { paid, left, won })
+    Ok(Receipt { paid, remaining, won })
 }
 
-/// The latest sales of a voucher, with the columns of the table.
+/// Returns up to 20 of a voucher's sales, newest first.
 fn statement(tx: &mut Tx<'_>, code: String, since: Option<Timestamp>) -> Result<Rows, Abort> {
     let since_us = since.map_or(i64::MIN, |since| since.0);
     Ok(tx.sales().history(&code).take_while(|sale| sale.at() >= since_us).take(20).collect())
 }
 
-/// What the café owes to all who have vouchers, and how many they are.
+/// Returns the total balance and the number of vouchers.
 fn outstanding(tx: &mut MultiTx<'_>) -> Result<(Decimal, i64), Abort> {
     let (mut owed, mut vouchers) = (Decimal::ZERO, 0);
     for partition in 0..tx.partitions() {
@@ -85,24 +85,24 @@ fn outstanding(tx: &mut MultiTx<'_>) -> Result<(Decimal, i64), Abort> {
     Ok((owed, vouchers))
 }
 
-/// Moves money from one voucher to another, wherever they are; answers with what both have then.
+/// Transfers money between two vouchers and returns their new balances.
 fn transfer(tx: &mut MultiTx<'_>, from: String, to: String, amount: Decimal) -> Result<Vec<Decimal>, Abort> {
     let mut balances = Vec::new();
     for (code, change) in [(&from, -amount), (&to, amount)] {
         let mut tx = tx.partition_of(code.as_str());
         let Some(balance) = tx.vouchers().get(code).map(|voucher| voucher.balance() + change) else {
-            return Err(Abort::user(format!("there is no voucher {code}")));
+            return Err(Abort::user(format!("unknown voucher {code}")));
         };
         tx.vouchers().update(code, |voucher| voucher.set_balance(balance))?;
         balances.push(balance);
     }
     if amount <= 0 || balances[0] < 0 {
-        return Err(Abort::user(format!("{amount:.2} can't be taken from {from}")));
+        return Err(Abort::user(format!("cannot transfer {amount:.2} from {from}")));
     }
     Ok(balances)
 }
 
-/// Raises every price by so many percent, rounded to cents.
+/// Raises every price by `percent` percent, rounded to cents.
 fn raise_prices(tx: &mut MultiTx<'_>, percent: i32) -> Result<i64, Abort> {
     let factor = Decimal::ONE + Decimal::from(percent) / 100;
     let old: Vec<(String, Decimal)> =
@@ -122,10 +122,10 @@ fn registry() -> Registry {
         Procedure::multi("Transfer", ["from", "to", "amount"], transfer),
         Procedure::multi("RaisePrices", ["percent"], raise_prices),
     ];
-    Registry::new().schema("cafe", cafe::DDL, procedures).expect("the schema is right")
+    Registry::new().schema("cafe", cafe::DDL, procedures).expect("valid schema")
 }
 
-/// A café that sells latte for 4.50, and a voucher of 20.
+/// Returns a database with a latte priced at 4.50 and a voucher worth 20.
 fn cafe() -> Database {
     let mut database = Database::new(registry());
     database.call("PRICES.insert", ("latte", "4.50")).unwrap();
@@ -134,27 +134,27 @@ fn cafe() -> Database {
 }
 
 #[test]
-fn a_sale_is_paid_from_the_voucher() {
+fn purchase_debits_voucher() {
     let mut cafe = cafe();
     let receipt = cafe.call("Buy", ("V-7", "latte")).unwrap();
-    assert_eq!(receipt.get::<Decimal>("left"), Decimal::new(1550, 2));
+    assert_eq!(receipt.get::<Decimal>("remaining"), Decimal::new(1550, 2));
     assert_eq!(cafe.partition_of("V-7").vouchers().get("V-7").unwrap().balance(), Decimal::new(1550, 2));
     assert_eq!(cafe.table("SALES").column::<String>("product"), ["latte"]);
 }
 
 #[test]
-fn what_is_refused_changes_nothing() {
+fn aborted_call_changes_nothing() {
     let mut cafe = cafe();
     let before = cafe.table("VOUCHERS");
     cafe.call("PRICES.insert", ("cake", 30)).unwrap();
-    let refused = cafe.call("Buy", ("V-7", "cake")).unwrap_err();
-    assert_eq!(refused, Abort::user("cake costs 30.00, V-7 has 20.00"));
+    let error = cafe.call("Buy", ("V-7", "cake")).unwrap_err();
+    assert_eq!(error, Abort::user("cake costs 30.00, but V-7 has 20.00"));
     assert_eq!(cafe.table("VOUCHERS"), before);
     assert_eq!(cafe.table("SALES").rows.len(), 0);
 }
 
 #[test]
-fn hours_later_there_is_coffee_again() {
+fn hourly_purchase_limit_expires() {
     let mut cafe = cafe();
     cafe.call("PRICES.update", ("latte", 1, "latte")).unwrap();
     for _ in 0..5 {
@@ -169,7 +169,7 @@ fn hours_later_there_is_coffee_again() {
 }
 
 #[test]
-fn procedures_of_all_partitions() {
+fn multi_partition_procedures_commit_atomically() {
     let mut cafe = cafe();
     for code in ["V-1", "V-2", "V-3", "V-4", "V-5"] {
         cafe.call("VOUCHERS.insert", (code, "0.10", "Ada")).unwrap();
@@ -183,9 +183,9 @@ fn procedures_of_all_partitions() {
         cafe.call("Transfer", ("V-7", "V-1", 16)).is_err()
             && cafe.call("Transfer", ("V-7", "V-0", 1)).is_err()
     );
-    assert_eq!(cafe.table("VOUCHERS"), before, "in neither partition");
+    assert_eq!(cafe.table("VOUCHERS"), before, "a failed transfer must roll back in both partitions");
     assert_eq!(cafe.call("RaisePrices", (3,)).unwrap().scalar::<i64>(), 1);
     assert_eq!(cafe.table("PRICES").column::<Decimal>("price"), [Decimal::new(464, 2)]);
     let price = cafe.partition_of("V-3").prices().get("latte").unwrap().price();
-    assert_eq!(price, Decimal::new(464, 2), "in every partition");
+    assert_eq!(price, Decimal::new(464, 2), "the price must change in every partition");
 }

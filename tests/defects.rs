@@ -1,5 +1,5 @@
-//! Those of the published code's defects that a text script can't show; the others are in tests/scripts by
-//! name.
+//! Regression tests for defects in VoltDB's original metro example. Defects that can be tested with a text
+//! script are in `tests/scripts`.
 
 use crate::support::{Server, http, line, programs, wait};
 use std::{
@@ -10,10 +10,10 @@ use tollgate_schema::value::Value;
 
 fn stations_by_train(server: &Server) -> BTreeMap<i32, Vec<i32>> {
     let sql = "SELECT train_id, station_id FROM train_events ORDER BY time";
-    let answer = server.connect().call("@AdHoc", &[Value::Varchar(sql.to_string())]).unwrap();
-    assert!(answer.is_success(), "{}", answer.status_text);
+    let response = server.connect().call("@AdHoc", &[Value::Varchar(sql.to_string())]).unwrap();
+    assert!(response.is_success(), "{}", response.status_text);
     let mut lines: BTreeMap<i32, Vec<i32>> = BTreeMap::new();
-    for row in answer.into_first_table().rows {
+    for row in response.into_first_table().rows {
         let [Value::Integer(train), Value::Integer(station)] = row[..] else { panic!("{row:?}") };
         lines.entry(train).or_default().push(station);
     }
@@ -27,7 +27,7 @@ fn has_turned(lines: &BTreeMap<i32, Vec<i32>>) -> bool {
     })
 }
 
-/// The published simulator asks for station 0 when a train at the first station runs backwards.
+/// The original simulator requests station 0 when a train reverses at the first station.
 #[test]
 fn defect_08_trains_turn_at_the_terminus() {
     let server = Server::start();
@@ -42,24 +42,21 @@ fn defect_08_trains_turn_at_the_terminus() {
     assert!(output.status.success(), "{output:?}");
 
     let lines = stations_by_train(&server);
-    assert_eq!(lines.len(), 8, "eight trains run: {output:?}");
+    assert_eq!(lines.len(), 8, "expected eight trains: {output:?}");
     for (train, stations) in &lines {
         assert!(stations.iter().all(|station| (1..=17).contains(station)), "train {train}: {stations:?}");
         let steps = stations.windows(2).map(|pair| pair[1] - pair[0]);
         assert!(
             steps.into_iter().all(|step| step.abs() <= 1),
-            "train {train} leaves no station out: {stations:?}"
+            "train {train} skipped a station: {stations:?}"
         );
     }
-    assert!(
-        turned.is_some() && has_turned(&lines),
-        "some train reached an end of the line and came back: {lines:?}"
-    );
+    assert!(turned.is_some() && has_turned(&lines), "no train reversed at a terminus: {lines:?}");
 }
 
-/// The published procedures have no identity of a call, so that one sent twice charges twice.
+/// The original procedures have no idempotency keys, so a retried call is applied twice.
 #[test]
-fn defect_10_a_call_with_an_identity_is_done_once() {
+fn defect_10_idempotent_call_is_applied_once() {
     let server = Server::start();
     line::load(&server);
     let mut connection = server.connect();
@@ -77,8 +74,8 @@ fn defect_10_a_call_with_an_identity_is_done_once() {
     };
     let first = recharge("till 7, receipt 1");
     assert_eq!(balance(), Some(Value::Integer(1500)));
-    assert_eq!(recharge("till 7, receipt 1"), first, "the same answer");
-    assert_eq!(balance(), Some(Value::Integer(1500)), "and no second recharge");
+    assert_eq!(recharge("till 7, receipt 1"), first, "a retry must return the original response");
+    assert_eq!(balance(), Some(Value::Integer(1500)), "a retry must not recharge the card again");
     recharge("till 7, receipt 2");
     assert_eq!(balance(), Some(Value::Integer(2000)));
 }

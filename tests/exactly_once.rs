@@ -1,7 +1,8 @@
-//! Batches of Kafka producers as partitions see them, beside a naive list of all that ever came: which batch
-//! is carried out, which is told its first answer again, which is refused. Partitions without threads, the
-//! log in the test's own hands. A batch has a part in each partition, and each may refuse its part or never
-//! see it. A batch for a procedure of all partitions comes whole, and counts as all of its parts.
+//! Model-based tests of exactly-once ingestion from Kafka producers.
+//!
+//! A reference model predicts whether each batch is applied, deduplicated or rejected. The engine runs on the
+//! test thread with a manually driven log. A batch is normally split across partitions, each of which may
+//! reject or miss its part. A batch for a multi-partition procedure is accepted or rejected as a whole.
 
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 use std::{
@@ -17,7 +18,7 @@ use tollgate_engine::{
 use tollgate_procedures::{
     Abort, MultiTx, Procedure, Tx,
     builtin::{logs::Appended, producers::Admission},
-    system_call::answer_of,
+    system_call::decode_response,
 };
 use tollgate_registry::{Registry, registry::ProcedureId};
 use tollgate_schema::{
@@ -31,15 +32,15 @@ use tollgate_testkit::engine::{self, ManualLog};
 
 const PARTITIONS: u16 = 3;
 const TOPIC: i64 = 7;
-/// Batches of a producer that a partition knows again.
-const KNOWN_AGAIN: usize = 5;
+/// Number of recent batches per producer for which a partition detects duplicates.
+const DEDUP_WINDOW: usize = 5;
 
 fn registry() -> Registry {
-    /// Leaves a row for each time that it is carried out.
+    /// Inserts one row per execution, which makes duplicates visible.
     fn put(tx: &mut Tx<'_>, id: i64, fails: i8) -> Result<i64, Abort> {
         let (table, now_us) = (tx.tables()[0], Access::now_us(tx));
         dynamic::insert(tx.store_mut(), table, &[Value::BigInt(id), Value::BigInt(now_us)], now_us)?;
-        if fails != 0 { Err(Abort::user("it was to fail")) } else { Ok(id) }
+        if fails != 0 { Err(Abort::user("requested failure")) } else { Ok(id) }
     }
     fn put_anywhere(tx: &mut MultiTx<'_>, id: i64, fails: i8) -> Result<i64, Abort> {
         put(&mut tx.partition_of(id), id, fails)
@@ -59,7 +60,7 @@ fn registry() -> Registry {
     let ddl = "CREATE TABLE t (id BIGINT NOT NULL, at BIGINT NOT NULL, PRIMARY KEY (id, at));
         PARTITION TABLE t ON COLUMN id;
         CREATE VIEW ids (id, times) AS SELECT id, COUNT(*) FROM t GROUP BY id;";
-    Registry::new().schema("test", ddl, procedures).expect("a schema")
+    Registry::new().schema("test", ddl, procedures).expect("valid schema")
 }
 
 /// The response frame of the last call, or why it failed.
@@ -69,26 +70,31 @@ struct Replies(Mutex<Option<Result<Vec<u8>, Failure>>>);
 impl ReplySink for Replies {
     fn send(&self, frames: Vec<u8>, mut failed: Vec<FailedCall>, _arrivals: &[Arrival]) {
         let reply = failed.pop().map_or(Ok(frames), |(_, failure)| Err(failure));
-        *self.0.lock().expect("one thread") = Some(reply);
+        *self.0.lock().expect("the lock is not poisoned") = Some(reply);
     }
 }
 
-struct Bench {
-    core: Engine,
+struct Harness {
+    engine: Engine,
     registry: Arc<Registry>,
     log: ManualLog,
     now_us: i64,
 }
 
-impl Bench {
-    fn new(registry: Registry) -> Bench {
+impl Harness {
+    fn new(registry: Registry) -> Harness {
         let registry = Arc::new(registry);
-        Bench { core: engine::leading(&registry, PARTITIONS), registry, log: ManualLog::default(), now_us: 1 }
+        Harness {
+            engine: engine::leading(&registry, PARTITIONS),
+            registry,
+            log: ManualLog::default(),
+            now_us: 1,
+        }
     }
 
-    /// Runs a call, waits until it is committed, and gives its response frame.
+    /// Runs a call, waits for it to commit, and returns its response frame.
     fn call(&mut self, procedure: &str, target: Target, form: PayloadKind, bytes: Vec<u8>) -> Vec<u8> {
-        let procedure = self.registry.find(procedure).expect("registered");
+        let procedure = self.registry.find(procedure).expect("the procedure is registered");
         self.try_call(procedure, target, form, bytes).unwrap_or_else(|failure| panic!("{failure:?}"))
     }
 
@@ -100,48 +106,55 @@ impl Bench {
         bytes: Vec<u8>,
     ) -> Result<Vec<u8>, Failure> {
         let replies = Arc::new(Replies::default());
-        let call =
-            Call { handle: 1, procedure, target, parameters: 0..bytes.len() as u32, form, identity: None };
+        let call = Call {
+            handle: 1,
+            procedure,
+            target,
+            parameters: 0..bytes.len() as u32,
+            payload_kind: form,
+            idempotency_key: None,
+        };
         let sink = replies.clone();
         self.now_us += 1;
         let batch = Batch { sink, received_us: 0, bytes: bytes.into(), calls: vec![call], shortage: None };
-        self.core.run(&[batch], self.now_us);
-        self.log.settle(&mut self.core);
-        replies.0.lock().expect("one thread").take().expect("an answer")
+        self.engine.run(&[batch], self.now_us);
+        self.log.settle(&mut self.engine);
+        replies.0.lock().expect("the lock is not poisoned").take().expect("the server responds")
     }
 
-    /// How often records were carried out in a partition.
-    fn carried_out(&mut self, partition: PartitionId) -> i64 {
+    /// Returns the number of records applied in a partition, and asserts that there are no duplicates.
+    fn applied(&mut self, partition: PartitionId) -> i64 {
         let mut counts = ["Rows", "Ids"].map(|procedure| {
             let mut bytes = Vec::new();
             let mut set = ParamWriter::new(&mut bytes);
             set.put_i64(0);
             set.finish();
             let frame = self.call(procedure, Target::Partition(partition), PayloadKind::Parameters, bytes);
-            let response = Response::of_frame(&frame).expect("a response");
-            let table = response.tables.iter().next().expect("a table").expect("a table");
-            match table.to_values().expect("rows")[0][0] {
+            let response = Response::from_frame(&frame).expect("valid response");
+            let table = response.tables.iter().next().expect("valid table").expect("valid table");
+            match table.to_values().expect("valid rows")[0][0] {
                 Value::BigInt(count) => count,
-                ref other => panic!("{other:?} is no number"),
+                ref other => panic!("expected a BIGINT, got {other:?}"),
             }
         });
         counts.sort_unstable();
-        assert_eq!(counts[0], counts[1], "none of them twice");
+        assert_eq!(counts[0], counts[1], "a record was applied twice");
         counts[0]
     }
 
-    /// Gives a partition its part of a batch.
-    fn feed(&mut self, partition: PartitionId, sent: &Sent) -> Vec<i64> {
+    /// Sends a partition its part of a batch.
+    fn feed(&mut self, partition: PartitionId, sent: &SentBatch) -> Vec<i64> {
         self.ingest("Put", Target::Partition(partition), sent)
     }
 
-    fn ingest(&mut self, procedure: &str, target: Target, sent: &Sent) -> Vec<i64> {
-        let frame = self.call(procedure, target, PayloadKind::Ingest, Bench::part_of(target, sent));
-        let Appended { admission, base_offset, first_offset } = answer_of(frame).expect("an answer");
+    fn ingest(&mut self, procedure: &str, target: Target, sent: &SentBatch) -> Vec<i64> {
+        let frame = self.call(procedure, target, PayloadKind::Ingest, Harness::encode_part(target, sent));
+        let Appended { admission, base_offset, first_offset } =
+            decode_response(frame).expect("the server responds");
         vec![admission as i64, base_offset, first_offset]
     }
 
-    fn part_of(target: Target, sent: &Sent) -> Vec<u8> {
+    fn encode_part(target: Target, sent: &SentBatch) -> Vec<u8> {
         let mut feed = IngestWriter::new(&IngestHeader {
             topic: TOPIC,
             part: sent.part,
@@ -183,18 +196,18 @@ struct Record {
     fails: bool,
 }
 
-/// A batch as its producer made it.
+/// A record batch as sent by a producer.
 #[derive(Clone, Debug)]
-struct Sent {
+struct SentBatch {
     part: i32,
-    /// -1: nothing is numbered.
+    /// Producer ID, or -1 for a non-idempotent producer.
     producer: i64,
     epoch: i16,
     sequence: i32,
     records: Vec<Record>,
 }
 
-impl Sent {
+impl SentBatch {
     fn home(&self) -> PartitionId {
         self.part as PartitionId % PARTITIONS
     }
@@ -205,39 +218,39 @@ const REPEATED: i64 = Admission::Repeated as i64;
 const OUT_OF_ORDER: i64 = Admission::OutOfOrder as i64;
 const FENCED: i64 = Admission::Fenced as i64;
 
-/// All batches of one producer that a partition took, of its newest epoch.
+/// The batches that a partition has accepted in a producer's latest epoch.
 #[derive(Clone, Default)]
-struct Taken {
+struct ProducerState {
     epoch: i16,
-    /// First number, records, offset.
+    /// Base sequence, record count and base offset of each batch.
     batches: Vec<(i32, usize, i64)>,
 }
 
 #[derive(Clone, Default)]
 struct Oracle {
-    taken: BTreeMap<(PartitionId, i32, i64), Taken>,
+    accepted: BTreeMap<(PartitionId, i32, i64), ProducerState>,
     ends: BTreeMap<i32, i64>,
-    carried_out: BTreeMap<PartitionId, i64>,
+    applied: BTreeMap<PartitionId, i64>,
 }
 
 impl Oracle {
-    /// What a partition has to answer, and what has happened then.
-    fn feed(&mut self, partition: PartitionId, sent: &Sent) -> Vec<i64> {
+    /// Applies one partition's part of a batch to the model and returns the expected result.
+    fn feed(&mut self, partition: PartitionId, sent: &SentBatch) -> Vec<i64> {
         let count = sent.records.len();
-        let known = self.taken.get(&(partition, sent.part, sent.producer)).filter(|_| sent.producer >= 0);
-        if let Some(Taken { epoch, batches }) = known {
+        let known = self.accepted.get(&(partition, sent.part, sent.producer)).filter(|_| sent.producer >= 0);
+        if let Some(ProducerState { epoch, batches }) = known {
             if sent.epoch < *epoch {
                 return vec![FENCED, -1, 0];
             }
             if sent.epoch == *epoch {
-                let latest = &batches[batches.len().saturating_sub(KNOWN_AGAIN)..];
+                let latest = &batches[batches.len().saturating_sub(DEDUP_WINDOW)..];
                 let same =
                     latest.iter().find(|(first, records, _)| (*first, *records) == (sent.sequence, count));
                 if let Some((.., offset)) = same {
                     return vec![REPEATED, *offset, 0];
                 }
             }
-            let (first, records, _) = *batches.last().expect("it is known by one");
+            let (first, records, _) = *batches.last().expect("a known producer has at least one batch");
             let next = if sent.epoch > *epoch { 0 } else { first + records as i32 };
             if sent.sequence != next {
                 return vec![OUT_OF_ORDER, -1, 0];
@@ -250,37 +263,37 @@ impl Oracle {
             *end += count as i64;
         }
         let done = sent.records.iter().filter(|record| record.partition == partition && !record.fails);
-        *self.carried_out.entry(partition).or_default() += done.count() as i64;
+        *self.applied.entry(partition).or_default() += done.count() as i64;
         if sent.producer >= 0 {
-            let taken = self.taken.entry((partition, sent.part, sent.producer)).or_default();
-            if sent.epoch > taken.epoch {
-                *taken = Taken { epoch: sent.epoch, batches: Vec::new() };
+            let accepted = self.accepted.entry((partition, sent.part, sent.producer)).or_default();
+            if sent.epoch > accepted.epoch {
+                *accepted = ProducerState { epoch: sent.epoch, batches: Vec::new() };
             }
-            taken.batches.push((sent.sequence, count, offset));
+            accepted.batches.push((sent.sequence, count, offset));
         }
         vec![NEW, offset, 0]
     }
 
-    /// The same for a whole batch: nothing happens if any partition refuses its part.
-    fn feed_all(&mut self, sent: &Sent) -> Vec<i64> {
+    /// Applies a batch atomically: if any partition rejects its part, nothing changes.
+    fn feed_all(&mut self, sent: &SentBatch) -> Vec<i64> {
         let mut after = self.clone();
-        let answers: Vec<Vec<i64>> = (0..PARTITIONS).map(|partition| after.feed(partition, sent)).collect();
-        let is_answered = |refusal: &i64| answers.iter().any(|answer| answer[0] == *refusal);
-        if let Some(refusal) = [FENCED, OUT_OF_ORDER].into_iter().find(is_answered) {
-            return vec![refusal, -1, 0];
+        let results: Vec<Vec<i64>> = (0..PARTITIONS).map(|partition| after.feed(partition, sent)).collect();
+        let was_returned = |rejection: &i64| results.iter().any(|result| result[0] == *rejection);
+        if let Some(rejection) = [FENCED, OUT_OF_ORDER].into_iter().find(was_returned) {
+            return vec![rejection, -1, 0];
         }
         *self = after;
-        answers[usize::from(sent.home())].clone()
+        results[usize::from(sent.home())].clone()
     }
 }
 
-/// Makes records whose ids never come again.
-struct Ids {
+/// A generator of records with unique IDs.
+struct RecordGenerator {
     ring: Ring,
     next: i64,
 }
 
-impl Ids {
+impl RecordGenerator {
     fn records(&mut self, random: &mut SmallRng) -> Vec<Record> {
         let mut one = |random: &mut SmallRng| {
             self.next += 1;
@@ -291,163 +304,174 @@ impl Ids {
     }
 }
 
-/// Its topic names the next procedure a moment later, and then the batch comes again.
+/// The error must be retriable, because the topic is about to switch to the new procedure.
 #[test]
-fn a_batch_for_a_procedure_that_was_replaced_is_not_buried() {
+fn batch_for_replaced_procedure_is_not_dead_lettered() {
     let before = registry();
-    let former = before.find("T.update").expect("a table has it");
+    let old_procedure = before.find("T.update").expect("default procedure exists");
     let mut catalog = (**before.catalog()).clone();
-    ddl::change(&mut catalog, "ALTER TABLE t ADD COLUMN more BIGINT").expect("a change");
-    let mut bench = Bench::new(before.over(Arc::new(catalog)));
-    assert_ne!(bench.registry.find("T.update"), Some(former), "it takes other parameters");
+    ddl::change(&mut catalog, "ALTER TABLE t ADD COLUMN more BIGINT").expect("valid DDL");
+    let mut harness = Harness::new(before.bind(Arc::new(catalog)));
+    assert_ne!(
+        harness.registry.find("T.update"),
+        Some(old_procedure),
+        "adding a column must replace the procedure"
+    );
     let mut random = SmallRng::seed_from_u64(1);
-    let mut ids = Ids { ring: Ring::new(PARTITIONS), next: 0 };
+    let mut ids = RecordGenerator { ring: Ring::new(PARTITIONS), next: 0 };
     let records = ids.records(&mut random);
-    let sent = Sent { part: 0, producer: 5, epoch: 0, sequence: 0, records };
+    let sent = SentBatch { part: 0, producer: 5, epoch: 0, sequence: 0, records };
     for _ in 0..2 {
         let first = Target::Partition(0);
-        let refused = bench.try_call(former, first, PayloadKind::Ingest, Bench::part_of(first, &sent));
-        assert_eq!(refused.expect_err("it is refused").kind, FailureKind::Unavailable);
+        let result =
+            harness.try_call(old_procedure, first, PayloadKind::Ingest, Harness::encode_part(first, &sent));
+        assert_eq!(result.expect_err("the batch must be rejected").kind, FailureKind::Unavailable);
     }
-    assert_eq!(bench.feed(0, &sent), [NEW, 0, 0], "it was not known yet");
+    assert_eq!(harness.feed(0, &sent), [NEW, 0, 0], "a rejected batch must not count as a duplicate");
 }
 
-/// Whatever comes, in whatever order: new batches, old ones, gaps, older and newer epochs; in parts, and
-/// whole, as after a deployment that makes a policy need all partitions.
+/// Sends a random mix of new batches, duplicates, sequence gaps and epoch changes. Split and whole batches
+/// are interleaved, as happens when a deployment makes a policy multi-partition.
 #[test]
-fn each_partition_does_what_a_list_of_all_batches_says() {
+fn batch_admission_matches_model() {
     for seed in 0..6 {
         let mut random = SmallRng::seed_from_u64(seed);
-        let (mut bench, mut oracle) = (Bench::new(registry()), Oracle::default());
-        let mut ids = Ids { ring: Ring::new(PARTITIONS), next: 0 };
-        let mut sent: Vec<Sent> = Vec::new();
-        let mut answers: BTreeMap<i64, usize> = BTreeMap::new();
+        let (mut harness, mut oracle) = (Harness::new(registry()), Oracle::default());
+        let mut ids = RecordGenerator { ring: Ring::new(PARTITIONS), next: 0 };
+        let mut sent: Vec<SentBatch> = Vec::new();
+        let mut results: BTreeMap<i64, usize> = BTreeMap::new();
         for step in 0..250 {
             let batch = match sent.len() {
                 count if count > 0 && random.random_ratio(1, 3) => {
-                    // Mostly one of the last.
+                    // Usually resend a recent batch.
                     let back = if random.random_ratio(1, 4) { count } else { count.min(12) };
                     sent[count - 1 - random.random_range(0..back)].clone()
                 }
                 _ => next_batch(&mut random, &mut ids, &sent),
             };
-            let is_whole = random.random_ratio(1, 3);
-            if is_whole {
-                let (answer, expected) =
-                    (bench.ingest("PutAnywhere", Target::All, &batch), oracle.feed_all(&batch));
-                assert_eq!(answer, expected, "seed {seed}, step {step}: {batch:?}");
+            let is_multi_partition = random.random_ratio(1, 3);
+            if is_multi_partition {
+                let (result, expected) =
+                    (harness.ingest("PutAnywhere", Target::All, &batch), oracle.feed_all(&batch));
+                assert_eq!(result, expected, "seed {seed}, step {step}: {batch:?}");
             }
             for partition in 0..PARTITIONS {
-                // Otherwise this one refuses it, or never sees it.
-                if !is_whole && random.random_ratio(7, 8) {
-                    let (answer, expected) = (bench.feed(partition, &batch), oracle.feed(partition, &batch));
+                // Occasionally skip a partition to simulate a lost or rejected part.
+                if !is_multi_partition && random.random_ratio(7, 8) {
+                    let (result, expected) =
+                        (harness.feed(partition, &batch), oracle.feed(partition, &batch));
                     assert_eq!(
-                        answer, expected,
+                        result, expected,
                         "seed {seed}, step {step}, partition {partition}: {batch:?}"
                     );
-                    *answers.entry(answer[0]).or_default() += 1;
+                    *results.entry(result[0]).or_default() += 1;
                 }
-                let done = oracle.carried_out.get(&partition).copied().unwrap_or_default();
+                let done = oracle.applied.get(&partition).copied().unwrap_or_default();
                 if batch.producer >= 0 {
-                    assert_eq!(bench.carried_out(partition), done, "seed {seed}, step {step}: {batch:?}");
+                    assert_eq!(harness.applied(partition), done, "seed {seed}, step {step}: {batch:?}");
                 }
             }
             sent.push(batch);
         }
-        for answer in [NEW, REPEATED, OUT_OF_ORDER, FENCED] {
-            assert!(answers.get(&answer).is_some_and(|&count| count > 5), "seed {seed}: {answers:?}");
+        for result in [NEW, REPEATED, OUT_OF_ORDER, FENCED] {
+            assert!(results.get(&result).is_some_and(|&count| count > 5), "seed {seed}: {results:?}");
         }
     }
 }
 
-/// The producer's next batch, or one that leaves some out, or of another epoch.
-fn next_batch(random: &mut SmallRng, ids: &mut Ids, sent: &[Sent]) -> Sent {
+/// Generates a producer's next batch, occasionally with a sequence gap or a different epoch.
+fn next_batch(random: &mut SmallRng, ids: &mut RecordGenerator, sent: &[SentBatch]) -> SentBatch {
     let (part, producer) = (random.random_range(0..2), random.random_range(0..2));
     let records = ids.records(random);
-    let of_it = |batch: &&Sent| (batch.part, batch.producer) == (part, producer);
-    let Some(epoch) = sent.iter().filter(of_it).map(|batch| batch.epoch).max() else {
-        return Sent { part, producer, epoch: 0, sequence: 0, records };
+    let same_producer = |batch: &&SentBatch| (batch.part, batch.producer) == (part, producer);
+    let Some(epoch) = sent.iter().filter(same_producer).map(|batch| batch.epoch).max() else {
+        return SentBatch { part, producer, epoch: 0, sequence: 0, records };
     };
-    let of_epoch = sent.iter().filter(of_it).filter(|batch| batch.epoch == epoch);
-    let next = of_epoch.map(|batch| batch.sequence + batch.records.len() as i32).max().unwrap_or_default();
+    let same_epoch = sent.iter().filter(same_producer).filter(|batch| batch.epoch == epoch);
+    let next = same_epoch.map(|batch| batch.sequence + batch.records.len() as i32).max().unwrap_or_default();
     match random.random_range(0..20) {
-        0 => Sent { part, producer, epoch: epoch + 1, sequence: 0, records },
-        1 => Sent { part, producer, epoch: epoch + 1, sequence: 3, records },
-        2 if epoch > 0 => Sent { part, producer, epoch: epoch - 1, sequence: next, records },
-        3 => Sent { part, producer, epoch, sequence: next + 1, records },
-        _ => Sent { part, producer, epoch, sequence: next, records },
+        0 => SentBatch { part, producer, epoch: epoch + 1, sequence: 0, records },
+        1 => SentBatch { part, producer, epoch: epoch + 1, sequence: 3, records },
+        2 if epoch > 0 => SentBatch { part, producer, epoch: epoch - 1, sequence: next, records },
+        3 => SentBatch { part, producer, epoch, sequence: next + 1, records },
+        _ => SentBatch { part, producer, epoch, sequence: next, records },
     }
 }
 
-/// Five batches are on their way at once. Any partition may refuse any of them; what is not taken by all is
-/// sent again, in order. In the end each record was carried out once, and offsets follow each other.
+/// The producer keeps five batches in flight and retries, in order, those that any partition rejected. Every
+/// record must be applied exactly once, with consecutive offsets.
 #[test]
-fn a_producer_that_sends_again_has_each_record_done_once() {
+fn retried_batches_are_applied_exactly_once() {
     for seed in 0..6 {
         let mut random = SmallRng::seed_from_u64(100 + seed);
-        let mut bench = Bench::new(registry());
-        let mut ids = Ids { ring: Ring::new(PARTITIONS), next: 0 };
-        let (mut window, mut sequence): (Vec<Sent>, i32) = (Vec::new(), 0);
+        let mut harness = Harness::new(registry());
+        let mut ids = RecordGenerator { ring: Ring::new(PARTITIONS), next: 0 };
+        let (mut window, mut sequence): (Vec<SentBatch>, i32) = (Vec::new(), 0);
         let (mut acknowledged, mut expected) = (0, [0; PARTITIONS as usize]);
-        let mut sent_again = 0;
+        let mut retries = 0;
         while acknowledged < 100 {
-            while window.len() < KNOWN_AGAIN {
+            while window.len() < DEDUP_WINDOW {
                 let records = ids.records(&mut random);
-                let batch = Sent { part: 1, producer: 9, epoch: 0, sequence, records };
+                let batch = SentBatch { part: 1, producer: 9, epoch: 0, sequence, records };
                 sequence += batch.records.len() as i32;
                 window.push(batch);
             }
             let mut done = 0;
-            for (place, batch) in window.iter().enumerate() {
-                let mut taken = true;
+            for (index, batch) in window.iter().enumerate() {
+                let mut accepted = true;
                 for partition in 0..PARTITIONS {
-                    // Not the first of all: of a producer that is not known any number is taken.
+                    // Never drop the first batch: an unknown producer may start at any sequence number.
                     if random.random_ratio(1, 4) && batch.sequence > 0 {
-                        taken = false;
+                        accepted = false;
                         continue;
                     }
-                    let answer = bench.feed(partition, batch);
-                    assert!([NEW, REPEATED, OUT_OF_ORDER].contains(&answer[0]), "{answer:?}");
-                    taken &= answer[0] != OUT_OF_ORDER;
-                    if answer[0] != OUT_OF_ORDER && partition == batch.home() {
-                        assert_eq!(answer[1], i64::from(batch.sequence), "the offset of {batch:?}");
+                    let result = harness.feed(partition, batch);
+                    assert!([NEW, REPEATED, OUT_OF_ORDER].contains(&result[0]), "{result:?}");
+                    accepted &= result[0] != OUT_OF_ORDER;
+                    if result[0] != OUT_OF_ORDER && partition == batch.home() {
+                        assert_eq!(result[1], i64::from(batch.sequence), "wrong offset for {batch:?}");
                     }
                 }
-                // Answers are taken in order; what comes behind a refusal is sent again with it.
-                if taken && place == done {
+                // Acknowledgments are processed in order, so all batches after a rejected one are retried
+                // too.
+                if accepted && index == done {
                     done += 1;
                 }
             }
-            sent_again += window.len() - done;
+            retries += window.len() - done;
             for batch in window.drain(..done) {
                 acknowledged += 1;
                 for record in batch.records.iter().filter(|record| !record.fails) {
                     expected[usize::from(record.partition)] += 1;
                 }
             }
-            // What is not acknowledged may be done in some partitions.
+            // Unacknowledged batches may already be applied in some partitions.
             for partition in 0..PARTITIONS {
-                let left = window.iter().flat_map(|batch| &batch.records);
-                let left =
-                    left.filter(|record| record.partition == partition && !record.fails).count() as i64;
-                let least = expected[usize::from(partition)];
-                let there = bench.carried_out(partition);
+                let unacknowledged = window.iter().flat_map(|batch| &batch.records);
+                let unacknowledged = unacknowledged
+                    .filter(|record| record.partition == partition && !record.fails)
+                    .count() as i64;
+                let minimum = expected[usize::from(partition)];
+                let actual = harness.applied(partition);
                 assert!(
-                    (least..=least + left).contains(&there),
-                    "seed {seed}: {there} of {least} to {left} more"
+                    (minimum..=minimum + unacknowledged).contains(&actual),
+                    "seed {seed}: {actual} records applied, expected {minimum} plus at most {unacknowledged}"
                 );
             }
         }
         for batch in &window {
             for partition in 0..PARTITIONS {
-                assert!([NEW, REPEATED].contains(&bench.feed(partition, batch)[0]), "nothing is refused");
+                assert!(
+                    [NEW, REPEATED].contains(&harness.feed(partition, batch)[0]),
+                    "the final retry was rejected"
+                );
             }
             for record in batch.records.iter().filter(|record| !record.fails) {
                 expected[usize::from(record.partition)] += 1;
             }
         }
-        let there: Vec<i64> = (0..PARTITIONS).map(|partition| bench.carried_out(partition)).collect();
-        assert_eq!(there, expected, "seed {seed}");
-        assert!(sent_again > 100, "seed {seed}: {sent_again}");
+        let actual: Vec<i64> = (0..PARTITIONS).map(|partition| harness.applied(partition)).collect();
+        assert_eq!(actual, expected, "seed {seed}");
+        assert!(retries > 100, "seed {seed}: {retries}");
     }
 }

@@ -10,17 +10,17 @@ fn own_procedure() {
     let mut server = Server::with(&Settings::example("own_procedure"));
     let text = |text: &str| Value::Varchar(text.to_string());
     let redeem = |connection: &mut Connection, code: &str, amount: &str| {
-        let answer = connection.call("Redeem", &[text(code), text(amount)]).unwrap();
-        match answer.is_success() {
-            true => answer.into_first_table().rows[0][0].to_string(),
-            false => answer.status_text.split_whitespace().collect::<Vec<_>>().join(" "),
+        let response = connection.call("Redeem", &[text(code), text(amount)]).unwrap();
+        match response.is_success() {
+            true => response.into_first_table().rows[0][0].to_string(),
+            false => response.status_text.split_whitespace().collect::<Vec<_>>().join(" "),
         }
     };
     let mut connection = server.connect();
     line::succeed(&mut connection, "VOUCHERS.insert", &[text("LATTE-7"), Value::Integer(5)]);
     assert_eq!(redeem(&mut connection, "LATTE-7", "3.5"), "1.500000000000");
     assert!(redeem(&mut connection, "LATTE-7", "2").ends_with("voucher LATTE-7 has 1.50"));
-    assert!(redeem(&mut connection, "MOCHA-1", "1").ends_with("there is no voucher MOCHA-1"));
+    assert!(redeem(&mut connection, "MOCHA-1", "1").ends_with("unknown voucher MOCHA-1"));
     assert!(redeem(&mut connection, "LATTE-7", "0").ends_with("the amount must be positive, not 0.00"));
 
     let body = json!({"parameters": {"code": "LATTE-7", "amount": 1.5}}).to_string();

@@ -31,14 +31,14 @@ fn note(server: &Server, verb: &str, id: u32) -> u16 {
 }
 
 #[test]
-fn a_full_node_answers_retries_and_recovers_by_freeing_memory() {
+fn out_of_memory_node_serves_retries_and_recovers() {
     for remedy in [
         "DELETE FROM ballast WHERE MOD(id, 3) > 0 LIMIT 2000",
         "ALTER TABLE ballast ALTER USING TTL 1 SECONDS ON COLUMN at",
         "DROP TABLE ballast",
     ] {
         let server =
-            Server::with(&Settings { more: "[limits]\nmemory_bytes = '120MiB'", ..Settings::default() });
+            Server::with(&Settings { sections: "[limits]\nmemory_bytes = '120MiB'", ..Settings::default() });
         assert_eq!((sql(&server, BALLAST).status, note(&server, "insert", 1)), (200, 200));
         let mut step = 0;
         wait::until(|| {
@@ -59,17 +59,18 @@ fn a_full_node_answers_retries_and_recovers_by_freeing_memory() {
 }
 
 #[test]
-fn a_node_short_of_disk_accepts_only_deletes_and_compacts_its_files() {
-    let mut server = Server::with(&Settings { more: "[limits]\ndisk_free_bytes = 1", ..Settings::default() });
+fn low_disk_node_accepts_only_deletes_and_compacts() {
+    let mut server =
+        Server::with(&Settings { sections: "[limits]\ndisk_free_bytes = 1", ..Settings::default() });
     assert_eq!((sql(&server, BALLAST).status, note(&server, "insert", 1)), (200, 200));
     (0..5).for_each(|step| assert_eq!(add_ballast(&server, step).status, 200));
     server.kill();
     server.change_config("disk_free_bytes = 1", "disk_free_bytes = '1000000GiB'");
     server.restart();
-    let wait_until_small = |folder: &str| {
-        let files = || std::fs::read_dir(server.data_directory().join(folder)).unwrap().flatten();
+    let wait_until_small = |directory: &str| {
+        let files = || std::fs::read_dir(server.data_directory().join(directory)).unwrap().flatten();
         let bytes = || files().filter_map(|file| Some(file.metadata().ok()?.len())).sum::<u64>();
-        wait::until(|| (bytes() < 1 << 20).then_some(())).expect(folder);
+        wait::until(|| (bytes() < 1 << 20).then_some(())).expect(directory);
     };
     wait_until_small("log");
     for write in [

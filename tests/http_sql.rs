@@ -1,4 +1,4 @@
-//! `POST /api/v1/sql` in JSON and CSV and for dashboards, and `POST /mcp`.
+//! SQL over HTTP: `POST /api/v1/sql` with JSON and CSV results and stale reads, and the MCP endpoint.
 
 use crate::support::{
     Server, Settings, http,
@@ -13,30 +13,30 @@ fn post(server: &Server, path: &str, accept: &str, body: &Json) -> http::Reply {
     http::post_with(server.http, path, &headers, &body.to_string()).unwrap()
 }
 
-fn ask(server: &Server, body: &Json) -> http::Reply {
+fn post_sql(server: &Server, body: &Json) -> http::Reply {
     post(server, "/api/v1/sql", "*/*", body)
 }
 
 #[test]
-fn sql_is_answered_over_http_and_to_assistants() {
+fn sql_over_http_and_mcp() {
     let server = Server::with(&settings(String::new()));
-    let changes = ask(&server, &json!({ "sql": TWO_THINGS })).json();
+    let changes = post_sql(&server, &json!({ "sql": TWO_THINGS })).json();
     assert_eq!(changes["results"], json!([{ "changed_rows": 1 }, { "changed_rows": 1 }]));
     json_and_csv(&server);
-    refusals(&server);
+    error_responses(&server);
     mcp(&server);
     assert_eq!(sql(&mut server.connect(), "SELECT COUNT(*) FROM things"), [[Value::BigInt(2)]]);
 }
 
 fn json_and_csv(server: &Server) {
     let all = json!({ "sql": "SELECT * FROM things WHERE id <= ? AND ? = 'x' ORDER BY id", "parameters": [2, "x"] });
-    let answer = ask(server, &all).json();
-    let result = &answer["results"][0];
+    let response = post_sql(server, &all).json();
+    let result = &response["results"][0];
     assert_eq!(result["columns"][5], json!({ "name": "exact", "type": "DECIMAL" }));
     let big = 9_007_199_254_740_993_i64;
     let first = json!([1, -127, 300, big, 0.5, "-1.250000000000", "Zürich, \"HB\"", "00FF", 1_000_005]);
     assert_eq!(result["rows"], json!([first, [2, null, null, null, null, null, null, null, null]]));
-    assert!(answer["age_ms"].is_u64(), "{answer}");
+    assert!(response["age_ms"].is_u64(), "{response}");
     let csv = "id,tiny,small,big,ratio,exact,words,octets,moment\r\n1,-127,300,9007199254740993,0.5,-1.250000000000,\
                \"Zürich, \"\"HB\"\"\",00FF,1970-01-01 00:00:01.000005\r\n2,,,,,,,,\r\n";
     assert_eq!(post(server, "/api/v1/sql", "application/json;q=0.5, text/csv", &all).body, csv);
@@ -45,30 +45,31 @@ fn json_and_csv(server: &Server) {
     assert_eq!(post(server, "/api/v1/sql?format=csv", "application/json", &all).body, csv);
 }
 
-fn refusals(server: &Server) {
-    let reply = ask(server, &json!({ "sql": "SELECT id,\n  nothing FROM things" }));
+fn error_responses(server: &Server) {
+    let reply = post_sql(server, &json!({ "sql": "SELECT id,\n  nothing FROM things" }));
     let error = &reply.json()["error"];
     assert_eq!((reply.status, &error["code"]), (422, &"unknown_column".into()), "{error}");
     assert_eq!((&error["line"], &error["column"]), (&2.into(), &3.into()), "{error}");
     let delete = json!({ "sql": "DELETE FROM things" });
     assert_eq!(post(server, "/api/v1/sql", "image/png", &delete).status, 406);
     assert_eq!(post(server, "/api/v1/sql?format=xml", "*/*", &delete).status, 400);
-    assert_eq!(ask(server, &json!({ "sql": "DELETE FROM things", "read_only": true })).status, 422);
-    assert_eq!(ask(server, &json!({ "sql": "INSERT INTO things (id) VALUES (1)" })).status, 409);
-    let reply = ask(server, &json!({ "sql": "SELECT ?", "parameters": [{}] }));
+    assert_eq!(post_sql(server, &json!({ "sql": "DELETE FROM things", "read_only": true })).status, 422);
+    assert_eq!(post_sql(server, &json!({ "sql": "INSERT INTO things (id) VALUES (1)" })).status, 409);
+    let reply = post_sql(server, &json!({ "sql": "SELECT ?", "parameters": [{}] }));
     assert_eq!(reply.json()["error"]["parameter"], "parameters[0]");
 }
 
 fn mcp(server: &Server) {
     let send = |message: Json| post(server, "/mcp", "application/json, text/event-stream", &message);
     let request = |method: &str, params: Json| {
-        let answer = send(json!({ "jsonrpc": "2.0", "id": "a", "method": method, "params": params })).json();
-        assert_eq!(answer["id"], "a");
-        answer
+        let response =
+            send(json!({ "jsonrpc": "2.0", "id": "a", "method": method, "params": params })).json();
+        assert_eq!(response["id"], "a");
+        response
     };
     for (offer, version) in [("2025-06-18", "2025-06-18"), ("2099-01-01", "2025-11-25")] {
-        let answer = request("initialize", json!({ "protocolVersion": offer }));
-        assert_eq!(answer["result"]["protocolVersion"], version);
+        let response = request("initialize", json!({ "protocolVersion": offer }));
+        assert_eq!(response["result"]["protocolVersion"], version);
     }
     assert_eq!(send(json!({ "jsonrpc": "2.0", "method": "notifications/initialized" })).status, 202);
     assert_eq!(send(json!([])).status, 400);
@@ -98,10 +99,10 @@ fn mcp(server: &Server) {
     }
 }
 
-/// The history is long enough to be frozen in slices. In the second half its rows move, by updates and late
-/// insertions, and the query has to take another way.
+/// The history table is large enough to be scanned in slices. In the second pass, updates and out-of-order
+/// inserts move rows, which forces the query to use its fallback strategy.
 #[test]
-fn a_dashboard_counts_each_row_of_a_long_history_once_while_it_changes() {
+fn stale_query_counts_rows_once_during_concurrent_writes() {
     let server = Server::with(&Settings { partitions: 1, ..Settings::default() });
     let sql = |connection: &mut _, text: &str| line::succeed(connection, "@AdHoc", &[text.into()]);
     let mut connection = server.connect();
@@ -119,12 +120,13 @@ fn a_dashboard_counts_each_row_of_a_long_history_once_while_it_changes() {
         std::thread::scope(|scope| {
             let dashboard = scope.spawn(|| {
                 let query = json!({"sql": "SELECT SUM(old) FROM visits", "allow_stale": true});
-                // A walk has a low priority, so on a busy machine it may run out of time.
-                let answers = (0..30).map(|_| ask(&server, &query).body);
-                let answers: Vec<_> = answers.filter(|body| !body.contains("\"timeout\"")).take(3).collect();
+                // Scans run at low priority, so they may time out on a busy machine.
+                let responses = (0..30).map(|_| post_sql(&server, &query).body);
+                let responses: Vec<_> =
+                    responses.filter(|body| !body.contains("\"timeout\"")).take(3).collect();
                 assert!(
-                    !answers.is_empty() && answers.iter().all(|body| body.contains("[[250000]]")),
-                    "{answers:?}"
+                    !responses.is_empty() && responses.iter().all(|body| body.contains("[[250000]]")),
+                    "{responses:?}"
                 );
             });
             for round in (0..300).take_while(|_| !dashboard.is_finished()) {

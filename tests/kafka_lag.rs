@@ -1,4 +1,4 @@
-//! How far consumer groups lag, as `/metrics` tells it by the names of Kafka's exporters.
+//! Consumer group lag in `/metrics`, which uses the same metric names as common Kafka exporters.
 
 use crate::support::{
     Server, http,
@@ -17,17 +17,17 @@ use tollgate_protocol::kafka::{
     records::Compression,
 };
 
-/// Samples whose names begin so.
+/// Returns the metric samples whose names start with `prefix`.
 fn samples(server: &Server, prefix: &str) -> BTreeMap<String, i64> {
-    let text = http::get(server.http, "/metrics").expect("an answer").body;
+    let text = http::get(server.http, "/metrics").expect("the server responds").body;
     let samples = text.lines().filter(|line| line.starts_with(prefix)).map(|line| {
-        let (series, value) = line.rsplit_once(' ').expect("a value");
+        let (series, value) = line.rsplit_once(' ').expect("the sample has a value");
         (series.to_string(), value.parse().expect("an integer"))
     });
     samples.collect()
 }
 
-fn make(client: &mut KafkaClient, name: &str, num_partitions: i32) {
+fn create_topic(client: &mut KafkaClient, name: &str, num_partitions: i32) {
     let topic = CreatableTopic {
         name: name.to_string(),
         num_partitions,
@@ -35,10 +35,10 @@ fn make(client: &mut KafkaClient, name: &str, num_partitions: i32) {
         ..CreatableTopic::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
-    let Response::CreateTopics(made) = client.ask(5, &Request::CreateTopics(request)) else {
-        panic!("another answer")
+    let Response::CreateTopics(created) = client.request(5, &Request::CreateTopics(request)) else {
+        panic!("unexpected response type")
     };
-    assert_eq!(made.topics[0].error, ErrorCode::None);
+    assert_eq!(created.topics[0].error, ErrorCode::None);
 }
 
 const LAG: &str = "kafka_consumergroup_lag{";
@@ -47,11 +47,11 @@ const MEMBERS: &str = "kafka_consumergroup_members{";
 const END: &str = "kafka_topic_partition_current_offset{";
 
 #[test]
-fn is_what_groups_have_not_read() {
+fn reports_lag_offsets_and_members() {
     let mut server = Server::start();
     let mut client = KafkaClient::connect(&server);
     assert_eq!(samples(&server, "kafka_consumergroup"), BTreeMap::new());
-    make(&mut client, "plain", 2);
+    create_topic(&mut client, "plain", 2);
     let values: Vec<String> = (0..5).map(|n| n.to_string()).collect();
     client.produce("plain", 1, batch(&values, Compression::None, None).into());
     client.commit("readers", "plain", &[(0, 0), (1, 2)]);
@@ -66,40 +66,43 @@ fn is_what_groups_have_not_read() {
         protocols: vec![JoinGroupRequestProtocol { name: "range".to_string(), ..Default::default() }],
         ..JoinGroupRequest::default()
     };
-    let Response::JoinGroup(joined) = client.ask(3, &Request::JoinGroup(join)) else {
-        panic!("another answer")
+    let Response::JoinGroup(joined) = client.request(3, &Request::JoinGroup(join)) else {
+        panic!("unexpected response type")
     };
-    // A member is kept once its generation has begun.
+    // Membership is persisted only after SyncGroup.
     let sync = SyncGroupRequest {
         group_id: "members".to_string(),
         generation_id: joined.generation_id,
         member_id: joined.member_id,
         ..SyncGroupRequest::default()
     };
-    let Response::SyncGroup(synced) = client.ask(3, &Request::SyncGroup(sync)) else {
-        panic!("another answer")
+    let Response::SyncGroup(synced) = client.request(3, &Request::SyncGroup(sync)) else {
+        panic!("unexpected response type")
     };
     assert_eq!((joined.error, synced.error), (ErrorCode::None, ErrorCode::None));
 
-    // It is the same after a restart, before anybody has read or written.
+    // The metrics must be correct immediately after a restart, before any client connects.
     for restarts in 0..2 {
         let plain = |group: &str, part: i32, value: i64| {
             (format!("consumergroup=\"{group}\",topic=\"plain\",partition=\"{part}\"}}"), value)
         };
         let fraud = "consumergroup=\"wild\",topic=\"FRAUD\",partition=\"3\"}".to_string();
         let escaped = "a \\\"b\\\"\\\\\\nc";
-        let of = |name: &str, expected: &[(String, i64)]| {
+        let assert_samples = |name: &str, expected: &[(String, i64)]| {
             let expected = expected.iter().map(|(labels, value)| (format!("{name}{labels}"), *value));
             assert_eq!(samples(&server, name), expected.collect(), "after {restarts} restarts");
         };
         let lags = [plain("readers", 0, 0), plain("readers", 1, 3), plain(escaped, 1, 0)];
-        of(LAG, &[&lags[..], &[plain("wild", 0, 0), plain("wild", 1, 0), (fraud.clone(), 0)]].concat());
+        assert_samples(
+            LAG,
+            &[&lags[..], &[plain("wild", 0, 0), plain("wild", 1, 0), (fraud.clone(), 0)]].concat(),
+        );
         let read = [plain("readers", 0, 0), plain("readers", 1, 2), plain(escaped, 1, 5)];
         let wild = [plain("wild", 0, i64::MIN + 1), plain("wild", 1, i64::MAX), (fraud, 0)];
-        of(CURRENT, &[&read[..], &wild].concat());
+        assert_samples(CURRENT, &[&read[..], &wild].concat());
         let members = [("members", 1), ("readers", 0), ("wild", 0), (escaped, 0)];
         let members = members.map(|(group, count)| (format!("consumergroup=\"{group}\"}}"), count));
-        of(MEMBERS, &members);
+        assert_samples(MEMBERS, &members);
         let ends = samples(&server, END);
         assert_eq!(ends.get(&format!("{END}topic=\"plain\",partition=\"0\"}}")), Some(&0));
         assert_eq!(ends.get(&format!("{END}topic=\"plain\",partition=\"1\"}}")), Some(&5));
@@ -110,26 +113,26 @@ fn is_what_groups_have_not_read() {
 
     let mut client = KafkaClient::connect(&server);
     let request = DeleteTopicsRequest { topic_names: vec!["plain".to_string()], ..Default::default() };
-    client.ask(3, &Request::DeleteTopics(request));
-    assert_eq!(samples(&server, LAG).len(), 1, "what is read of a topic that is gone is not told");
+    client.request(3, &Request::DeleteTopics(request));
+    assert_eq!(samples(&server, LAG).len(), 1, "a deleted topic must not report lag");
 }
 
 #[test]
-fn is_bounded_and_the_rest_counted() {
-    const FACTS_MAX: usize = 10_000;
+fn series_are_limited_and_omissions_counted() {
+    const SERIES_MAX: usize = 10_000;
     const PARTITIONS: i32 = 1000;
     const GROUPS: usize = 11;
     let server = Server::start();
     let mut client = KafkaClient::connect(&server);
-    make(&mut client, "wide", PARTITIONS);
+    create_topic(&mut client, "wide", PARTITIONS);
     let offsets: Vec<(i32, i64)> = (0..PARTITIONS).map(|part| (part, 0)).collect();
     for group in 0..GROUPS {
         client.commit(&format!("group {group}"), "wide", &offsets);
     }
-    // A partition that is busy may be late once.
+    // Retry, because a busy partition may miss a scrape.
     let lags = wait::until(|| Some(samples(&server, LAG)).filter(|lags| !lags.is_empty()));
-    assert_eq!(lags.map(|lags| lags.len()), Some(FACTS_MAX));
+    assert_eq!(lags.map(|lags| lags.len()), Some(SERIES_MAX));
     let all = GROUPS * PARTITIONS as usize + GROUPS + samples(&server, END).len();
-    let left_out = samples(&server, "tollgate_kafka_facts_left_out")["tollgate_kafka_facts_left_out"];
-    assert!(left_out >= (all - FACTS_MAX) as i64 + i64::from(PARTITIONS), "{left_out}");
+    let omitted = samples(&server, "tollgate_kafka_facts_left_out")["tollgate_kafka_facts_left_out"];
+    assert!(omitted >= (all - SERIES_MAX) as i64 + i64::from(PARTITIONS), "{omitted}");
 }

@@ -1,4 +1,5 @@
-//! What Kafka's clients are answered, request by request, where it was once not what Apache Kafka answers.
+//! Request-level regression tests for cases in which the Kafka port once behaved differently from Apache
+//! Kafka.
 
 use crate::support::{
     Server, http,
@@ -29,19 +30,19 @@ use tollgate_protocol::kafka::{
 };
 use tollgate_schema::value::Value;
 
-/// Of Fetch: the last one that names topics.
+/// The last Fetch version that identifies topics by name.
 const FETCH_VERSION: i16 = 12;
 
-macro_rules! ask {
+macro_rules! send {
     ($client:expr, $version:literal, $api:ident, $request:expr) => {
-        match $client.ask($version, &Request::$api($request)) {
+        match $client.request($version, &Request::$api($request)) {
             Response::$api(response) => response,
-            other => panic!("another answer: {other:?}"),
+            other => panic!("unexpected response: {other:?}"),
         }
     };
 }
 
-fn make(client: &mut KafkaClient, name: &str, configs: &[(&str, &str)]) {
+fn create_topic(client: &mut KafkaClient, name: &str, configs: &[(&str, &str)]) {
     let config = |&(name, value): &(&str, &str)| CreatableTopicConfig {
         name: name.to_string(),
         value: Some(value.to_string()),
@@ -54,7 +55,7 @@ fn make(client: &mut KafkaClient, name: &str, configs: &[(&str, &str)]) {
         ..CreatableTopic::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
-    assert_eq!(ask!(client, 5, CreateTopics, request).topics[0].error, ErrorCode::None);
+    assert_eq!(send!(client, 5, CreateTopics, request).topics[0].error, ErrorCode::None);
 }
 
 #[test]
@@ -62,7 +63,7 @@ fn metadata_finds_topics_by_id_when_their_names_are_empty() {
     let server = Server::start();
     let mut client = KafkaClient::connect(&server);
     let mut describe = |topics| {
-        let response = ask!(client, 12, Metadata, MetadataRequest { topics, ..MetadataRequest::default() });
+        let response = send!(client, 12, Metadata, MetadataRequest { topics, ..MetadataRequest::default() });
         Vec::from_iter(response.topics.into_iter().map(|topic| (topic.name, topic.topic_id)))
     };
     let all = describe(None);
@@ -71,7 +72,7 @@ fn metadata_finds_topics_by_id_when_their_names_are_empty() {
     assert_eq!(describe(Some(by_id.collect())), all);
 }
 
-/// Waits up to `max_wait_ms` for a record of any partition, from its beginning on.
+/// Builds a request that fetches every partition from offset 0 and waits up to `max_wait_ms` for a record.
 fn fetch(topic: &str, partitions: i32, max_wait_ms: i32) -> Request {
     let partition =
         |partition| FetchPartition { partition, partition_max_bytes: 1 << 20, ..FetchPartition::default() };
@@ -81,39 +82,42 @@ fn fetch(topic: &str, partitions: i32, max_wait_ms: i32) -> Request {
 }
 
 fn fetched(response: Response) -> Vec<PartitionData> {
-    let Response::Fetch(mut response) = response else { panic!("another answer: {response:?}") };
+    let Response::Fetch(mut response) = response else { panic!("unexpected response: {response:?}") };
     response.responses.swap_remove(0).partitions
 }
 
 fn batches(partition: &PartitionData) -> Vec<Batch> {
-    Batches::new(Bytes::from(partition.records.0.concat())).map(|batch| batch.expect("a batch")).collect()
+    Batches::new(Bytes::from(partition.records.0.concat())).map(|batch| batch.expect("valid batch")).collect()
 }
 
-/// Nobody but the partition that wrote them knows of dead letters; a reader that waits for them has them at
-/// once, not when its time is over.
+/// Writing a dead letter must wake a waiting fetch immediately, rather than leave it to time out.
 #[test]
-fn a_reader_that_waits_for_dead_letters_gets_them() {
+fn dead_letter_wakes_waiting_fetch() {
     let server = Server::start();
     let (mut reader, mut producer) = (KafkaClient::connect(&server), KafkaClient::connect(&server));
     let partitions = i32::from(server.partitions);
-    assert_eq!(fetched(reader.ask(FETCH_VERSION, &fetch("RECHARGE.errors", partitions, 0))).len(), 4);
-    let until_doomsday = kafka_client::frame(FETCH_VERSION, &fetch("RECHARGE.errors", partitions, i32::MAX));
+    assert_eq!(fetched(reader.request(FETCH_VERSION, &fetch("RECHARGE.errors", partitions, 0))).len(), 4);
+    let long_poll = kafka_client::frame(FETCH_VERSION, &fetch("RECHARGE.errors", partitions, i32::MAX));
     let start = wait::now();
-    reader.socket.write_all(&until_doomsday).expect("the server reads");
-    let answer =
+    reader.socket.write_all(&long_poll).expect("the write succeeds");
+    let response =
         producer.produce("RECHARGE", 2, batch(&["no number,1,1".into()], Compression::None, None).into());
-    assert_eq!(answer.error, ErrorCode::None);
-    let answer = reader.answer(fetch("", 0, 0).api(), FETCH_VERSION).expect("an answer");
-    let letters: usize = fetched(answer).iter().map(|partition| batches(partition).len()).sum();
-    assert_eq!(letters, 1);
-    assert!(start.elapsed().as_secs() < 30, "it was told, and did not look when its time was over");
-    let metrics = http::get(server.http, "/metrics").expect("an answer").body;
+    assert_eq!(response.error, ErrorCode::None);
+    let response = reader.receive(fetch("", 0, 0).api(), FETCH_VERSION).expect("the server responds");
+    let dead_letters: usize = fetched(response).iter().map(|partition| batches(partition).len()).sum();
+    assert_eq!(dead_letters, 1);
+    assert!(start.elapsed().as_secs() < 30, "the fetch timed out instead of being woken");
+    let metrics = http::get(server.http, "/metrics").expect("the server responds").body;
     let ends = metrics.lines().filter(|line| line.contains("_current_offset{topic=\"RECHARGE.errors\""));
-    assert_eq!(ends.filter(|line| line.ends_with(" 1")).count(), 1, "one partition has one");
+    assert_eq!(
+        ends.filter(|line| line.ends_with(" 1")).count(),
+        1,
+        "expected a dead letter in exactly one partition"
+    );
 }
 
 #[test]
-fn records_and_dead_letters_go_with_a_dropped_topic() {
+fn drop_topic_deletes_records_and_dead_letters() {
     let mut server = Server::start();
     let sql = |server: &Server, text: &str| line::succeed(&mut server.connect(), "@AdHoc", &[text.into()]);
     let topics = "CREATE OPAQUE PARTITIONED TOPIC plain; CREATE TOPIC calls EXECUTE PROCEDURE RechargeCard";
@@ -122,12 +126,12 @@ fn records_and_dead_letters_go_with_a_dropped_topic() {
         KafkaClient::connect(server).produce(topic, 0, records.into()).base_offset
     };
     let first = |server: &Server, topic| {
-        let answer = KafkaClient::connect(server).ask(FETCH_VERSION, &fetch(topic, 1, 0));
-        fetched(answer).iter().map(|partition| (partition.error, batches(partition).len())).next().unwrap()
+        let response = KafkaClient::connect(server).request(FETCH_VERSION, &fetch(topic, 1, 0));
+        fetched(response).iter().map(|partition| (partition.error, batches(partition).len())).next().unwrap()
     };
     let bytes = |server: &Server| {
         let request = DescribeLogDirsRequest { topics: None };
-        let directory = ask!(KafkaClient::connect(server), 2, DescribeLogDirs, request).results.remove(0);
+        let directory = send!(KafkaClient::connect(server), 2, DescribeLogDirs, request).results.remove(0);
         directory.topics.iter().flat_map(|topic| &topic.partitions).map(|log| log.partition_size).sum::<i64>()
     };
     sql(&server, topics);
@@ -140,46 +144,50 @@ fn records_and_dead_letters_go_with_a_dropped_topic() {
     sql(&server, topics);
     let gone = (ErrorCode::OffsetOutOfRange, 0);
     assert_eq!([first(&server, "plain"), first(&server, "calls.errors")], [gone; 2]);
-    wait::until(|| (bytes(&server) == 0).then_some(())).expect("their memory is freed");
-    assert_eq!(produce(&server, "plain"), 1, "offsets go on");
+    wait::until(|| (bytes(&server) == 0).then_some(())).expect("the records' memory is freed");
+    assert_eq!(produce(&server, "plain"), 1, "offsets must continue in a recreated topic");
     sql(&server, &format!("DROP TOPIC Plain; DROP TOPIC calls; {topics}"));
     let mut request = fetch("plain", 1, 0);
     if let Request::Fetch(request) = &mut request {
         request.topics[0].partitions[0].fetch_offset = 1;
     }
-    let answer = fetched(KafkaClient::connect(&server).ask(FETCH_VERSION, &request));
-    assert_eq!(answer[0].error, ErrorCode::OffsetOutOfRange, "one that is made anew at once is empty, too");
+    let response = fetched(KafkaClient::connect(&server).request(FETCH_VERSION, &request));
+    assert_eq!(
+        response[0].error,
+        ErrorCode::OffsetOutOfRange,
+        "a topic dropped and recreated in one call must be empty"
+    );
 }
 
 fn commit(client: &mut KafkaClient, group: &str, topic: &str, committed_offset: i64) {
     let partitions = vec![OffsetCommitRequestPartition { committed_offset, ..Default::default() }];
     let topics = vec![OffsetCommitRequestTopic { name: topic.to_string(), partitions }];
     let request = OffsetCommitRequest { group_id: group.to_string(), topics, ..Default::default() };
-    assert_eq!(ask!(client, 5, OffsetCommit, request).topics[0].partitions[0].error, ErrorCode::None);
+    assert_eq!(send!(client, 5, OffsetCommit, request).topics[0].partitions[0].error, ErrorCode::None);
 }
 
-/// Topics and offsets of all that a group has read.
-fn read(client: &mut KafkaClient, group: &str) -> Vec<(String, i64)> {
+/// Returns a group's committed offset for each topic.
+fn committed_offsets(client: &mut KafkaClient, group: &str) -> Vec<(String, i64)> {
     let request = OffsetFetchRequest { group_id: group.to_string(), topics: None, ..Default::default() };
-    let topics = ask!(client, 5, OffsetFetch, request).topics;
+    let topics = send!(client, 5, OffsetFetch, request).topics;
     topics.into_iter().map(|topic| (topic.name, topic.partitions[0].committed_offset)).collect()
 }
 
 #[test]
-fn what_groups_have_read_goes_with_its_topic() {
+fn delete_topic_deletes_committed_offsets() {
     let server = Server::start();
     let mut client = KafkaClient::connect(&server);
-    make(&mut client, "again", &[]);
+    create_topic(&mut client, "again", &[]);
     commit(&mut client, "g", "again", 10);
     commit(&mut client, "g", "FRAUD", 3);
     let request = DeleteTopicsRequest { topic_names: vec!["again".to_string()], ..Default::default() };
-    assert_eq!(ask!(client, 3, DeleteTopics, request).responses[0].error, ErrorCode::None);
-    make(&mut client, "again", &[]);
-    assert_eq!(read(&mut client, "g"), [("FRAUD".to_string(), 3)]);
+    assert_eq!(send!(client, 3, DeleteTopics, request).responses[0].error, ErrorCode::None);
+    create_topic(&mut client, "again", &[]);
+    assert_eq!(committed_offsets(&mut client, "g"), [("FRAUD".to_string(), 3)]);
 }
 
 #[test]
-fn offsets_are_not_deleted_under_members() {
+fn offset_delete_rejects_subscribed_topics() {
     let server = Server::start();
     let mut client = KafkaClient::connect(&server);
     commit(&mut client, "g", "FRAUD", 3);
@@ -193,56 +201,56 @@ fn offsets_are_not_deleted_under_members() {
         protocols: vec![JoinGroupRequestProtocol { name: "range".to_string(), metadata }],
         ..JoinGroupRequest::default()
     };
-    let joined = ask!(client, 3, JoinGroup, join);
+    let joined = send!(client, 3, JoinGroup, join);
     let sync = SyncGroupRequest {
         group_id: "g".to_string(),
         generation_id: joined.generation_id,
         member_id: joined.member_id,
         ..SyncGroupRequest::default()
     };
-    assert_eq!(ask!(client, 3, SyncGroup, sync).error, ErrorCode::None);
+    assert_eq!(send!(client, 3, SyncGroup, sync).error, ErrorCode::None);
     let topic = |name: &str| OffsetDeleteRequestTopic {
         name: name.to_string(),
         partitions: vec![OffsetDeleteRequestPartition { partition_index: 0 }],
     };
     let topics = ["FRAUD", "TRIPS", "nowhere"].map(topic).to_vec();
     let request = OffsetDeleteRequest { group_id: "g".to_string(), topics };
-    let deleted = ask!(client, 0, OffsetDelete, request.clone());
+    let deleted = send!(client, 0, OffsetDelete, request.clone());
     let errors: Vec<_> = deleted.topics.iter().map(|topic| topic.partitions[0].error).collect();
-    let [wanted, gone, unknown] =
+    let [subscribed, gone, unknown] =
         [ErrorCode::GroupSubscribedToTopic, ErrorCode::None, ErrorCode::UnknownTopicOrPartition];
-    assert_eq!((deleted.error, errors), (ErrorCode::None, vec![wanted, gone, unknown]));
-    assert_eq!(read(&mut client, "g"), [("FRAUD".to_string(), 3)]);
-    let nobody = OffsetDeleteRequest { group_id: "nobody".to_string(), ..request };
-    assert_eq!(ask!(client, 0, OffsetDelete, nobody).error, ErrorCode::GroupIdNotFound);
+    assert_eq!((deleted.error, errors), (ErrorCode::None, vec![subscribed, gone, unknown]));
+    assert_eq!(committed_offsets(&mut client, "g"), [("FRAUD".to_string(), 3)]);
+    let unknown_group = OffsetDeleteRequest { group_id: "nobody".to_string(), ..request };
+    assert_eq!(send!(client, 0, OffsetDelete, unknown_group).error, ErrorCode::GroupIdNotFound);
 }
 
-/// The first offset of that time or later, and its time.
-fn find(client: &mut KafkaClient, topic: &str, timestamp: i64) -> (i64, i64) {
+/// Returns the offset and timestamp of the first record at or after `timestamp`.
+fn offset_for_timestamp(client: &mut KafkaClient, topic: &str, timestamp: i64) -> (i64, i64) {
     let partitions = vec![ListOffsetsPartition { timestamp, ..ListOffsetsPartition::default() }];
     let topics = vec![ListOffsetsTopic { name: topic.to_string(), partitions }];
-    let answer = ask!(client, 2, ListOffsets, ListOffsetsRequest { topics, ..Default::default() });
-    (answer.topics[0].partitions[0].offset, answer.topics[0].partitions[0].timestamp)
+    let response = send!(client, 2, ListOffsets, ListOffsetsRequest { topics, ..Default::default() });
+    (response.topics[0].partitions[0].offset, response.topics[0].partitions[0].timestamp)
 }
 
 #[test]
-fn a_topic_may_count_the_time_of_the_append() {
+fn log_append_time_overrides_producer_timestamps() {
     const TYPE: &str = "message.timestamp.type";
-    /// What every record of these tests says.
+    /// The producer timestamp of every test record.
     const SENT_MS: i64 = 1_000;
     let server = Server::start();
     let mut client = KafkaClient::connect(&server);
-    make(&mut client, "timed", &[(TYPE, "LogAppendTime")]);
+    create_topic(&mut client, "timed", &[(TYPE, "LogAppendTime")]);
     let records = || Bytes::from(batch(&["a".into(), "b".into()], Compression::None, None));
-    let answer = client.produce("timed", 0, records());
-    let appended_ms = answer.log_append_time_ms;
-    assert!(appended_ms > 1_700_000_000_000, "{answer:?}");
-    let all = fetched(client.ask(FETCH_VERSION, &fetch("timed", 1, 0)));
+    let response = client.produce("timed", 0, records());
+    let appended_ms = response.log_append_time_ms;
+    assert!(appended_ms > 1_700_000_000_000, "{response:?}");
+    let all = fetched(client.request(FETCH_VERSION, &fetch("timed", 1, 0)));
     let read = &batches(&all[0])[0];
     assert!(read.head.is_log_append_time());
     assert_eq!(read.head.max_timestamp_ms, appended_ms);
-    assert_eq!(find(&mut client, "timed", SENT_MS + 1), (0, appended_ms));
-    assert_eq!(find(&mut client, "timed", appended_ms + 1), (-1, -1));
+    assert_eq!(offset_for_timestamp(&mut client, "timed", SENT_MS + 1), (0, appended_ms));
+    assert_eq!(offset_for_timestamp(&mut client, "timed", appended_ms + 1), (-1, -1));
 
     let config = AlterableConfig {
         name: TYPE.to_string(),
@@ -252,9 +260,9 @@ fn a_topic_may_count_the_time_of_the_append() {
     let resource =
         AlterConfigsResource { resource_type: 2, resource_name: "timed".to_string(), configs: vec![config] };
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-    assert_eq!(ask!(client, 0, IncrementalAlterConfigs, request).responses[0].error, ErrorCode::None);
+    assert_eq!(send!(client, 0, IncrementalAlterConfigs, request).responses[0].error, ErrorCode::None);
     assert_eq!(client.produce("timed", 0, records()).log_append_time_ms, -1);
-    let all = fetched(client.ask(FETCH_VERSION, &fetch("timed", 1, 0)));
+    let all = fetched(client.request(FETCH_VERSION, &fetch("timed", 1, 0)));
     let times: Vec<i64> = batches(&all[0]).iter().map(|batch| batch.head.time_ms(0)).collect();
     assert_eq!(times, [appended_ms, SENT_MS]);
 }
@@ -268,7 +276,7 @@ fn future_timestamps_are_rejected_unless_the_topic_allows_or_replaces_them() {
         ("replaced", ("message.timestamp.type", "LogAppendTime"), ErrorCode::None),
         ("allowed", ("message.timestamp.after.max.ms", "9223372036854775807"), ErrorCode::None),
     ] {
-        make(&mut client, topic, &[setting]);
+        create_topic(&mut client, topic, &[setting]);
         let mut writer = BatchWriter::new();
         writer.push(&NewRecord { timestamp_ms: 1_700_000_000_000_000, ..NewRecord::default() });
         let records = writer.finish(Compression::None, None).unwrap().to_vec();
@@ -276,37 +284,37 @@ fn future_timestamps_are_rejected_unless_the_topic_allows_or_replaces_them() {
     }
 }
 
-/// A consumer of the newer protocol whose heartbeat is not listed waits for ever; one that is refused ends.
+/// A KIP-848 consumer hangs if ConsumerGroupHeartbeat is not advertised, so the server advertises the API and
+/// rejects the request.
 #[test]
-fn the_newer_group_protocol_is_refused_at_once() {
+fn kip_848_group_protocol_is_rejected_immediately() {
     let server = Server::start();
     let mut client = KafkaClient::connect(&server);
-    let versions = ask!(client, 3, ApiVersions, ApiVersionsRequest::default());
+    let versions = send!(client, 3, ApiVersions, ApiVersionsRequest::default());
     assert!(versions.api_keys.iter().any(|api| api.api_key == 68));
     let request = ConsumerGroupHeartbeatRequest { group_id: "next".to_string(), ..Default::default() };
-    let answer = ask!(client, 1, ConsumerGroupHeartbeat, request);
-    assert_eq!(answer.error, ErrorCode::UnsupportedVersion);
-    assert!(answer.error_message.is_some_and(|text| text.contains("group.protocol=classic")));
+    let response = send!(client, 1, ConsumerGroupHeartbeat, request);
+    assert_eq!(response.error, ErrorCode::UnsupportedVersion);
+    assert!(response.error_message.is_some_and(|text| text.contains("group.protocol=classic")));
 }
 
 #[test]
-fn whoever_is_cut_off_is_told_of_in_the_log() {
-    /// How a client begins that speaks TLS.
-    const HELLO: &[u8] = b"\x16\x03\x01\x02\x00\x01";
+fn rejected_connections_are_logged_and_counted() {
+    const TLS_CLIENT_HELLO: &[u8] = b"\x16\x03\x01\x02\x00\x01";
     let server = Server::start();
     let ports = [
-        ("kafka", server.kafka, "unreadable", "begins with TLS"),
+        ("kafka", server.kafka, "unreadable", "the client is using TLS"),
         ("volt", server.volt, "login", "malformed login"),
     ];
     for (name, address, reason, detail) in ports {
-        let mut stranger = KafkaClient::open(address).expect("the server listens");
-        let peer = stranger.socket.local_addr().expect("an address").to_string();
-        stranger.socket.write_all(HELLO).expect("the server reads");
-        assert!(stranger.is_closed_by_server());
+        let mut client = KafkaClient::open(address).expect("the server accepts connections");
+        let peer = client.socket.local_addr().expect("valid address").to_string();
+        client.socket.write_all(TLS_CLIENT_HELLO).expect("the write succeeds");
+        assert!(client.is_closed_by_server());
         let line = wait::until(|| server.log().lines().find(|line| line.contains(&peer)).map(str::to_string));
-        let line = line.expect("a line with the stranger's address");
+        let line = line.expect("the client's address is logged");
         assert!(line.contains("WARN") && line.contains(detail), "{line}");
-        let metrics = http::get(server.http, "/metrics").expect("an answer").body;
+        let metrics = http::get(server.http, "/metrics").expect("the server responds").body;
         let labels = format!("protocol=\"{name}\",reason=\"{reason}\"");
         let count = format!("tollgate_connections_refused_total{{{labels}}} 1\n");
         assert!(metrics.contains(&count), "{metrics}");
@@ -314,14 +322,14 @@ fn whoever_is_cut_off_is_told_of_in_the_log() {
 }
 
 #[test]
-fn topics_follow_a_stream_that_is_made_anew_and_a_table_that_gets_a_column() {
+fn topics_follow_recreated_streams_and_added_columns() {
     let server = Server::start();
     let sql = |text: &str| line::succeed(&mut server.connect(), "@AdHoc", &[text.into()]);
     let mut client = KafkaClient::connect(&server);
     for word in ["old", "new"] {
         sql("CREATE STREAM words PARTITION ON COLUMN n EXPORT TO TOPIC said (n INTEGER NOT NULL, w VARCHAR)");
         sql(&format!("INSERT INTO words VALUES (5, '{word}')"));
-        let parts = fetched(client.ask(FETCH_VERSION, &fetch("said", 4, 10_000)));
+        let parts = fetched(client.request(FETCH_VERSION, &fetch("said", 4, 10_000)));
         let bytes: Vec<u8> = parts.iter().flat_map(|part| part.records.0.concat()).collect();
         assert!(String::from_utf8_lossy(&bytes).contains(&format!("5,{word}")), "{bytes:?}");
         sql("DROP STREAM words CASCADE");

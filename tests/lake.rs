@@ -4,10 +4,10 @@ use crate::support::{Server, Settings, http, lake::*, wait};
 use std::fs;
 
 #[test]
-fn an_export_stops_at_files_of_another_history_and_counts_what_it_loses() {
+fn export_stops_on_conflicting_files_and_counts_lost_rows() {
     let lake = tempfile::tempdir().unwrap();
-    let made = export("first", lake.path().to_str().unwrap(), "");
-    let mut server = Server::with(&Settings { partitions: 1, ..settings(made) });
+    let config = export("first", lake.path().to_str().unwrap(), "");
+    let mut server = Server::with(&Settings { partitions: 1, ..settings(config) });
     for count in [5, 10] {
         add_events(&server, count - 5..count);
         wait_for_events(&server, "first", count as u64);
@@ -26,7 +26,7 @@ fn an_export_stops_at_files_of_another_history_and_counts_what_it_loses() {
     assert!(line["last_error"].to_string().contains("reset = true"), "{line}");
     assert_eq!(files_in(lake.path()).len(), files);
 
-    // No directory can be made below a file, so rows wait until they are too many.
+    // Using a regular file as the destination blocks the export until its backlog overflows.
     server.kill();
     let blocked = lake.path().join("blocked");
     fs::write(&blocked, "").unwrap();

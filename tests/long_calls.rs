@@ -1,5 +1,5 @@
-//! One call does not stop the others: while it runs, other partitions answer, and so do health and shutdown;
-//! it is ended at its limit, and what it did is undone.
+//! Isolation of long-running calls. A long call must not block other partitions, health checks or shutdown,
+//! and is rolled back when it exceeds its time limit.
 
 use crate::support::{http, wait};
 use std::{
@@ -30,7 +30,7 @@ use shop::{Photos, Tables as _, Visits};
 
 const PARTITIONS: u16 = 3;
 
-/// Writes a row, then asks for the time for ever, unless it has no reason to.
+/// Inserts a row and, unless `for_ever` is zero, loops until it is canceled.
 fn spin(tx: &mut Tx<'_>, id: i32, for_ever: i8) -> Result<i64, Abort> {
     tx.visits().insert(Visits { id, n: 1 })?;
     if for_ever == 0 {
@@ -41,7 +41,7 @@ fn spin(tx: &mut Tx<'_>, id: i32, for_ever: i8) -> Result<i64, Abort> {
     }
 }
 
-/// Takes so long that it never counts as short.
+/// Sleeps long enough to always be classified as a long call.
 fn nap(_: &mut Tx<'_>, _id: i32) -> Result<i64, Abort> {
     std::thread::park_timeout(Duration::from_millis(50));
     Ok(0)
@@ -56,7 +56,7 @@ fn spin_everywhere(tx: &mut MultiTx<'_>) -> Result<i64, Abort> {
     }
 }
 
-/// Writes a visit, and a little more than so many MiB.
+/// Inserts a visit and slightly more than `mebibytes` MiB of photos.
 fn flood(tx: &mut Tx<'_>, id: i32, mebibytes: i32) -> Result<i64, Abort> {
     tx.visits().insert(Visits { id, n: 1 })?;
     let pixels = &vec![1; 1 << 20];
@@ -68,7 +68,7 @@ fn flood_everywhere(tx: &mut MultiTx<'_>) -> Result<i64, Abort> {
     (0..16).map(|id| flood(&mut tx.partition_of(id), id, 32)).sum()
 }
 
-/// A node with a procedure that waits for `release` and never looks.
+/// A node whose `Hold` procedure blocks until `release` is set and never checks for cancellation.
 struct Server {
     node: Option<Node>,
     release: Arc<AtomicBool>,
@@ -76,13 +76,13 @@ struct Server {
 }
 
 impl Server {
-    /// Its partitions have one executor together.
+    /// Starts a node whose partitions share one executor.
     fn start() -> Server {
         Server::with_executors(1)
     }
 
     fn with_executors(executors: usize) -> Server {
-        let directory = tempfile::tempdir().expect("a directory for a test");
+        let directory = tempfile::tempdir().expect("temporary directory");
         let text = format!(
             "data_dir = {:?}\ncreate_data_dir = true\npartitions = {PARTITIONS}\nexecutors = {executors}\n[listen]\n\
              volt = \"127.0.0.1:0\"\nhttp = \"127.0.0.1:0\"\nkafka = \"127.0.0.1:0\"\n[limits]\ndisk_free_bytes = 0\n\
@@ -108,34 +108,34 @@ impl Server {
             Procedure::multi("FloodEverywhere", [], flood_everywhere),
         ];
         let registry = Registry::new().schema("shop", shop::DDL, procedures).expect("the schema is valid");
-        let config = Config::parse(&text).expect("a configuration");
+        let config = Config::parse(&text).expect("valid configuration");
         let node = Node::start(config, Arc::new(registry)).expect("the node starts");
         Server { node: Some(node), release, _directory: directory }
     }
 
     fn node(&self) -> &Node {
-        self.node.as_ref().expect("it runs")
+        self.node.as_ref().expect("the node is running")
     }
 
     fn connect(&self) -> Connection {
-        Connection::open(&self.node().volt_address.into()).expect("it takes connections")
+        Connection::open(&self.node().volt_address.into()).expect("the server accepts connections")
     }
 
     fn call(&self, procedure: &str, parameters: &[i32]) -> CallResponse {
         let values: Vec<_> = parameters.iter().map(|&n| Value::Integer(n)).collect();
         let mut connection = self.connect();
-        connection.call(procedure, &values).expect("the server answers")
+        connection.call(procedure, &values).expect("the server responds")
     }
 
     fn rows(&self) -> i64 {
         let query = [Value::Varchar("SELECT COUNT(*) FROM visits".to_string())];
         let mut connection = self.connect();
-        let table = connection.call("@AdHoc", &query).expect("an answer").into_first_table();
-        table.rows[0][0].to_string().parse().expect("a number")
+        let table = connection.call("@AdHoc", &query).expect("the server responds").into_first_table();
+        table.rows[0][0].to_string().parse().expect("valid number")
     }
 
-    /// Does that while in every partition the next long call always waits already.
-    fn beside_long_calls<T>(&self, work: impl FnOnce() -> T) -> T {
+    /// Runs `work` while every partition continuously has long calls queued.
+    fn during_long_calls<T>(&self, work: impl FnOnce() -> T) -> T {
         std::thread::scope(|scope| {
             for key in keys().repeat(3) {
                 let mut connection = self.connect();
@@ -150,7 +150,7 @@ impl Server {
     }
 
     fn health(&self) -> serde_json::Value {
-        http::get(self.node().http_address, "/api/v1/health").expect("it answers").json()
+        http::get(self.node().http_address, "/api/v1/health").expect("the server responds").json()
     }
 }
 
@@ -163,47 +163,51 @@ impl Drop for Server {
     }
 }
 
-/// A key in each partition.
+/// Returns one key for each partition.
 fn keys() -> Vec<i32> {
     let ring = Ring::new(PARTITIONS);
     let key = |partition| (0..).find(|&id| ring.partition_of_int(i64::from(id)) == partition);
-    (0..PARTITIONS).map(|partition| key(partition).expect("the ring leaves out no partition")).collect()
+    (0..PARTITIONS).map(|partition| key(partition).expect("every partition has a key")).collect()
 }
 
 #[test]
-fn others_go_on_while_a_call_runs() {
+fn long_call_does_not_block_other_partitions() {
     let server = Server::start();
     let keys = keys();
     std::thread::scope(|scope| {
         let held = scope.spawn(|| server.call("Hold", &[keys[0]]));
-        // It is there for everybody to see after a second.
+        // The health endpoint lists the call after one second.
         let long =
             wait::until(|| server.health()["long_calls"].as_array().and_then(|calls| calls.first().cloned()));
-        let long = long.expect("somebody says whose call it is");
+        let long = long.expect("the health endpoint reports the long call");
         assert_eq!((&long["procedure"], &long["partition"]), (&"Hold".into(), &0.into()), "{long}");
         assert!(long["caller"].as_str().is_some_and(|caller| caller.starts_with("127.0.0.1:")), "{long}");
         for &key in &keys[1..] {
             assert!(
                 server.call("VISITS.insert", &[key, 7]).is_success(),
-                "another partition of that executor"
+                "other partitions on the same executor must stay available"
             );
         }
-        let behind = scope.spawn(|| server.call("VISITS.update", &[keys[0], 7, keys[0]]));
-        let over_all = scope.spawn(|| server.rows());
+        let queued = scope.spawn(|| server.call("VISITS.update", &[keys[0], 7, keys[0]]));
+        let multi_partition = scope.spawn(|| server.rows());
         assert_eq!(server.health()["status"], "ok");
         server.release.store(true, Ordering::Release);
-        assert!(held.join().expect("an answer").is_success());
-        assert!(behind.join().expect("an answer").is_success(), "it waited and found the row");
-        assert_eq!(over_all.join().expect("an answer"), 3, "so did a query over all partitions");
+        assert!(held.join().expect("the server responds").is_success());
+        assert!(queued.join().expect("the server responds").is_success(), "the queued update must succeed");
+        assert_eq!(
+            multi_partition.join().expect("the server responds"),
+            3,
+            "the multi-partition query must wait for the long call"
+        );
     });
 }
 
-/// The accounts are rows of partition 0, which long calls take away from its executor again and again.
+/// User accounts are stored in partition 0, which long calls repeatedly detach from its executor.
 #[test]
-fn the_first_user_closes_the_node_when_that_is_answered() {
+fn first_user_enables_authentication_during_long_calls() {
     let server = Server::start();
     let http = server.node().http_address;
-    server.beside_long_calls(|| {
+    server.during_long_calls(|| {
         let ann = r#"{"password": "twelve letters or more", "roles": ["admin"]}"#;
         assert_eq!(http::post(http, "/api/v1/users/ann", "application/json", ann).unwrap().status, 200);
         assert_eq!(http::get(http, "/api/v1/status").unwrap().status, 401);
@@ -211,30 +215,35 @@ fn the_first_user_closes_the_node_when_that_is_answered() {
 }
 
 #[test]
-fn what_needs_all_partitions_gets_them_between_long_calls() {
+fn multi_partition_calls_are_not_starved_by_long_calls() {
     let server = Server::with_executors(2);
-    server.beside_long_calls(|| {
-        let sql = |text: &str| server.connect().call("@AdHoc", &[Value::from(text)]).expect("an answer");
+    server.during_long_calls(|| {
+        let sql =
+            |text: &str| server.connect().call("@AdHoc", &[Value::from(text)]).expect("the server responds");
         for statement in ["INSERT INTO visits VALUES (1000, 1)", "UPDATE visits SET n = 2"] {
             assert!(sql(statement).is_success(), "{statement}");
         }
         assert_eq!(server.rows(), 1);
         let long = server.call("SpinEverywhere", &[]);
-        assert!(long.status_text.contains("was ended"), "{}", long.status_text);
-        assert!(server.call("Nap", &[1]).is_success(), "long calls go on");
+        assert!(long.status_text.contains("exceeded its time limit"), "{}", long.status_text);
+        assert!(server.call("Nap", &[1]).is_success(), "long calls must still run");
     });
 }
 
 #[test]
-fn a_call_is_ended_at_its_limit_and_undone() {
+fn call_exceeding_time_limit_is_rolled_back() {
     let server = Server::start();
-    let ended = |answer: &CallResponse| {
-        assert!(!answer.is_success());
-        assert!(answer.status_text.contains("ran for 50ms and was ended"), "{}", answer.status_text);
+    let assert_timed_out = |response: &CallResponse| {
+        assert!(!response.is_success());
+        assert!(
+            response.status_text.contains("exceeded its time limit of 50ms and was rolled back"),
+            "{}",
+            response.status_text
+        );
     };
-    ended(&server.call("Spin", &[1, 1]));
+    assert_timed_out(&server.call("Spin", &[1, 1]));
     assert_eq!(server.rows(), 0);
-    // Known to be short now, it begins among others, and has to make way for them.
+    // Once classified as short, the procedure starts on the shared executor and must yield when it runs long.
     let is_short = || {
         let procedures = server.node().status().calls.procedures;
         procedures.iter().any(|procedure| procedure.name == "Spin" && procedure.is_short)
@@ -243,31 +252,32 @@ fn a_call_is_ended_at_its_limit_and_undone() {
         assert!(server.call("Spin", &[1, 0]).is_success());
         assert!(server.call("VISITS.delete", &[1]).is_success());
     }
-    ended(&server.call("Spin", &[1, 1]));
-    ended(&server.call("SpinEverywhere", &[]));
+    assert_timed_out(&server.call("Spin", &[1, 1]));
+    assert_timed_out(&server.call("SpinEverywhere", &[]));
     assert_eq!(server.rows(), 0);
-    assert!(server.call("Spin", &[1, 0]).is_success(), "everything goes on");
+    assert!(server.call("Spin", &[1, 0]).is_success(), "calls must succeed after a timeout");
     assert_eq!(server.rows(), 1);
 }
 
 #[test]
-fn a_call_that_changes_more_than_the_log_takes_is_refused() {
+fn call_exceeding_log_record_size_is_rejected() {
     let server = Server::start();
-    for answer in [server.call("Flood", &[1, 512]), server.call("FloodEverywhere", &[])] {
-        assert!(answer.status_text.contains("more than 512 MiB"), "{}", answer.status_text);
+    for response in [server.call("Flood", &[1, 512]), server.call("FloodEverywhere", &[])] {
+        assert!(response.status_text.contains("more than 512 MiB"), "{}", response.status_text);
     }
     assert!(server.call("Flood", &[1, 2]).is_success());
     assert_eq!(server.rows(), 1);
 }
 
 #[test]
-fn a_node_stops_though_a_call_can_not_be_ended() {
+fn shutdown_does_not_wait_for_stuck_call() {
     let mut server = Server::start();
     std::thread::scope(|scope| {
         let mut connection = server.connect();
-        // Its connection is cut.
+        // Shutdown closes this connection.
         scope.spawn(move || connection.call("Hold", &[Value::Integer(1)]).is_err());
-        wait::until(|| server.node().status().service.long_calls.first().cloned()).expect("it runs");
-        server.node.take().expect("it runs").stop();
+        wait::until(|| server.node().status().service.long_calls.first().cloned())
+            .expect("the call is running");
+        server.node.take().expect("the node is running").stop();
     });
 }

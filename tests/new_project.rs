@@ -1,5 +1,5 @@
-//! `tollgate new`: cargo takes the project that it makes, which builds against this repository with no other
-//! dependency and without a warning, and passes its own test.
+//! Tests that `tollgate new` generates a valid Cargo project that depends only on Tollgate, builds without
+//! warnings and passes its own test.
 
 use crate::support::programs::run;
 use std::{
@@ -8,10 +8,10 @@ use std::{
     process::Command,
 };
 
-/// For another workspace cargo would build all of Tollgate again, which takes minutes. So it is asked what
-/// the project is, and rustc builds that against the library that is here.
+/// Running `cargo test` in the new project would rebuild Tollgate, which takes minutes. Instead, this test
+/// reads the Cargo metadata and invokes rustc against the library that is already built.
 #[test]
-fn a_new_project_passes_its_test() {
+fn generated_project_builds_and_passes_its_test() {
     let temporary = tempfile::tempdir().unwrap();
     let project = temporary.path().join("cafe");
     let repository = env!("CARGO_MANIFEST_DIR");
@@ -43,10 +43,13 @@ fn a_new_project_passes_its_test() {
     assert!(printed.contains("test tests::a_voucher_is_spent_once ... ok"), "{printed}");
 }
 
-/// Older ones may be of older sources.
+/// Returns the most recently built Tollgate library, since older ones may be stale.
 fn newest_library(directory: &Path) -> PathBuf {
     let files = fs::read_dir(directory).unwrap().map(Result::unwrap);
     let is_library = |name: &str| name.starts_with("libtollgate-") && name.ends_with(".rlib");
     let libraries = files.filter(|file| is_library(&file.file_name().to_string_lossy()));
-    libraries.max_by_key(|file| file.metadata().unwrap().modified().unwrap()).expect("it is built").path()
+    libraries
+        .max_by_key(|file| file.metadata().unwrap().modified().unwrap())
+        .expect("the library has been built")
+        .path()
 }

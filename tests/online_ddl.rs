@@ -1,4 +1,4 @@
-//! The schema changes while the server runs, under load, and stays changed when the server is killed.
+//! Online schema changes, including changes under load and recovery after a crash.
 
 use crate::support::{Server, http, line, wait};
 use serde_json::json;
@@ -7,8 +7,9 @@ use tollgate_client::Connection;
 use tollgate_schema::value::Value;
 
 fn run(connection: &mut Connection, text: &str) -> Result<Vec<Vec<Value>>, String> {
-    let answer = connection.call("@AdHoc", &[Value::Varchar(text.to_string())]).expect("an answer");
-    if answer.is_success() { Ok(answer.into_first_table().rows) } else { Err(answer.status_text) }
+    let response =
+        connection.call("@AdHoc", &[Value::Varchar(text.to_string())]).expect("the server responds");
+    if response.is_success() { Ok(response.into_first_table().rows) } else { Err(response.status_text) }
 }
 
 fn sql(connection: &mut Connection, text: &str) -> Vec<Vec<Value>> {
@@ -17,11 +18,11 @@ fn sql(connection: &mut Connection, text: &str) -> Vec<Vec<Value>> {
 
 fn count(connection: &mut Connection, table: &str) -> i64 {
     let rows = sql(connection, &format!("SELECT COUNT(*) FROM {table}"));
-    rows[0][0].as_integer().expect("a count")
+    rows[0][0].as_integer().expect("an integer count")
 }
 
 #[test]
-fn tables_come_change_and_go_while_the_server_runs() {
+fn create_alter_and_drop_table_online() {
     let mut server = Server::start();
     let mut connection = server.connect();
     sql(
@@ -31,16 +32,16 @@ fn tables_come_change_and_go_while_the_server_runs() {
     );
     let post = |server: &Server, path: &str, body: serde_json::Value| {
         let path = format!("/api/v1/procedures/{path}");
-        http::post(server.http, &path, "application/json", &body.to_string()).expect("an answer")
+        http::post(server.http, &path, "application/json", &body.to_string()).expect("the server responds")
     };
-    let answer = post(&server, "SHOPS.insert", json!({"parameters": {"id": 1, "name": "Ann's"}}));
-    assert_eq!(answer.status, 200, "{}", answer.body);
+    let response = post(&server, "SHOPS.insert", json!({"parameters": {"id": 1, "name": "Ann's"}}));
+    assert_eq!(response.status, 200, "{}", response.body);
     sql(&mut connection, "ALTER TABLE shops ADD COLUMN city VARCHAR(20) DEFAULT 'Wien' NOT NULL");
     sql(&mut connection, "CREATE VIEW cities (city, n) AS SELECT city, COUNT(*) FROM shops GROUP BY city");
     sql(&mut connection, "CREATE INDEX shops_by_name ON shops (name)");
-    let answer =
+    let response =
         post(&server, "SHOPS.insert", json!({"parameters": {"id": 2, "name": "Bo's", "city": "Graz"}}));
-    assert_eq!(answer.status, 200, "{}", answer.body);
+    assert_eq!(response.status, 200, "{}", response.body);
     let text = |text: &str| Value::Varchar(text.to_string());
     let cities = [[text("Graz"), Value::BigInt(1)], [text("Wien"), Value::BigInt(1)]];
     assert_eq!(sql(&mut connection, "SELECT * FROM cities ORDER BY city"), cities);
@@ -49,8 +50,9 @@ fn tables_come_change_and_go_while_the_server_runs() {
     server.restart();
     let mut connection = server.connect();
     assert_eq!(sql(&mut connection, "SELECT * FROM cities ORDER BY city"), cities);
-    let refused = run(&mut connection, "ALTER TABLE shops DROP COLUMN city").expect_err("a view needs it");
-    assert!(refused.contains("CITIES depends on it"), "{refused}");
+    let error =
+        run(&mut connection, "ALTER TABLE shops DROP COLUMN city").expect_err("a view depends on the column");
+    assert!(error.contains("would invalidate view CITIES"), "{error}");
     sql(&mut connection, "ALTER TABLE shops DROP COLUMN city CASCADE");
     assert_eq!(sql(&mut connection, "SELECT * FROM shops WHERE id = 2"), [[Value::Integer(2), text("Bo's")]]);
     sql(&mut connection, "DROP TABLE shops");
@@ -61,27 +63,28 @@ fn tables_come_change_and_go_while_the_server_runs() {
 }
 
 #[test]
-fn what_compiled_procedures_need_cannot_go() {
+fn columns_used_by_compiled_procedures_cannot_be_dropped() {
     let mut server = Server::start();
     let mut connection = server.connect();
-    let refused = run(&mut connection, "ALTER TABLE cards DROP COLUMN balance").expect_err("it is needed");
-    assert!(refused.contains("ValidateEntry") && refused.contains("BALANCE"), "{refused}");
+    let error = run(&mut connection, "ALTER TABLE cards DROP COLUMN balance")
+        .expect_err("a procedure uses the column");
+    assert!(error.contains("ValidateEntry") && error.contains("BALANCE"), "{error}");
     sql(&mut connection, "ALTER TABLE cards ADD COLUMN country VARCHAR(2)");
     line::load(&server);
     line::new_card(&mut connection, 7, 1000);
     let recharge = [Value::Integer(7), Value::Integer(50), Value::Integer(1)];
-    assert!(connection.call("RechargeCard", &recharge).expect("an answer").is_success());
+    assert!(connection.call("RechargeCard", &recharge).expect("the server responds").is_success());
     sql(&mut connection, "UPDATE cards SET country = 'AT' WHERE card_id = 7");
-    assert!(connection.call("RechargeCard", &recharge).expect("an answer").is_success());
+    assert!(connection.call("RechargeCard", &recharge).expect("the server responds").is_success());
     let card = sql(&mut connection, "SELECT balance, country FROM cards WHERE card_id = 7");
     assert_eq!(card, [[Value::Integer(1100), Value::Varchar("AT".to_string())]]);
     assert!(server.stop().success(), "{}", server.log());
 }
 
-/// Every acknowledged row is there with its column, whichever change came in between, and no change is half
-/// done after a kill.
+/// After a crash, every acknowledged row must exist with the added column, and no schema change may be
+/// partially applied.
 #[test]
-fn changes_under_load_survive_a_kill() {
+fn schema_changes_under_load_survive_crash() {
     let mut server = Server::start();
     let mut connection = server.connect();
     sql(
@@ -92,14 +95,15 @@ fn changes_under_load_survive_a_kill() {
         let (address, stop) = (server.volt, AtomicBool::new(false));
         let written = std::thread::scope(|scope| {
             let load = scope.spawn(|| {
-                let mut connection = Connection::open(&address.into()).expect("the server is there");
+                let mut connection =
+                    Connection::open(&address.into()).expect("the server accepts connections");
                 let mut written = 0;
                 while !stop.load(Ordering::Relaxed) {
                     let statement = format!("INSERT INTO taps (id) VALUES ({})", round * 1_000_000 + written);
                     match connection.call("@AdHoc", &[Value::Varchar(statement)]) {
-                        Ok(answer) if answer.is_success() => written += 1,
-                        Ok(answer) => {
-                            assert!(answer.status_text.contains("try again"), "{}", answer.status_text)
+                        Ok(response) if response.is_success() => written += 1,
+                        Ok(response) => {
+                            assert!(response.status_text.contains("try again"), "{}", response.status_text)
                         }
                         Err(_) => return written,
                     }
@@ -112,27 +116,31 @@ fn changes_under_load_survive_a_kill() {
             wait::pause(std::time::Duration::from_millis(20));
             server.kill();
             stop.store(true, Ordering::Relaxed);
-            load.join().expect("it ends with the server")
+            load.join().expect("the load thread panicked")
         });
         server.restart();
         connection = server.connect();
         let condition = format!("id >= {} AND c{round} = {round}", round * 1_000_000);
         let found = count(&mut connection, &format!("taps WHERE {condition}"));
-        assert!(found == written || found == written + 1, "{found} rows of {written}, one may be in doubt");
+        assert!(
+            found == written || found == written + 1,
+            "found {found} rows, expected {written} plus at most one in doubt"
+        );
         assert_eq!(count(&mut connection, &format!("other{round}")), 0);
     }
     assert!(server.stop().success(), "{}", server.log());
 }
 
 #[test]
-fn a_connection_that_calls_one_procedure_gets_the_one_of_the_changed_table() {
+fn open_connection_sees_updated_default_procedure() {
     let server = Server::start();
     let mut connection = server.connect();
     sql(&mut connection, "CREATE TABLE shops (id INTEGER NOT NULL, name VARCHAR(20), PRIMARY KEY (id))");
-    let before =
-        connection.call("SHOPS.insert", &[Value::Integer(1), Value::from("Ann's")]).expect("an answer");
+    let before = connection
+        .call("SHOPS.insert", &[Value::Integer(1), Value::from("Ann's")])
+        .expect("the server responds");
     assert!(before.is_success(), "{}", before.status_text);
     sql(&mut connection, "ALTER TABLE shops DROP COLUMN name");
-    let after = connection.call("SHOPS.insert", &[Value::Integer(2)]).expect("an answer");
+    let after = connection.call("SHOPS.insert", &[Value::Integer(2)]).expect("the server responds");
     assert!(after.is_success(), "{}", after.status_text);
 }

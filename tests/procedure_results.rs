@@ -1,4 +1,4 @@
-//! Everything that a procedure may take and return, and how procedures end that go wrong.
+//! Parameter types, return types and error handling of stored procedures.
 
 use tollgate::{
     prelude::*,
@@ -16,9 +16,9 @@ schema! {
 
 use notes::{Everywhere, Notes, Tables};
 
-/// One of each, from the struct's own parameters to the columns of the answer.
+/// A result row with a column of every supported type.
 #[derive(ToRow)]
-struct All<'a> {
+struct AllTypes<'a> {
     r#type: i8,
     small: i16,
     number: i32,
@@ -33,7 +33,7 @@ struct All<'a> {
     missing: Option<Decimal>,
 }
 
-#[allow(clippy::too_many_arguments, reason = "that is what this test is about")]
+#[allow(clippy::too_many_arguments, reason = "the procedure takes one parameter of every type")]
 fn all(
     _: &mut Tx<'_>,
     r#type: i8,
@@ -47,13 +47,13 @@ fn all(
     text: String,
     bytes: Vec<u8>,
     missing: Option<Decimal>,
-) -> Result<All<'static>, Abort> {
-    Ok(All { r#type, small, number, big, rate, price, truth, at, text, word: "word", bytes, missing })
+) -> Result<AllTypes<'static>, Abort> {
+    Ok(AllTypes { r#type, small, number, big, rate, price, truth, at, text, word: "word", bytes, missing })
 }
 
-/// A database whose only procedure of its own is called P.
+/// Creates a database with one custom procedure, which the tests name `P`.
 fn database(procedure: Procedure) -> Database {
-    Database::new(Registry::new().schema("notes", notes::DDL, [procedure]).expect("the schema is right"))
+    Database::new(Registry::new().schema("notes", notes::DDL, [procedure]).expect("valid schema"))
 }
 
 fn call(procedure: Procedure, parameters: impl ToParameters) -> Result<Answer, Abort> {
@@ -61,14 +61,14 @@ fn call(procedure: Procedure, parameters: impl ToParameters) -> Result<Answer, A
 }
 
 #[test]
-fn every_type_comes_and_goes() {
+fn every_type_round_trips() {
     let names =
         ["type", "small", "number", "big", "rate", "price", "truth", "at", "text", "bytes", "missing"];
     let price = Decimal::new(5, 1);
-    let given = (1_i8, 2_i16, 3, 4_i64, 0.5, price, true, Timestamp(7), "text", vec![8_u8], None::<Decimal>);
-    let answer = call(Procedure::directed("P", names, all).partitioned_by(0), given).unwrap();
+    let input = (1_i8, 2_i16, 3, 4_i64, 0.5, price, true, Timestamp(7), "text", vec![8_u8], None::<Decimal>);
+    let response = call(Procedure::directed("P", names, all).partitioned_by(0), input).unwrap();
     assert_eq!(
-        answer.tables[0].columns,
+        response.tables[0].columns,
         [
             "type", "small", "number", "big", "rate", "price", "truth", "at", "text", "word", "bytes",
             "missing"
@@ -88,31 +88,32 @@ fn every_type_comes_and_goes() {
         Value::Varbinary(vec![8]),
         Value::Null,
     ];
-    assert_eq!(answer.tables[0].rows, [expected]);
+    assert_eq!(response.tables[0].rows, [expected]);
 }
 
 #[test]
-fn a_truth_is_a_number_or_a_word() {
+fn bool_parameter_accepts_numbers_and_strings() {
     let not = |_: &mut Tx<'_>, truth: bool| Ok(!truth);
     let mut database = database(Procedure::directed("P", ["truth"], not));
-    let mut answer = |given: Value| database.call_in(0, "P", (given,)).map(|answer| answer.scalar::<bool>());
-    for (given, expected) in
+    let mut response =
+        |input: Value| database.call_in(0, "P", (input,)).map(|response| response.scalar::<bool>());
+    for (input, expected) in
         [(Value::from(1), false), (Value::from("False"), true), (Value::from("1"), false)]
     {
-        assert_eq!(answer(given), Ok(expected));
+        assert_eq!(response(input), Ok(expected));
     }
-    let error = answer(Value::from(2)).unwrap_err().to_string();
+    let error = response(Value::from(2)).unwrap_err().to_string();
     assert_eq!(error, "parameter truth (position 0): 2 is neither 1 (true) nor 0 (false)");
 }
 
-/// The rows that a procedure answers with that returns `result`.
+/// Returns the rows that a client receives when a procedure returns `result()`.
 fn rows<R: tollgate::results::ToResults + 'static>(result: fn() -> R) -> Vec<Vec<Value>> {
     let procedure = Procedure::single("P", ["key"], move |_: &mut Tx<'_>, _: i64| Ok(result()));
     call(procedure, (1,)).unwrap().tables.into_iter().flat_map(|table| table.rows).collect()
 }
 
 #[test]
-fn answers_without_names() {
+fn scalar_tuple_and_vector_results() {
     let text = |text: &str| Value::from(text);
     assert_eq!(rows(|| ()), Vec::<Vec<Value>>::new());
     assert_eq!(rows(|| 5_i16), [[Value::SmallInt(5)]]);
@@ -127,7 +128,7 @@ fn answers_without_names() {
 }
 
 #[test]
-fn answers_by_hand() {
+fn manually_written_results() {
     fn two_tables(_: &mut Tx<'_>, key: i64) -> Result<impl FnOnce(&mut Results<'_>) + use<>, Abort> {
         Ok(move |results: &mut Results<'_>| {
             results.rows([(key, "first")]);
@@ -137,13 +138,13 @@ fn answers_by_hand() {
             });
         })
     }
-    let answer = call(Procedure::single("P", ["key"], two_tables), (1,)).unwrap();
-    assert_eq!((answer.tables.len(), answer.tables[1].column::<i64>("number")), (2, vec![1]));
+    let response = call(Procedure::single("P", ["key"], two_tables), (1,)).unwrap();
+    assert_eq!((response.tables.len(), response.tables[1].column::<i64>("number")), (2, vec![1]));
 }
 
-/// Rows of a table have its columns, hidden ones aside, and keep them if there are none.
+/// The result has the table's visible columns, even when there are no rows.
 #[test]
-fn rows_of_a_table() {
+fn table_rows_as_result() {
     fn all_notes(tx: &mut Tx<'_>, _: i64) -> Result<Rows, Abort> {
         Ok(tx.notes().scan().collect())
     }
@@ -154,7 +155,8 @@ fn rows_of_a_table() {
     assert_eq!(database.call("P", (1,)).unwrap().tables[0].rows, [[Value::BigInt(1), Value::Null]]);
 }
 
-/// The error of a procedure that first writes a row; nothing may be left of it.
+/// Runs a procedure that inserts a row and then calls `end`. Asserts that the insert was rolled back, and
+/// returns the error message.
 fn error_of(end: fn(&mut Tx<'_>) -> Result<(), Abort>) -> String {
     let procedure = Procedure::single("P", ["key"], move |tx: &mut Tx<'_>, id: i64| {
         tx.notes().insert(Notes { id, ..Notes::default() })?;
@@ -167,49 +169,55 @@ fn error_of(end: fn(&mut Tx<'_>) -> Result<(), Abort>) -> String {
 }
 
 #[test]
-fn procedures_that_go_wrong_change_nothing() {
-    let too_much = |_: &mut Tx<'_>| {
+fn failed_procedures_roll_back() {
+    let overflow = |_: &mut Tx<'_>| {
         let _ = Decimal::MAX + 1;
         Ok(())
     };
-    let error = error_of(too_much);
+    let error = error_of(overflow);
     assert!(
         error.starts_with("internal error: the procedure panicked: 99999999999999999999999999."),
         "{error}"
     );
     assert!(error.ends_with(" + 1.000000000000 is out of range for DECIMAL"), "{error}");
-    let again = |tx: &mut Tx<'_>| Ok(tx.notes().insert(Notes { id: 1, ..Notes::default() })?);
-    assert_eq!(error_of(again), "NOTES already has a row with this key: VOLTDB_AUTOGEN_IDX_PK_NOTES_ID");
+    let duplicate = |tx: &mut Tx<'_>| Ok(tx.notes().insert(Notes { id: 1, ..Notes::default() })?);
+    assert_eq!(
+        error_of(duplicate),
+        "duplicate key in NOTES violates unique constraint VOLTDB_AUTOGEN_IDX_PK_NOTES_ID"
+    );
     let long =
         |tx: &mut Tx<'_>| Ok(tx.notes().insert(Notes { id: 2, note: Some("longer"), secret: None })?);
-    assert_eq!(error_of(long), "a value is too long for NOTES.NOTE, VARCHAR(5)");
-    // Whatever the procedure makes of the error.
-    let elsewhere = |tx: &mut Tx<'_>| {
+    assert_eq!(error_of(long), "value is too long for column NOTES.NOTE of type VARCHAR(5)");
+    // The transaction aborts even if the procedure ignores the error.
+    let wrong_partition = |tx: &mut Tx<'_>| {
         let _ = (2..9).map(|id| tx.notes().insert(Notes { id, ..Notes::default() })).count();
         Ok(())
     };
-    assert_eq!(error_of(elsewhere), "NOTES: the row belongs to another partition, by its ID");
+    assert_eq!(
+        error_of(wrong_partition),
+        "cannot write to NOTES: the row belongs to another partition (partitioning column ID)"
+    );
     let replicated = |tx: &mut Tx<'_>| Ok(tx.everywhere().insert(Everywhere { id: 1 })?);
     assert!(error_of(replicated).starts_with("EVERYWHERE is replicated"));
 }
 
 #[test]
-fn a_promise_to_read_is_kept() {
+fn read_only_procedure_cannot_write() {
     fn write(tx: &mut Tx<'_>, id: i64) -> Result<(), Abort> {
         Ok(tx.notes().insert(Notes { id, ..Notes::default() })?)
     }
     let error = call(Procedure::single("P", ["key"], write).read_only(), (1,)).unwrap_err();
-    assert_eq!(error, Abort::Internal("a read-only procedure wrote".to_string()));
+    assert_eq!(error, Abort::Internal("a read-only procedure attempted a write".to_string()));
 }
 
 #[test]
-fn time_goes_on_and_chance_repeats() {
+fn time_advances_and_random_is_deterministic() {
     let now =
         || Procedure::single("P", ["key"], |tx: &mut Tx<'_>, _: i64| Ok((tx.now_us(), tx.random() as i64)));
     let mut first = database(now());
     let start_us = first.now_us;
     let calls = [first.call("P", (1,)).unwrap(), first.call("P", (1,)).unwrap()];
-    assert_eq!(calls.each_ref().map(|answer| answer.get::<i64>("C1")), [start_us, start_us + 1]);
+    assert_eq!(calls.each_ref().map(|response| response.get::<i64>("C1")), [start_us, start_us + 1]);
     assert_eq!(call(now(), (1,)).unwrap(), calls[0]);
     first.now_us += 50;
     assert_eq!(first.call("P", (1,)).unwrap().get::<i64>("C1"), start_us + 50);

@@ -1,5 +1,5 @@
-//! Rules that users bring, in a real server: what they decide, over every port, while they are changed, and
-//! whatever is sent.
+//! End-to-end tests of rule packs on a real server: decisions over every protocol, live rule changes and
+//! hostile input.
 
 mod assessment;
 mod cards;
@@ -9,9 +9,9 @@ mod explanation;
 mod histories;
 mod hostile;
 mod kafka;
+mod lifecycle;
 mod limits;
 mod messages;
-mod noon;
 mod pull;
 mod times;
 
@@ -28,43 +28,43 @@ use std::{
 use tollgate_rules::bundled;
 use tollgate_schema::catalog::PackDef;
 
-/// The folder of a pack that comes with the server.
-fn folder(pack: &str) -> PathBuf {
+/// Returns the directory of a bundled pack.
+fn pack_directory(pack: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("procedures/packs").join(pack)
 }
 
-/// The pack `payments` as the server reads it.
+/// Returns the bundled `payments` pack.
 fn payments() -> PackDef {
     let files = bundled::PAYMENTS.iter().map(|(name, text)| (name.to_string(), text.to_string()));
     PackDef { name: "payments".to_string(), files: files.collect() }
 }
 
-/// Writes a pack of a test's own; its folder.
+/// Writes a pack under `directory` and returns its path.
 fn write_pack(directory: &Path, name: &str, files: &[(&str, &str)]) -> PathBuf {
-    let folder = directory.join(name);
-    fs::create_dir(&folder).expect("a new folder");
+    let pack_directory = directory.join(name);
+    fs::create_dir(&pack_directory).expect("a new directory");
     for (file, text) in files {
-        fs::write(folder.join(file), text).expect("the folder takes files");
+        fs::write(pack_directory.join(file), text).expect("the directory is writable");
     }
-    folder
+    pack_directory
 }
 
-/// Puts a pack in force on a running server. `only_over`: the ruleset that it has to have.
-fn deploy(server: &Server, pack: &str, files: &[(&str, &str)], only_over: Option<&str>) -> Reply {
+/// Deploys a pack to a running server. If `if_match` is set, it must be the currently active ruleset.
+fn deploy(server: &Server, pack: &str, files: &[(&str, &str)], if_match: Option<&str>) -> Reply {
     let files: BTreeMap<&str, &str> = files.iter().copied().collect();
-    let condition = only_over.map_or(String::new(), |ruleset| format!("\r\nIf-Match: \"{ruleset}\""));
+    let condition = if_match.map_or(String::new(), |ruleset| format!("\r\nIf-Match: \"{ruleset}\""));
     let headers = format!("Content-Type: application/json{condition}");
     let body = json!({ "files": files }).to_string();
-    http::post_with(server.http, &format!("/api/v1/packs/{pack}"), &headers, &body).expect("an answer")
+    http::post_with(server.http, &format!("/api/v1/packs/{pack}"), &headers, &body).expect("a response")
 }
 
-/// The same, which has to succeed: the new ruleset.
-fn succeed_to_deploy(server: &Server, pack: &str, files: &[(&str, &str)], only_over: Option<&str>) -> String {
-    let reply = deploy(server, pack, files, only_over);
+/// Deploys a pack, asserts success and returns the new ruleset.
+fn deploy_ok(server: &Server, pack: &str, files: &[(&str, &str)], if_match: Option<&str>) -> String {
+    let reply = deploy(server, pack, files, if_match);
     assert_eq!(reply.status, 200, "{}", reply.body);
     text(&reply.json(), "ruleset")
 }
 
-fn text(object: &Json, member: &str) -> String {
-    object[member].as_str().unwrap_or_else(|| panic!("no {member} in {object}")).to_string()
+fn text(object: &Json, field: &str) -> String {
+    object[field].as_str().unwrap_or_else(|| panic!("no {field} in {object}")).to_string()
 }

@@ -1,4 +1,4 @@
-//! A data directory that goes on with other schemas: what they declare anew joins what is there.
+//! Restarting with a changed schema: new declarations are merged into the stored catalog.
 
 use crate::support::node::config;
 use std::{fs, path::Path, sync::Arc};
@@ -30,7 +30,7 @@ const MORE: &str = "
     CREATE INDEX cards_by_cents ON cards (cents);";
 
 fn cents(tx: &mut Tx<'_>, card: i32) -> Result<i64, Abort> {
-    let cards = tx.store().catalog().find("cards").expect("it is declared");
+    let cards = tx.store().catalog().find("cards").expect("the table exists");
     let id = tx.store().find_int(cards, i64::from(card)).ok_or_else(|| Abort::user("no card"))?;
     Ok(tx.store().row(cards, id).integer(4, 8))
 }
@@ -45,23 +45,23 @@ impl Server {
         let procedures = [Procedure::single("Cents", ["card"], cents).read_only()];
         let registry = Registry::new().schema("test", ddl, procedures)?;
         let node = Node::start(config(&directory.join("data"), 3), Arc::new(registry))?;
-        let connection = Connection::open(&node.volt_address.to_string().parse().expect("an address"))?;
+        let connection = Connection::open(&node.volt_address.to_string().parse().expect("valid address"))?;
         Ok(Server { node, connection })
     }
 
     fn call(&mut self, procedure: &str, parameters: &[Value]) -> CallResponse {
-        self.connection.call(procedure, parameters).expect("the server answers")
+        self.connection.call(procedure, parameters).expect("the server responds")
     }
 
-    /// The rows that a query finds, as text.
+    /// Runs a statement and returns each result row as a string.
     fn sql(&mut self, text: &str) -> Vec<String> {
-        let answer = self.call("@AdHoc", &[Value::Varchar(text.to_string())]);
-        assert!(answer.is_success(), "{text}: {}", answer.status_text);
-        let rows = answer.into_first_table().rows.into_iter();
+        let response = self.call("@AdHoc", &[Value::Varchar(text.to_string())]);
+        assert!(response.is_success(), "{text}: {}", response.status_text);
+        let rows = response.into_first_table().rows.into_iter();
         rows.map(|row| row.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")).collect()
     }
 
-    /// Taps and alerts of cards from this number on, ten of them.
+    /// Inserts ten cards starting at ID `first`, each with one tap and one alert.
     fn fill(&mut self, first: i32) {
         for card in first..first + 10 {
             self.sql(&format!("INSERT INTO cards (card, cents) VALUES ({card}, {})", 100 * card));
@@ -71,7 +71,7 @@ impl Server {
     }
 
     fn snapshot(&self) {
-        self.node.take_snapshot().expect("it is asked").expect("it succeeds");
+        self.node.take_snapshot().expect("the snapshot is requested").expect("the snapshot succeeds");
     }
 
     fn stop(self) {
@@ -79,7 +79,7 @@ impl Server {
     }
 }
 
-/// What was there before has the same rows, and what is new counts them too.
+/// Asserts that the existing rows are intact and that the new views and index include them.
 fn check(server: &mut Server, cards: i32) {
     assert_eq!(server.sql("SELECT COUNT(*) FROM cards"), [cards.to_string()]);
     assert_eq!(server.sql("SELECT SUM(n) FROM alert_counts"), [cards.to_string()]);
@@ -91,12 +91,12 @@ fn check(server: &mut Server, cards: i32) {
     );
     assert_eq!(server.sql("SELECT SUM(cents) FROM card_sums"), server.sql("SELECT SUM(cents) FROM cards"));
     assert_eq!(server.sql("SELECT card FROM cards WHERE cents = 500"), ["5"]);
-    let answer = server.call("Cents", &[Value::Integer(5)]);
-    assert_eq!(answer.into_first_table().rows, [[Value::BigInt(500)]]);
+    let response = server.call("Cents", &[Value::Integer(5)]);
+    assert_eq!(response.into_first_table().rows, [[Value::BigInt(500)]]);
 }
 
-/// What follows on a directory that was filled, without and with a snapshot of it.
-fn without_and_with_a_snapshot(follows: impl Fn(&Path, Server, bool)) {
+/// Runs `test` on a populated data directory, once without a snapshot and once with one.
+fn without_and_with_a_snapshot(test: impl Fn(&Path, Server, bool)) {
     for with_snapshot in [false, true] {
         let directory = tempfile::tempdir().unwrap();
         let mut server = Server::start(directory.path(), BEFORE).unwrap();
@@ -104,12 +104,12 @@ fn without_and_with_a_snapshot(follows: impl Fn(&Path, Server, bool)) {
         if with_snapshot {
             server.snapshot();
         }
-        follows(directory.path(), server, with_snapshot);
+        test(directory.path(), server, with_snapshot);
     }
 }
 
 #[test]
-fn new_tables_streams_and_views_come_behind_the_old() {
+fn restart_adds_new_tables_streams_and_views() {
     without_and_with_a_snapshot(|directory, mut server, with_snapshot| {
         server.fill(10);
         if with_snapshot {
@@ -118,8 +118,8 @@ fn new_tables_streams_and_views_come_behind_the_old() {
         server.fill(20);
         server.stop();
 
-        let longer = [BEFORE, MORE].concat();
-        let mut server = Server::start(directory, &longer).unwrap();
+        let extended = [BEFORE, MORE].concat();
+        let mut server = Server::start(directory, &extended).unwrap();
         check(&mut server, 30);
         server.fill(30);
         server.sql("INSERT INTO devices VALUES ('phone', 5)");
@@ -127,13 +127,13 @@ fn new_tables_streams_and_views_come_behind_the_old() {
         server.sql("INSERT INTO news VALUES ('open')");
         check(&mut server, 40);
         server.stop();
-        // Blocks of both schemas lie behind the snapshot, which is of the old one, if there is any.
-        let mut server = Server::start(directory, &longer).unwrap();
+        // Recovery now replays blocks of both schemas. The snapshot, if any, has the old schema.
+        let mut server = Server::start(directory, &extended).unwrap();
         check(&mut server, 40);
         server.snapshot();
         server.fill(40);
         server.stop();
-        // Snapshots of both, and the newest one damaged: the old one and all behind it.
+        // Corrupt the snapshots with the new schema, so that recovery falls back to those with the old one.
         if with_snapshot {
             for entry in fs::read_dir(directory.join("data/snapshots")).unwrap() {
                 let path = entry.unwrap().path();
@@ -144,7 +144,7 @@ fn new_tables_streams_and_views_come_behind_the_old() {
                 }
             }
         }
-        let mut server = Server::start(directory, &longer).unwrap();
+        let mut server = Server::start(directory, &extended).unwrap();
         assert_eq!(server.node.status().recovery.snapshots_refused, if with_snapshot { 3 } else { 0 });
         check(&mut server, 50);
         assert_eq!(server.sql("SELECT card FROM devices WHERE device = 'phone'"), ["5"]);
@@ -155,33 +155,36 @@ fn new_tables_streams_and_views_come_behind_the_old() {
 }
 
 #[test]
-fn a_schema_may_change_between_two_starts() {
+fn restart_applies_compatible_changes_and_rejects_others() {
     without_and_with_a_snapshot(|directory, server, _| {
         server.stop();
         let changed = |old: &str, new: &str| {
             assert!(BEFORE.contains(old), "{old}");
             BEFORE.replace(old, new)
         };
-        let refused = |ddl: &str, expected: &str| {
-            let error = Server::start(directory, ddl).err().expect("refused");
+        let assert_rejected = |ddl: &str, expected: &str| {
+            let error = Server::start(directory, ddl).err().expect("startup must fail");
             let text = format!("{error:#}");
-            assert!(text.contains("cannot go on") && text.contains(expected), "{text}");
+            assert!(
+                text.contains("incompatible with the server's schemas") && text.contains(expected),
+                "{text}"
+            );
         };
-        refused(
+        assert_rejected(
             &changed("cents BIGINT", "cents TINYINT"),
-            "CARDS has a row whose CENTS is no TINYINT NOT NULL",
+            "column CARDS.CENTS contains a value that is not a valid TINYINT NOT NULL",
         );
         let stream = "alerts PARTITION ON COLUMN card (card INTEGER NOT NULL";
-        refused(
+        assert_rejected(
             &changed(stream, &format!("{stream}, at TIMESTAMP")),
-            "columns of stream ALERTS can't be changed",
+            "cannot change the columns of stream ALERTS",
         );
-        // Nothing of that changed anything.
+        // The failed starts must leave the data unchanged.
         let mut server = Server::start(directory, &[BEFORE, MORE].concat()).unwrap();
         check(&mut server, 10);
         server.sql("INSERT INTO rates VALUES (1)");
         server.stop();
-        // A table in front of all others, and a column between two: what a later version may have.
+        // An upgrade may declare a new table before the existing ones and add a column.
         let column =
             changed("cents BIGINT NOT NULL,", "cents BIGINT NOT NULL, name VARCHAR(9) DEFAULT 'Ann',");
         let mut server =
@@ -190,7 +193,7 @@ fn a_schema_may_change_between_two_starts() {
         assert_eq!(server.sql("SELECT name FROM cards WHERE card = 3"), ["Ann"]);
         server.sql("INSERT INTO first VALUES (1.5)");
         server.stop();
-        // Back to the first version, which knows less than the data has.
+        // Downgrading to the original schema preserves the added tables and columns.
         let mut server = Server::start(directory, BEFORE).unwrap();
         check(&mut server, 10);
         server.fill(10);

@@ -1,4 +1,4 @@
-//! Tables that a configuration brings, without a line of Rust.
+//! Schemas loaded from SQL files listed in the configuration.
 
 use crate::support::{
     Server, Settings, http,
@@ -10,7 +10,7 @@ use tollgate_client::Connection;
 use tollgate_protocol::kafka::records::Compression;
 use tollgate_schema::value::Value;
 
-/// Makes the schema beside the configuration before the first start.
+/// A shell script that creates the schema file next to the configuration before the first start.
 const MAKE_SCHEMA: &str = "test -e shop.sql || cat > shop.sql <<'END'
 CREATE TABLE orders (id INTEGER NOT NULL, customer VARCHAR(20), cents BIGINT DEFAULT 0 NOT NULL, PRIMARY KEY (id));
 PARTITION TABLE orders ON COLUMN id;
@@ -19,29 +19,30 @@ END
 :";
 
 fn sql(connection: &mut Connection, text: &str) -> Vec<Vec<Value>> {
-    let answer = connection.call("@AdHoc", &[Value::Varchar(text.to_string())]).expect("an answer");
-    assert!(answer.is_success(), "{text}: {}", answer.status_text);
-    answer.into_first_table().rows
+    let response =
+        connection.call("@AdHoc", &[Value::Varchar(text.to_string())]).expect("the server responds");
+    assert!(response.is_success(), "{text}: {}", response.status_text);
+    response.into_first_table().rows
 }
 
 #[test]
-fn a_node_has_the_tables_of_its_configuration() {
+fn loads_tables_from_configured_schema_file() {
     let keys = "schema = [\"shop.sql\"]\n";
     let mut server = Server::with(&Settings { keys, shell: MAKE_SCHEMA, ..Settings::default() });
     let body = r#"{"parameters": {"id": 7, "customer": "Zoe", "cents": 250}}"#;
     let path = "/api/v1/procedures/ORDERS.insert";
-    let answer = http::post(server.http, path, "application/json", body).expect("an answer");
-    assert_eq!(answer.status, 200, "{}", answer.body);
+    let response = http::post(server.http, path, "application/json", body).expect("the server responds");
+    assert_eq!(response.status, 200, "{}", response.body);
     let mut connection = server.connect();
     let order = [Value::Integer(8), Value::Varchar("Zoe".to_string()), Value::BigInt(50)];
-    assert!(connection.call("ORDERS.upsert", &order).expect("an answer").is_success());
+    assert!(connection.call("ORDERS.upsert", &order).expect("the server responds").is_success());
     let customers = [[Value::Varchar("Zoe".to_string()), Value::BigInt(2), Value::BigInt(300)]];
     assert_eq!(sql(&mut connection, "SELECT * FROM customers"), customers);
 
-    // What is new at the end joins what is there.
+    // A table appended to the file is created on restart.
     server.kill();
     let schema = server.data_directory().with_file_name("shop.sql");
-    let text = fs::read_to_string(&schema).expect("the schema");
+    let text = fs::read_to_string(&schema).expect("readable schema file");
     let text = text + "CREATE TABLE refunds (id INTEGER NOT NULL, PRIMARY KEY (id));";
     fs::write(&schema, text).expect("the schema is written");
     server.restart();
@@ -52,8 +53,8 @@ fn a_node_has_the_tables_of_its_configuration() {
 
     server.kill();
     fs::write(&schema, "CREATE TABLE wrong (id INTEGERS);").expect("the schema is written");
-    server.start_unwatched();
-    assert!(!server.end().success());
+    server.spawn();
+    assert!(!server.wait_for_exit().success());
     let log = server.log();
     assert!(log.contains("shop.sql") && log.contains("INTEGERS"), "{log}");
 }
@@ -78,26 +79,26 @@ exec Pay 100 2; exec Audit;
 exec tills.insert 1 1 0;";
 
 #[test]
-fn the_rows_of_a_file_for_sqlcmd_are_written_once() {
+fn sqlcmd_file_seeds_rows_once() {
     let mut server = Server::prepare(&Settings { keys: "schema = [\"tills.sql\"]\n", ..Settings::default() });
     let directory = server.data_directory();
     let write = |name: &str, text: &str| fs::write(directory.with_file_name(name), text).unwrap();
     write("tills.sql", TILLS);
     write("rows.sql", ROWS);
-    server.start_unwatched();
-    assert!(!server.end().success());
+    server.spawn();
+    assert!(!server.wait_for_exit().success());
     assert!(
-        server.log().contains("rows.sql, the statement in line 4: TILLS already has"),
+        server.log().contains("rows.sql, statement on line 4: duplicate key in TILLS"),
         "{}",
         server.log()
     );
 
-    // Nothing of that start has stayed.
+    // The failed start must not have stored any rows.
     write("rows.sql", ROWS.rsplit_once('\n').unwrap().0);
     server.restart();
     let takings = |server: &Server| sql(&mut server.connect(), "SELECT * FROM takings");
     assert_eq!(takings(&server), [["Graz".into(), Value::BigInt(110)]]);
-    server.wait_for_log("EXEC Audit is passed over");
+    server.wait_for_log("skipped EXEC Audit");
     sql(&mut server.connect(), "DELETE FROM tills WHERE nr = 3");
     server.kill();
     write("tills.sql", &format!("CREATE TABLE more (a INTEGER);\n{TILLS}"));
@@ -108,12 +109,12 @@ fn the_rows_of_a_file_for_sqlcmd_are_written_once() {
         "CREATE TASK clear ON SCHEDULE DELAY 9 MILLISECONDS PROCEDURE Clear WITH (1) RUN ON PARTITIONS";
     sql(&mut server.connect(), task);
     wait::until(|| (takings(&server)[0][1] == Value::BigInt(3)).then_some(()))
-        .expect("it runs in each partition");
+        .expect("the task runs in every partition");
     sql(&mut server.connect(), "DROP PROCEDURE Clear CASCADE");
     assert!(!server.connect().call("Clear", &[Value::Integer(1)]).unwrap().is_success());
 }
 
-const OWN_CARDS: &str = "CREATE TABLE cards (id INTEGER NOT NULL, colour VARCHAR(9), PRIMARY KEY (id));
+const CUSTOM_CARDS: &str = "CREATE TABLE cards (id INTEGER NOT NULL, colour VARCHAR(9), PRIMARY KEY (id));
 PARTITION TABLE cards ON COLUMN id;
 CREATE STREAM moves PARTITION ON COLUMN id (id INTEGER NOT NULL, cents INTEGER);
 CREATE VIEW sums AS SELECT id, COUNT(*) AS n, SUM(cents) AS cents FROM moves GROUP BY id;
@@ -122,14 +123,18 @@ INSERT INTO cards SELECT n, 'red' FROM generate_series(1, 40) n;
 INSERT INTO moves SELECT id, id FROM cards;";
 
 #[test]
-fn without_the_compiled_schemas_their_names_are_free_and_groups_of_a_stream_stay_deleted() {
+fn disabling_compiled_schemas_frees_names_and_stream_view_deletes_persist() {
     let keys = "schema = [\"own.sql\"]\ncompiled_schemas = true\n";
     let mut server = Server::prepare(&Settings { keys, ..Settings::default() });
     let schema = server.data_directory().with_file_name("own.sql");
-    fs::write(&schema, OWN_CARDS).unwrap();
-    server.start_unwatched();
-    assert!(!server.end().success());
-    assert!(server.log().contains("CARDS already, which this server was built with"), "{}", server.log());
+    fs::write(&schema, CUSTOM_CARDS).unwrap();
+    server.spawn();
+    assert!(!server.wait_for_exit().success());
+    assert!(
+        server.log().contains("CARDS already exists (it is compiled into this server"),
+        "{}",
+        server.log()
+    );
 
     server.change_config("compiled_schemas = true", "compiled_schemas = false");
     server.restart();
@@ -139,20 +144,21 @@ fn without_the_compiled_schemas_their_names_are_free_and_groups_of_a_stream_stay
     assert_eq!(columns.iter().filter(|row| row[2] == "COLOURS".into()).count(), 2);
     server.kill();
     server.change_config("schema = [\"own.sql\"]\ncompiled_schemas = false", "compiled_schemas = true");
-    server.start_unwatched();
-    assert!(!server.end().success());
-    assert!(server.log().contains("has another CARDS than is declared now"), "{}", server.log());
+    server.spawn();
+    assert!(!server.wait_for_exit().success());
+    assert!(server.log().contains("table CARDS differs from its declaration"), "{}", server.log());
     server.change_config("compiled_schemas = true", "schema = [\"own.sql\"]\ncompiled_schemas = false");
-    fs::write(schema, format!("{OWN_CARDS} CREATE INDEX by_n ON sums (n);")).unwrap();
+    fs::write(schema, format!("{CUSTOM_CARDS} CREATE INDEX by_n ON sums (n);")).unwrap();
     server.restart();
-    // A dashboard's query takes one partition after the other.
+    // With `allow_stale`, the query scans the partitions one at a time.
     let body = r#"{"sql": "SELECT colour || cents AS total FROM colours", "allow_stale": true}"#;
-    let answer = http::post(server.http, "/api/v1/sql", "application/json", body).expect("an answer");
-    assert!(answer.body.contains(r#""red6""#), "{}", answer.body);
+    let response =
+        http::post(server.http, "/api/v1/sql", "application/json", body).expect("the server responds");
+    assert!(response.body.contains(r#""red6""#), "{}", response.body);
 }
 
 #[test]
-fn data_with_the_metro_is_served_without_its_procedures_and_with_them_again() {
+fn compiled_schemas_can_be_disabled_and_reenabled() {
     let mut server = Server::with(&Settings { keys: "compiled_schemas = true\n", ..Settings::default() });
     sql(&mut server.connect(), "INSERT INTO stations (station_id, name) VALUES (1, 'Davis')");
     sql(&mut server.connect(), "ALTER TABLE cards ADD COLUMN colour INTEGER");
@@ -161,10 +167,10 @@ fn data_with_the_metro_is_served_without_its_procedures_and_with_them_again() {
         server.change_config(&format!("compiled_schemas = {before}"), &format!("compiled_schemas = {now}"));
         server.restart();
         assert_eq!(sql(&mut server.connect(), "SELECT name FROM stations"), [["Davis".into()]]);
-        let answer = server.connect().call("RechargeCard", &[1, 1, 1].map(Value::Integer)).unwrap();
-        assert_eq!(answer.is_success(), now, "{}", answer.status_text);
+        let response = server.connect().call("RechargeCard", &[1, 1, 1].map(Value::Integer)).unwrap();
+        assert_eq!(response.is_success(), now, "{}", response.status_text);
         let record = kafka_client::batch(&["1,1,1".to_string()], Compression::None, None);
-        let refusal = KafkaClient::connect(&server).produce("RECHARGE", 0, record.into()).error_message;
-        assert_eq!(refusal.is_some_and(|text| text.contains("RECHARGE takes no records")), !now);
+        let error = KafkaClient::connect(&server).produce("RECHARGE", 0, record.into()).error_message;
+        assert_eq!(error.is_some_and(|text| text.contains("RECHARGE cannot accept records")), !now);
     }
 }

@@ -1,14 +1,16 @@
-//! Text scripts, run end to end against one server: a new case is a text file and a line in the list below.
+//! End-to-end tests written as text scripts. To add a case, create a file in `tests/scripts` and list it
+//! below.
 //!
-//! A script is comments (`# …`), and steps with an empty line between them:
-//! - `given PROCEDURE ARGUMENTS…`: has to succeed; what it answers is of no interest here.
-//! - `call PROCEDURE ARGUMENTS…` or `sql STATEMENT`, then the lines that it has to answer: the names of the
-//!   columns, and the rows, with ` | ` between cells. `…` stands for any text.
-//! - `stream NAME CARD COLUMNS…`, then that card's rows of the stream, oldest first, with those columns.
+//! A script consists of comments (`# …`) and steps separated by blank lines:
 //!
-//! Arguments are integers, `'text'`, `NULL`, or times: `t` is one morning in milliseconds, `t+1h-1ms` a
-//! moment before an hour later, `t+1h:us` the same in microseconds. `$1`, `$2`, … are cards that no other
-//! script has.
+//! - `given PROCEDURE ARGUMENTS…` must succeed. Its result is ignored.
+//! - `call PROCEDURE ARGUMENTS…` or `sql STATEMENT` is followed by the expected column names and rows, with
+//!   `|` between cells. `…` matches any text.
+//! - `stream NAME CARD COLUMNS…` is followed by the expected stream rows for that card, oldest first.
+//!
+//! Arguments are integers, `'text'`, `NULL` or timestamps. `t` is a fixed time in milliseconds, and accepts
+//! offsets such as `t+1h-1ms`. The suffix `:us` converts to microseconds. `$1` to `$9` are card IDs unique to
+//! the script.
 
 use crate::support::{Server, line, stream};
 use std::{
@@ -37,16 +39,16 @@ macro_rules! scripts {
 
 scripts! {
     abort
-    defect_01_a_double_tap_over_a_second_boundary
+    defect_01_double_tap_across_second_boundary
     defect_02_ten_entries_anywhere
     defect_03_every_attempt_counts
-    defect_04_a_recharge_is_credited_once
+    defect_04_recharge_is_credited_once
     defect_05_exact_fare_is_enough
-    defect_06_a_trip_starts_at_the_latest_entry
+    defect_06_trip_starts_at_latest_entry
     defect_07_times_are_milliseconds
-    defect_09_a_disabled_card_leaves_a_trace
-    defect_10_a_retried_tap_is_not_charged_twice
-    defect_11_a_future_tap_poisons_nothing
+    defect_09_disabled_card_tap_is_recorded
+    defect_10_retried_tap_is_not_charged_twice
+    defect_11_future_taps_do_not_affect_earlier_taps
     entry
     fraud
     late_taps
@@ -65,10 +67,10 @@ fn every_script_is_listed() {
     let mut files: Vec<String> =
         entries.map(|e| e.unwrap().path().file_stem().unwrap().to_string_lossy().into_owned()).collect();
     files.sort();
-    assert_eq!(files, NAMES, "tests/scripts and the list in tests/scripts.rs, in the order of the alphabet");
+    assert_eq!(files, NAMES, "tests/scripts.rs must list every file in tests/scripts, in alphabetical order");
 }
 
-/// One server for all scripts that run at the same time; the last one ends it.
+/// Returns the server shared by all running scripts. It stops when the last script drops it.
 fn shared_server() -> Arc<Server> {
     static SHARED: Mutex<Weak<Server>> = Mutex::new(Weak::new());
     let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
@@ -90,11 +92,13 @@ fn run(name: &str) {
     for step in steps(&with_cards(&text, first_card)) {
         let actual = match &step.action {
             Action::Given { procedure, arguments } => {
-                let answer = connection.call(procedure, arguments).unwrap();
-                assert!(answer.is_success(), "{name}.txt:{}: {}", step.line, answer.status_text);
+                let response = connection.call(procedure, arguments).unwrap();
+                assert!(response.is_success(), "{name}.txt:{}: {}", step.line, response.status_text);
                 continue;
             }
-            Action::Call { procedure, arguments } => shown(&connection.call(procedure, arguments).unwrap()),
+            Action::Call { procedure, arguments } => {
+                format_response(&connection.call(procedure, arguments).unwrap())
+            }
             Action::Stream { stream, card, columns } => stream_rows(&server, stream, *card, columns),
         };
         let expected = &step.expected;
@@ -103,7 +107,7 @@ fn run(name: &str) {
         let (expected, actual) = (expected.join("\n"), actual.join("\n"));
         assert!(
             same,
-            "{name}.txt:{}: {}\n--- expected\n{expected}\n--- answered\n{actual}",
+            "{name}.txt:{}: {}\n--- expected\n{expected}\n--- actual\n{actual}",
             step.line, step.text
         );
     }
@@ -122,7 +126,7 @@ enum Action {
     Stream { stream: String, card: i64, columns: Vec<String> },
 }
 
-/// Puts the script's own cards in the place of `$1` to `$9`.
+/// Replaces `$1` to `$9` with the script's card IDs.
 fn with_cards(text: &str, first: i64) -> String {
     (1..=9).fold(text.to_string(), |text, n| text.replace(&format!("${n}"), &(first + n).to_string()))
 }
@@ -134,21 +138,23 @@ fn steps(script: &str) -> Vec<Step> {
         if text.is_empty() || text.starts_with('#') {
             continue;
         }
-        let (kind, rest) = text.split_once(' ').unwrap_or_else(|| panic!("line {line}: a step has a verb"));
+        let (kind, rest) = text
+            .split_once(' ')
+            .unwrap_or_else(|| panic!("line {line}: expected a command and its arguments"));
         let mut words = words(rest).into_iter();
-        let mut word = || words.next().unwrap_or_else(|| panic!("line {line}: a word is missing"));
+        let mut word = || words.next().unwrap_or_else(|| panic!("line {line}: missing argument"));
         let action = match kind {
             "sql" => Action::Call {
                 procedure: "@AdHoc".to_string(),
                 arguments: vec![Value::Varchar(rest.to_string())],
             },
             "stream" => {
-                let (stream, card) = (word(), word().parse().expect("a card's number"));
+                let (stream, card) = (word(), word().parse().expect("valid card ID"));
                 Action::Stream { stream, card, columns: words.collect() }
             }
             "given" => Action::Given { procedure: word(), arguments: words.map(|w| value(&w)).collect() },
             "call" => Action::Call { procedure: word(), arguments: words.map(|w| value(&w)).collect() },
-            other => panic!("line {line}: {other} is none of given, call, sql, stream"),
+            other => panic!("line {line}: unknown command {other}; expected given, call, sql or stream"),
         };
         let mut expected = Vec::new();
         if !matches!(action, Action::Given { .. }) {
@@ -161,28 +167,27 @@ fn steps(script: &str) -> Vec<Step> {
     steps
 }
 
-/// Splits at blanks that are not inside of quotes; a quoted word keeps its opening quote, so that it is seen
-/// as text.
+/// Splits at spaces outside quotes. A quoted word keeps its opening quote to mark it as a string.
 fn words(text: &str) -> Vec<String> {
     let mut words: Vec<String> = Vec::new();
     let mut quoted = false;
-    let mut between = true;
-    for letter in text.chars() {
-        match letter {
+    let mut between_words = true;
+    for character in text.chars() {
+        match character {
             '\'' => {
                 quoted = !quoted;
                 if quoted {
                     words.push("'".to_string());
                 }
-                between = !quoted;
+                between_words = !quoted;
             }
-            ' ' if !quoted => between = true,
+            ' ' if !quoted => between_words = true,
             _ => {
-                if between {
+                if between_words {
                     words.push(String::new());
-                    between = false;
+                    between_words = false;
                 }
-                words.last_mut().expect("one was just made").push(letter);
+                words.last_mut().expect("a word was just pushed").push(character);
             }
         }
     }
@@ -205,7 +210,7 @@ fn value(word: &str) -> Value {
     Value::BigInt(word.parse().unwrap_or_else(|e| panic!("{word}: {e}")))
 }
 
-/// `t`, and what is added to it or taken from it: `+1h`, `-59m`, `+30s`, `-1ms`.
+/// Parses `t` followed by any number of offsets, such as `+1h`, `-59m`, `+30s` or `-1ms`.
 fn time_ms(word: &str) -> i64 {
     let mut time = line::MORNING_MS;
     let mut rest = word.strip_prefix('t').expect("a time begins with t");
@@ -219,7 +224,7 @@ fn time_ms(word: &str) -> i64 {
             "s" => 1000,
             "m" => 60_000,
             "h" => 3_600_000,
-            other => panic!("{word}: {other} is no unit"),
+            other => panic!("{word}: unknown unit {other}"),
         };
         time += sign * amount * unit_ms;
         rest = &rest[unit_end..];
@@ -227,42 +232,43 @@ fn time_ms(word: &str) -> i64 {
     time
 }
 
-/// An answer as the scripts have it, line by line.
-fn shown(answer: &CallResponse) -> Vec<String> {
-    if !answer.is_success() {
-        let text = answer.status_text.split_whitespace().collect::<Vec<_>>().join(" ");
-        return vec![format!("{:?}: {text}", answer.status)];
+/// Formats a response as lines in script notation.
+fn format_response(response: &CallResponse) -> Vec<String> {
+    if !response.is_success() {
+        let text = response.status_text.split_whitespace().collect::<Vec<_>>().join(" ");
+        return vec![format!("{:?}: {text}", response.status)];
     }
-    let mut shown = Vec::new();
-    for table in &answer.tables {
+    let mut lines = Vec::new();
+    for table in &response.tables {
         let names = table.columns.iter().map(|(name, _)| if name.is_empty() { "(no name)" } else { name });
-        shown.push(names.collect::<Vec<_>>().join(" | "));
+        lines.push(names.collect::<Vec<_>>().join(" | "));
         for row in &table.rows {
             let mut line = String::new();
             for (n, cell) in row.iter().enumerate() {
-                write!(line, "{}{cell}", if n == 0 { "" } else { " | " }).expect("a String takes it");
+                write!(line, "{}{cell}", if n == 0 { "" } else { " | " })
+                    .expect("writing to a String cannot fail");
             }
-            shown.push(line.trim_end().to_string());
+            lines.push(line.trim_end().to_string());
         }
     }
-    shown
+    lines
 }
 
-/// The rows of a card, as an answer would have them.
+/// Formats a card's stream rows in script notation.
 fn stream_rows(server: &Server, stream: &str, card: i64, columns: &[String]) -> Vec<String> {
-    let mut shown = vec![columns.join(" | ")];
+    let mut lines = vec![columns.join(" | ")];
     let rows = stream::rows(server, stream);
     for row in rows.iter().filter(|row| row["CARD_ID"] == card) {
         let cells = columns.iter().map(|column| match &row[column] {
             serde_json::Value::String(text) => text.clone(),
             other => other.to_string(),
         });
-        shown.push(cells.collect::<Vec<_>>().join(" | "));
+        lines.push(cells.collect::<Vec<_>>().join(" | "));
     }
-    shown
+    lines
 }
 
-/// Whether `text` is as expected, where `…` stands for anything.
+/// Returns whether `text` matches the pattern `expected`, in which `…` is a wildcard.
 fn matches(expected: &str, text: &str) -> bool {
     let Some((start, rest)) = expected.split_once('…') else { return expected == text };
     let Some(text) = text.strip_prefix(start) else { return false };
@@ -273,7 +279,7 @@ fn matches(expected: &str, text: &str) -> bool {
 }
 
 #[test]
-fn the_notation() {
+fn parses_script_notation() {
     assert_eq!(words("P 1 'two words' NULL t+1h '' x"), ["P", "1", "'two words", "NULL", "t+1h", "'", "x"]);
     assert_eq!(time_ms("t+1h-1ms"), line::MORNING_MS + 3_599_999);
     assert_eq!(value("t:us"), Value::BigInt(line::MORNING_MS * 1000));

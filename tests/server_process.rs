@@ -1,79 +1,82 @@
-//! The server as a process: it starts, says that it is well, stops when asked, and starts again on its data.
+//! The server process: startup, shutdown, restart, file permissions and resource settings.
 
 use crate::support::{Server, Settings, http, kafka_client::KafkaClient, line, wait};
 use std::{fs, os::unix::fs::PermissionsExt};
 use tollgate_schema::value::Value;
 
 #[test]
-fn it_starts_stops_and_starts_again() {
+fn starts_stops_and_restarts() {
     let mut server = Server::start();
     let health = http::get(server.http, "/api/v1/health").unwrap();
     assert_eq!(health.status, 200, "{}", health.body);
     assert!(["status", "timestamp"].iter().all(|name| health.json()[name].is_string()), "{}", health.body);
 
     let status = server.stop();
-    assert!(status.success(), "a server that is asked to stop ends with 0, not {status}:\n{}", server.log());
+    assert!(
+        status.success(),
+        "expected exit code 0 after a graceful shutdown, got {status}:\n{}",
+        server.log()
+    );
     server.restart();
     server.kill();
     server.restart();
 }
 
-/// A machine that stands still while the node stops costs the last answers, so one attempt has to succeed.
+/// A machine stall during shutdown can drop the last responses, so only one of three attempts has to succeed.
 #[test]
-fn it_answers_the_records_that_it_has_taken_before_it_stops() {
+fn shutdown_acknowledges_accepted_records() {
     let mut server = Server::start();
     line::load(&server);
     line::new_card(&mut server.connect(), 1, 0);
-    let are_all_answered = |_| {
+    let all_acknowledged = |_| {
         let before = line::balance(&mut server.connect(), 1);
         let cents = KafkaClient::connect(&server).recharge_during(|| assert!(server.stop().success()));
         server.restart();
         line::balance(&mut server.connect(), 1) == before + cents
     };
-    assert!((0..3).any(are_all_answered));
+    assert!((0..3).any(all_acknowledged));
 }
 
-/// A snapshot that would take an hour, and spare segments behind it.
+/// Shutdown must not wait for a heavily throttled snapshot, or for the spare log segments queued after it.
 #[test]
-fn it_stops_whatever_it_writes() {
+fn shutdown_interrupts_snapshot() {
     let more = "[snapshot]\nbytes_per_second = 1000\n";
-    let mut server = Server::with(&Settings { more, ..Settings::default() });
+    let mut server = Server::with(&Settings { sections: more, ..Settings::default() });
     let http = server.http;
-    let asked =
+    let request =
         std::thread::spawn(move || http::post(http, "/api/v1/admin/snapshot", "application/json", ""));
-    let writes = || {
+    let temporary_file = || {
         let files = fs::read_dir(server.data_directory().join("snapshots")).ok()?;
         files.flatten().find(|file| file.path().extension().is_some_and(|extension| extension == "tmp"))
     };
-    assert!(wait::until(writes).is_some(), "a snapshot is being written");
+    assert!(wait::until(temporary_file).is_some(), "a snapshot is being written");
     let status = server.stop();
     assert!(status.success(), "{status}:\n{}", server.log());
-    let _ = asked.join().unwrap();
+    let _ = request.join().unwrap();
     server.restart();
 }
 
-/// What it writes is nobody else's to read.
 #[test]
-fn its_data_is_for_its_owner_only() {
+fn data_files_are_accessible_only_to_owner() {
     let server = Server::start();
     let mut directories = vec![server.data_directory()];
     let mut seen = 0;
     while let Some(directory) = directories.pop() {
         for entry in fs::read_dir(directory).unwrap() {
-            let (path, about) = entry.map(|entry| (entry.path(), entry.metadata().unwrap())).unwrap();
-            assert_eq!(about.permissions().mode() & 0o077, 0, "{}", path.display());
+            let (path, metadata) = entry.map(|entry| (entry.path(), entry.metadata().unwrap())).unwrap();
+            assert_eq!(metadata.permissions().mode() & 0o077, 0, "{}", path.display());
             seen += 1;
-            if about.is_dir() {
+            if metadata.is_dir() {
                 directories.push(path);
             }
         }
     }
-    assert!(seen >= 4, "the identity, the log and more");
+    assert!(seen >= 4, "expected at least four files and directories");
 }
 
-/// Started with few open files, as from many a shell, it allows itself as many as the system lets it.
+/// Many shells set a low soft limit on open files. The server raises it to the hard limit.
 #[test]
-fn it_raises_its_limit_of_open_files() {
+fn raises_open_file_limit() {
     let server = Server::with(&Settings { shell: "ulimit -Sn 300", ..Settings::default() });
     let limits = [Value::Varchar("LIMITS".to_string()), Value::Integer(0)];
     let table = server.connect().call("@Statistics", &limits).unwrap().into_first_table();
@@ -81,36 +84,36 @@ fn it_raises_its_limit_of_open_files() {
     assert!(limit > 300, "{limit}");
 }
 
-/// What it is told to have ready is there when it serves: memory, and segments that the log goes on in.
+/// Preallocation must finish before the server starts serving.
 #[test]
-fn it_has_ready_what_it_is_told_to() {
+fn preallocates_memory_and_log_segments() {
     let more = "[memory]\nready_bytes = 268435456\n[log]\nsegment_bytes = 1048576\n\
                 ready_segments = 6\n";
-    let [plain, ready] = ["", more].map(|more| Server::with(&Settings { more, ..Settings::default() }));
+    let [plain, ready] =
+        ["", more].map(|more| Server::with(&Settings { sections: more, ..Settings::default() }));
     let resident = |server: &Server| {
         let text = http::get(server.http, "/metrics").unwrap().body;
         let line = text.lines().find(|line| line.starts_with("process_resident_memory_bytes ")).unwrap();
         line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()
     };
     let more = resident(&ready) - resident(&plain);
-    // What the server takes to start is taken from it.
+    // Startup allocations use part of the preallocated memory, so the difference is less than 256 MiB.
     assert!(more > f64::from(192 << 20), "{more} more bytes are resident");
     let log = std::fs::read_dir(ready.data_directory().join("log")).unwrap();
     let is_spare = |name: &str| name.starts_with("spare-");
     let spares = log.filter(|file| is_spare(&file.as_ref().unwrap().file_name().to_string_lossy())).count();
-    // The one that is being written to was one of them.
+    // One of the six spares has become the active segment.
     assert!(spares >= 5, "{spares} spare segments");
 }
 
-/// With `net_core`, the thread of the sockets and the log's share no core; a query, on a thread that the
-/// first one starts, keeps off that core, too. With a single core there is nothing to share out, and it
-/// serves all the same.
+/// With `net_core`, the log thread and the query threads stay off the network thread's core, even though
+/// query threads are spawned from it. On a single-core machine, the server must still work.
 #[test]
-fn its_net_thread_may_have_a_core_for_itself() {
+fn net_core_reserves_core_for_network_thread() {
     let server = Server::with(&Settings { keys: "net_core = true", ..Settings::default() });
     let query = [Value::Varchar("SELECT COUNT(*) FROM stations".to_string())];
-    let answer = server.connect().call("@AdHoc", &query).unwrap();
-    assert!(answer.is_success(), "{}", answer.status_text);
+    let response = server.connect().call("@AdHoc", &query).unwrap();
+    assert!(response.is_success(), "{}", response.status_text);
     let tasks = format!("/proc/{}/task", server.process_id());
     let threads: Vec<(String, String)> = fs::read_dir(tasks)
         .unwrap()
@@ -128,13 +131,16 @@ fn its_net_thread_may_have_a_core_for_itself() {
     assert_eq!((net.len(), log.len(), queries.len()), (1, 1, 1), "{threads:?}");
     if std::thread::available_parallelism().unwrap().get() > 1 {
         let starts_with_net = |cores: &str| cores.split([',', '-']).next() == Some(net[0]);
-        assert!(net[0].parse::<u32>().is_ok() && starts_with_net(all[0]), "one core, the first: {threads:?}");
+        assert!(
+            net[0].parse::<u32>().is_ok() && starts_with_net(all[0]),
+            "the network thread must be pinned to the first core: {threads:?}"
+        );
         assert!(!starts_with_net(log[0]) && !starts_with_net(queries[0]), "{threads:?}");
     }
 }
 
 #[test]
-fn a_removed_configuration_key_logs_a_warning() {
+fn removed_configuration_key_logs_warning() {
     let server = Server::with(&Settings { keys: "idle_poll = true", ..Settings::default() });
     server.wait_for_log("`idle_poll` was removed and is ignored");
 }

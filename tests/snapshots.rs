@@ -1,5 +1,5 @@
-//! Snapshots of a running server: the newest is found damaged when the server starts again, and nothing that
-//! was acknowledged is missing; and they let the log go.
+//! Snapshots of a running server: recovery from corrupt snapshots, log compaction, and database identity
+//! checks.
 
 use crate::support::{Server, http, line, wait};
 use std::{
@@ -16,7 +16,7 @@ fn take_snapshot(server: &Server) {
     assert_eq!(reply.status, 200, "{}", reply.body);
 }
 
-/// Recharges each card by a cent more than the last time.
+/// Recharges each card by `round` cents.
 fn recharge(server: &Server, round: i32) {
     let mut connection = server.connect();
     for card in 1..=CARDS {
@@ -25,7 +25,7 @@ fn recharge(server: &Server, round: i32) {
     }
 }
 
-/// The money on all cards, and how often they were recharged.
+/// Returns the total balance and the total recharge count of all cards.
 fn sums(server: &Server) -> Vec<Option<Value>> {
     let mut connection = server.connect();
     let queries =
@@ -43,7 +43,7 @@ fn files(directory: &Path, suffix: &str) -> Vec<PathBuf> {
     found
 }
 
-/// The newest snapshot of each partition.
+/// Returns the newest snapshot of each partition.
 fn newest_snapshots(server: &Server) -> Vec<PathBuf> {
     let found = files(&server.data_directory().join("snapshots"), ".snapshot");
     let by_group: BTreeMap<String, PathBuf> = found
@@ -54,7 +54,7 @@ fn newest_snapshots(server: &Server) -> Vec<PathBuf> {
 }
 
 #[test]
-fn a_damaged_newest_snapshot_costs_nothing() {
+fn corrupt_newest_snapshot_loses_no_data() {
     let mut server = Server::start();
     line::load(&server);
     let mut connection = server.connect();
@@ -70,7 +70,9 @@ fn a_damaged_newest_snapshot_costs_nothing() {
     server.kill();
 
     let newest = newest_snapshots(&server);
-    let [flipped, truncated, emptied, missing] = &newest[..] else { panic!("four partitions: {newest:?}") };
+    let [flipped, truncated, emptied, missing] = &newest[..] else {
+        panic!("expected four partitions: {newest:?}")
+    };
     let mut bytes = fs::read(flipped).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
@@ -85,14 +87,14 @@ fn a_damaged_newest_snapshot_costs_nothing() {
     for path in [flipped, truncated, emptied] {
         let name = path.file_name().unwrap().to_str().unwrap();
         let is_report =
-            |line: &str| ["ERROR", "a snapshot is damaged", name].iter().all(|part| line.contains(part));
+            |line: &str| ["ERROR", "a snapshot is corrupt", name].iter().all(|part| line.contains(part));
         let reported = wait::until(|| server.log().lines().any(is_report).then_some(()));
         assert!(reported.is_some(), "{name} in {}", server.log());
     }
     let metrics = http::get(server.http, "/metrics").unwrap().body;
     assert!(metrics.contains("\ntollgate_recovery_snapshots_refused 3\n"), "{metrics}");
 
-    // The next one is whole, and what was damaged is gone.
+    // The next snapshot replaces the corrupt files.
     take_snapshot(&server);
     server.kill();
     server.restart();
@@ -102,13 +104,13 @@ fn a_damaged_newest_snapshot_costs_nothing() {
     assert_eq!(files(&server.data_directory().join("snapshots"), "").len(), 2 * newest.len());
 }
 
-/// The log is one for all partitions: one that never changes again must not keep it.
+/// All partitions share one log, so an idle partition must not prevent compaction.
 #[test]
-fn snapshots_of_an_idle_server_let_the_log_go() {
+fn snapshots_of_idle_server_compact_log() {
     let mut server = Server::start();
     line::load(&server);
     assert!(server.stop().success());
-    // Another segment, in which nothing happens.
+    // Restarting opens a second segment, which receives no transactions.
     server.restart();
     let segments = |server: &Server| {
         let logs = files(&server.data_directory().join("log"), ".log");
@@ -116,16 +118,16 @@ fn snapshots_of_an_idle_server_let_the_log_go() {
     };
     assert_eq!(segments(&server), 2);
     take_snapshot(&server);
-    assert_eq!(segments(&server), 2, "beside a single snapshot all of the log stays");
-    // The second lets go what the first holds; the log says so with what it writes next.
+    assert_eq!(segments(&server), 2, "the log must be retained while there is only one snapshot");
+    // The second snapshot allows compaction up to the first, which takes effect with the next log write.
     take_snapshot(&server);
     take_snapshot(&server);
     assert_eq!(segments(&server), 1);
 }
 
-/// Two databases with the same past differ in nothing but what their files name.
+/// The two databases have identical histories, so their files differ only in the database ID.
 #[test]
-fn the_log_and_the_snapshots_of_another_database_are_refused() {
+fn log_and_snapshots_of_another_database_are_rejected() {
     let [mut own, other] = [(); 2].map(|()| {
         let mut server = Server::start();
         take_snapshot(&server);
@@ -139,13 +141,14 @@ fn the_log_and_the_snapshots_of_another_database_are_refused() {
             .iter()
             .for_each(|(from, to)| fs::rename(from, to).unwrap());
     };
-    for name in ["log", "snapshots"] {
+    for (name, expected) in
+        [("log", "belongs to a different database"), ("snapshots", "belongs to another database")]
+    {
         swap(&own, name);
-        own.start_unwatched();
-        assert!(!own.end().success());
-        let is_told =
-            |line: &str| line.contains(&format!("/{name}/")) && line.contains("belongs to another database");
-        assert!(own.log().lines().any(is_told), "{}", own.log());
+        own.spawn();
+        assert!(!own.wait_for_exit().success());
+        let is_report = |line: &str| line.contains(&format!("/{name}/")) && line.contains(expected);
+        assert!(own.log().lines().any(is_report), "{}", own.log());
         swap(&own, name);
     }
     own.restart();

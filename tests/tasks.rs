@@ -1,14 +1,14 @@
-//! Tasks (`CREATE TASK`) run by themselves: on their beat through restarts, and at whichever node leads.
+//! Scheduled tasks (`CREATE TASK`), including their behavior across restarts and failovers.
 
 use crate::support::{Server, Settings, cluster::Cluster, wait};
 use std::time::Duration;
 use tollgate_schema::value::Value;
 
-/// The rows of the last result.
+/// Runs SQL and returns the rows of the last result.
 fn sql(server: &Server, text: &str) -> Vec<Vec<Value>> {
-    let mut answer = server.connect().call("@AdHoc", &[text.into()]).unwrap();
-    assert!(answer.is_success(), "{text}: {}", answer.status_text);
-    answer.tables.pop().map(|table| table.rows).unwrap_or_default()
+    let mut response = server.connect().call("@AdHoc", &[text.into()]).unwrap();
+    assert!(response.is_success(), "{text}: {}", response.status_text);
+    response.tables.pop().map(|table| table.rows).unwrap_or_default()
 }
 
 fn count(server: &Server, table: &str) -> i64 {
@@ -27,7 +27,7 @@ fn states(server: &Server) -> Vec<String> {
 }
 
 #[test]
-fn tasks_run_stop_and_outlast_restarts() {
+fn tasks_run_stop_and_survive_restarts() {
     let mut server = Server::start();
     sql(
         &server,
@@ -39,29 +39,27 @@ fn tasks_run_stop_and_outlast_restarts() {
     );
     wait_for_rows(&server, "ticks", 3);
     let expected = ["BEAT true", "TICK true", "STOPS false", "LOGS true"];
-    wait::until(|| {
-        (states(&server) == expected && server.log().contains("task LOGS has failed")).then_some(())
-    })
-    .unwrap();
+    wait::until(|| (states(&server) == expected && server.log().contains("task LOGS failed")).then_some(()))
+        .unwrap();
     for (text, reason) in [
         ("PROCEDURE tick.insert", "did you mean TICKS.insert"),
-        ("PROCEDURE ticks.insert RUN ON PARTITIONS", "needs a DIRECTED procedure"),
+        ("PROCEDURE ticks.insert RUN ON PARTITIONS", "requires a DIRECTED procedure"),
     ] {
         let text = format!("CREATE TASK wrong ON SCHEDULE EVERY 1 DAYS {text}");
-        let refusal = server.connect().call("@AdHoc", &[text.as_str().into()]).unwrap().status_text;
-        assert!(refusal.contains(reason), "{refusal}");
+        let error = server.connect().call("@AdHoc", &[text.as_str().into()]).unwrap().status_text;
+        assert!(error.contains(reason), "{error}");
     }
 
-    // A server that never lives for two seconds runs that task all the same.
+    // The two-second task must run even if the server never stays up that long.
     sql(&server, "ALTER TASK tick DISABLE");
     let beats = count(&server, "beats");
-    let has_beaten = wait::until(|| {
+    let has_run = wait::until(|| {
         server.kill();
         server.restart();
         wait::pause(Duration::from_millis(100));
         (count(&server, "beats") > beats).then_some(())
     });
-    has_beaten.expect("the time that the schedule counts from is kept");
+    has_run.expect("the schedule persists across restarts");
     let ticks = count(&server, "ticks");
     assert_eq!(states(&server), ["BEAT true", "TICK false", "STOPS false", "LOGS true"]);
     sql(&server, "DELETE FROM once; INSERT INTO beats VALUES (2)");
@@ -71,10 +69,11 @@ fn tasks_run_stop_and_outlast_restarts() {
 }
 
 #[test]
-fn the_next_leader_goes_on_with_the_tasks() {
+fn tasks_resume_on_new_leader() {
     let mut cluster = Cluster::start(&Settings::default());
     let leader = cluster.leader();
-    let ddl = "CREATE TABLE ticks (n INTEGER); CREATE TASK tick ON SCHEDULE CRON * * * * * * PROCEDURE ticks.insert WITH (1)";
+    let ddl = "CREATE TABLE ticks (n INTEGER); CREATE TASK tick ON SCHEDULE CRON * * * * * * PROCEDURE \
+         ticks.insert WITH (1)";
     sql(&cluster.nodes[leader], ddl);
     wait_for_rows(&cluster.nodes[leader], "ticks", 1);
     cluster.nodes[leader].kill();

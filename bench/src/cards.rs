@@ -1,5 +1,6 @@
-//! `bench cards`: published card payments through a node, in their order, with labels that come days late.
-//! What the rules of the pack `cards` find in them has to be what a count without any engine finds.
+//! `bench cards`: replays a public card payment dataset through a node, with labels delayed by several days.
+//!
+//! The hit counts of the `cards` pack must equal reference counts that were computed without the rule engine.
 
 use crate::{
     clock,
@@ -24,58 +25,60 @@ use tollgate_schema::value::timestamp::parse_timestamp;
 
 const EXPECTED: &str = include_str!("../../tests/rules/card_payments.toml");
 
-/// Calls that are sent before the answers to those before them are read.
-const CALLS_AT_ONCE: usize = 1_000;
+/// Number of calls per pipelined batch.
+const BATCH_CALLS: usize = 1_000;
 
-/// What a rule hits, and how much of it is fraud.
+/// The number of payments that a rule matched, and the number of frauds among them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Found {
+pub(crate) struct HitCounts {
     hits: u64,
     frauds: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Findings {
-    /// `7d`
+struct RuleResults {
+    /// Label delay, such as `7d`.
     labels_after: String,
-    /// The window of labelled payments that the rules look at.
+    /// Width of the window of labeled payments that the rules read.
     known_within: String,
-    large: Found,
-    unlike_before: Found,
-    bad_terminal: Found,
-    /// Payments that any of the rules hits.
-    review: Found,
+    large: HitCounts,
+    unlike_before: HitCounts,
+    bad_terminal: HitCounts,
+    /// Payments that matched at least one rule.
+    review: HitCounts,
 }
 
-impl Findings {
-    fn compare(&self, how: &str, scorecard: &serde_json::Value) -> anyhow::Result<()> {
-        // Rules are told in the order of their names.
-        let found =
-            (Vec::<Found>::deserialize(&scorecard["rules"])?, Found::deserialize(&scorecard["declined"])?);
+impl RuleResults {
+    fn compare(&self, source: &str, scorecard: &serde_json::Value) -> anyhow::Result<()> {
+        // The scorecard lists rules in name order.
+        let counts = (
+            Vec::<HitCounts>::deserialize(&scorecard["rules"])?,
+            HitCounts::deserialize(&scorecard["declined"])?,
+        );
         let expected = (vec![self.bad_terminal, self.large, self.unlike_before], self.review);
-        ensure!(found == expected, "{how}, the rules find {found:?}, and a count {expected:?}");
+        ensure!(counts == expected, "{source}: found hit counts {counts:?}, expected {expected:?}");
         Ok(())
     }
 }
 
 #[derive(Deserialize)]
 struct Expected {
-    run: Vec<Findings>,
+    run: Vec<RuleResults>,
 }
 
-/// One way through all payments.
+/// The results of one replay of the dataset.
 #[derive(Debug, Serialize)]
 pub(crate) struct Run {
     #[serde(flatten)]
-    findings: Findings,
+    findings: RuleResults,
     payments: usize,
     labels: usize,
     seconds: f64,
     calls_per_s: f64,
     resident_mib: u64,
     backtest_seconds: f64,
-    /// The reviews of the pack `cards_tuned`, by a back-test.
-    tuned: Found,
+    /// Payments that a backtest of the `cards_tuned` pack sends to review.
+    tuned: HitCounts,
 }
 
 struct Payment {
@@ -87,13 +90,14 @@ struct Payment {
     is_fraud: bool,
 }
 
+/// Replays the gzipped CSV file `data` once for each set of reference counts.
 pub(crate) fn run(data: &Path, options: &Options) -> anyhow::Result<Vec<Run>> {
     let payments = read(data)?;
     let Expected { run: expected } = toml::from_str(EXPECTED)?;
     expected.iter().map(|expected| run_one(&payments, expected, options)).collect()
 }
 
-fn run_one(payments: &[Payment], expected: &Findings, options: &Options) -> anyhow::Result<Run> {
+fn run_one(payments: &[Payment], expected: &RuleResults, options: &Options) -> anyhow::Result<Run> {
     let node = Tollgate::start(options, "sync", Purpose::State)?;
     let temporary = tempfile::tempdir()?;
     let (tuned, pack) = (
@@ -109,47 +113,49 @@ fn run_one(payments: &[Payment], expected: &Findings, options: &Options) -> anyh
     bar.set_message(expected.labels_after.clone());
 
     let mut caller = Caller::new(node.connect()?, payments);
-    let (began_ns, mut labelled) = (clock::now_ns(), 0);
+    let (start_ns, mut labeled) = (clock::now_ns(), 0);
     for (number, payment) in payments.iter().enumerate() {
-        while payments[labelled].at_us <= payment.at_us - labels_after_us {
-            caller.label(labelled)?;
-            labelled += 1;
+        while payments[labeled].at_us <= payment.at_us - labels_after_us {
+            caller.label(labeled)?;
+            labeled += 1;
         }
-        caller.judge(number)?;
-        if number % CALLS_AT_ONCE == 0 {
+        caller.evaluate(number)?;
+        if number % BATCH_CALLS == 0 {
             bar.set_position(number as u64);
         }
     }
-    let found = caller.finish()?;
-    let seconds = (clock::now_ns() - began_ns) as f64 / 1e9;
+    let counts = caller.finish()?;
+    let seconds = (clock::now_ns() - start_ns) as f64 / 1e9;
     bar.finish_and_clear();
-    let [large, unlike_before, bad_terminal, review] = found;
-    let findings = Findings { large, unlike_before, bad_terminal, review, ..expected.clone() };
-    ensure!(findings == *expected, "the rules find {findings:?}, and a count {expected:?}");
+    let [large, unlike_before, bad_terminal, review] = counts;
+    let results = RuleResults { large, unlike_before, bad_terminal, review, ..expected.clone() };
+    ensure!(results == *expected, "found hit counts {results:?}, expected {expected:?}");
     let resident_mib = machine::resident_bytes(node.process_id()) >> 20;
-    // The figures are those of a day on which every label has come.
+    // The reference counts cover every payment, so send the remaining labels before requesting reports.
     let mut caller = Caller::new(node.connect()?, payments);
-    (labelled..payments.len()).try_for_each(|number| caller.label(number))?;
+    (labeled..payments.len()).try_for_each(|number| caller.label(number))?;
     caller.finish()?;
     let report = &node.rules(&["report"], "cards")?["policies"][0];
-    expected.compare("reported", &report["all"])?;
-    expected.compare("in the shadow", &report["shadows"][0]["after"])?;
-    let began_ns = clock::now_ns();
-    expected.compare("back-tested", &node.rules(&["backtest"], &pack)?["policies"][0]["after"])?;
-    let backtest_seconds = (clock::now_ns() - began_ns) as f64 / 1e9;
+    expected.compare("report", &report["all"])?;
+    expected.compare("shadow", &report["shadows"][0]["after"])?;
+    let start_ns = clock::now_ns();
+    expected.compare("backtest", &node.rules(&["backtest"], &pack)?["policies"][0]["after"])?;
+    let backtest_seconds = (clock::now_ns() - start_ns) as f64 / 1e9;
     Ok(Run {
         backtest_seconds,
-        tuned: Found::deserialize(&node.rules(&["backtest"], tuned)?["policies"][0]["after"]["declined"])?,
-        findings,
+        tuned: HitCounts::deserialize(
+            &node.rules(&["backtest"], tuned)?["policies"][0]["after"]["declined"],
+        )?,
+        findings: results,
         payments: payments.len(),
-        labels: labelled,
+        labels: labeled,
         seconds,
-        calls_per_s: ((payments.len() + labelled) as f64 / seconds).round(),
+        calls_per_s: ((payments.len() + labeled) as f64 / seconds).round(),
         resident_mib,
     })
 }
 
-/// The pack, with another window of labelled payments.
+/// Copies a pack into `directory`, replacing its 14-day label window with `known_within`.
 fn pack(directory: &Path, name: &str, known_within: &str) -> anyhow::Result<PathBuf> {
     let pack = directory.join(name).join("cards");
     std::fs::create_dir_all(&pack)?;
@@ -163,13 +169,13 @@ fn pack(directory: &Path, name: &str, known_within: &str) -> anyhow::Result<Path
 
 fn read(data: &Path) -> anyhow::Result<Vec<Payment>> {
     let file = std::fs::File::open(data)
-        .with_context(|| format!("{}: --data names the published payments", data.display()))?;
+        .with_context(|| format!("cannot open dataset {}; check --data", data.display()))?;
     let mut reader = csv::Reader::from_reader(GzDecoder::new(file));
     let payments = reader.records().map(|record| {
         let record = record?;
         let number = |field: usize| record[field].parse::<i32>().with_context(|| format!("in {record:?}"));
         Ok(Payment {
-            at_us: parse_timestamp(&record[1]).with_context(|| format!("no time in {record:?}"))?,
+            at_us: parse_timestamp(&record[1]).with_context(|| format!("invalid timestamp in {record:?}"))?,
             id: number(0)?,
             customer: number(2)?,
             terminal: number(3)?,
@@ -180,25 +186,24 @@ fn read(data: &Path) -> anyhow::Result<Vec<Payment>> {
     payments.collect()
 }
 
-/// Sends calls in their order over one connection, and counts what the rules hit.
+/// A client that pipelines calls over one connection and counts rule matches.
 struct Caller<'a> {
     payments: &'a [Payment],
     socket: TcpStream,
     out: Vec<u8>,
     queued: usize,
-    /// Sent, and not answered yet.
-    waiting: usize,
+    in_flight: usize,
     input: Vec<u8>,
-    found: [Found; 4],
+    counts: [HitCounts; 4],
 }
 
 impl<'a> Caller<'a> {
     fn new(socket: TcpStream, payments: &'a [Payment]) -> Caller<'a> {
-        let found = Default::default();
-        Caller { payments, socket, out: Vec::new(), queued: 0, waiting: 0, input: Vec::new(), found }
+        let counts = Default::default();
+        Caller { payments, socket, out: Vec::new(), queued: 0, in_flight: 0, input: Vec::new(), counts }
     }
 
-    fn judge(&mut self, number: usize) -> anyhow::Result<()> {
+    fn evaluate(&mut self, number: usize) -> anyhow::Result<()> {
         let Payment { at_us, id, customer, terminal, cents, .. } = self.payments[number];
         let parameters = [
             Parameter::Integer(customer),
@@ -219,26 +224,26 @@ impl<'a> Caller<'a> {
     fn call(&mut self, procedure: &str, number: usize, parameters: &[Parameter<'_>]) -> anyhow::Result<()> {
         encode_call(procedure, number as u64, parameters, &mut self.out);
         self.queued += 1;
-        if self.queued < CALLS_AT_ONCE { Ok(()) } else { self.send() }
+        if self.queued < BATCH_CALLS { Ok(()) } else { self.send() }
     }
 
-    /// Sends what is queued, then reads the answers to what was sent before.
+    /// Sends the queued batch, then reads the responses to the previous batch.
     fn send(&mut self) -> anyhow::Result<()> {
         self.socket.write_all(&self.out)?;
         self.out.clear();
-        let before = std::mem::replace(&mut self.waiting, 0);
+        let before = std::mem::replace(&mut self.in_flight, 0);
         self.read(before)?;
-        self.waiting = std::mem::take(&mut self.queued);
+        self.in_flight = std::mem::take(&mut self.queued);
         Ok(())
     }
 
-    fn read(&mut self, mut waiting: usize) -> anyhow::Result<()> {
+    fn read(&mut self, mut in_flight: usize) -> anyhow::Result<()> {
         let mut at = 0;
-        while waiting > 0 {
-            if let Some((used, number, answer)) = any_reply(&self.input[at..])? {
-                let answer = answer.map_err(anyhow::Error::msg)?;
-                count(answer, self.payments[number as usize].is_fraud, &mut self.found);
-                (at, waiting) = (at + used, waiting - 1);
+        while in_flight > 0 {
+            if let Some((used, number, response)) = any_reply(&self.input[at..])? {
+                let response = response.map_err(anyhow::Error::msg)?;
+                count(response, self.payments[number as usize].is_fraud, &mut self.counts);
+                (at, in_flight) = (at + used, in_flight - 1);
                 continue;
             }
             let mut bytes = [0; 64 << 10];
@@ -251,29 +256,29 @@ impl<'a> Caller<'a> {
         Ok(())
     }
 
-    fn finish(mut self) -> anyhow::Result<[Found; 4]> {
+    fn finish(mut self) -> anyhow::Result<[HitCounts; 4]> {
         self.send()?;
         self.send()?;
-        Ok(self.found)
+        Ok(self.counts)
     }
 }
 
-/// Counts the rules whose reasons are in an answer; one to a label has none.
-fn count(answer: &[u8], is_fraud: bool, found: &mut [Found; 4]) {
+/// Counts a match for each rule whose reason appears in the response. Label responses contain no reasons.
+fn count(response: &[u8], is_fraud: bool, counts: &mut [HitCounts; 4]) {
     const REASONS: [&[u8]; 3] = [b"A large amount", b"More than three times", b"known payments were fraud"];
-    let mut is_any = false;
-    for (reason, found) in REASONS.iter().zip(&mut *found) {
-        if answer.windows(reason.len()).any(|text| text == *reason) {
-            found.add(is_fraud);
-            is_any = true;
+    let mut any_matched = false;
+    for (reason, counts) in REASONS.iter().zip(&mut *counts) {
+        if response.windows(reason.len()).any(|text| text == *reason) {
+            counts.add(is_fraud);
+            any_matched = true;
         }
     }
-    if is_any {
-        found[REASONS.len()].add(is_fraud);
+    if any_matched {
+        counts[REASONS.len()].add(is_fraud);
     }
 }
 
-impl Found {
+impl HitCounts {
     fn add(&mut self, is_fraud: bool) {
         self.hits += 1;
         self.frauds += u64::from(is_fraud);
@@ -294,8 +299,8 @@ pub(crate) fn record(samples: &mut crate::samples::Samples, runs: &[Run]) {
             ("Backtest s", run.backtest_seconds),
         ];
         samples.record("Load", &row, &load);
-        for (pack, found) in [("Pack cards", &run.findings.review), ("Pack cards_tuned", &run.tuned)] {
-            samples.record(pack, &row, &[("Reviews", found.hits as f64), ("Frauds", found.frauds as f64)]);
+        for (pack, counts) in [("Pack cards", &run.findings.review), ("Pack cards_tuned", &run.tuned)] {
+            samples.record(pack, &row, &[("Reviews", counts.hits as f64), ("Frauds", counts.frauds as f64)]);
         }
     }
 }
@@ -305,12 +310,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_payment_that_two_rules_hit_is_reviewed_once() {
-        let mut found = Default::default();
-        count(b"[\"A large amount\",\"More than three times what\"]", true, &mut found);
-        count(b"[]", true, &mut found);
-        count(b"[\"A large amount\"]", false, &mut found);
-        let [one, two] = [(1, 1), (2, 1)].map(|(hits, frauds)| Found { hits, frauds });
-        assert_eq!(found, [two, one, Found::default(), two]);
+    fn payment_matching_two_rules_counts_as_one_review() {
+        let mut counts = Default::default();
+        count(b"[\"A large amount\",\"More than three times what\"]", true, &mut counts);
+        count(b"[]", true, &mut counts);
+        count(b"[\"A large amount\"]", false, &mut counts);
+        let [one, two] = [(1, 1), (2, 1)].map(|(hits, frauds)| HitCounts { hits, frauds });
+        assert_eq!(counts, [two, one, HitCounts::default(), two]);
     }
 }

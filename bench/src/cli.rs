@@ -1,4 +1,4 @@
-//! The command line of bench.
+//! Command-line arguments of `bench`.
 
 use std::path::PathBuf;
 
@@ -11,7 +11,7 @@ use crate::taps::Plan;
 use crate::transit::population::Population;
 
 #[derive(Parser)]
-#[command(name = "bench", about = "Measures Tollgate beside its peers on this machine")]
+#[command(name = "bench", about = "Benchmark Tollgate and comparable systems on this machine")]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: Command,
@@ -37,72 +37,69 @@ pub(crate) struct SuiteArgs {
 pub(crate) enum Command {
     /// Run the benchmarks in bench/suite.toml and generate bench/RESULTS.md
     Suite(SuiteArgs),
-    /// The same taps judged by each contender: saturated, at half that rate, and one call at a time
+    /// Compare systems on transit taps: saturated, at half load, and one call at a time
     Taps(TapsArgs),
-    /// Bytes of state per card and per stored tap
+    /// Measure memory use per card and per stored tap
     Memory(NodeArgs),
-    /// Time from a crash to the first answer, from the log alone and with a snapshot
+    /// Measure crash recovery time from the write-ahead log and from a snapshot
     Recovery(NodeArgs),
-    /// How far a continuous backup is behind under load, and the time to restore it
+    /// Measure continuous backup lag under load, and restore time
     Backup(BackupArgs),
-    /// Slowest replies while a snapshot is taken under load
+    /// Measure tail latency during a snapshot
     Snapshot(SnapshotArgs),
-    /// Decisions a second with ten consoles open, beside none
+    /// Compare throughput with and without ten open consoles
     Consoles(SnapshotArgs),
-    /// Procedures in SQL beside the same in Rust, queries over all taps, and taps while a dashboard asks
+    /// Measure SQL stored procedures, analytical queries, and the effect of a dashboard on tap latency
     Sql(SnapshotArgs),
-    /// Slowest replies while the schema is changed under load
+    /// Measure tail latency during online schema changes
     Schema(SchemaArgs),
-    /// Records through the Kafka port beside Apache Kafka: appended, carried out, read, soon and in bulk;
-    /// exported
+    /// Compare the Kafka port with Apache Kafka, and measure exports
     Kafka(KafkaArgs),
-    /// Three nodes beside one: what they cost, and what clients see when one fails
+    /// Measure replication overhead and failover time on a three-node cluster
     Cluster(ClusterArgs),
-    /// Slowest replies while three nodes are replaced, one after the other, by the steps of the Helm chart
+    /// Measure tail latency during a rolling upgrade that follows the Helm chart's steps
     Upgrade {
-        /// Taps a second
+        /// Taps per second
         #[arg(long, default_value_t = 50_000, value_parser = clap::value_parser!(u32).range(1..))]
         rate: u32,
         #[command(flatten)]
         node: NodeArgs,
     },
-    /// Payments judged by the systems that Tollgate's rules replace: a service over HTTP, engines in process
+    /// Compare Tollgate with an HTTP risk service and with in-process rule engines
     Risk(RiskArgs),
-    /// Whole decisions in process on one core, with all that they store, log and answer
+    /// Measure in-process decision throughput on one core, including storage and encoding
     Decisions {
-        /// Calls that are timed, after as many that fill the windows
+        /// Number of timed calls; the same number of untimed calls fills the windows first
         #[arg(long, default_value_t = 300_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
         calls: u32,
     },
-    /// The check whether a user may make a call, in process
+    /// Measure the in-process cost of an authorization check
     Permissions,
-    /// Whole decisions about an entity with many events in its windows, beside one with ten
+    /// Measure how decision time grows with the number of events in an entity's windows
     Windows {
-        /// Events in the longest window of the largest entity
+        /// Number of events in the longest window of the largest entity
         #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(10..=10_000_000))]
         events: u32,
-        /// Calls that are timed, after those that fill the windows
+        /// Number of timed calls after the windows are filled
         #[arg(long, default_value_t = 50_000, value_parser = clap::value_parser!(u32).range(1..=500_000))]
         calls: u32,
     },
-    /// A thousand rules are compiled, and put in force beside live payments
+    /// Measure compiling and deploying 1,000 rules under load
     Deployment(TollgateArgs),
-    /// A back-test, a chargeback file and a long list beside live payments, and how soon a finding is in
-    /// force
+    /// Measure latency during backtests and bulk imports, and the delay of asynchronous rules
     #[command(alias = "noon")]
     Lifecycle {
-        /// Payments of the past
+        /// Number of historical payments to load
         #[arg(long, default_value_t = 10_000_000, value_parser = clap::value_parser!(i32).range(1_000..=100_000_000))]
         events: i32,
         #[command(flatten)]
         tollgate: TollgateArgs,
     },
-    /// Published card payments through the rules of the pack `cards`, compared with a count without any
-    /// engine
+    /// Replay a public dataset through the `cards` pack and check the hit counts
     Cards(CardsArgs),
-    /// What the disk and the loopback device allow
+    /// Measure raw disk and loopback performance
     Limits(LimitsArgs),
-    /// The process behind the contender "null"
+    /// Run the server for the `null` contender
     #[command(hide = true)]
     NullServer {
         /// Loopback port to listen on
@@ -112,13 +109,13 @@ pub(crate) enum Command {
 
 #[derive(Args)]
 pub(crate) struct TapsArgs {
-    /// Length of the saturated and of the half-rate phase
+    /// Maximum duration of the saturated phase and of the open-loop phase
     #[arg(long, default_value_t = 10.0)]
     seconds: f64,
-    /// Cards that tap
+    /// Number of cards
     #[arg(long, default_value_t = 500_000, value_parser = clap::value_parser!(i32).range(100..=20_000_000))]
     cards: i32,
-    /// Which systems to compare, in this order
+    /// Systems to measure, in order
     #[arg(
         long,
         value_delimiter = ',',
@@ -128,21 +125,22 @@ pub(crate) struct TapsArgs {
     /// Seed of the tap stream
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Answers compared with the rules before anything is timed
+    /// Number of responses to check against the reference model before timing starts
     #[arg(long, default_value_t = 200_000)]
     verify: usize,
-    /// End the saturated phase, and the open loop, after this many taps: the further, the more cards are
-    /// empty. About as many as the slowest of the contenders that are compared judges, so that all of them
-    /// judge the same
+    /// Maximum number of taps in the saturated phase and in the open-loop phase
+    ///
+    /// Cards run out of money as the stream advances, which changes the workload. To give every system the
+    /// same taps, choose a number that the slowest system can reach.
     #[arg(long, default_value_t = 1_500_000)]
     max_taps: u64,
-    /// Calls per second of the open loop [default: half of what the contender did saturated]
+    /// Open-loop calls per second [default: half of the saturated throughput]
     #[arg(long)]
     rate: Option<f64>,
-    /// Connections [default: each contender's best number]
+    /// Number of connections [default: tuned per system]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=90))]
     connections: Option<u16>,
-    /// Calls in flight when saturated [default: each contender's best number]
+    /// Number of calls in flight in the saturated phase [default: tuned per system]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     window: Option<u32>,
     #[command(flatten)]
@@ -166,22 +164,22 @@ impl TapsArgs {
 
 #[derive(Args)]
 pub(crate) struct TollgateArgs {
-    /// The Tollgate binary [default: the one beside bench's own]
+    /// Tollgate binary [default: `tollgate` in the same directory as `bench`]
     #[arg(long = "tollgate", value_name = "PATH")]
     binary: Option<PathBuf>,
-    /// Tollgate's `executors` [default: its own default]
+    /// Value of the `executors` setting [default: the server's default]
     #[arg(long)]
     executors: Option<u32>,
-    /// Tollgate's `partitions` [default: its own default]
+    /// Value of the `partitions` setting [default: the server's default]
     #[arg(long)]
     partitions: Option<u32>,
 }
 
 impl TollgateArgs {
     pub(crate) fn options(&self) -> Options {
-        let beside = || std::env::current_exe().unwrap_or_default().with_file_name("tollgate");
+        let sibling_binary = || std::env::current_exe().unwrap_or_default().with_file_name("tollgate");
         Options {
-            tollgate_binary: self.binary.clone().unwrap_or_else(beside),
+            tollgate_binary: self.binary.clone().unwrap_or_else(sibling_binary),
             partitions: self.partitions,
             executors: self.executors,
             directory: std::env::temp_dir(),
@@ -191,10 +189,10 @@ impl TollgateArgs {
 
 #[derive(Args)]
 pub(crate) struct NodeArgs {
-    /// Taps of history
+    /// Number of historical taps to load
     #[arg(long, default_value_t = 10_000_000)]
     taps: u64,
-    /// Cards that tap
+    /// Number of cards
     #[arg(long, default_value_t = 500_000, value_parser = clap::value_parser!(i32).range(100..=20_000_000))]
     cards: i32,
     /// Seed of the tap stream
@@ -212,10 +210,10 @@ impl NodeArgs {
 
 #[derive(Args)]
 pub(crate) struct ClusterArgs {
-    /// How often the leader is killed; it is paused a fifth as often
+    /// Number of times to kill the leader; it is paused and isolated one fifth as many times
     #[arg(long, default_value_t = 50)]
     pub(crate) kills: usize,
-    /// How long the leader's disk stands still
+    /// Duration of the disk stall injected on the leader
     #[arg(long, default_value_t = 30.0)]
     pub(crate) stall_seconds: f64,
     #[command(flatten)]
@@ -224,7 +222,7 @@ pub(crate) struct ClusterArgs {
 
 #[derive(Args)]
 pub(crate) struct SnapshotArgs {
-    /// Length of each phase; one with a change of the schema takes as long as the change
+    /// Duration of each phase; a schema change phase lasts until the change completes
     #[arg(long, default_value_t = 10.0)]
     pub(crate) seconds: f64,
     #[command(flatten)]
@@ -233,10 +231,12 @@ pub(crate) struct SnapshotArgs {
 
 #[derive(Args)]
 pub(crate) struct BackupArgs {
-    /// s3://BUCKET, which AWS's environment variables lead to, or a directory. What is written there stays
+    /// Backup destination: a directory or `s3://BUCKET`
+    ///
+    /// S3 access uses the AWS environment variables. The backup is not deleted afterward.
     #[arg(long)]
     pub(crate) to: String,
-    /// Taps a second
+    /// Taps per second
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) rate: u32,
     #[command(flatten)]
@@ -245,7 +245,7 @@ pub(crate) struct BackupArgs {
 
 #[derive(Args)]
 pub(crate) struct SchemaArgs {
-    /// Load, as a share of what the node can do. Bench takes its part of the processors, too
+    /// Load as a fraction of the node's saturated throughput
     #[arg(long, default_value_t = 0.5)]
     pub(crate) share: f64,
     #[command(flatten)]
@@ -254,7 +254,7 @@ pub(crate) struct SchemaArgs {
 
 #[derive(Args)]
 pub(crate) struct KafkaArgs {
-    /// Records of each kind of work in bulk; latencies and exports have numbers of their own
+    /// Number of records per throughput workload; latency and export workloads have fixed sizes
     #[arg(long, default_value_t = 3_000_000)]
     pub(crate) records: u64,
     #[command(flatten)]
@@ -263,22 +263,22 @@ pub(crate) struct KafkaArgs {
 
 #[derive(Args)]
 pub(crate) struct RiskArgs {
-    /// Which systems to compare, in this order
+    /// Systems to measure, in order
     #[arg(long, value_delimiter = ',', default_value = "tollgate,fastapi,drools,esper")]
     contenders: Vec<risk::Kind>,
-    /// Length of each phase of a service, and of each work of an engine if one pass is not longer
+    /// Duration of each HTTP phase, and minimum duration of each rule engine workload
     #[arg(long, default_value_t = 10.0)]
     seconds: f64,
-    /// Random requests whose answers are compared with the published logic before a service is timed
+    /// Number of HTTP responses to check against the reference model before timing starts
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1_000..))]
     verify: u32,
-    /// Callers of a service, each with a connection of its own [default: the service's best number]
+    /// Number of HTTP connections [default: tuned per service]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=1_000))]
     callers: Option<u16>,
-    /// Payments that an engine judges in one pass
+    /// Number of payments in each rule engine pass
     #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u32).range(1_000..))]
     payments: u32,
-    /// Seed of the requests, the payments and the rules
+    /// Seed for the generated requests, payments and rules
     #[arg(long, default_value_t = 1)]
     seed: u64,
     #[command(flatten)]
@@ -313,7 +313,7 @@ pub(crate) struct CardsArgs {
 
 #[derive(Args)]
 pub(crate) struct LimitsArgs {
-    /// Length of all measurements together
+    /// Total duration of all measurements
     #[arg(long, default_value_t = 12.0)]
     pub(crate) seconds: f64,
 }

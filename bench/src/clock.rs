@@ -1,11 +1,10 @@
-//! The one place where bench reads the machine's clock or waits for it.
-//! Everything else gets nanoseconds from here, so that no other module needs an exception.
+//! Clock reads and sleeps. They are collected here so that no other module needs a lint exception for them.
 
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-/// Nanoseconds on the monotonic clock since the first call in this process.
-#[allow(clippy::disallowed_methods, reason = "a load generator measures real time; this is its only clock")]
+/// Returns the monotonic time in nanoseconds since the first call in this process.
+#[allow(clippy::disallowed_methods, reason = "a load generator measures real time")]
 pub(crate) fn now_ns() -> u64 {
     static START: OnceLock<Instant> = OnceLock::new();
     let start = *START.get_or_init(Instant::now);
@@ -13,13 +12,13 @@ pub(crate) fn now_ns() -> u64 {
     Instant::now().duration_since(start).as_nanos() as u64
 }
 
-/// Waits before asking a foreign process again whether it is ready: it offers no event to wait for.
-#[allow(clippy::disallowed_methods, reason = "polling a foreign process during its start")]
+/// Blocks the calling thread for `duration`.
+#[allow(clippy::disallowed_methods, reason = "needed to pace load and to poll external processes")]
 pub(crate) fn pause(duration: Duration) {
     std::thread::sleep(duration);
 }
 
-/// Asks `ready` every 10 ms until it says true; false when `limit` has passed first.
+/// Polls `ready` every 10 ms until it returns true. Returns false if `limit` elapses first.
 pub(crate) fn wait_until(limit: Duration, mut ready: impl FnMut() -> bool) -> bool {
     let deadline_ns = now_ns() + limit.as_nanos() as u64;
     loop {
@@ -33,7 +32,7 @@ pub(crate) fn wait_until(limit: Duration, mut ready: impl FnMut() -> bool) -> bo
     }
 }
 
-/// Milliseconds since 1970, to compare with what a node says of its own time.
+/// Returns milliseconds since the Unix epoch, for comparison with timestamps reported by a node.
 pub(crate) fn wall_ms() -> i64 {
     std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64)
 }

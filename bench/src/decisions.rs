@@ -1,7 +1,7 @@
-//! `bench decisions`: how many whole decisions an executor's engine makes in a second.
+//! `bench decisions`: measures the in-process decision throughput of one executor.
 
 use crate::{
-    policy_harness::{PolicyHarness, START_US, take_turns},
+    policy_harness::{PolicyHarness, START_US, run_interleaved},
     transit::random::Random,
 };
 use anyhow::{Context as _, ensure};
@@ -17,14 +17,16 @@ use tollgate_schema::{
 use tollgate_storage::{Store, dynamic};
 use tollgate_testkit::{engine, many_rules};
 
-pub(crate) struct Figure {
+/// The throughput of one policy.
+pub(crate) struct Measurement {
     pub(crate) policy: String,
     pub(crate) decisions_per_s: f64,
-    /// How many rules hit an event on average: each has a reason to be written.
+    /// Mean number of matching rules per event. Each match adds the cost of writing a reason.
     pub(crate) hits: f64,
 }
 
-pub(crate) fn run(calls: u32) -> anyhow::Result<Vec<Figure>> {
+/// Times `calls` decisions per policy, after the same number of warm-up calls.
+pub(crate) fn run(calls: u32) -> anyhow::Result<Vec<Measurement>> {
     let files = bundled::PAYMENTS.iter().map(|(name, text)| (name.to_string(), text.to_string()));
     let payments = PackDef { name: "payments".to_string(), files: files.collect() };
     let titles = [
@@ -32,34 +34,34 @@ pub(crate) fn run(calls: u32) -> anyhow::Result<Vec<Figure>> {
         "1,000 rules, 8 windows, a list, penalties",
         "AssessPayment",
     ];
-    let mut trials = [
-        trial(&many_rules::pack(100), "Pay", payment)?,
-        trial(&many_rules::pack(1_000), "Pay", payment)?,
-        trial(&payments, "AssessPayment", assessment)?,
+    let mut harnesses = [
+        harness(&many_rules::pack(100), "Pay", payment)?,
+        harness(&many_rules::pack(1_000), "Pay", payment)?,
+        harness(&payments, "AssessPayment", assessment)?,
     ];
-    trials.iter_mut().for_each(|trial| _ = trial.decide(calls));
-    let times_ns = take_turns(&mut trials, calls);
-    let figure = |((title, trial), decision_ns): ((&str, &PolicyHarness), f64)| {
-        let counters = &trial.policy()?.stats.counters;
+    harnesses.iter_mut().for_each(|harness| _ = harness.decide(calls));
+    let times_ns = run_interleaved(&mut harnesses, calls);
+    let measurement = |((title, harness), decision_ns): ((&str, &PolicyHarness), f64)| {
+        let counters = &harness.policy()?.stats.counters;
         let decided = counters.decisions();
         ensure!(decided == 2 * u64::from(calls), "{title}: only {decided} events were decided");
         let hits = counters.hits().sum::<u64>() as f64 / decided as f64;
-        Ok(Figure { policy: title.to_owned(), decisions_per_s: 1e9 / decision_ns, hits })
+        Ok(Measurement { policy: title.to_owned(), decisions_per_s: 1e9 / decision_ns, hits })
     };
-    titles.into_iter().zip(&trials).zip(times_ns).map(figure).collect()
+    titles.into_iter().zip(&harnesses).zip(times_ns).map(measurement).collect()
 }
 
-fn trial(
+fn harness(
     pack: &PackDef,
     procedure: &str,
     events: fn(u32, &mut ParamWriter<'_>),
 ) -> anyhow::Result<PolicyHarness> {
     let registry = Arc::new(Registry::new().pack(pack)?);
-    let engine = engine::leading_over(&registry, vec![store_with_a_list(&registry)?]);
+    let engine = engine::leading_with_stores(&registry, vec![store_with_blocklist(&registry)?]);
     PolicyHarness::new(registry, engine, procedure, Target::Partition(0), events)
 }
 
-/// Ten thousand users pay four times a day, so that the longest window comes to hold 28 payments.
+/// Generates a payment. Each of 10,000 users pays about four times a day, or 28 times in the longest window.
 fn payment(number: u32, out: &mut ParamWriter<'_>) {
     let mut random = Random::new(number.into());
     let [user, amount, merchant, country] = [(); 4].map(|()| i64::from(random.below(10_000)));
@@ -74,10 +76,10 @@ fn assessment(number: u32, out: &mut ParamWriter<'_>) {
     out.put_str(&format!("device{user}")).put_i8(0).put_i8(0).put_i8(1).put_str("DE");
 }
 
-/// One in a hundred of the users of [`payment`] is blocked.
-fn store_with_a_list(registry: &Registry) -> anyhow::Result<Store> {
+/// Creates a store in which 1% of the users are on the blocklist.
+fn store_with_blocklist(registry: &Registry) -> anyhow::Result<Store> {
     let mut store = Store::new(registry.catalog().clone());
-    let lists = registry.catalog().find("TOLLGATE_LISTS").context("there is no table of lists")?;
+    let lists = registry.catalog().find("TOLLGATE_LISTS").context("table TOLLGATE_LISTS not found")?;
     for user in (0..10_000).step_by(100) {
         let (entry, at) = (Value::Varchar(user.to_string()), Value::Timestamp(START_US));
         let row = ["blocked".into(), entry, Value::Null, Value::Null, Value::Null, at];
@@ -89,7 +91,7 @@ fn store_with_a_list(registry: &Registry) -> anyhow::Result<Store> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn every_event_of_every_policy_is_decided() {
+    fn every_event_produces_a_decision() {
         super::run(200).unwrap();
     }
 }

@@ -1,5 +1,4 @@
-//! `bench deployment`: how long a thousand rules take to compile, and what payments feel when they are put in
-//! force.
+//! `bench deployment`: measures the compile time of 1,000 rules, and payment latency while they are deployed.
 
 use crate::{
     clock,
@@ -26,7 +25,7 @@ use tollgate_testkit::many_rules;
 const RULES: usize = 1_000;
 const ROUNDS: usize = 3;
 const CALLERS: usize = 128;
-/// The load is offered for so long at a time, until a deployment is done.
+/// Duration of one slice of load. Slices repeat until the deployment completes.
 const SLICE_SECONDS: f64 = 0.5;
 
 pub(crate) fn run(options: &Options, samples: &mut Samples) -> Result<()> {
@@ -65,24 +64,30 @@ const MEASURES: [&str; 4] = [
     "maximum latency without a deployment",
 ];
 
-/// The [`MEASURES`] of one deployment. `slowest_ms` offers a slice of the load.
+/// Deploys once and returns a value for each of `MEASURES`. `slowest_ms` runs one slice of load and returns
+/// its maximum latency.
 fn round(node: &Tollgate, slowest_ms: &mut impl FnMut() -> Result<f64>) -> Result<[f64; 4]> {
     std::thread::scope(|scope| {
         let deployment = scope.spawn(|| deploy(node));
-        let mut beside = vec![slowest_ms()?];
+        let mut during = vec![slowest_ms()?];
         while !deployment.is_finished() {
-            beside.push(slowest_ms()?);
+            during.push(slowest_ms()?);
         }
-        let quiet = beside.iter().map(|_| slowest_ms()).collect::<Result<_>>()?;
-        let [beside, quiet] = [beside, quiet].map(|slices| slices.into_iter().fold(0.0, f64::max));
-        Ok([deployment.join().expect("it does not panic")?, node.schema_hold_ms()?, beside, quiet])
+        let baseline = during.iter().map(|_| slowest_ms()).collect::<Result<_>>()?;
+        let [during, baseline] = [during, baseline].map(|slices| slices.into_iter().fold(0.0, f64::max));
+        Ok([
+            deployment.join().expect("deployment thread panicked")?,
+            node.schema_hold_ms()?,
+            during,
+            baseline,
+        ])
     })
 }
 
-/// Puts a ruleset in force that the node has never seen, and answers how many milliseconds that took.
+/// Deploys a unique version of the pack and returns the elapsed milliseconds.
 fn deploy(node: &Tollgate) -> Result<f64> {
     let mut files = BTreeMap::from_iter(many_rules::pack(RULES).files);
-    let policy = files.get_mut("payments.toml").expect("it has the rules");
+    let policy = files.get_mut("payments.toml").expect("the pack contains payments.toml");
     writeln!(policy, "[http]\npath = '/pay'\n# {}", clock::now_ns())?;
     let body = json!({ "files": files }).to_string();
     let (outcome, ms) = timed(|| node.post("/api/v1/packs/payments", &body));
@@ -96,6 +101,6 @@ fn payment(random: &mut Random) -> Vec<u8> {
 }
 
 fn timed<T>(work: impl FnOnce() -> T) -> (T, f64) {
-    let began_ns = clock::now_ns();
-    (work(), (clock::now_ns() - began_ns) as f64 / 1e6)
+    let start_ns = clock::now_ns();
+    (work(), (clock::now_ns() - start_ns) as f64 / 1e6)
 }

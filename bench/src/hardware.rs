@@ -12,17 +12,18 @@ use crate::clock::now_ns;
 
 const PREALLOCATED_BYTES: usize = 64 << 20;
 const MESSAGE_BYTES: usize = 100;
-/// Bytes of whole messages in one batch; two batches are in flight, which the loopback device buffers easily.
+/// Batch size, a multiple of the message size. The two batches in flight fit in the socket buffers.
 const PIPELINE_BYTES: usize = 64 * 1024 / MESSAGE_BYTES * MESSAGE_BYTES;
 
+/// Disk and loopback measurements.
 #[derive(Debug)]
 pub(crate) struct Limits {
-    /// Each write with its fdatasync.
     pub(crate) syncs: Vec<Sync>,
     pub(crate) echo_p50_us: f64,
     pub(crate) echo_messages_per_s: f64,
 }
 
+/// The latency and rate of a write followed by `fdatasync`.
 #[derive(Debug)]
 pub(crate) struct Sync {
     pub(crate) file: &'static str,
@@ -32,7 +33,7 @@ pub(crate) struct Sync {
     pub(crate) per_second: f64,
 }
 
-/// Measures for about `seconds` in all.
+/// Runs all measurements in about `seconds` in total.
 pub(crate) fn run(seconds: f64) -> anyhow::Result<Limits> {
     let share = seconds / 6.0;
     let mut syncs = Vec::new();
@@ -52,8 +53,8 @@ fn sync(preallocated: bool, write_bytes: usize, seconds: f64) -> anyhow::Result<
     let directory = tempfile::Builder::new().prefix("bench-disk-").tempdir()?;
     let file = File::create(directory.path().join("log"))?;
     if preallocated {
-        // Written, not only reserved: a reserved extent changes its state at the first write, which costs a
-        // journal entry.
+        // Write zeros instead of calling fallocate, because the first write to an unwritten extent requires a
+        // file system journal entry.
         file.write_all_at(&vec![0; PREALLOCATED_BYTES], 0)?;
         file.sync_all()?;
     }
@@ -82,7 +83,7 @@ fn sync(preallocated: bool, write_bytes: usize, seconds: f64) -> anyhow::Result<
     })
 }
 
-/// A socket whose other end, on another thread, sends everything back until it is closed.
+/// Returns a socket connected to an echo server on another thread.
 fn echo_peer() -> anyhow::Result<TcpStream> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let socket = TcpStream::connect(listener.local_addr()?)?;
@@ -91,7 +92,7 @@ fn echo_peer() -> anyhow::Result<TcpStream> {
     peer.set_nodelay(true)?;
     std::thread::spawn(move || {
         let mut buffer = vec![0; 256 * 1024];
-        // An error or an end means that the measurement is over.
+        // An error or EOF means that the measurement has finished.
         while let Ok(count @ 1..) = peer.read(&mut buffer) {
             if peer.write_all(&buffer[..count]).is_err() {
                 break;
@@ -115,7 +116,7 @@ fn echo_p50_us(seconds: f64) -> anyhow::Result<f64> {
     Ok(latency_ns.value_at_quantile(0.5) as f64 / 1e3)
 }
 
-/// Messages of 100 bytes there and back, several hundred in flight.
+/// Returns round trips per second for 100-byte messages, with several hundred in flight.
 fn echo_per_second(seconds: f64) -> anyhow::Result<f64> {
     let mut socket = echo_peer()?;
     let mut buffer = vec![0u8; PIPELINE_BYTES];
@@ -124,7 +125,7 @@ fn echo_per_second(seconds: f64) -> anyhow::Result<f64> {
     let mut messages = 0;
     socket.write_all(&buffer)?;
     while now_ns() < deadline_ns {
-        // One batch is always on its way while the other is sent.
+        // Send the next batch before reading, so that one batch is always in flight.
         socket.write_all(&buffer)?;
         socket.read_exact(&mut buffer)?;
         messages += PIPELINE_BYTES / MESSAGE_BYTES;

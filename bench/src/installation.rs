@@ -1,5 +1,5 @@
-//! What peers are made of and the workspace doesn't bring, from PyPI and Maven Central: installed into the
-//! target directory once for each wish.
+//! Installs the contenders' dependencies from PyPI and Maven Central, and caches them in
+//! `target/bench-peers`.
 
 use std::{
     fs,
@@ -14,9 +14,9 @@ use crate::contenders::process::run;
 
 const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/bench-peers");
 
-/// An environment with the packages of a `requirements.txt`; the path is that of its directory.
+/// Creates a virtual environment from the contents of a `requirements.txt`, and returns its directory.
 pub(crate) fn python(name: &str, requirements: &str) -> anyhow::Result<PathBuf> {
-    once(name, requirements, |directory| {
+    install_once(name, requirements, |directory| {
         run(Command::new("python3").args(["-m", "venv"]).arg(directory))?;
         let list = directory.join("requirements.txt");
         fs::write(&list, requirements)?;
@@ -27,9 +27,9 @@ pub(crate) fn python(name: &str, requirements: &str) -> anyhow::Result<PathBuf> 
     })
 }
 
-/// A directory with the jars that a `pom.xml` names, and what they need.
+/// Downloads the dependencies of a `pom.xml`, and returns the directory that contains the JARs.
 pub(crate) fn jars(name: &str, pom: &str) -> anyhow::Result<PathBuf> {
-    once(name, pom, |directory| {
+    install_once(name, pom, |directory| {
         let path = directory.join("pom.xml");
         fs::write(&path, pom)?;
         let mut maven = Command::new("mvn");
@@ -38,26 +38,26 @@ pub(crate) fn jars(name: &str, pom: &str) -> anyhow::Result<PathBuf> {
     })
 }
 
-/// Fills a directory unless it was filled for the same wish before; a half-filled one starts anew.
-fn once(
+/// Runs `install` in an empty directory, unless a complete installation of the same `manifest` exists.
+fn install_once(
     name: &str,
-    wanted: &str,
-    fill: impl FnOnce(&Path) -> anyhow::Result<String>,
+    manifest: &str,
+    install: impl FnOnce(&Path) -> anyhow::Result<String>,
 ) -> anyhow::Result<PathBuf> {
-    // Tests run side by side.
+    // Tests may call this concurrently.
     static INSTALLING: Mutex<()> = Mutex::new(());
     let _installing = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
     let directory = Path::new(DIRECTORY).join(name);
     let marker = directory.join("installed");
-    if fs::read_to_string(&marker).is_ok_and(|found| found == wanted) {
+    if fs::read_to_string(&marker).is_ok_and(|found| found == manifest) {
         return Ok(directory);
     }
     eprintln!("installing {name}");
     if directory.exists() {
         fs::remove_dir_all(&directory).with_context(|| format!("removing {}", directory.display()))?;
     }
-    fs::create_dir_all(&directory).with_context(|| format!("making {}", directory.display()))?;
-    fill(&directory).with_context(|| format!("installing {name}"))?;
-    fs::write(&marker, wanted).with_context(|| format!("writing {}", marker.display()))?;
+    fs::create_dir_all(&directory).with_context(|| format!("creating {}", directory.display()))?;
+    install(&directory).with_context(|| format!("installing {name}"))?;
+    fs::write(&marker, manifest).with_context(|| format!("writing {}", marker.display()))?;
     Ok(directory)
 }

@@ -1,4 +1,4 @@
-//! Compiles the Java programs of peers against their jars. It does not know what the programs do.
+//! Compiles the Java contenders against their Maven dependencies.
 
 use std::{fs, path::PathBuf, process::Command};
 
@@ -7,7 +7,7 @@ use tempfile::TempDir;
 
 use crate::{contenders::process::run, installation};
 
-/// Compiled programs, and what they need.
+/// Compiled Java classes and their class path.
 pub(crate) struct Classes {
     pub(crate) directory: TempDir,
     pub(crate) class_path: String,
@@ -15,7 +15,7 @@ pub(crate) struct Classes {
 }
 
 impl Classes {
-    /// Each source is the name of a file and its text.
+    /// Compiles `sources`, given as pairs of file name and contents.
     pub(crate) fn compile(name: &str, pom: &str, sources: &[(&str, &str)]) -> anyhow::Result<Classes> {
         let jars = installation::jars(name, pom)?;
         let directory = tempfile::Builder::new().prefix("bench-java-").tempdir()?;
@@ -31,12 +31,12 @@ impl Classes {
         Ok(Classes { directory, class_path, jars })
     }
 
-    /// The version in the name of a jar.
+    /// Returns the version of a dependency, parsed from its JAR file name.
     pub(crate) fn version_of(&self, jar: &str) -> anyhow::Result<String> {
         let names = fs::read_dir(&self.jars)?.flatten().map(|entry| entry.file_name().into_string());
         let version = names.flatten().find_map(|name| {
             Some(name.strip_prefix(jar)?.strip_prefix('-')?.strip_suffix(".jar")?.to_owned())
         });
-        version.with_context(|| format!("no {jar} in {}", self.jars.display()))
+        version.with_context(|| format!("{jar} not found in {}", self.jars.display()))
     }
 }

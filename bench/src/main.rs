@@ -1,7 +1,7 @@
-//! Load generator and comparisons: the same taps judged by Tollgate and by its peers, in one run.
+//! Load generator and benchmarks for Tollgate and comparable systems.
 //!
-//! bench knows the server from the outside only: it starts the binary and speaks the VoltDB protocol to it
-//! through an encoder of its own. Only rules and whole decisions are measured in process, too.
+//! Most benchmarks treat the server as a black box: they start its binary and call it through independent
+//! protocol clients. Rule evaluation, decisions and authorization are also measured in process.
 
 mod cards;
 mod cli;
@@ -42,7 +42,7 @@ use clap::Parser;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> anyhow::Result<()> {
-    load::poll::fine_timer();
+    load::poll::reduce_timer_slack();
     let Cli { command, json, runs } = Cli::parse();
     if let Command::Suite(args) = &command {
         return suite::run(args);

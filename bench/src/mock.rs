@@ -1,8 +1,8 @@
-//! A throw-away server for bench's own tests: it speaks just enough of the VoltDB protocol to log in and to
-//! have taps judged by the naive judge, rightly or with one rule broken.
+//! A mock server for testing the load generator. It implements a minimal subset of the VoltDB protocol and
+//! evaluates taps with the reference model.
 
 use crate::{
-    contenders::{Contender, Shape, tollgate},
+    contenders::{Concurrency, Contender, tollgate},
     transit::{
         population::Population,
         reference::{Outcome, ReferenceModel},
@@ -10,7 +10,7 @@ use crate::{
     },
     wire::{
         Codec,
-        volt::{TAP_BYTES, VoltCodec, encode_answer, encode_login_reply},
+        volt::{TAP_BYTES, VoltCodec, encode_login_reply, encode_tap_reply},
     },
 };
 use std::{
@@ -24,24 +24,23 @@ pub(crate) struct Mock {
 }
 
 impl Mock {
-    /// Listens on a thread of its own, and judges on one more per connection. With `forgetful`, it never says
-    /// fraud.
-    pub(crate) fn start(population: Population, forgetful: bool) -> Self {
+    /// Starts a server with one thread per connection. If `ignore_fraud` is set, it accepts fraudulent taps.
+    pub(crate) fn start(population: Population, ignore_fraud: bool) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let address = listener.local_addr().unwrap();
-        let judge = Arc::new(Mutex::new(ReferenceModel::new(population)));
+        let model = Arc::new(Mutex::new(ReferenceModel::new(population)));
         std::thread::spawn(move || {
             for socket in listener.incoming().flatten() {
-                let judge = Arc::clone(&judge);
-                std::thread::spawn(move || serve(socket, &judge, forgetful));
+                let model = Arc::clone(&model);
+                std::thread::spawn(move || serve(socket, &model, ignore_fraud));
             }
         });
         Self { address }
     }
 }
 
-/// Answers until the caller hangs up.
-fn serve(mut socket: TcpStream, judge: &Mutex<ReferenceModel>, forgetful: bool) -> Option<()> {
+/// Serves one connection until the client closes it.
+fn serve(mut socket: TcpStream, model: &Mutex<ReferenceModel>, ignore_fraud: bool) -> Option<()> {
     let mut login = [0; 54];
     socket.read_exact(&mut login).ok()?;
     socket.write_all(&encode_login_reply("mock")).ok()?;
@@ -52,20 +51,20 @@ fn serve(mut socket: TcpStream, judge: &Mutex<ReferenceModel>, forgetful: bool) 
         let handle = u64::from_be_bytes(frame[22..30].try_into().unwrap());
         let time_ms = i64::from_be_bytes(frame[38..46].try_into().unwrap());
         let tap = Tap { card_id: number(33), time_ms, station_id: number(47) };
-        let (mut outcome, mut message) = judge.lock().unwrap().judge(&tap);
-        if forgetful && outcome == Outcome::Fraud {
+        let (mut outcome, mut message) = model.lock().unwrap().evaluate(&tap);
+        if ignore_fraud && outcome == Outcome::Fraud {
             (outcome, message) = (Outcome::Accepted, "Remaining Balance: 0.00".into());
         }
         if outcome == Outcome::Failed {
             message = "unknown station".into();
         }
-        socket.write_all(&answer(handle, outcome, &message)).ok()?;
+        socket.write_all(&response(handle, outcome, &message)).ok()?;
     }
 }
 
-fn answer(handle: u64, outcome: Outcome, message: &str) -> Vec<u8> {
+fn response(handle: u64, outcome: Outcome, message: &str) -> Vec<u8> {
     if outcome != Outcome::Failed {
-        return encode_answer(handle, outcome == Outcome::Accepted, message);
+        return encode_tap_reply(handle, outcome == Outcome::Accepted, message);
     }
     let mut body = vec![0];
     body.extend_from_slice(&handle.to_be_bytes());
@@ -81,8 +80,8 @@ impl Contender for Mock {
         "mock".into()
     }
 
-    fn shape(&self) -> Shape {
-        Shape { connections: 3, window: 100 }
+    fn concurrency(&self) -> Concurrency {
+        Concurrency { connections: 3, window: 100 }
     }
 
     fn load(&mut self, _population: Population) -> anyhow::Result<()> {
@@ -106,7 +105,7 @@ impl Contender for Mock {
 mod tests {
     use super::*;
     use crate::load::connection::Connection;
-    use crate::load::open_loop::{self, Open};
+    use crate::load::open_loop::{self, OpenLoop};
     use crate::load::single::{self, Caller};
     use crate::transit::stream::TapStream;
     use crate::verify;
@@ -114,7 +113,7 @@ mod tests {
     const SMALL: Population = Population { cards: 1_000 };
 
     #[test]
-    fn a_contender_that_follows_the_rules_is_verified() {
+    fn correct_contender_passes_verification() {
         let mock = Mock::start(SMALL, false);
         let counts = verify::run(&mock, SMALL, 1, 30_000).unwrap();
         assert_eq!(counts.total(), 30_000);
@@ -122,28 +121,28 @@ mod tests {
     }
 
     #[test]
-    fn a_contender_that_skips_a_rule_is_refused() {
+    fn contender_ignoring_fraud_fails_verification() {
         let mock = Mock::start(SMALL, true);
         let error = verify::run(&mock, SMALL, 1, 30_000).unwrap_err().to_string();
         assert!(error.contains("expected Fraud"), "{error}");
     }
 
     #[test]
-    fn the_open_loop_sends_every_call_and_loses_none() {
+    fn open_loop_completes_every_call() {
         let mock = Mock::start(SMALL, false);
         let mut connections = vec![
             Connection::new(mock.connect().unwrap(), mock.codec()).unwrap(),
             Connection::new(mock.connect().unwrap(), mock.codec()).unwrap(),
         ];
         let mut stream = TapStream::new(1, SMALL);
-        let plan = Open { calls_per_s: 20_000.0, seconds: 0.2 };
+        let plan = OpenLoop { calls_per_s: 20_000.0, seconds: 0.2 };
         let result = open_loop::run(&plan, &mut || stream.next_tap(), &mut connections).unwrap();
         assert_eq!(result.tally.counts.total(), 4_000);
         assert_eq!(result.tally.latency_ns.len(), 4_000);
     }
 
     #[test]
-    fn a_lone_caller_gets_each_answer() {
+    fn single_caller_receives_every_reply() {
         let mock = Mock::start(SMALL, false);
         let mut caller = Caller::new(mock.connect().unwrap(), mock.codec()).unwrap();
         let mut stream = TapStream::new(1, SMALL);

@@ -1,4 +1,4 @@
-//! `bench permissions`: how long it takes to find out whether a user may call a procedure.
+//! `bench permissions`: measures the cost of checking that a user may call a procedure.
 
 use crate::{clock, samples::Samples};
 use anyhow::{Context as _, ensure};
@@ -9,15 +9,16 @@ const CHECKS: u32 = 20_000_000;
 
 pub(crate) fn run(samples: &mut Samples) -> anyhow::Result<()> {
     let registry = tollgate_metro::registry();
-    let procedure = registry.get(registry.find("ValidateEntry").context("the metro has it")?);
+    let procedure =
+        registry.get(registry.find("ValidateEntry").context("procedure ValidateEntry not found")?);
     for grants in ["ALLPROC", "call:ProcessExit call:RechargeCard call:ValidateEntry"] {
         let parsed = grants.split(' ').map(str::parse).collect::<Result<Vec<_>, String>>();
-        let rights = Privileges::new(Vec::new(), parsed.map_err(anyhow::Error::msg)?);
-        let began_ns = clock::now_ns();
+        let privileges = Privileges::new(Vec::new(), parsed.map_err(anyhow::Error::msg)?);
+        let start_ns = clock::now_ns();
         let allowed = (0..CHECKS)
-            .filter(|_| black_box(&rights).may_call(registry.catalog(), black_box(procedure)))
+            .filter(|_| black_box(&privileges).may_call(registry.catalog(), black_box(procedure)))
             .count();
-        let ns_per_check = (clock::now_ns() - began_ns) as f64 / f64::from(CHECKS);
+        let ns_per_check = (clock::now_ns() - start_ns) as f64 / f64::from(CHECKS);
         ensure!(allowed == CHECKS as usize, "{grants} does not allow the call");
         samples.record("Grants", grants, &[("ns/check", ns_per_check)]);
     }

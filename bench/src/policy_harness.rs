@@ -15,14 +15,15 @@ use tollgate_testkit::engine::ManualLog;
 
 /// 2026-03-02 10:00:00 UTC.
 pub(crate) const START_US: i64 = 1_772_445_600_000_000;
-/// Calls of one round of the log.
+/// Number of calls per log round.
 const BATCH_CALLS: u32 = 128;
-/// A machine changes its speed from second to second, so trials take turns of so many calls.
+/// Number of calls that a harness runs before the next takes over. Interleaving cancels out speed drift.
 pub(crate) const TURN_CALLS: u32 = 200 * BATCH_CALLS;
 
-/// Writes the parameters of the event with that number.
+/// A function that writes the call parameters for the event with the given index.
 type Events = Box<dyn Fn(u32, &mut ParamWriter<'_>)>;
 
+/// An engine with one policy and a generator of events for it.
 pub(crate) struct PolicyHarness {
     registry: Arc<Registry>,
     procedure: ProcedureId,
@@ -30,7 +31,7 @@ pub(crate) struct PolicyHarness {
     events: Events,
     engine: Engine,
     log: ManualLog,
-    /// The number of the next event.
+    /// Index of the next event.
     next: u32,
 }
 
@@ -42,29 +43,29 @@ impl PolicyHarness {
         target: Target,
         events: impl Fn(u32, &mut ParamWriter<'_>) + 'static,
     ) -> anyhow::Result<PolicyHarness> {
-        let procedure = registry.find(procedure).context("the pack has no such procedure")?;
+        let procedure = registry.find(procedure).context("procedure not found in the pack")?;
         let events = Box::new(events);
         Ok(PolicyHarness { registry, procedure, target, events, engine, log: ManualLog::default(), next: 0 })
     }
 
     pub(crate) fn policy(&self) -> anyhow::Result<&Policy> {
-        self.registry.get(self.procedure).policy.as_deref().context("it has no policy")
+        self.registry.get(self.procedure).policy.as_deref().context("the procedure has no policy")
     }
 
-    /// Decides so many more events, and answers how many nanoseconds that took.
+    /// Evaluates the next `calls` events and returns the elapsed nanoseconds, excluding event generation.
     pub(crate) fn decide(&mut self, calls: u32) -> u64 {
-        let rounds = pieces(self.next..self.next + calls, BATCH_CALLS).map(|numbers| {
+        let rounds = chunks(self.next..self.next + calls, BATCH_CALLS).map(|numbers| {
             let now_us = START_US + 1_000 * i64::from(numbers.end);
             ([self.batch(numbers)], now_us)
         });
         let rounds: Vec<_> = rounds.collect();
         self.next += calls;
-        let began_ns = clock::now_ns();
+        let start_ns = clock::now_ns();
         for (batches, now_us) in &rounds {
             self.engine.run(batches, *now_us);
             self.log.settle(&mut self.engine);
         }
-        clock::now_ns() - began_ns
+        clock::now_ns() - start_ns
     }
 
     fn batch(&self, numbers: Range<u32>) -> Batch {
@@ -75,25 +76,32 @@ impl PolicyHarness {
             (self.events)(number, &mut writer);
             writer.finish();
             let parameters = start..bytes.len() as u32;
-            Call { handle: 0, procedure, target, form: PayloadKind::Parameters, parameters, identity: None }
+            Call {
+                handle: 0,
+                procedure,
+                target,
+                payload_kind: PayloadKind::Parameters,
+                parameters,
+                idempotency_key: None,
+            }
         };
         let calls = numbers.map(call).collect();
         Batch { sink: Arc::new(NullSink), received_us: 0, bytes: bytes.into(), calls, shortage: None }
     }
 }
 
-/// Runs `calls` more calls in each trial, interleaved, and returns the nanoseconds per decision of each.
-pub(crate) fn take_turns(trials: &mut [PolicyHarness], calls: u32) -> Vec<f64> {
-    let mut timed_ns = vec![0; trials.len()];
-    for turn in pieces(0..calls, TURN_CALLS) {
-        for (trial, timed_ns) in trials.iter_mut().zip(&mut timed_ns) {
-            *timed_ns += trial.decide(turn.end - turn.start);
+/// Runs `calls` more calls in each harness, interleaved, and returns the nanoseconds per decision of each.
+pub(crate) fn run_interleaved(harnesses: &mut [PolicyHarness], calls: u32) -> Vec<f64> {
+    let mut timed_ns = vec![0; harnesses.len()];
+    for turn in chunks(0..calls, TURN_CALLS) {
+        for (harness, timed_ns) in harnesses.iter_mut().zip(&mut timed_ns) {
+            *timed_ns += harness.decide(turn.end - turn.start);
         }
     }
     timed_ns.into_iter().map(|ns| ns as f64 / f64::from(calls)).collect()
 }
 
-fn pieces(numbers: Range<u32>, length: u32) -> impl Iterator<Item = Range<u32>> {
+fn chunks(numbers: Range<u32>, length: u32) -> impl Iterator<Item = Range<u32>> {
     numbers.clone().step_by(length as usize).map(move |first| first..numbers.end.min(first + length))
 }
 

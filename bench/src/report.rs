@@ -16,7 +16,7 @@ use crate::{
 /// The table and column of the tap benchmark that the chart shows.
 pub(crate) const TAP_THROUGHPUT: (&str, &str) = ("Saturated", "Decisions/s");
 
-pub(crate) fn taps(samples: &mut Samples, run: &taps::Figures) {
+pub(crate) fn taps(samples: &mut Samples, run: &taps::Measurement) {
     let (table, throughput) = TAP_THROUGHPUT;
     let saturated = [
         (throughput, run.decisions_per_s),
@@ -31,7 +31,7 @@ pub(crate) fn taps(samples: &mut Samples, run: &taps::Figures) {
     let open_loop = [
         ("Server CPU µs/call", run.half_contender_ns_per_call / 1e3),
         ("Generator CPU µs/call", run.half_generator_ns_per_call / 1e3),
-        ("Max generator lag ms", run.generator_late_ms),
+        ("Max generator lag ms", run.generator_lag_ms),
         ("Max calls in flight", run.half_rate_max_in_flight as f64),
     ];
     samples.record("Open-loop cost", run.name, &open_loop);
@@ -53,9 +53,9 @@ pub(crate) fn taps(samples: &mut Samples, run: &taps::Figures) {
     samples.versions.insert(run.name.to_owned(), run.version.clone());
 }
 
-pub(crate) fn kafka(samples: &mut Samples, results: &[kafka::Figure]) {
+pub(crate) fn kafka(samples: &mut Samples, results: &[kafka::Measurement]) {
     for result in results {
-        let row = format!("{}: {}", result.name, result.work);
+        let row = format!("{}: {}", result.name, result.workload);
         let table = match (result.latency, result.lag) {
             (Some(_), _) => "Latency",
             (_, Some(_)) => "Export lag",
@@ -69,28 +69,28 @@ pub(crate) fn kafka(samples: &mut Samples, results: &[kafka::Figure]) {
         if let Some(kafka::Latency { p50_ms, p99_ms, p999_ms, max_ms }) = result.latency {
             samples.record_latency(table, &row, [p50_ms, p99_ms, p999_ms, max_ms]);
         }
-        if let Some(kafka::Lag { most_lag_rows, last_lag_rows }) = result.lag {
+        if let Some(kafka::Lag { max_lag_rows, last_lag_rows }) = result.lag {
             samples.record(
                 table,
                 &row,
-                &[("Max rows", most_lag_rows as f64), ("Final rows", last_lag_rows as f64)],
+                &[("Max rows", max_lag_rows as f64), ("Final rows", last_lag_rows as f64)],
             );
         }
     }
 }
 
-pub(crate) fn risk(samples: &mut Samples, results: &risk::Figures) {
+pub(crate) fn risk(samples: &mut Samples, results: &risk::Results) {
     for run in &results.engines {
-        samples.record("In process, payments/s", &run.work, &[(run.name, run.payments_per_s)]);
+        samples.record("In process, payments/s", &run.workload, &[(run.name, run.payments_per_s)]);
         samples.versions.insert(run.name.to_owned(), run.version.clone());
     }
     for run in &results.services {
         // The baseline service has no saturated phase.
-        if run.answers_per_s > 0.0 {
+        if run.responses_per_s > 0.0 {
             let columns = [
-                ("Requests/s", run.answers_per_s),
+                ("Requests/s", run.responses_per_s),
                 ("p99 ms", run.saturated_p99_ms),
-                ("Server CPU µs/request", run.processor_us_per_answer),
+                ("Server CPU µs/request", run.cpu_us_per_response),
                 ("Connections", run.callers as f64),
                 ("Verified responses", run.verified as f64),
             ];
@@ -101,13 +101,13 @@ pub(crate) fn risk(samples: &mut Samples, results: &risk::Figures) {
         samples.record(
             table,
             run.name,
-            &[("Max generator lag ms", run.generator_late_ms), ("Errors", run.errors as f64)],
+            &[("Max generator lag ms", run.generator_lag_ms), ("Errors", run.errors as f64)],
         );
         samples.versions.insert(run.name.to_owned(), run.version.clone());
     }
 }
 
-pub(crate) fn decisions(samples: &mut Samples, results: &[decisions::Figure]) {
+pub(crate) fn decisions(samples: &mut Samples, results: &[decisions::Measurement]) {
     for run in results {
         samples.record(
             "Policy",
@@ -121,11 +121,11 @@ pub(crate) fn rule_lifecycle(samples: &mut Samples, phases: &[rule_lifecycle::Ph
     for phase in phases {
         let [p50, p99, p999] = phase.latency_ms;
         let columns = [("Duration s", phase.seconds), ("p50 ms", p50), ("p99 ms", p99), ("p99.9 ms", p999)];
-        samples.record("Background work", &phase.what, &columns);
+        samples.record("Background work", &phase.label, &columns);
     }
 }
 
-pub(crate) fn windows(samples: &mut Samples, results: &[windows::Figure]) {
+pub(crate) fn windows(samples: &mut Samples, results: &[windows::Measurement]) {
     for run in results {
         let [users, events] = [run.users, run.events].map(|count| format_number(count.into()));
         let users = if run.users > 1 { format!(" with {users} users") } else { String::new() };
@@ -172,9 +172,9 @@ pub(crate) fn recovery(samples: &mut Samples, recovery: &Recovery) {
 
 pub(crate) fn backup(samples: &mut Samples, backup: &Backup) {
     samples.record_values(&[
-        ("maximum backup lag, s", backup.behind_max_s),
+        ("maximum backup lag, s", backup.max_lag_s),
         ("restore, s", backup.restore_s),
-        ("restore and restart, s", backup.back_s),
+        ("restore and restart, s", backup.recovery_s),
         ("taps", backup.taps as f64),
         ("taps/s", backup.taps_per_s),
         ("tap latency, p99.9 ms", backup.p999_ms),
@@ -209,7 +209,7 @@ pub(crate) fn sql(samples: &mut Samples, run: &Sql) {
         let columns = [
             ("Max disk sync ms", phase.disk_ms),
             ("Max query ms", phase.slowest_panel_ms),
-            ("Rejected queries", phase.refused_panels as f64),
+            ("Rejected queries", phase.rejected_queries as f64),
         ];
         samples.record(table, &row, &columns);
     }
@@ -217,7 +217,11 @@ pub(crate) fn sql(samples: &mut Samples, run: &Sql) {
 
 pub(crate) fn snapshot(samples: &mut Samples, run: &Snapshot) {
     for (load, pair) in [("saturated", &run.saturated), ("half load", &run.half_rate)] {
-        samples.record("Load", load, &[("p99.9 ms", pair.quiet_p999_ms), ("Max ms", pair.quiet_max_ms)]);
+        samples.record(
+            "Load",
+            load,
+            &[("p99.9 ms", pair.baseline_p999_ms), ("Max ms", pair.baseline_max_ms)],
+        );
         let columns = [
             ("p99.9 ms", pair.snapshot_p999_ms),
             ("Max ms", pair.snapshot_max_ms),
@@ -240,7 +244,7 @@ pub(crate) fn schema(samples: &mut Samples, run: &Schema) {
         samples.record(
             table,
             row,
-            &[("Max generator lag ms", phase.generator_late_ms), ("Max disk sync ms", phase.disk_ms)],
+            &[("Max generator lag ms", phase.generator_lag_ms), ("Max disk sync ms", phase.disk_ms)],
         );
     }
     samples.record_values(&[

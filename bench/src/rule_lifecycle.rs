@@ -1,5 +1,5 @@
-//! `bench noon`: times analysts' operations on a node with a large history, and measures their effect on live
-//! payments.
+//! `bench lifecycle`: times analysts' operations on a node with a large history, and measures their effect on
+//! live payments.
 
 use std::io::{BufReader, Read, Write};
 use std::net::TcpStream;
@@ -16,8 +16,8 @@ use crate::wire::volt::{Parameter, any_reply, encode_call};
 use crate::{clock, machine};
 
 pub(crate) const LIVE_PER_SECOND: u64 = 2_000;
-/// A small node places a back-test otherwise beside so many.
-const MANY_PER_SECOND: u64 = 10_000;
+/// A higher payment rate, at which a node with few cores schedules backtests differently.
+const HIGH_LOAD_PER_SECOND: u64 = 10_000;
 const FINDINGS: i32 = 2_000;
 const EVENTS_PER_USER: i32 = 20;
 
@@ -48,22 +48,25 @@ action = "REVIEW"
 
 const FINDING: &str = "[[rule]]\nname = 'probe'\nafter = '0s'\nwhen = 'cents == 0'\ntag = ['watched']\n";
 
+/// The duration of one operation, and payment latency while it ran.
 pub(crate) struct Phase {
-    pub(crate) what: String,
+    pub(crate) label: String,
     pub(crate) seconds: f64,
     /// p50, p99, p99.9.
     pub(crate) latency_ms: [f64; 3],
 }
 
 impl Phase {
-    fn new(what: &str, began_ns: u64, mut latencies_ns: Vec<u64>) -> Phase {
+    fn new(label: &str, start_ns: u64, mut latencies_ns: Vec<u64>) -> Phase {
         latencies_ns.sort_unstable();
-        let ms = |share: f64| {
-            latencies_ns.get((latencies_ns.len() as f64 * share) as usize).map_or(0.0, |ns| *ns as f64 / 1e6)
+        let ms = |quantile: f64| {
+            latencies_ns
+                .get((latencies_ns.len() as f64 * quantile) as usize)
+                .map_or(0.0, |ns| *ns as f64 / 1e6)
         };
-        let seconds = (clock::now_ns() - began_ns) as f64 / 1e9;
-        eprintln!("{what}: {seconds:.1} s");
-        Phase { what: what.to_owned(), seconds, latency_ms: [0.5, 0.99, 0.999].map(ms) }
+        let seconds = (clock::now_ns() - start_ns) as f64 / 1e9;
+        eprintln!("{label}: {seconds:.1} s");
+        Phase { label: label.to_owned(), seconds, latency_ms: [0.5, 0.99, 0.999].map(ms) }
     }
 }
 
@@ -79,66 +82,71 @@ pub(crate) fn run(events: i32, options: &Options) -> Result<Vec<Phase>> {
         per_second: LIVE_PER_SECOND,
     };
     load.fill(events)?;
-    let some = events / 10;
-    std::fs::write(ids, (0..some).map(|id| format!("{}\n", id * 10)).collect::<String>())?;
+    let import_rows = events / 10;
+    std::fs::write(ids, (0..import_rows).map(|id| format!("{}\n", id * 10)).collect::<String>())?;
     machine::settle()?;
-    let quiet = |seconds| {
+    let idle = |seconds| {
         clock::pause(Duration::from_secs_f64(seconds));
         Ok(())
     };
-    // What the machine does to the tail of whoever shares it with any computing.
+    // This control shows how any CPU-bound work on the machine affects tail latency.
     let busy = || {
         let until_ns = clock::now_ns() + 3_000_000_000;
         while clock::now_ns() < until_ns {}
         Ok(())
     };
-    let count = |words: &[&str], last: &Path, member: &str, least: i32| {
-        let found = node.rules(words, last)?.pointer(member).and_then(serde_json::Value::as_i64);
-        ensure!(found >= Some(least.into()), "{words:?}: {member} is {found:?}, not {least}");
+    let count = |args: &[&str], target: &Path, pointer: &str, minimum: i32| {
+        let found = node.rules(args, target)?.pointer(pointer).and_then(serde_json::Value::as_i64);
+        ensure!(
+            found >= Some(minimum.into()),
+            "{args:?}: {pointer} is {found:?}, expected at least {minimum}"
+        );
         Ok(())
     };
     write_pack(pack, &POLICY.replace("> 3 *", "> 2 *"))?;
-    // What the filling has left to do would make a quiet time look worse than it is.
-    load.beside("warming up", || quiet(3.0))?;
+    // Let background work from the initial load finish, so that it does not inflate the baseline.
+    load.send_during("warming up", || idle(3.0))?;
     let mut phases = Vec::new();
-    for per_second in [LIVE_PER_SECOND, MANY_PER_SECOND] {
+    for per_second in [LIVE_PER_SECOND, HIGH_LOAD_PER_SECOND] {
         load.per_second = per_second;
         let rate =
             if per_second == LIVE_PER_SECOND { String::new() } else { format!("{per_second} payments/s: ") };
-        let backtest = load.beside(&format!("{rate}backtest of {events} events"), || {
+        let backtest = load.send_during(&format!("{rate}backtest of {events} events"), || {
             count(&["backtest"], pack, "/policies/0/after/decisions", events)
         })?;
         let seconds = backtest.seconds;
-        phases.extend([backtest, load.beside(&format!("{rate}none"), || quiet(seconds))?]);
+        phases.extend([backtest, load.send_during(&format!("{rate}none"), || idle(seconds))?]);
     }
     load.per_second = LIVE_PER_SECOND;
     phases.extend([
-        load.beside("`rules verify`", || {
+        load.send_during("`rules verify`", || {
             count(&["verify"], Path::new("lifecycle"), "/policies/0/after/decisions", events)
         })?,
-        load.beside("busy loop in another process", busy)?,
-        load.beside(&format!("import of {some} chargebacks"), || {
-            count(&["label", "--as", "chargeback", "lifecycle.pay"], ids, "/labelled", some)
+        load.send_during("busy loop in another process", busy)?,
+        load.send_during(&format!("import of {import_rows} chargebacks"), || {
+            count(&["label", "--as", "chargeback", "lifecycle.pay"], ids, "/labelled", import_rows)
         })?,
-        load.beside("`rules report`", || count(&["report"], pack, "/policies/0/all/frauds", some))?,
-        load.beside(&format!("import of {some} list entries"), || {
-            count(&["list", "blocked", "--file"], ids, "/put", some)
+        load.send_during("`rules report`", || {
+            count(&["report"], pack, "/policies/0/all/frauds", import_rows)
+        })?,
+        load.send_during(&format!("import of {import_rows} list entries"), || {
+            count(&["edit-list", "blocked", "--file"], ids, "/put", import_rows)
         })?,
     ]);
     write_pack(pack, &[POLICY, FINDING].concat())?;
     node.deploy(pack)?;
     let mut findings = None;
-    phases.push(
-        load.beside("one timer per payment", || find(node.connect()?).map(|phase| findings = Some(phase)))?,
-    );
+    phases.push(load.send_during("one timer per payment", || {
+        measure_finding_delay(node.connect()?).map(|phase| findings = Some(phase))
+    })?);
     phases.extend(findings);
     Ok(phases)
 }
 
-fn write_pack(folder: &Path, policy: &str) -> std::io::Result<()> {
-    std::fs::create_dir_all(folder)?;
-    std::fs::write(folder.join("schema.sql"), SCHEMA)?;
-    std::fs::write(folder.join("pay.toml"), policy)
+fn write_pack(directory: &Path, policy: &str) -> std::io::Result<()> {
+    std::fs::create_dir_all(directory)?;
+    std::fs::write(directory.join("schema.sql"), SCHEMA)?;
+    std::fs::write(directory.join("pay.toml"), policy)
 }
 
 fn payment(handle: u64, values: [i32; 3]) -> Vec<u8> {
@@ -147,19 +155,20 @@ fn payment(handle: u64, values: [i32; 3]) -> Vec<u8> {
     call
 }
 
-/// The handle of the next reply, and whether it blocks.
+/// Reads the next reply, and returns its handle and whether the action is `BLOCK`.
 fn reply(from: &mut impl Read) -> Result<(u64, bool)> {
     let mut length = [0; 4];
     from.read_exact(&mut length)?;
     let mut frame = length.to_vec();
     from.take(u32::from_be_bytes(length).into()).read_to_end(&mut frame)?;
-    let (_, handle, answer) = any_reply(&frame)?.context("a reply is cut short")?;
-    Ok((handle, answer.map_err(anyhow::Error::msg)?.windows(5).any(|word| word == b"BLOCK")))
+    let (_, handle, result) = any_reply(&frame)?.context("truncated reply")?;
+    Ok((handle, result.map_err(anyhow::Error::msg)?.windows(5).any(|word| word == b"BLOCK")))
 }
 
-/// Its users and ids are negative, and so none of the load's.
-fn find(mut socket: TcpStream) -> Result<Phase> {
-    let (began_ns, mut latencies_ns, mut id) = (clock::now_ns(), Vec::new(), 0);
+/// Measures the time from a payment that triggers the asynchronous rule until the user is blocked. User and
+/// payment IDs are negative to avoid collisions with the background load.
+fn measure_finding_delay(mut socket: TcpStream) -> Result<Phase> {
+    let (start_ns, mut latencies_ns, mut id) = (clock::now_ns(), Vec::new(), 0);
     for user in 1..=FINDINGS {
         let sent_ns = clock::now_ns();
         for cents in 0.. {
@@ -168,11 +177,11 @@ fn find(mut socket: TcpStream) -> Result<Phase> {
             if reply(&mut socket)?.1 {
                 break;
             }
-            ensure!(cents < 100_000, "the finding never came");
+            ensure!(cents < 100_000, "the user was not blocked after 100,000 payments");
         }
         latencies_ns.push(clock::now_ns() - sent_ns);
     }
-    Ok(Phase::new("delay until a tag takes effect", began_ns, latencies_ns))
+    Ok(Phase::new("delay until a tag takes effect", start_ns, latencies_ns))
 }
 
 struct Load {
@@ -202,18 +211,18 @@ impl Load {
             let calls: Vec<u8> = (self.next_id..events).take(1_000).flat_map(|_| self.next(0)).collect();
             self.socket.write_all(&calls)?;
         }
-        reader.join().expect("reading does not panic")
+        reader.join().expect("reader thread panicked")
     }
 
-    /// Sends payments for as long as the work takes. The handle of each is the time at which it was due.
-    fn beside(&mut self, what: &str, work: impl FnOnce() -> Result<()> + Send) -> Result<Phase> {
-        let (mut replies, began_ns) = (BufReader::new(self.socket.try_clone()?), clock::now_ns());
+    /// Sends payments at a fixed rate while `work` runs. Each call's handle is its scheduled send time.
+    fn send_during(&mut self, label: &str, work: impl FnOnce() -> Result<()> + Send) -> Result<Phase> {
+        let (mut replies, start_ns) = (BufReader::new(self.socket.try_clone()?), clock::now_ns());
         std::thread::scope(|scope| {
             let (work, (sent, awaited)) = (scope.spawn(work), mpsc::channel());
             let latency_ns =
                 move |()| reply(&mut replies).map(|(due_ns, _)| clock::now_ns().saturating_sub(due_ns));
             let reader = scope.spawn(move || awaited.into_iter().map(latency_ns).collect::<Result<Vec<_>>>());
-            let mut due_ns = began_ns;
+            let mut due_ns = start_ns;
             while !work.is_finished() && sent.send(()).is_ok() {
                 due_ns += 1_000_000_000 / self.per_second;
                 clock::pause(Duration::from_nanos(due_ns.saturating_sub(clock::now_ns())));
@@ -221,8 +230,8 @@ impl Load {
                 self.socket.write_all(&call)?;
             }
             drop(sent);
-            work.join().expect("the work does not panic")?;
-            Ok(Phase::new(what, began_ns, reader.join().expect("reading does not panic")?))
+            work.join().expect("worker thread panicked")?;
+            Ok(Phase::new(label, start_ns, reader.join().expect("reader thread panicked")?))
         })
     }
 }

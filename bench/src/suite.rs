@@ -138,9 +138,9 @@ fn chart(samples: &Samples) -> Result<String> {
         let color = if index == 0 { "#3b82f6" } else { "#b6c0cf" };
         writeln!(
             svg,
-            "<g transform='translate(200 {})'><text x='-10' y='16' text-anchor='end'>{label}</text>\
-             <rect width='{median:.0}' height='22' fill='{color}'/><path d='M{min:.0} 11H{max:.0}' stroke='black'/>\
-             <text x='{max:.0}' dx='8' y='16'>{}</text></g>",
+            "<g transform='translate(200 {})'><text x='-10' y='16' text-anchor='end'>{label}</text><rect \
+             width='{median:.0}' height='22' fill='{color}'/><path d='M{min:.0} 11H{max:.0}' \
+             stroke='black'/><text x='{max:.0}' dx='8' y='16'>{}</text></g>",
             48 + 32 * index,
             format_number(summary.median)
         )?;

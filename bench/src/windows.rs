@@ -1,7 +1,7 @@
-//! `bench windows`: how the time of a decision depends on the number of events in its entity's windows.
+//! `bench windows`: measures how decision time depends on the number of events in an entity's windows.
 
 use crate::{
-    policy_harness::{PolicyHarness, START_US, take_turns},
+    policy_harness::{PolicyHarness, START_US, run_interleaved},
     transit::random::Random,
 };
 use anyhow::{Context as _, ensure};
@@ -30,17 +30,18 @@ entities = { user = "user_id", merchant = { column = "merchant_id", read = "stri
 otherwise = { action = "PASS" }
 "#;
 
-pub(crate) struct Figure {
+/// The decision time for one entity and window size.
+pub(crate) struct Measurement {
     pub(crate) entity: &'static str,
-    /// Whose events they are.
+    /// Number of users that the events are spread over.
     pub(crate) users: u32,
     pub(crate) events: u32,
     pub(crate) decision_ns: f64,
-    /// The time in units of that with ten events.
+    /// Decision time relative to an entity with ten events.
     pub(crate) ratio: f64,
 }
 
-/// Whose windows are asked for, and where its events lie.
+/// The entity whose windows the rules read, and the distribution of its events.
 #[derive(Clone, Copy)]
 struct Entity {
     name: &'static str,
@@ -49,41 +50,49 @@ struct Entity {
     target: Target,
 }
 
-/// The rows of a merchant with regular customers lie deep in long histories.
+/// The measured cases. The last is a merchant with repeat customers, whose rows are in long user histories.
 const ENTITIES: [Entity; 3] = [
     Entity { name: "user", users: 1, partitions: 1, target: Target::Partition(0) },
     Entity { name: "merchant", users: 100_000, partitions: 4, target: Target::All },
     Entity { name: "merchant", users: 3_000, partitions: 4, target: Target::All },
 ];
 
-/// The sizes in between show what an entity costs that is too small to pay for its running totals.
-pub(crate) fn run(events_max: u32, calls: u32) -> anyhow::Result<Vec<Figure>> {
-    let smaller = [10, 100, 500, 10_000].into_iter().filter(|few| *few < events_max);
+/// Measures each entity at sizes up to `events_max`. The intermediate sizes cover entities that are too small
+/// to benefit from running totals.
+pub(crate) fn run(events_max: u32, calls: u32) -> anyhow::Result<Vec<Measurement>> {
+    let smaller = [10, 100, 500, 10_000].into_iter().filter(|size| *size < events_max);
     let sizes: Vec<u32> = smaller.chain([events_max]).collect();
-    let mut figures = Vec::new();
+    let mut measurements = Vec::new();
     for entity in ENTITIES {
-        let times_ns = round(entity, &sizes, calls)?;
+        let times_ns = measure_sizes(entity, &sizes, calls)?;
         for (&events, &decision_ns) in sizes.iter().zip(&times_ns) {
             let ratio = decision_ns / times_ns[0];
-            figures.push(Figure { entity: entity.name, users: entity.users, events, decision_ns, ratio });
+            measurements.push(Measurement {
+                entity: entity.name,
+                users: entity.users,
+                events,
+                decision_ns,
+                ratio,
+            });
         }
     }
-    Ok(figures)
+    Ok(measurements)
 }
 
-/// The time of a decision with each size. Each of the timed decisions must have seen a full window.
-fn round(entity: Entity, sizes: &[u32], calls: u32) -> anyhow::Result<Vec<f64>> {
-    let mut trials = sizes.iter().map(|events| trial(entity, *events)).collect::<anyhow::Result<Vec<_>>>()?;
-    let times_ns = take_turns(&mut trials, calls);
-    for (trial, events) in trials.iter().zip(sizes) {
-        let full = trial.policy()?.stats.counters.hits().next().context("it has no rule")?;
+/// Returns nanoseconds per decision for each size, and checks that every timed decision saw a full window.
+fn measure_sizes(entity: Entity, sizes: &[u32], calls: u32) -> anyhow::Result<Vec<f64>> {
+    let mut harnesses =
+        sizes.iter().map(|events| harness(entity, *events)).collect::<anyhow::Result<Vec<_>>>()?;
+    let times_ns = run_interleaved(&mut harnesses, calls);
+    for (harness, events) in harnesses.iter().zip(sizes) {
+        let full = harness.policy()?.stats.counters.hits().next().context("the policy has no rules")?;
         ensure!(full == u64::from(calls), "{}: {full} of {calls} decisions saw {events} events", entity.name);
     }
     Ok(times_ns)
 }
 
-/// An engine in which the entity has so many events in its longest window.
-fn trial(entity: Entity, events: u32) -> anyhow::Result<PolicyHarness> {
+/// Creates a harness in which the entity's longest window contains `events` events.
+fn harness(entity: Entity, events: u32) -> anyhow::Result<PolicyHarness> {
     let payment = move |number: u32, out: &mut ParamWriter<'_>| {
         let mut random = Random::new(number.into());
         let at_us = START_US + (u64::from(number) * WEEK_US / u64::from(events + 1)) as i64;
@@ -92,12 +101,13 @@ fn trial(entity: Entity, events: u32) -> anyhow::Result<PolicyHarness> {
     };
     let registry = Arc::new(Registry::new().pack(&pack(entity.name, events))?);
     let engine = engine::leading(&registry, entity.partitions);
-    let mut trial = PolicyHarness::new(registry, engine, "Pay", entity.target, payment)?;
-    trial.decide(events);
-    Ok(trial)
+    let mut harness = PolicyHarness::new(registry, engine, "Pay", entity.target, payment)?;
+    harness.decide(events);
+    Ok(harness)
 }
 
-/// Only the first rule ever hits: when the longest window holds exactly so many events.
+/// Builds a pack whose first rule matches if the longest window contains exactly `events` events. The other
+/// rules read every window but never match.
 fn pack(entity: &str, events: u32) -> PackDef {
     let rule =
         |name: &str, when: String| format!("[[rule]]\nname = '{name}'\nwhen = '{when}'\naction = 'REVIEW'\n");

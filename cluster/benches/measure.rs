@@ -1,7 +1,7 @@
-//! Measures what the log and the raft driver cost on this machine:
+//! Benchmarks of the write-ahead log and the Raft driver:
 //! `cargo bench --profile dist -p tollgate-cluster --bench measure [DIRECTORY]`.
 
-#![allow(clippy::unwrap_used, reason = "a measurement stops at the first error")]
+#![allow(clippy::unwrap_used, reason = "the benchmark stops at the first error")]
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -14,7 +14,7 @@ use tollgate_cluster::disk::RealDisk;
 use tollgate_cluster::log::{self, GroupAppend, LogBatch, LogConfig};
 use tollgate_cluster::replica::{GroupConfig, Outbox, Replica};
 
-#[allow(clippy::disallowed_methods, reason = "measuring is what this program is for")]
+#[allow(clippy::disallowed_methods, reason = "the benchmark needs a real clock")]
 fn now() -> Instant {
     Instant::now()
 }
@@ -25,7 +25,7 @@ fn percentiles(mut times: Vec<Duration>) -> String {
     format!("p50 {:.3} ms  p90 {:.3} ms  p99 {:.3} ms", at(0.5), at(0.9), at(0.99))
 }
 
-/// Writes and syncs of one size after another, in a file that is as `prepare` leaves it.
+/// Times `count` sequential writes with `fdatasync`, in a file that `prepare` has set up.
 fn syncs(path: &Path, write_bytes: usize, count: usize, prepare: impl Fn(&File, usize)) -> String {
     let file = File::create(path).unwrap();
     prepare(&file, write_bytes * count);
@@ -82,9 +82,7 @@ fn measure_replica(directory: &Path, block_bytes: usize) {
     }
     let each = begin.elapsed() / count;
     assert_eq!(committed as u32, count + 1);
-    println!(
-        "one voter, {block_bytes} bytes a block: propose, poll, persisted, poll, applied {each:?} a block"
-    );
+    println!("one voter, {block_bytes}-byte blocks: {each:?} per block from propose to apply");
 }
 
 fn measure_append(directory: &Path, block_bytes: usize) {
@@ -95,7 +93,7 @@ fn measure_append(directory: &Path, block_bytes: usize) {
     let times = (0..1000u64)
         .map(|number| {
             let batch =
-                LogBatch { groups: vec![GroupAppend::of_blocks(1, 1, number + 1, vec![block.clone()])] };
+                LogBatch { groups: vec![GroupAppend::from_blocks(1, 1, number + 1, vec![block.clone()])] };
             let begin = now();
             writer.append(&batch).unwrap();
             begin.elapsed()
@@ -113,7 +111,8 @@ fn measure_recovery(directory: &Path) {
     let count = (500 << 20) / block.len() as u64;
     let begin = now();
     for number in 0..count {
-        let batch = LogBatch { groups: vec![GroupAppend::of_blocks(1, 1, number + 1, vec![block.clone()])] };
+        let batch =
+            LogBatch { groups: vec![GroupAppend::from_blocks(1, 1, number + 1, vec![block.clone()])] };
         writer.append(&batch).unwrap();
     }
     writer.sync().unwrap();
@@ -121,7 +120,7 @@ fn measure_recovery(directory: &Path) {
     drop(writer);
     let begin = now();
     let mut opened = log::open(Arc::new(RealDisk), &path, config).unwrap();
-    println!("and opened again in {:?}, {} entries", begin.elapsed(), opened.take_group(1).entries().count());
+    println!("recovered in {:?}, {} entries", begin.elapsed(), opened.take_group(1).entries().count());
     std::fs::remove_dir_all(&path).unwrap();
 }
 

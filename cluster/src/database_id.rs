@@ -1,17 +1,16 @@
-//! Which database a file belongs to, so that the log or the snapshots of another one are never taken for this
-//! one's. It never knows: what the number is made of.
+//! The database ID stored in log segments and snapshots, which prevents loading another database's files.
 
-/// The same in all files of all nodes of a cluster, and in its backups.
+/// An identifier shared by all files of a cluster, including its backups.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DatabaseId(pub u32);
 
 impl DatabaseId {
-    /// Of files from before they named their database, and of tools that take any.
+    /// The ID of files written before IDs were introduced. Tools also use it to accept any database.
     pub const UNKNOWN: DatabaseId = DatabaseId(0);
 
-    /// Whether both are known, and are not the same.
+    /// Returns whether both IDs are known and differ.
     #[must_use]
-    pub fn contradicts(self, other: DatabaseId) -> bool {
+    pub fn conflicts_with(self, other: DatabaseId) -> bool {
         self != other && self != DatabaseId::UNKNOWN && other != DatabaseId::UNKNOWN
     }
 }

@@ -1,11 +1,13 @@
 //! A replicated, durable log of opaque entries.
 //!
 //! - [`disk`]: the file system interface, with a fault-injecting implementation for tests.
-//! - [`log`]: the write-ahead log. [`snapshot`]: the snapshot file format.
-//! - [`replica`] drives one Raft group.
-//! - [`consensus`] manages leadership, membership and log retention on top of it.
+//! - [`log`]: the write-ahead log (WAL).
+//! - [`snapshot`]: the snapshot file format.
+//! - [`replica`]: the driver of one Raft group.
+//! - [`consensus`]: leadership, membership and log retention, built on `replica`.
 //!
-//! The crate starts no threads and reads no clock. The caller provides time, randomness and the network.
+//! The crate reads no clock, and its only thread frees removed files. The caller provides time, randomness
+//! and the network.
 
 pub mod consensus;
 mod database_id;

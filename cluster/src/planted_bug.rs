@@ -1,31 +1,32 @@
-//! Bugs that a test can switch on, one at a time, to see that the simulator finds them: an oracle that misses
-//! them proves nothing. They exist only in builds with debug assertions, and only on the thread that asks.
+//! Deliberate bugs that tests enable one at a time, to verify that the simulator detects them.
+//!
+//! They exist only in builds with debug assertions, and affect only the thread that enables them.
 
 use std::cell::Cell;
 
-/// Each breaks one rule that the cluster's promise rests on.
+/// A deliberate violation of one of the cluster's invariants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PlantedBug {
-    /// A reply leaves when its entry is proposed.
+    /// A response is sent when its entry is proposed, before it commits.
     ReplyBeforeCommit,
-    /// A leader that is deposed keeps what was not committed.
+    /// A deposed leader does not roll back uncommitted changes.
     NoRollback,
-    /// The log says that an append is durable, and has not synced it.
+    /// The log acknowledges an append without syncing it.
     NoSync,
-    /// A member that has lost its disk comes back under its id, with its vote.
+    /// A member that lost its disk rejoins as a voter under its old ID.
     VoteAfterWipe,
     /// A member that truncated its log tail votes as if it had never had those entries.
     VoteAfterTruncation,
-    /// A snapshot claims an entry that its rows lack.
+    /// A snapshot's index is ahead of the rows that it contains.
     SnapshotBeyondRows,
-    /// The log is cut for the newest snapshot, so the one before is of no use.
-    EarlyLogCut,
-    /// A leader reads without asking whether it still is one.
-    ReadWithoutProof,
-    /// A call that comes again runs again.
-    SecondRun,
-    /// Readers do not hear of the rows that a follower has applied to a stream.
-    UntoldStreamEnd,
+    /// The log is compacted up to the newest snapshot, which makes the previous snapshot unusable.
+    EarlyLogCompaction,
+    /// A leader serves reads without confirming its leadership.
+    UnconfirmedRead,
+    /// A retried call is executed again.
+    DuplicateExecution,
+    /// Stream readers are not notified of rows that a follower has applied.
+    UnpublishedHighWatermark,
 }
 
 thread_local! {
@@ -33,13 +34,13 @@ thread_local! {
 }
 
 impl PlantedBug {
-    /// For the rest of this thread's life.
+    /// Enables this bug on the current thread.
     #[cfg(debug_assertions)]
     pub fn plant(self) {
         PLANTED.set(Some(self));
     }
 
-    /// Whether the code is to go wrong here.
+    /// Returns whether this bug is enabled on the current thread.
     #[inline]
     #[must_use]
     pub fn is_planted(self) -> bool {

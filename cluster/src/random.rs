@@ -1,6 +1,6 @@
-//! A small seeded generator: everything here that looks random is a function of a seed.
+//! A seeded pseudorandom number generator, which keeps the crate deterministic.
 
-/// SplitMix64: small, fast, and good enough to spread candidates and to choose what a crash keeps.
+/// The SplitMix64 generator, used for election timeouts and simulated crashes. It is not cryptographic.
 #[derive(Debug, Clone)]
 pub(crate) struct SplitMix64(u64);
 
@@ -17,7 +17,7 @@ impl SplitMix64 {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number in `0..bound`; `bound` is not 0.
+    /// Returns a number in `0..bound`. `bound` must not be 0.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.next() % bound
     }

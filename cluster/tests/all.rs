@@ -1,5 +1,5 @@
-//! The log, its files and raft's promises through crashes, in one program so that it is linked once: a module
-//! for each behaviour. `cargo test -p tollgate-cluster --test all MODULE` runs one.
+//! Crash and fault tests of the log, snapshots and Raft. They share one binary to save link time. Run a
+//! single module with `cargo test -p tollgate-cluster --test all MODULE`.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -15,8 +15,8 @@ mod torn_copy;
 
 use tollgate_cluster::{DatabaseId, log::SnapshotMeta, snapshot::SnapshotHeader};
 
-/// The head of a snapshot that says nothing but where it stands.
-fn plain_head(group: u32, meta: &SnapshotMeta) -> SnapshotHeader {
+/// Returns a snapshot header with only the group and Raft metadata set.
+fn minimal_header(group: u32, meta: &SnapshotMeta) -> SnapshotHeader {
     SnapshotHeader {
         database: DatabaseId::UNKNOWN,
         group,

@@ -18,7 +18,7 @@ fn directory() -> &'static Path {
 }
 
 fn read_log(disk: &FaultyDisk) -> Result<RecoveredGroup, LogError> {
-    log::verify(disk, directory()).map(|mut sound| sound.groups.remove(0))
+    log::verify(disk, directory()).map(|mut log| log.groups.remove(0))
 }
 
 /// Returns the file and offset of the last record that has an entry at or before `index`.
@@ -69,13 +69,13 @@ impl Cluster {
         };
         let mut consensus = Consensus::new(config, opened.take_group(GROUP)).unwrap();
         for other in (1..=self.disks.len() as u64).filter(|&other| other != member) {
-            consensus.introduce(other, &other.to_string());
+            consensus.add_peer(other, &other.to_string());
         }
         self.running[node] = Some((consensus, opened.writer));
     }
 
-    fn crash(&mut self, node: usize, keep: CrashRetention) {
-        (self.running[node], self.disks[node]) = (None, self.disks[node].after_crash(keep, 1));
+    fn crash(&mut self, node: usize, retention: CrashRetention) {
+        (self.running[node], self.disks[node]) = (None, self.disks[node].after_crash(retention, 1));
     }
 
     fn flip_in_last_record(&self, node: usize, at: u64) {
@@ -88,13 +88,13 @@ impl Cluster {
             self.running.iter_mut().flatten().for_each(|(consensus, _)| consensus.tick());
             (0..self.disks.len()).cycle().take(4 * self.disks.len()).for_each(|node| self.step(node));
         }
-        self.running.iter().position(|node| node.as_ref().is_some_and(|node| node.0.tenure().is_some()))
+        self.running.iter().position(|node| node.as_ref().is_some_and(|node| node.0.leader_epoch().is_some()))
     }
 
     fn step(&mut self, node: usize) {
         let Some((consensus, writer)) = &mut self.running[node] else { return };
         if consensus.needs_snapshots() {
-            consensus.snapshots_reach(consensus.log_ends().0, None);
+            consensus.record_snapshots(consensus.committed_and_last_index().0, None);
         }
         let mut actions = Actions::default();
         consensus.poll(&mut actions);
@@ -119,9 +119,9 @@ impl Cluster {
 
     fn commit(&mut self, data: &'static str) {
         let (leader, _) = self.running[0].as_mut().unwrap();
-        let position = leader.propose(leader.tenure().unwrap(), data.into()).unwrap();
+        let position = leader.propose(leader.leader_epoch().unwrap(), data.into()).unwrap();
         self.run(SECOND);
-        assert_eq!(self.running[0].as_ref().unwrap().0.log_ends().0, position.index);
+        assert_eq!(self.running[0].as_ref().unwrap().0.committed_and_last_index().0, position.index);
     }
 
     fn assert_recovered(&self) {
@@ -133,23 +133,23 @@ impl Cluster {
     }
 
     /// Returns three stopped nodes, of which node 2 lacks the payment.
-    fn with_two_copies(keep: CrashRetention) -> Cluster {
+    fn with_two_copies(retention: CrashRetention) -> Cluster {
         let mut cluster = Cluster::new(3);
-        cluster.crash(2, keep);
+        cluster.crash(2, retention);
         cluster.commit(PAYMENT);
-        (0..2).for_each(|node| cluster.crash(node, keep));
+        (0..2).for_each(|node| cluster.crash(node, retention));
         cluster
     }
 }
 
 #[test]
-fn a_truncated_member_elects_no_leader_that_may_lack_its_entries() {
+fn truncated_member_does_not_elect_leader_missing_its_entries() {
     // The offsets are those of the magic number, length, checksum, sequence numbers and payload.
     for (at, corrupt) in [0, 4, 8, 16, 24, 40].into_iter().flat_map(|at| [(at, 0), (at, 1)]) {
-        for keep in [CrashRetention::Everything, CrashRetention::Durable] {
-            let mut cluster = Cluster::with_two_copies(keep);
+        for retention in [CrashRetention::Everything, CrashRetention::Durable] {
+            let mut cluster = Cluster::with_two_copies(retention);
             cluster.flip_in_last_record(corrupt, at);
-            assert_eq!(cluster.start([corrupt, 2]), None, "offset {at}, {keep:?}");
+            assert_eq!(cluster.start([corrupt, 2]), None, "offset {at}, {retention:?}");
             cluster.crash(corrupt, CrashRetention::Durable);
             assert_eq!(cluster.start([corrupt]), None, "the restriction survives a restart");
             assert_eq!(cluster.start([1 - corrupt]), Some(1 - corrupt));
@@ -159,7 +159,7 @@ fn a_truncated_member_elects_no_leader_that_may_lack_its_entries() {
 }
 
 #[test]
-fn a_record_that_vanished_is_detected_and_one_intact_copy_suffices() {
+fn lost_record_is_detected_and_restored_from_one_replica() {
     let mut cluster = Cluster::with_two_copies(CrashRetention::Everything);
     let (path, offset) = record_of(&cluster.disks[1], u64::MAX);
     cluster.disks[1].open(&path).unwrap().set_len(offset).unwrap();
@@ -170,7 +170,7 @@ fn a_record_that_vanished_is_detected_and_one_intact_copy_suffices() {
 }
 
 #[test]
-fn a_cluster_restarts_after_a_power_cut_tore_every_log() {
+fn cluster_restarts_after_torn_write_on_every_node() {
     for size in [1, 2, 3, 5] {
         let mut cluster = Cluster::new(size);
         cluster.commit(PAYMENT);
@@ -185,13 +185,13 @@ fn a_cluster_restarts_after_a_power_cut_tore_every_log() {
 }
 
 #[test]
-fn a_majority_with_intact_logs_restarts_after_a_power_cut() {
+fn quorum_with_intact_logs_restarts_after_power_loss() {
     let mut cluster = Cluster::with_two_copies(CrashRetention::Durable);
     assert_eq!(cluster.start([1, 2]), Some(1));
 }
 
 #[test]
-fn a_running_leader_repairs_a_truncated_follower() {
+fn leader_repairs_truncated_follower() {
     for (is_third_down, ticks) in [(false, 12), (true, 10 * SECOND)] {
         let mut cluster = Cluster::new(3);
         cluster.commit(PAYMENT);
@@ -205,7 +205,7 @@ fn a_running_leader_repairs_a_truncated_follower() {
 }
 
 #[test]
-fn an_entry_corrupted_in_transit_is_rejected_and_resent() {
+fn entry_corrupted_in_transit_is_rejected_and_resent() {
     let mut cluster = Cluster::new(3);
     cluster.frames_to_corrupt = 3;
     cluster.commit(PAYMENT);
@@ -218,7 +218,7 @@ fn repair(disk: &FaultyDisk, index: u64) -> Result<bool, LogError> {
     if read_log(disk).is_ok() {
         return Ok(true);
     }
-    let snapshot = SnapshotMeta { index, term: 2, members: Membership::of_voters(&[1]) };
+    let snapshot = SnapshotMeta { index, term: 2, members: Membership::from_voters(&[1]) };
     let plan = Repair::plan(disk, directory(), DatabaseId::UNKNOWN, GROUP, &snapshot)?;
     plan.map_or(Ok(false), |plan| plan.apply().map(|()| true))
 }
@@ -246,11 +246,11 @@ fn corrupt_records_are_discarded_only_if_a_snapshot_covers_them() {
 }
 
 #[test]
-fn a_corrupt_record_that_may_hold_the_newest_entries_is_not_discarded() {
+fn corrupt_record_with_newest_entries_is_not_discarded() {
     let mut cluster = Cluster::new(1);
     (3..=4).for_each(|_| cluster.commit(PAYMENT));
     let (consensus, _) = cluster.running[0].as_mut().unwrap();
-    consensus.snapshots_reach(3, Some(3));
+    consensus.record_snapshots(3, Some(3));
     cluster.run(1);
     cluster.flip_in_last_record(0, 40);
     assert!(!repair(&cluster.disks[0], 3).unwrap());

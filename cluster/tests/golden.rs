@@ -1,8 +1,7 @@
-//! Files of version 1 as they were first written: they are read for ever, and what is written today is the
-//! same bytes.
+//! Golden files of format version 1. They must remain readable, and the writers must reproduce them exactly.
 //!
-//! `TOLLGATE_WRITE_GOLDEN=1 cargo test -p tollgate-cluster --test all golden` writes a missing one; an
-//! existing one never changes.
+//! `TOLLGATE_WRITE_GOLDEN=1 cargo test -p tollgate-cluster --test all golden` creates missing files. It never
+//! changes existing ones.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -38,7 +37,7 @@ fn members() -> Membership {
     }
 }
 
-/// Every kind of thing a record can hold, from a replica and from hand-made parts.
+/// Writes a log that uses every record feature, from both a replica and hand-built parts.
 fn write_log(disk: &FaultyDisk) {
     let mut opened = log::open(Arc::new(disk.clone()), Path::new("log"), log_config()).unwrap();
     let mut replica = Replica::new(&GroupConfig::new(1, 1, vec![1]), opened.take_group(1), None, 1).unwrap();
@@ -60,14 +59,14 @@ fn write_log(disk: &FaultyDisk) {
     settle(&mut replica);
     let blocks = vec![Bytes::from_static(b"one"), Bytes::new(), Bytes::from(vec![0xee; 100])];
     let start = LogStart { reset: true, index: 40, term: 6, members: members() };
-    let first = GroupAppend::of_blocks(2, 7, 41, blocks).with_start(start.clone());
-    let replaced = GroupAppend::of_blocks(2, 8, 42, vec![Bytes::from_static(b"two")])
+    let first = GroupAppend::from_blocks(2, 7, 41, blocks).with_start(start.clone());
+    let replaced = GroupAppend::from_blocks(2, 8, 42, vec![Bytes::from_static(b"two")])
         .with_start(LogStart { reset: false, ..start });
     opened.writer.append(&LogBatch { groups: vec![first, replaced] }).unwrap();
 }
 
 #[test]
-fn the_log_of_version_1_is_read_and_written() {
+fn log_v1_matches_golden_file() {
     let disk = FaultyDisk::new(1);
     write_log(&disk);
     let path = Path::new("log/0000000000000001.log");
@@ -84,21 +83,21 @@ fn the_log_of_version_1_is_read_and_written() {
     assert_eq!(second.start(), Some(&LogStart { reset: false, index: 40, term: 6, members: members() }));
     let entries: Vec<_> = second.entries().map(|(index, term, data)| (index, term, &data[..])).collect();
     assert_eq!(entries, [(41, 7, &b"one"[..]), (42, 8, b"two")]);
-    let mut lines = Vec::new();
-    let report = log::inspect(&disk, Path::new("log"), &mut |record| lines.push(record)).unwrap();
-    assert_eq!((report.records, lines.len(), report.torn), (lines.len() as u64, lines.len(), None));
+    let mut records = Vec::new();
+    let report = log::inspect(&disk, Path::new("log"), &mut |record| records.push(record)).unwrap();
+    assert_eq!((report.records, records.len(), report.torn), (records.len() as u64, records.len(), None));
     assert!(
-        lines
+        records
             .iter()
             .any(|record| record.groups.iter().any(|group| group.entries.iter().any(|e| e.membership)))
     );
-    // The replica goes on from it.
+    // A replica can start from the golden log.
     let replica = Replica::new(&GroupConfig::new(1, 1, vec![1]), first, None, 1).unwrap();
-    assert!(!replica.is_leader(), "a committed change of members must be applied first");
+    assert!(!replica.is_leader(), "the committed membership change must be applied first");
 }
 
 #[test]
-fn the_snapshot_of_version_1_is_read_and_written() {
+fn snapshot_v1_matches_golden_file() {
     let disk = FaultyDisk::new(1);
     let head = SnapshotHeader {
         database: DatabaseId::UNKNOWN,
@@ -108,9 +107,9 @@ fn the_snapshot_of_version_1_is_read_and_written() {
         state_us: -1,
         manifest: Bytes::from_static(b"the manifest"),
     };
-    let mut pace = |_| Ok(());
+    let mut throttle = |_| Ok(());
     let mut writer =
-        SnapshotWriter::create(Arc::new(disk.clone()), Path::new("snap"), &head, &mut pace).unwrap();
+        SnapshotWriter::create(Arc::new(disk.clone()), Path::new("snap"), &head, &mut throttle).unwrap();
     for (kind, data) in [(1, &b"rows of one table"[..]), (0xffff_0000, b""), (2, &[7; 64])] {
         writer.section(kind).unwrap();
         writer.write(data).unwrap();

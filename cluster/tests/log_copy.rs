@@ -1,5 +1,4 @@
-//! The log's files as a backup copies them: they stay as they are while the log goes on, and copied segments
-//! are believed only if they are what was written.
+//! Log copies for backups: pinned files do not change while the log grows, and corrupt copies are detected.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,7 +12,7 @@ use tollgate_cluster::log::{
 const GROUP: u32 = 3;
 
 fn writer(disk: &FaultyDisk) -> LogWriter {
-    let config = LogConfig { segment_bytes: 4096, spares_kept: 4, spares_at_open: 0, ..LogConfig::default() };
+    let config = LogConfig { segment_bytes: 4096, spares_max: 4, spares_at_open: 0, ..LogConfig::default() };
     log::open(Arc::new(disk.clone()), Path::new("log"), config).unwrap().writer
 }
 
@@ -23,15 +22,15 @@ fn block(index: u64) -> Bytes {
 
 fn append(writer: &mut LogWriter, indexes: std::ops::Range<u64>) {
     for index in indexes {
-        let part = GroupAppend::of_blocks(GROUP, 1, index, vec![block(index)]);
+        let part = GroupAppend::from_blocks(GROUP, 1, index, vec![block(index)]);
         writer.append(&LogBatch { groups: vec![part] }).unwrap();
     }
 }
 
-/// Lets the log go up to `index`.
+/// Compacts the log up to `index`.
 fn compact(writer: &mut LogWriter, index: u64) {
-    let start = LogStart { reset: false, index, term: 1, members: Membership::of_voters(&[1]) };
-    let part = GroupAppend::of_blocks(GROUP, 1, 0, Vec::new()).with_start(start);
+    let start = LogStart { reset: false, index, term: 1, members: Membership::from_voters(&[1]) };
+    let part = GroupAppend::from_blocks(GROUP, 1, 0, Vec::new()).with_start(start);
     writer.append(&LogBatch { groups: vec![part] }).unwrap();
 }
 
@@ -44,7 +43,7 @@ fn copy(files: &LogFiles) -> Vec<Bytes> {
     files.segments.iter().map(read).collect()
 }
 
-/// The blocks in copied segments.
+/// Returns the entry payloads in the copied segments.
 fn blocks(segments: &[Bytes]) -> Result<Vec<Bytes>, String> {
     let (mut log, mut found) = (CopiedLog::default(), Vec::new());
     for segment in segments {
@@ -56,45 +55,45 @@ fn blocks(segments: &[Bytes]) -> Result<Vec<Bytes>, String> {
 }
 
 #[test]
-fn lent_files_stay_as_they_are_while_the_log_goes_on() {
+fn pinned_files_are_not_recycled() {
     let disk = FaultyDisk::new(1);
     let mut writer = writer(&disk);
     append(&mut writer, 1..40);
-    let lent = writer.lend().unwrap();
-    assert!(lent.segments.len() > 4);
+    let pinned = writer.pin_files().unwrap();
+    assert!(pinned.segments.len() > 4);
     compact(&mut writer, 38);
     append(&mut writer, 40..80);
     compact(&mut writer, 78);
-    assert_eq!(writer.stats().spares, 0, "none of their files is written anew");
-    assert_eq!(blocks(&copy(&lent)).unwrap(), (1..40).map(block).collect::<Vec<_>>());
+    assert_eq!(writer.stats().spares, 0, "pinned segments are not recycled");
+    assert_eq!(blocks(&copy(&pinned)).unwrap(), (1..40).map(block).collect::<Vec<_>>());
 
-    drop(lent);
+    drop(pinned);
     append(&mut writer, 80..120);
     compact(&mut writer, 118);
-    assert!(writer.stats().spares > 0, "then they are again");
+    assert!(writer.stats().spares > 0, "recycling resumes after unpinning");
 }
 
 #[test]
-fn a_copied_segment_that_was_changed_or_is_missing_is_found() {
+fn corrupt_or_missing_copied_segment_is_detected() {
     let disk = FaultyDisk::new(1);
     let mut writer = writer(&disk);
     append(&mut writer, 1..25);
-    let whole = copy(&writer.lend().unwrap());
-    let written = blocks(&whole).unwrap();
-    let [first, second, ..] = &whole[..] else { panic!("several segments") };
-    assert!(blocks(&whole[1..]).is_ok(), "a log may begin anywhere");
-    assert!(blocks(&[&whole[..1], &whole[2..]].concat()).is_err(), "but has no gap");
+    let segments = copy(&writer.pin_files().unwrap());
+    let written = blocks(&segments).unwrap();
+    let [first, second, ..] = &segments[..] else { panic!("expected several segments") };
+    assert!(blocks(&segments[1..]).is_ok(), "a log may begin anywhere");
+    assert!(blocks(&[&segments[..1], &segments[2..]].concat()).is_err(), "a gap is rejected");
     assert!(blocks(&[second.clone(), first.clone()]).is_err());
     for at in 0..first.len() {
         let mut flipped = first.to_vec();
         flipped[at] ^= 1 << (at % 8);
-        // What comes through are the zeros behind a record.
-        if let Ok(read) = blocks(&[&[Bytes::from(flipped)], &whole[1..]].concat()) {
+        // Only a flip in the padding after a record goes undetected.
+        if let Ok(read) = blocks(&[&[Bytes::from(flipped)], &segments[1..]].concat()) {
             assert_eq!(read, written);
             assert_eq!(first[at], 0);
         }
-        let cut = [&[first.slice(..at)], &whole[1..]].concat();
+        let truncated = [&[first.slice(..at)], &segments[1..]].concat();
         let padding = 8;
-        assert!(blocks(&cut).is_err() || at + padding > first.len(), "cut at {at}");
+        assert!(blocks(&truncated).is_err() || at + padding > first.len(), "truncated at {at}");
     }
 }

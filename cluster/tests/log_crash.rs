@@ -1,5 +1,5 @@
-//! The node log after a power cut at every write, sync and change of names: what was confirmed is there, what
-//! was being written is there whole or not at all, and nothing else is believed.
+//! Write-ahead log recovery after a power loss at every write, sync and directory operation. Acknowledged
+//! batches must survive, in-flight batches must be atomic, and no other data may be recovered.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,14 +16,14 @@ use tollgate_cluster::log::{
 const DIRECTORY: &str = "log";
 
 fn config(durability: Durability) -> LogConfig {
-    LogConfig { segment_bytes: 2048, durability, spares_kept: 2, spares_at_open: 1, ..LogConfig::default() }
+    LogConfig { segment_bytes: 2048, durability, spares_max: 2, spares_at_open: 1, ..LogConfig::default() }
 }
 
 fn open(disk: &FaultyDisk, durability: Durability) -> Result<OpenedLog, LogError> {
     log::open(Arc::new(disk.clone()), Path::new(DIRECTORY), config(durability))
 }
 
-/// A group as a naive reader of the batches sees it.
+/// The reference model of one group's log.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Group {
     start: u64,
@@ -32,7 +32,7 @@ struct Group {
 
 type Model = BTreeMap<u32, Group>;
 
-/// Batches of three groups: appends, replaced tails, compactions, a snapshot that voids a log.
+/// Generates random batches for three groups, with appends, overwrites, compactions and resets.
 fn script(seed: u64, rounds: usize) -> Vec<LogBatch> {
     let mut random = SmallRng::seed_from_u64(seed);
     let mut model = Model::new();
@@ -53,7 +53,7 @@ fn script(seed: u64, rounds: usize) -> Vec<LogBatch> {
     batches
 }
 
-/// A part, and the same as the model takes it.
+/// An append and the equivalent change to the model.
 struct Part(GroupAppend, Change);
 
 #[derive(Clone)]
@@ -63,14 +63,14 @@ struct Change {
     entries: Vec<(u64, u64, Bytes)>,
 }
 
-fn next_part(random: &mut SmallRng, group: u32, term: u64, known: &Group) -> Part {
-    let last = known.entries.last().map_or(known.start, |entry| entry.0);
+fn next_part(random: &mut SmallRng, group: u32, term: u64, current: &Group) -> Part {
+    let last = current.entries.last().map_or(current.start, |entry| entry.0);
     let mut start = None;
     let mut first = last + 1;
     match random.random_range(0..10) {
-        0 => start = Some((false, random.random_range(known.start..=last))),
+        0 => start = Some((false, random.random_range(current.start..=last))),
         1 => start = Some((true, last + random.random_range(1..5))),
-        2 if last > known.start => first = random.random_range(known.start + 1..=last),
+        2 if last > current.start => first = random.random_range(current.start + 1..=last),
         _ => {}
     }
     match start {
@@ -86,9 +86,9 @@ fn next_part(random: &mut SmallRng, group: u32, term: u64, known: &Group) -> Par
         })
         .collect();
     let entries = (first..).zip(&blocks).map(|(index, data)| (index, term, data.clone())).collect();
-    let mut part = GroupAppend::of_blocks(group, term, first, blocks);
+    let mut part = GroupAppend::from_blocks(group, term, first, blocks);
     if let Some((reset, index)) = start {
-        part = part.with_start(LogStart { reset, index, term, members: Membership::of_voters(&[1, 2, 3]) });
+        part = part.with_start(LogStart { reset, index, term, members: Membership::from_voters(&[1, 2, 3]) });
     }
     Part(part, Change { group, start, entries })
 }
@@ -105,16 +105,16 @@ fn apply(model: &mut Model, part: &Part) {
     group.entries.extend(part.1.entries.iter().cloned());
 }
 
-/// The same from the batch itself, for the states after each batch.
-fn states(batches: &[LogBatch], disk_free: &FaultyDisk) -> Vec<Model> {
-    // The model of a prefix is what a healthy log of that prefix recovers; `healthy_log_equals_the_model`
-    // checks that against `apply`.
+/// Returns the expected state after each prefix of `batches`.
+fn states(batches: &[LogBatch], healthy_disk: &FaultyDisk) -> Vec<Model> {
+    // The expected state is the one recovered from a healthy log. `healthy_log_matches_model` checks that
+    // against `apply`.
     let mut states = vec![Model::new()];
-    let mut opened = open(disk_free, Durability::Sync).unwrap();
+    let mut opened = open(healthy_disk, Durability::Sync).unwrap();
     for batch in batches {
         opened.writer.append(batch).unwrap();
         states.push(recovered(
-            &mut open(&disk_free.after_crash(CrashRetention::Durable, 0), Durability::Sync).unwrap(),
+            &mut open(&healthy_disk.after_crash(CrashRetention::Durable, 0), Durability::Sync).unwrap(),
         ));
     }
     states
@@ -134,7 +134,7 @@ fn recovered(opened: &mut OpenedLog) -> Model {
 }
 
 #[test]
-fn a_healthy_log_holds_what_a_naive_reader_of_the_batches_holds() {
+fn healthy_log_matches_model() {
     for seed in 0..40 {
         let mut random = SmallRng::seed_from_u64(seed);
         let mut model = Model::new();
@@ -155,11 +155,11 @@ fn a_healthy_log_holds_what_a_naive_reader_of_the_batches_holds() {
             }
         }
         let report = log::verify(&disk, Path::new(DIRECTORY)).unwrap().report;
-        assert!(report.segments.len() < 60, "old segments went");
+        assert!(report.segments.len() < 60, "old segments were reclaimed");
     }
 }
 
-/// Appends until the power goes; returns how many appends were confirmed and how many begun.
+/// Appends until an operation fails. Returns the numbers of durable and of attempted appends.
 fn run(disk: &FaultyDisk, batches: &[LogBatch], durability: Durability) -> (usize, usize) {
     let Ok(mut opened) = open(disk, durability) else { return (0, 0) };
     let mut durable = 0;
@@ -167,8 +167,8 @@ fn run(disk: &FaultyDisk, batches: &[LogBatch], durability: Durability) -> (usiz
         if opened.writer.append(batch).is_err() {
             return (durable, done + 1);
         }
-        let maker = opened.writer.spare_maker();
-        if done % 5 == 2 && maker.wanted() && maker.begin().and_then(NewSpare::fill).is_err() {
+        let preallocator = opened.writer.preallocator();
+        if done % 5 == 2 && preallocator.is_low() && preallocator.begin().and_then(NewSpare::fill).is_err() {
             return (if durability == Durability::Sync { done + 1 } else { durable }, done + 1);
         }
         match durability {
@@ -193,8 +193,8 @@ fn check_every_crash(seed: u64, durability: Durability) {
     for operation in 1..=whole.operations() {
         let disk = FaultyDisk::new(seed ^ operation);
         disk.crash_at(operation);
-        let (confirmed, begun) = run(&disk, &batches, durability);
-        for (try_number, keep) in [
+        let (acknowledged, begun) = run(&disk, &batches, durability);
+        for (try_number, retention) in [
             CrashRetention::Durable,
             CrashRetention::Everything,
             CrashRetention::Subset,
@@ -204,45 +204,45 @@ fn check_every_crash(seed: u64, durability: Durability) {
         .into_iter()
         .enumerate()
         {
-            let case = format!("seed {seed}, cut at operation {operation}, {keep:?} {try_number}");
-            let after = disk.after_crash(keep, operation * 31 + try_number as u64);
+            let case = format!("seed {seed}, crash at operation {operation}, {retention:?} {try_number}");
+            let after = disk.after_crash(retention, operation * 31 + try_number as u64);
             let mut opened = open(&after, durability).unwrap_or_else(|error| panic!("{case}: {error}"));
             let found = recovered(&mut opened);
-            let count = (confirmed..=begun)
+            let count = (acknowledged..=begun)
                 .find(|&count| states[count] == found)
-                .unwrap_or_else(|| panic!("{case}: not the state of {confirmed}..={begun} batches"));
-            // The log goes on from there, and a second crash at once changes nothing.
+                .unwrap_or_else(|| panic!("{case}: not the state of {acknowledged}..={begun} batches"));
+            // Appending can resume, and a second crash loses nothing.
             for batch in &batches[count..] {
                 opened.writer.append(batch).unwrap_or_else(|error| panic!("{case}: {error}"));
             }
             opened.writer.sync().unwrap();
             let mut again = open(&after.after_crash(CrashRetention::Subset, operation), durability)
-                .unwrap_or_else(|error| panic!("{case}, went on: {error}"));
-            assert_eq!(&recovered(&mut again), states.last().unwrap(), "{case}, went on");
+                .unwrap_or_else(|error| panic!("{case}, after resuming: {error}"));
+            assert_eq!(&recovered(&mut again), states.last().unwrap(), "{case}, after resuming");
         }
     }
 }
 
 #[test]
-fn after_a_power_cut_at_every_operation_the_confirmed_batches_are_there() {
+fn acknowledged_batches_survive_crash_at_every_operation() {
     for seed in 0..3 {
         check_every_crash(seed, Durability::Sync);
     }
 }
 
 #[test]
-fn without_sync_on_append_the_batches_up_to_the_last_sync_are_there() {
+fn async_durability_preserves_synced_batches() {
     for seed in 0..3 {
         check_every_crash(seed, Durability::Async);
     }
 }
 
 #[test]
-fn a_power_cut_during_recovery_changes_nothing() {
+fn crash_during_recovery_is_harmless() {
     let batches = script(77, 30);
     let disk = FaultyDisk::new(1);
     disk.crash_at(60);
-    let (confirmed, begun) = run(&disk, &batches, Durability::Sync);
+    let (acknowledged, begun) = run(&disk, &batches, Durability::Sync);
     let states = states(&batches, &FaultyDisk::new(2));
     for seed in 0..8 {
         let torn = disk.after_crash(CrashRetention::Subset, seed);
@@ -250,65 +250,69 @@ fn a_power_cut_during_recovery_changes_nothing() {
         open(&counted, Durability::Sync).unwrap();
         let expected =
             recovered(&mut open(&torn.after_crash(CrashRetention::Durable, 0), Durability::Sync).unwrap());
-        assert!((confirmed..=begun).any(|count| states[count] == expected));
+        assert!((acknowledged..=begun).any(|count| states[count] == expected));
         for operation in 1..=counted.operations() {
             let again = torn.after_crash(CrashRetention::Durable, 0);
             again.crash_at(operation);
             assert!(open(&again, Durability::Sync).is_err());
-            for keep in [CrashRetention::Durable, CrashRetention::Everything, CrashRetention::Subset] {
-                let mut opened = open(&again.after_crash(keep, operation), Durability::Sync).unwrap();
-                assert_eq!(recovered(&mut opened), expected, "seed {seed} operation {operation} {keep:?}");
+            for retention in [CrashRetention::Durable, CrashRetention::Everything, CrashRetention::Subset] {
+                let mut opened = open(&again.after_crash(retention, operation), Durability::Sync).unwrap();
+                assert_eq!(
+                    recovered(&mut opened),
+                    expected,
+                    "seed {seed} operation {operation} {retention:?}"
+                );
             }
         }
     }
 }
 
 #[test]
-fn a_flipped_bit_is_refused_unless_it_is_in_the_last_record_or_means_nothing() {
+fn bit_flip_is_rejected_except_in_last_record_or_unused_bytes() {
     let batches = script(5, 14);
     let healthy = FaultyDisk::new(3);
     run(&healthy, &batches, Durability::Sync);
     let states = states(&batches, &FaultyDisk::new(3));
     let whole = states.last().unwrap();
     let without_last = &states[states.len() - 2];
-    let (mut refused, mut cut, mut harmless) = (0, 0, 0);
+    let (mut rejected, mut truncated, mut harmless) = (0, 0, 0);
     for path in healthy.files() {
         let length = healthy.read(&path).unwrap().len() as u64;
         for offset in 0..length {
             let disk = healthy.after_crash(CrashRetention::Durable, 0);
             disk.flip_bit(&path, offset, (offset % 8) as u32);
             match open(&disk, Durability::Sync) {
-                Err(LogError::Corrupt { .. } | LogError::Version { .. }) => refused += 1,
+                Err(LogError::Corrupt { .. } | LogError::Version { .. }) => rejected += 1,
                 Err(other) => panic!("{}: {offset}: {other}", path.display()),
                 Ok(mut opened) => match recovered(&mut opened) {
                     found if found == *whole => harmless += 1,
-                    found if found == *without_last => cut += 1,
-                    _ => panic!("{}: a flipped bit at {offset} was believed", path.display()),
+                    found if found == *without_last => truncated += 1,
+                    _ => panic!("{}: undetected bit flip at {offset}", path.display()),
                 },
             }
         }
     }
     assert!(
-        refused > 1000 && cut > 50 && harmless > 100,
-        "{refused} refused, {cut} cut, {harmless} harmless"
+        rejected > 1000 && truncated > 50 && harmless > 100,
+        "{rejected} rejected, {truncated} truncated, {harmless} harmless"
     );
 }
 
 #[test]
-fn a_record_larger_than_a_segment_gets_a_segment_of_its_own() {
+fn oversized_record_gets_its_own_segment() {
     let disk = FaultyDisk::new(1);
     let mut opened = open(&disk, Durability::Sync).unwrap();
     let blocks = [100, 10_000, 100, 3000].map(|bytes| Bytes::from(vec![bytes as u8; bytes]));
     for (index, block) in (1..).zip(&blocks) {
-        let part = GroupAppend::of_blocks(1, 1, index, vec![block.clone()]);
+        let part = GroupAppend::from_blocks(1, 1, index, vec![block.clone()]);
         opened.writer.append(&LogBatch { groups: vec![part] }).unwrap();
     }
     let mut again = open(&disk.after_crash(CrashRetention::Durable, 0), Durability::Sync).unwrap();
     let group = again.take_group(1);
     assert!(group.entries().map(|(_, _, data)| data).eq(&blocks));
-    // Compaction gives the large files back to the file system, and keeps usual ones for the next segment.
-    let start = LogStart { reset: false, index: 4, term: 1, members: Membership::of_voters(&[1]) };
-    let part = GroupAppend::of_blocks(1, 1, 5, vec![Bytes::from(vec![0; 1500])]).with_start(start);
+    // Compaction removes oversized segments and recycles those of normal size.
+    let start = LogStart { reset: false, index: 4, term: 1, members: Membership::from_voters(&[1]) };
+    let part = GroupAppend::from_blocks(1, 1, 5, vec![Bytes::from(vec![0; 1500])]).with_start(start);
     opened.writer.append(&LogBatch { groups: vec![part] }).unwrap();
     let stats = opened.writer.stats();
     assert_eq!((stats.segments, stats.spares), (1, 2), "{stats:?}");
@@ -316,7 +320,7 @@ fn a_record_larger_than_a_segment_gets_a_segment_of_its_own() {
 }
 
 #[test]
-fn a_missing_or_swapped_segment_is_refused() {
+fn missing_or_swapped_segment_is_rejected() {
     let batches = script(9, 40);
     let healthy = FaultyDisk::new(4);
     run(&healthy, &batches, Durability::Sync);
@@ -326,7 +330,7 @@ fn a_missing_or_swapped_segment_is_refused() {
     let missing = healthy.after_crash(CrashRetention::Durable, 0);
     missing.remove(&segments[1]).unwrap();
     let error = open(&missing, Durability::Sync).map(|_| ()).unwrap_err().to_string();
-    assert!(error.contains("is missing") && error.contains("must not start"), "{error}");
+    assert!(error.contains("is missing") && error.contains("cannot start"), "{error}");
     let swapped = healthy.after_crash(CrashRetention::Durable, 0);
     let content = swapped.read(&segments[0]).unwrap();
     swapped.overwrite(&segments[1], &content);
@@ -337,30 +341,30 @@ fn a_missing_or_swapped_segment_is_refused() {
 }
 
 #[test]
-fn a_full_disk_or_a_failing_device_poisons_the_writer_and_loses_nothing_confirmed() {
+fn disk_error_poisons_writer_without_losing_acknowledged_data() {
     let batches = script(21, 24);
     let states = states(&batches, &FaultyDisk::new(1));
     let whole = FaultyDisk::new(1);
     run(&whole, &batches, Durability::Sync);
     let check = |disk: FaultyDisk, case: String| {
         let Ok(mut opened) = open(&disk, Durability::Sync) else { return };
-        let mut confirmed = 0;
-        while confirmed < batches.len() && opened.writer.append(&batches[confirmed]).is_ok() {
-            confirmed += 1;
+        let mut acknowledged = 0;
+        while acknowledged < batches.len() && opened.writer.append(&batches[acknowledged]).is_ok() {
+            acknowledged += 1;
         }
-        if confirmed < batches.len() {
+        if acknowledged < batches.len() {
             assert!(matches!(opened.writer.append(&batches[0]), Err(LogError::Poisoned)), "{case}");
             assert!(matches!(opened.writer.sync(), Err(LogError::Poisoned)), "{case}");
         }
-        for (seed, keep) in [CrashRetention::Durable, CrashRetention::Everything, CrashRetention::Subset]
+        for (seed, retention) in [CrashRetention::Durable, CrashRetention::Everything, CrashRetention::Subset]
             .into_iter()
             .enumerate()
         {
-            let after = disk.after_crash(keep, seed as u64);
+            let after = disk.after_crash(retention, seed as u64);
             let found =
                 recovered(&mut open(&after, Durability::Sync).unwrap_or_else(|e| panic!("{case}: {e}")));
-            let next = (confirmed + 1).min(batches.len());
-            assert!((confirmed..=next).any(|count| states[count] == found), "{case} {keep:?}");
+            let next = (acknowledged + 1).min(batches.len());
+            assert!((acknowledged..=next).any(|count| states[count] == found), "{case} {retention:?}");
         }
     };
     for operation in 1..=whole.operations() {
@@ -400,6 +404,6 @@ fn random_bytes_in_a_log_directory_never_panic() {
         }
         disk.overwrite(path, &content);
         let verified = log::verify(&disk, Path::new(DIRECTORY)).is_ok();
-        assert_eq!(open(&disk, Durability::Sync).is_ok(), verified, "verify says what recovery says");
+        assert_eq!(open(&disk, Durability::Sync).is_ok(), verified, "verify must agree with recovery");
     }
 }

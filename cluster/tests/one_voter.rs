@@ -1,4 +1,4 @@
-//! A group of one voter on the real file system: what was confirmed is there after a restart, in order.
+//! A single-voter group on the real file system: acknowledged entries are recovered in order after a restart.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -8,26 +8,26 @@ use tollgate_cluster::disk::RealDisk;
 use tollgate_cluster::log::{self, LogBatch, LogConfig, LogWriter};
 use tollgate_cluster::replica::{EntryKind, GroupConfig, Outbox, Replica, RoleChange};
 
-/// One executor and its log in one thread.
+/// A replica and its log writer, driven from one thread.
 struct Node {
     writer: LogWriter,
     replica: Replica,
     applied: Vec<Bytes>,
-    led: Vec<RoleChange>,
+    role_changes: Vec<RoleChange>,
 }
 
 impl Node {
     fn start(directory: &Path) -> Self {
-        let config = LogConfig { segment_bytes: 64 << 10, spares_kept: 2, ..LogConfig::default() };
+        let config = LogConfig { segment_bytes: 64 << 10, spares_max: 2, ..LogConfig::default() };
         let mut opened = log::open(Arc::new(RealDisk), directory, config).unwrap();
         let recovered = opened.take_group(7);
         let replica = Replica::new(&GroupConfig::new(7, 1, vec![1]), recovered, None, 42).unwrap();
-        let mut node = Self { writer: opened.writer, replica, applied: Vec::new(), led: Vec::new() };
+        let mut node = Self { writer: opened.writer, replica, applied: Vec::new(), role_changes: Vec::new() };
         node.settle();
         node
     }
 
-    /// Runs everything there is to do.
+    /// Polls, writes and applies until no work remains.
     fn settle(&mut self) {
         let mut out = Outbox::default();
         loop {
@@ -47,19 +47,19 @@ impl Node {
                 self.replica.applied_to(entry.position.index);
             }
         }
-        self.led.append(&mut out.role_changes);
-        assert!(out.messages.is_empty(), "a lone voter has nobody to talk to");
+        self.role_changes.append(&mut out.role_changes);
+        assert!(out.messages.is_empty(), "a sole voter sends no messages");
     }
 }
 
 #[test]
-fn confirmed_blocks_come_back_in_order_after_each_restart() {
+fn acknowledged_blocks_are_recovered_in_order() {
     let directory = tempfile::tempdir().unwrap();
     let mut expected: Vec<Bytes> = Vec::new();
     for round in 0..4u32 {
         let mut node = Node::start(directory.path());
-        assert!(node.replica.ready_to_lead(), "a lone voter leads at once");
-        assert_eq!(node.led, [RoleChange::BecameLeader { term: u64::from(round) + 2 }]);
+        assert!(node.replica.ready_to_lead(), "a sole voter leads immediately");
+        assert_eq!(node.role_changes, [RoleChange::BecameLeader { term: u64::from(round) + 2 }]);
         assert_eq!(node.applied, expected);
         for number in 0..300u32 {
             let block = Bytes::from(format!("round {round} block {number} {}", "x".repeat(number as usize)));

@@ -1,5 +1,5 @@
-//! Copies of a running node's directory whose files are of different moments, and power cuts, which look much
-//! alike: the ones are refused, the others never.
+//! Startup must reject an inconsistent copy of a running node's directory, whose files are from different
+//! points in time. It must accept the similar states that a power loss leaves behind.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,43 +14,43 @@ const GROUP: u32 = 3;
 const LOG: &str = "data/log";
 const SNAPSHOTS: &str = "data/snapshots";
 
-/// A lone member with its log and its snapshots.
+/// The only member of a group, with its log and snapshots.
 struct Member {
     disk: FaultyDisk,
     writer: LogWriter,
     replica: Replica,
-    kept: RetainedSnapshots,
+    retained: RetainedSnapshots,
     out: Outbox,
 }
 
-/// Why a member does not start.
 #[derive(Debug)]
 #[allow(dead_code, reason = "shown when a test fails")]
-enum Refusal {
+enum StartFailure {
     Log(LogError),
     Start(StartError),
 }
 
 impl Member {
-    fn start(disk: &FaultyDisk, durability: Durability) -> Result<Self, Refusal> {
+    fn start(disk: &FaultyDisk, durability: Durability) -> Result<Self, StartFailure> {
         let config = LogConfig {
             segment_bytes: 1024,
             durability,
-            spares_kept: 2,
+            spares_max: 2,
             spares_at_open: 0,
             ..LogConfig::default()
         };
-        let mut opened = log::open(Arc::new(disk.clone()), Path::new(LOG), config).map_err(Refusal::Log)?;
+        let mut opened =
+            log::open(Arc::new(disk.clone()), Path::new(LOG), config).map_err(StartFailure::Log)?;
         let newest = snapshot::open_latest(disk, Path::new(SNAPSHOTS), GROUP, u64::MAX).unwrap().snapshot;
         let meta = newest.map(|newest| newest.head.meta);
         let settings = GroupConfig::new(GROUP, 1, vec![1]);
         let replica = Replica::new(&settings, opened.take_group(GROUP), meta.as_ref(), 1);
-        let replica = replica.map_err(Refusal::Start)?;
-        let kept = RetainedSnapshots::recovered(GROUP, meta);
-        Ok(Self { disk: disk.clone(), writer: opened.writer, replica, kept, out: Outbox::default() })
+        let replica = replica.map_err(StartFailure::Start)?;
+        let retained = RetainedSnapshots::recovered(GROUP, meta);
+        Ok(Self { disk: disk.clone(), writer: opened.writer, replica, retained, out: Outbox::default() })
     }
 
-    /// Makes durable and applies what there is. `None`: the disk is gone.
+    /// Writes and applies all pending work. Returns `None` on power loss.
     fn settle(&mut self) -> Option<()> {
         while self.replica.poll(&mut self.out) || !self.out.appends.is_empty() {
             let batch = LogBatch { groups: std::mem::take(&mut self.out.appends) };
@@ -65,60 +65,61 @@ impl Member {
         self.writer.sync().ok()?;
         let (index, term) = (self.replica.applied_index(), self.replica.term());
         let meta = SnapshotMeta { index, term, members: self.replica.members().clone() };
-        let head = crate::plain_head(GROUP, &meta);
-        let mut pace = |_| Ok(());
+        let head = crate::minimal_header(GROUP, &meta);
+        let mut throttle = |_| Ok(());
         let disk = Arc::new(self.disk.clone());
-        let writer = SnapshotWriter::create(disk, Path::new(SNAPSHOTS), &head, &mut pace).ok()?;
+        let writer = SnapshotWriter::create(disk, Path::new(SNAPSHOTS), &head, &mut throttle).ok()?;
         writer.finish().ok()?;
-        let cut = self.kept.finished(&self.disk, Path::new(SNAPSHOTS), meta.clone()).ok()?;
+        let compact_to = self.retained.finished(&self.disk, Path::new(SNAPSHOTS), meta.clone()).ok()?;
         self.replica.set_snapshot(&meta, Bytes::new());
-        cut.iter().for_each(|cut| self.replica.compact(cut));
+        compact_to.iter().for_each(|meta| self.replica.compact(meta));
         self.settle()
     }
 
-    /// Blocks, and a snapshot each time; `seen` is shown the disk after each step.
-    fn work(&mut self, seen: &mut dyn FnMut(&FaultyDisk)) -> Option<()> {
+    /// Alternates between committing blocks and taking snapshots. Calls `observe` with the disk after each
+    /// step.
+    fn run_workload(&mut self, observe: &mut dyn FnMut(&FaultyDisk)) -> Option<()> {
         self.settle()?;
         for _ in 0..5 {
             for _ in 0..4 {
                 self.replica.propose(Bytes::from(vec![7; 300])).unwrap();
                 self.settle()?;
-                seen(&self.disk);
+                observe(&self.disk);
             }
             self.snapshot()?;
-            seen(&self.disk);
+            observe(&self.disk);
         }
         Some(())
     }
 }
 
 #[test]
-fn after_a_power_cut_at_every_operation_a_lone_member_starts() {
+fn sole_member_starts_after_crash_at_every_operation() {
     for durability in [Durability::Sync, Durability::Async] {
         let healthy = FaultyDisk::new(1);
-        Member::start(&healthy, durability).unwrap().work(&mut |_| ()).unwrap();
+        Member::start(&healthy, durability).unwrap().run_workload(&mut |_| ()).unwrap();
         assert!(healthy.operations() > 100);
         for operation in 1..=healthy.operations() {
             let disk = FaultyDisk::new(operation);
             disk.crash_at(operation);
             if let Ok(mut member) = Member::start(&disk, durability) {
-                member.work(&mut |_| ());
+                member.run_workload(&mut |_| ());
             }
-            for keep in [
+            for retention in [
                 CrashRetention::Durable,
                 CrashRetention::Everything,
                 CrashRetention::Subset,
                 CrashRetention::Subset,
             ] {
-                let after = disk.after_crash(keep, operation);
+                let after = disk.after_crash(retention, operation);
                 let started = Member::start(&after, durability).map(|_| ());
-                assert!(started.is_ok(), "{durability:?}, operation {operation}, {keep:?}: {started:?}");
+                assert!(started.is_ok(), "{durability:?}, operation {operation}, {retention:?}: {started:?}");
             }
         }
     }
 }
 
-/// The files of one directory as they were at one moment, those of the other at another.
+/// Combines the log directory of one disk with the snapshot directory of another.
 fn copy(log: &FaultyDisk, snapshots: &FaultyDisk) -> FaultyDisk {
     let copied = FaultyDisk::new(1);
     for (disk, directory) in [(log, LOG), (snapshots, SNAPSHOTS)] {
@@ -135,51 +136,53 @@ fn newest(disk: &FaultyDisk) -> u64 {
 }
 
 #[test]
-fn a_copy_whose_snapshot_is_ahead_of_its_log_is_refused() {
-    let mut moments = Vec::new();
+fn copy_with_snapshot_ahead_of_log_is_rejected() {
+    let mut disk_states = Vec::new();
     let mut member = Member::start(&FaultyDisk::new(1), Durability::Sync).unwrap();
-    member.work(&mut |disk| moments.push(disk.after_crash(CrashRetention::Everything, 0))).unwrap();
+    member
+        .run_workload(&mut |disk| disk_states.push(disk.after_crash(CrashRetention::Everything, 0)))
+        .unwrap();
     let log_end = |disk: &FaultyDisk| log::verify(disk, Path::new(LOG)).unwrap().groups[0].last_index();
-    let (mut ahead, mut cut) = (0, 0);
-    for log in &moments {
-        for snapshots in &moments {
+    let (mut ahead, mut behind) = (0, 0);
+    for log in &disk_states {
+        for snapshots in &disk_states {
             match Member::start(&copy(log, snapshots), Durability::Sync) {
                 Ok(_) => assert!(newest(snapshots) <= log_end(log)),
-                Err(Refusal::Start(StartError::SnapshotAhead { snapshot, log_end: end, .. })) => {
+                Err(StartFailure::Start(StartError::SnapshotAhead { snapshot, log_end: end, .. })) => {
                     assert_eq!((snapshot, end), (newest(snapshots), log_end(log)));
                     assert!(snapshot > end);
                     ahead += 1;
                 }
-                // Older snapshots than the log was cut for.
-                Err(Refusal::Start(StartError::SnapshotMissing { .. })) => cut += 1,
+                // The log was compacted beyond these snapshots.
+                Err(StartFailure::Start(StartError::SnapshotMissing { .. })) => behind += 1,
                 Err(other) => panic!("{other:?}"),
             }
         }
     }
-    assert!(ahead > 100 && cut > 100, "{ahead} and {cut} of {}", moments.len().pow(2));
+    assert!(ahead > 100 && behind > 100, "{ahead} and {behind} of {}", disk_states.len().pow(2));
 }
 
 #[test]
-fn a_copy_without_its_first_or_last_segments_is_refused() {
+fn copy_missing_first_or_last_segments_is_rejected() {
     let mut member = Member::start(&FaultyDisk::new(1), Durability::Sync).unwrap();
-    member.work(&mut |_| ()).unwrap();
-    let whole = member.disk;
+    member.run_workload(&mut |_| ()).unwrap();
+    let intact = member.disk;
     let is_segment = |path: &&std::path::PathBuf| {
         path.starts_with(LOG) && !path.to_str().is_some_and(|path| path.contains("spare"))
     };
-    let segments: Vec<_> = whole.files().iter().filter(is_segment).cloned().collect();
+    let segments: Vec<_> = intact.files().iter().filter(is_segment).cloned().collect();
     assert!(segments.len() > 2, "{segments:?}");
-    let start_without = |gone: &[std::path::PathBuf]| {
-        let disk = whole.after_crash(CrashRetention::Everything, 0);
-        gone.iter().for_each(|path| disk.remove(path).unwrap());
+    let start_without = |removed: &[std::path::PathBuf]| {
+        let disk = intact.after_crash(CrashRetention::Everything, 0);
+        removed.iter().for_each(|path| disk.remove(path).unwrap());
         (Member::start(&disk, Durability::Sync).is_ok(), log::verify(&disk, Path::new(LOG)))
     };
     for missing in 1..segments.len() {
         let (starts, _) = start_without(&segments[..missing]);
         assert!(!starts, "without the first {missing}");
-        // An end that only says what the snapshot says is not missed.
+        // Missing trailing segments go unnoticed if the remaining log still reaches the snapshot.
         let (starts, rest) = start_without(&segments[missing..]);
-        let reaches = rest.is_ok_and(|rest| newest(&whole) <= rest.groups[0].last_index());
-        assert_eq!(starts, reaches, "the first {missing} alone");
+        let reaches = rest.is_ok_and(|rest| newest(&intact) <= rest.groups[0].last_index());
+        assert_eq!(starts, reaches, "with only the first {missing} segments");
     }
 }

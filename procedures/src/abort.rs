@@ -1,36 +1,36 @@
-//! How a procedure refuses: its transaction is rolled back and the caller is told why.
+//! Errors that roll back a transaction and are returned to the caller.
 
 use crate::parameter::ParameterError;
 use tollgate_storage::{WriteError, dynamic::DynamicError};
 
-/// Why a transaction was rolled back.
+/// The reason why a transaction was rolled back.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum Abort {
-    /// The procedure's own decision; the text is for the caller.
+    /// The procedure aborted deliberately, with a message for the caller.
     #[error("{0}")]
     User(String),
-    /// The caller's parameters do not fit.
+    /// The call's parameters are invalid.
     #[error(transparent)]
     Parameter(#[from] ParameterError),
-    /// A write that the tables' rules forbid.
+    /// A write violated a constraint.
     #[error(transparent)]
     Write(#[from] WriteError),
-    /// A row whose values do not fit its table.
+    /// A row is not valid for its table.
     #[error("{0}")]
     Row(String),
-    /// A statement in SQL could not compute a value.
+    /// A SQL statement failed.
     #[error("{0}")]
     Statement(String),
-    /// The transaction was ended from outside, for it took too long.
+    /// The transaction was canceled because it ran for too long.
     #[error("{0}")]
     Interrupted(String),
-    /// The procedure's code failed (a panic, an overflow): a bug, not the caller's fault.
+    /// A bug in the procedure, such as a panic or an arithmetic overflow.
     #[error("internal error: {0}")]
     Internal(String),
 }
 
 impl Abort {
-    /// A refusal in the procedure's own words.
+    /// Creates an abort with a message for the caller.
     pub fn user(text: impl Into<String>) -> Abort {
         Abort::User(text.into())
     }
@@ -45,7 +45,7 @@ impl From<DynamicError> for Abort {
     }
 }
 
-/// What a procedure's panic said.
+/// Formats the payload of a procedure's panic as an error message.
 pub fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().copied();
     let text = text.or_else(|| panic.downcast_ref::<String>().map(String::as_str));

@@ -1,13 +1,14 @@
-//! The default procedures of a table, as VoltDB names and shapes them:
-//! - `T.insert(column…)`, `T.upsert(column…)`: all columns in order;
-//! - `T.update(column…, key…)`: the new values of all columns, then the key of the row to change;
-//! - `T.delete(key…)`, `T.select(key…)`: the primary key.
+//! The VoltDB-compatible default procedures of a table.
 //!
-//! A column that the caller leaves out gets its default in a new row; a row that is there keeps what it has.
-//! The key of an update, left out, is the one among the new values: by name, one parameter stands for both.
+//! - `T.insert(column…)` and `T.upsert(column…)` take all columns in order.
+//! - `T.update(column…, key…)` takes the new values of all columns, then the key of the row to change.
+//! - `T.delete(key…)` and `T.select(key…)` take the primary key.
 //!
-//! Update, upsert, delete and select need a primary key. Each runs in the partition of its row; on a
-//! replicated table each write runs everywhere. A write answers `modified_tuples`.
+//! An omitted column gets its default in a new row and keeps its value in an existing row. If the key of an
+//! update is omitted, it is taken from the new values.
+//!
+//! All procedures except `insert` require a primary key. Each runs in its row's partition, except that writes
+//! to a replicated table are multi-partition. Writes return `modified_tuples`.
 
 use crate::{
     abort::Abort,
@@ -34,8 +35,8 @@ enum Action {
     Select,
 }
 
-/// The default procedures of one table; none for a view.
-pub fn of_table(catalog: &Arc<Catalog>, table: TableId) -> Vec<Procedure> {
+/// Returns the default procedures of a table or stream. Views have none.
+pub fn for_table(catalog: &Arc<Catalog>, table: TableId) -> Vec<Procedure> {
     let def = catalog.table(table);
     let actions: &[Action] = match (&def.kind, &def.primary_key) {
         (TableKind::View(_), _) => &[],
@@ -47,13 +48,13 @@ pub fn of_table(catalog: &Arc<Catalog>, table: TableId) -> Vec<Procedure> {
     actions.iter().map(|&action| procedure(catalog, table, action)).collect()
 }
 
-/// What stands for a default procedure whose table was dropped or changed, for calls that were under way.
-pub fn of_former_table(procedure: &Procedure) -> Procedure {
-    let text = format!("{}: the table was changed meanwhile; please try again", procedure.name);
-    let refuse = move || Err(Abort::Row(text.clone()));
+/// Returns a stub that fails in-flight calls to a procedure whose table was dropped or changed.
+pub fn retired_stub(procedure: &Procedure) -> Procedure {
+    let text = format!("{}: the table was changed concurrently; try again", procedure.name);
+    let reject = move || Err(Abort::Row(text.clone()));
     let code = match procedure.code {
-        Code::Single(_) => Code::Single(Box::new(move |_, _, _| refuse())),
-        Code::Multi(_) => Code::Multi(Box::new(move |_, _, _| refuse())),
+        Code::Single(_) => Code::Single(Box::new(move |_, _, _| reject())),
+        Code::Multi(_) => Code::Multi(Box::new(move |_, _, _| reject())),
     };
     let parameters = procedure.parameters.clone();
     Procedure::new(&procedure.name, parameters, procedure.kind, code).bounded()
@@ -70,13 +71,13 @@ fn procedure(catalog: &Arc<Catalog>, table: TableId, action: Action) -> Procedur
         Action::Delete => ("delete", key.clone()),
         Action::Select => ("select", key.clone()),
     };
-    // An update runs where the row is: its partition comes from the key at the end.
-    let own_columns = if action == Action::Update { parameters.len() - key.len() } else { 0 };
+    // An update is routed by the key at the end of its parameters, not by the new values.
+    let key_start = if action == Action::Update { parameters.len() - key.len() } else { 0 };
     let partition = def.partition_column.map(|column| {
-        let from_key = parameters[own_columns..].iter().position(|&c| c == column);
-        own_columns + from_key.expect("a primary key contains the partitioning column")
+        let from_key = parameters[key_start..].iter().position(|&c| c == column);
+        key_start + from_key.expect("a primary key contains the partitioning column")
     });
-    let task = Task { catalog: catalog.clone(), table, action };
+    let task = DefaultProcedure { catalog: catalog.clone(), table, action };
     let replicated_write = partition.is_none() && !def.is_stream() && action != Action::Select;
     let code = if replicated_write {
         Code::Multi(Box::new(move |tx, bytes, results| task.run_everywhere(tx, bytes, results)))
@@ -86,8 +87,7 @@ fn procedure(catalog: &Arc<Catalog>, table: TableId, action: Action) -> Procedur
     let kind = match partition {
         Some(parameter) => Kind::Single { parameter },
         None if replicated_write => Kind::Multi,
-        // A replicated table reads the same everywhere; a stream without a partition column takes rows
-        // anywhere.
+        // Any partition can read a replicated table or append to an unpartitioned stream.
         None => Kind::Anywhere,
     };
     let parameters = parameters.iter().enumerate();
@@ -107,18 +107,18 @@ fn parameter(def: &TableDef, column: usize, position: usize, action: Action) -> 
     }
 }
 
-/// `position`: of the parameter that stands for the column.
+/// Returns whether the parameter at `position`, which supplies `column`, is optional.
 fn may_be_omitted(def: &TableDef, column: usize, position: usize, action: Action) -> bool {
     match action {
         Action::Insert => def.columns[column].nullable || def.columns[column].has_default(),
-        // Whether a new row would lack something shows when it is written.
+        // If the row turns out to be new, the write checks for missing values.
         Action::Upsert => def.primary_key.as_ref().is_some_and(|key| !key.columns.contains(&column)),
         Action::Update => position >= def.visible().len(),
         Action::Delete | Action::Select => false,
     }
 }
 
-struct Task {
+struct DefaultProcedure {
     catalog: Arc<Catalog>,
     table: TableId,
     action: Action,
@@ -132,14 +132,14 @@ struct CallInput {
     omitted: Vec<usize>,
 }
 
-impl Task {
+impl DefaultProcedure {
     fn run(&self, tx: &mut Tx<'_>, bytes: &[u8], results: &mut Results<'_>) -> Result<(), Abort> {
         let now_us = Access::now_us(tx);
-        let given = self.read(bytes, now_us)?;
+        let input = self.read(bytes, now_us)?;
         if self.action == Action::Select {
-            return self.select(tx.store(), &given.values, results);
+            return self.select(tx.store(), &input.values, results);
         }
-        let modified = self.write(tx.store_mut(), &given, now_us)?;
+        let modified = self.write(tx.store_mut(), &input, now_us)?;
         results.scalar("modified_tuples", modified);
         Ok(())
     }
@@ -151,16 +151,16 @@ impl Task {
         results: &mut Results<'_>,
     ) -> Result<(), Abort> {
         let now_us = tx.now_us();
-        let given = self.read(bytes, now_us)?;
+        let input = self.read(bytes, now_us)?;
         let mut modified = 0;
         for partition in 0..tx.partitions() {
-            modified = self.write(tx.partition(partition).store_mut(), &given, now_us)?;
+            modified = self.write(tx.partition(partition).store_mut(), &input, now_us)?;
         }
         results.scalar("modified_tuples", modified);
         Ok(())
     }
 
-    /// The columns that the parameters stand for, in order.
+    /// Returns the column index of each parameter.
     fn parameter_columns(&self) -> Vec<usize> {
         let def = self.catalog.table(self.table);
         let key = || def.primary_key.as_ref().map(|k| k.columns.clone()).unwrap_or_default();
@@ -175,38 +175,38 @@ impl Task {
         let def = self.catalog.table(self.table);
         let columns = self.parameter_columns();
         let mut reader = ParamReader::new(bytes).map_err(ParameterError::from)?;
-        let least = match self.action {
+        let min_count = match self.action {
             Action::Insert | Action::Upsert => def.values_min(),
             Action::Update | Action::Delete | Action::Select => columns.len(),
         };
-        if !(least..=columns.len()).contains(&reader.total()) {
+        if !(min_count..=columns.len()).contains(&reader.total()) {
             return Err(ParameterError::count(&def.name, columns.len(), reader.total()).into());
         }
-        let mut given = CallInput { values: Vec::with_capacity(columns.len()), omitted: Vec::new() };
+        let mut input = CallInput { values: Vec::with_capacity(columns.len()), omitted: Vec::new() };
         for (position, &number) in columns.iter().enumerate() {
             let column = &def.columns[number];
             let raw = reader.next_param().map_err(ParameterError::from)?.unwrap_or(RawParam::Omitted);
-            let refused = |reason| ParameterError::value(&column.name.to_ascii_lowercase(), position, reason);
+            let error = |reason| ParameterError::value(&column.name.to_ascii_lowercase(), position, reason);
             if raw == RawParam::Omitted {
                 if !may_be_omitted(def, number, position, self.action) {
-                    return Err(refused("is missing".to_string()).into());
+                    return Err(error("is missing".to_string()).into());
                 }
                 if self.action == Action::Update {
-                    given.values.push(given.values[number].clone());
+                    input.values.push(input.values[number].clone());
                     continue;
                 }
-                given.omitted.push(number);
-                given.values.push(default_value(column, now_us));
+                input.omitted.push(number);
+                input.values.push(default_value(column, now_us));
                 continue;
             }
-            given.values.push(value_of(&raw, column.column_type).map_err(refused)?);
+            input.values.push(value_of(&raw, column.column_type).map_err(error)?);
         }
         reader.finish().map_err(ParameterError::from)?;
-        Ok(given)
+        Ok(input)
     }
 
-    fn write(&self, store: &mut Store, given: &CallInput, now_us: i64) -> Result<i64, Abort> {
-        let CallInput { values, omitted } = given;
+    fn write(&self, store: &mut Store, input: &CallInput, now_us: i64) -> Result<i64, Abort> {
+        let CallInput { values, omitted } = input;
         let def = self.catalog.table(self.table);
         let columns = def.visible().len();
         match self.action {
@@ -256,22 +256,22 @@ mod tests {
             came TIMESTAMP DEFAULT NOW, PRIMARY KEY (visit_id));
         PARTITION TABLE visit ON COLUMN visit_id;";
 
-    struct World {
+    struct Fixture {
         procedures: Vec<Procedure>,
         store: Store,
     }
 
-    /// `None`: left out.
+    /// Call parameters, where `None` means omitted.
     type Parameters<'a> = &'a [Option<Value>];
 
-    impl World {
-        fn new() -> World {
+    impl Fixture {
+        fn new() -> Fixture {
             let catalog = tollgate_schema::ddl::parse(DDL).expect("the schema is valid");
             let store = Store::new(std::sync::Arc::new(catalog));
-            World { procedures: of_table(store.catalog(), 0), store }
+            Fixture { procedures: for_table(store.catalog(), 0), store }
         }
 
-        /// The reason for a refusal.
+        /// Calls a default procedure and returns any error as a string.
         fn call(&mut self, action: &str, now_us: i64, parameters: Parameters<'_>) -> Result<(), String> {
             let mut bytes = Vec::new();
             let mut writer = ParamWriter::new(&mut bytes);
@@ -286,17 +286,15 @@ mod tests {
                 .procedures
                 .iter()
                 .find(|it| it.name == format!("VISIT.{action}"))
-                .expect("a procedure of the table");
-            let Code::Single(code) = &procedure.code else { panic!("it is partitioned") };
+                .expect("the procedure exists");
+            let Code::Single(code) = &procedure.code else { panic!("expected a single-partition procedure") };
             let mut tx = Tx::new(&mut self.store, &[], now_us, 0);
             code(&mut tx, &bytes, &mut Results::new(&mut Vec::new())).map_err(|abort| abort.to_string())
         }
 
         fn row(&self, id: i32) -> Vec<Value> {
-            let table = self.store.catalog().find("VISIT").expect("the table is there");
-            dynamic::find(&self.store, table, &[Value::Integer(id)])
-                .expect("a key")
-                .expect("the row is there")
+            let table = self.store.catalog().find("VISIT").expect("the table exists");
+            dynamic::find(&self.store, table, &[Value::Integer(id)]).expect("a key").expect("the row exists")
         }
     }
 
@@ -309,8 +307,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_out_is_the_default_in_a_new_row_and_stays_in_one_that_is_there() {
-        let mut world = World::new();
+    fn omitted_columns_default_on_insert_and_are_preserved_on_upsert() {
+        let mut world = Fixture::new();
         world.call("insert", 5, &[number(1), number(2), None, None]).unwrap();
         let row = |door, note: &str, at_us| {
             vec![
@@ -327,36 +325,36 @@ mod tests {
         assert_eq!(world.row(1), row(3, "old", 8));
         world.call("upsert", 9, &[number(2), number(4), None, None]).unwrap();
         assert_eq!(world.row(2)[2..], row(0, "new", 9)[2..]);
-        // A new row needs what an old one has.
-        let refused = world.call("upsert", 7, &[number(3), None, None, None]).unwrap_err();
-        assert_eq!(refused, "VISIT.DOOR is NOT NULL");
+        // A required column can only be omitted if the row already exists.
+        let error = world.call("upsert", 7, &[number(3), None, None, None]).unwrap_err();
+        assert_eq!(error, "VISIT.DOOR must not be NULL");
         for (action, position) in [("upsert", 0), ("insert", 1)] {
             let mut parameters = [number(4), number(4), None, None];
             parameters[position] = None;
-            let refused = world.call(action, 7, &parameters).unwrap_err();
-            assert!(refused.ends_with("is missing"), "{refused}");
+            let error = world.call(action, 7, &parameters).unwrap_err();
+            assert!(error.ends_with("is missing"), "{error}");
         }
     }
 
     #[test]
-    fn the_key_of_an_update_is_the_row_s_unless_it_is_given() {
-        let mut world = World::new();
+    fn update_key_defaults_to_new_values() {
+        let mut world = Fixture::new();
         world.call("insert", 5, &[number(1), number(2), None, None]).unwrap();
         let at = Some(Value::Timestamp(8));
         world.call("update", 6, &[number(1), number(3), text("old"), at.clone(), None]).unwrap();
         assert_eq!(world.row(1)[1], Value::Integer(3));
         world.call("update", 7, &[number(1), number(4), text("old"), at.clone(), number(1)]).unwrap();
         assert_eq!(world.row(1)[1], Value::Integer(4));
-        let refused = world.call("update", 7, &[None, number(4), text("old"), at, number(1)]).unwrap_err();
-        assert!(refused.ends_with("is missing"), "{refused}");
+        let error = world.call("update", 7, &[None, number(4), text("old"), at, number(1)]).unwrap_err();
+        assert!(error.ends_with("is missing"), "{error}");
     }
 
     #[test]
-    fn the_null_of_csv_files_is_null_for_every_type() {
-        let mut world = World::new();
+    fn csv_null_marker_applies_to_every_type() {
+        let mut world = Fixture::new();
         world.call("insert", 5, &[text("1"), text(" 2 "), text(CSV_NULL), text(CSV_NULL)]).unwrap();
         assert_eq!(world.row(1), [Value::Integer(1), Value::Integer(2), Value::Null, Value::Null]);
-        let refused = world.call("insert", 5, &[text("2"), text(CSV_NULL), None, None]).unwrap_err();
-        assert_eq!(refused, "VISIT.DOOR is NOT NULL");
+        let error = world.call("insert", 5, &[text("2"), text(CSV_NULL), None, None]).unwrap_err();
+        assert_eq!(error, "VISIT.DOOR must not be NULL");
     }
 }

@@ -1,26 +1,28 @@
-//! How a transaction is ended from outside that takes too long. Whoever watches it writes its number here,
-//! and the transaction looks whenever its procedure asks for a table or for the time, or its rules for a
-//! history. One that asks for none of them can't be ended. It never knows: how long is too long.
+//! Cooperative cancellation and memory limits for transactions.
+//!
+//! The watchdog stores the number of the transaction to cancel. The transaction checks it whenever it
+//! accesses a table, a history or the clock. Code that does none of these cannot be canceled.
 
 use std::sync::{
     OnceLock,
     atomic::{AtomicU64, Ordering},
 };
 
-/// A transaction's reservation of working memory. Calling it sets the size in bytes, or returns why the
-/// transaction has to end. Dropping it releases the memory.
+/// A transaction's working memory reservation. Call it with a size in bytes to resize it, and drop it to
+/// release the memory. An error means that the transaction must abort.
 pub type MemoryReservation = Box<dyn FnMut(usize) -> Result<(), String>>;
 
 type MemorySource = Box<dyn Fn() -> MemoryReservation + Send + Sync>;
 
-/// The number of the transaction that has to end, and the source of working memory.
+/// The number of the transaction to cancel, and the source of working memory.
 #[derive(Default)]
 pub struct Interrupt(AtomicU64, OnceLock<MemorySource>);
 
-/// What the code of a transaction that was ended panics with, past the panic hook: nothing is wrong with it.
+/// The unwind payload of a canceled transaction. It bypasses the panic hook, because cancellation is not a
+/// bug.
 pub struct Interrupted;
 
-/// Of transactions that nobody watches.
+/// An interrupt that never fires, for transactions without a watchdog.
 pub static NEVER: Interrupt = Interrupt(AtomicU64::new(0), OnceLock::new());
 
 impl Interrupt {
@@ -29,11 +31,12 @@ impl Interrupt {
         self.1.get_or_init(|| Box::new(source));
     }
 
-    /// The transaction of that number ends at its next look. Another one is not touched.
-    pub fn end(&self, number: u64) {
+    /// Cancels transaction `number` at its next check. Other transactions are unaffected.
+    pub fn cancel(&self, number: u64) {
         self.0.store(number, Ordering::Relaxed);
     }
 
+    /// Unwinds with [`Interrupted`] if transaction `number` was canceled.
     #[inline]
     pub fn check(&self, number: u64) {
         if self.0.load(Ordering::Relaxed) == number {
@@ -42,16 +45,17 @@ impl Interrupt {
     }
 }
 
-/// Where long work that holds the tables looks whether its transaction has to end.
+/// A handle that lets long-running work check for cancellation while it borrows the tables.
 #[derive(Clone, Copy)]
 pub struct Checkpoint<'a>(pub &'a Interrupt, pub u64);
 
 impl Checkpoint<'_> {
-    /// Of work that nobody watches.
+    /// A checkpoint that is never canceled.
     pub const NEVER: Checkpoint<'static> = Checkpoint(&NEVER, u64::MAX);
 
+    /// Unwinds with [`Interrupted`] if the transaction was canceled.
     #[inline]
-    pub fn pass(self) {
+    pub fn check_canceled(self) {
         self.0.check(self.1);
     }
 

@@ -1,29 +1,29 @@
-//! JSON values as values of declared types, for calls and for messages: no digit is lost, and what does not
-//! fit is refused with the reason. Never knows: what the value is for.
+//! Converts JSON values to SQL values without losing numeric precision.
 
 use crate::parameter::CSV_NULL;
 use std::fmt;
 use tollgate_schema::{
     types::{Type, VALUE_BYTES_MAX, VARCHAR_DEFAULT},
-    value::{Value, check_text_length, convert, number, timestamp::parse_moment},
+    value::{Value, check_text_length, convert, number, timestamp::parse_iso8601},
 };
 
-/// A JSON value as what it suggests; else the reason why it is not `wanted`.
-pub fn value_like(text: &str, wanted: impl fmt::Display) -> Result<Value, String> {
+/// Parses a JSON null, string or number, inferring its SQL type. `target` names the expected type in errors.
+pub fn infer_value(text: &str, target: impl fmt::Display) -> Result<Value, String> {
     Ok(match text.as_bytes().first() {
         Some(b'n') => Value::Null,
         Some(b'"') => match serde_json::from_str::<String>(text).map_err(|error| error.to_string())? {
             text if text == CSV_NULL => Value::Null,
             text => Value::Varchar(text),
         },
-        Some(b'[') => return Err(format!("an array is not {wanted}")),
-        Some(b'{') => return Err(format!("an object is not {wanted}")),
-        Some(b't' | b'f') => return Err(format!("{text} is not {wanted}")),
-        _ => number::value_of(text).ok_or_else(|| format!("{text} is out of range for {wanted}"))?,
+        Some(b'[') => return Err(format!("expected {target}, found an array")),
+        Some(b'{') => return Err(format!("expected {target}, found an object")),
+        Some(b't' | b'f') => return Err(format!("expected {target}, found {text}")),
+        _ => number::parse_value(text).ok_or_else(|| format!("{text} is out of range for {target}"))?,
     })
 }
 
-/// What [`value_of`] makes of a JSON string that has no escape and fits the declared type, without a copy.
+/// Borrows the contents of a JSON string if it has no escapes and fits `declared`. This is a zero-copy fast
+/// path for [`value_of`].
 #[inline]
 pub fn plain_text(text: &str, declared: Type) -> Option<&str> {
     let Type::Varchar { max, .. } = declared else { return None };
@@ -31,30 +31,34 @@ pub fn plain_text(text: &str, declared: Type) -> Option<&str> {
     (inner.len() <= max as usize && !inner.contains('\\')).then_some(inner)
 }
 
-/// A JSON value as a value of the declared type; else the reason.
+/// Converts a JSON value to the `declared` type.
+///
+/// # Errors
+///
+/// Fails if the value has an incompatible type, is out of range or is too long.
 pub fn value_of(text: &str, declared: Type) -> Result<Value, String> {
-    // A TINYINT stands for a truth value, for which VoltDB has no type.
+    // VoltDB has no boolean type and uses TINYINT instead.
     if let (Type::TinyInt, "true" | "false") = (declared, text) {
         return Ok(Value::from(text == "true"));
     }
-    let value = value_like(text, declared)?;
+    let value = infer_value(text, declared)?;
     let value = match (declared, value) {
         (Type::Varchar { .. }, number @ (Value::BigInt(_) | Value::Decimal(_) | Value::Float(_))) => {
-            return Err(format!("{number} is a number, not {declared}: put it in quotes"));
+            return Err(format!("expected {declared}, found the number {number}; put it in quotes"));
         }
         (Type::Timestamp, Value::Varchar(text)) => {
-            parse_moment(text.trim()).map_or(Value::Varchar(text), Value::Timestamp)
+            parse_iso8601(text.trim()).map_or(Value::Varchar(text), Value::Timestamp)
         }
         (_, value) => value,
     };
-    // A procedure's own text parameter declares no length: only the limit of any value holds.
-    let wanted = match declared {
+    // String parameters of compiled procedures have no declared length, so only the global limit applies.
+    let target = match declared {
         VARCHAR_DEFAULT => Type::Varchar { max: VALUE_BYTES_MAX, in_bytes: true },
         declared => declared,
     };
-    if let (Value::Varchar(text), Type::Varchar { max, in_bytes }) = (&value, wanted) {
-        // A conversion would copy the text once more.
+    if let (Value::Varchar(text), Type::Varchar { max, in_bytes }) = (&value, target) {
+        // Avoid `convert`, which would copy the string again.
         return check_text_length(text, max, in_bytes).map(|()| value).map_err(|error| error.to_string());
     }
-    convert(&value, wanted).map_err(|error| error.to_string())
+    convert(&value, target).map_err(|error| error.to_string())
 }

@@ -38,8 +38,9 @@ pub use transaction::{MultiTx, Tx};
 #[doc(hidden)]
 pub use tollgate_schema_macros as macros;
 
-/// Makes a module of typed rows and table handles from DDL, inline or in a file:
-/// [`tollgate_schema_macros::schema!`], for crates that have no other dependency than this one.
+/// Generates a module of typed rows and table handles from inline DDL or a DDL file.
+///
+/// Wraps [`tollgate_schema_macros::schema!`] so that callers only need to depend on this crate.
 #[macro_export]
 macro_rules! schema {
     ($($module:tt)*) => {
@@ -47,7 +48,7 @@ macro_rules! schema {
     };
 }
 
-/// What a crate with procedures of its own needs: `use tollgate::prelude::*;`.
+/// Common imports for writing stored procedures: `use tollgate::prelude::*;`.
 pub mod prelude {
     pub use crate::{
         Abort, MultiTx, Procedure, Results, Tx,

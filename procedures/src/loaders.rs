@@ -1,10 +1,12 @@
-//! VoltDB's bulk loading procedures, which its clients' loaders call with a table of rows:
-//! - `@LoadSinglepartitionTable(key, table, upsert, rows)`: rows of one partition; `key` is a value of the
-//!   partitioning column as bytes (integers eight little-endian bytes), whose hash is the integer's own;
-//! - `@LoadMultipartitionTable(table, upsert, rows)`: rows of a replicated table, or of any partition.
+//! The bulk loading procedures that VoltDB clients call.
 //!
-//! Table, upsert and rows may be given several times. A call is loaded entirely or not at all. The answer is
-//! `modified_tuples`, once for each table given.
+//! - `@LoadSinglepartitionTable(key, table, upsert, rows)` loads rows into one partition. `key` is a
+//!   partitioning value as bytes. An integer is sent as eight little-endian bytes, which hash like the
+//!   integer.
+//! - `@LoadMultipartitionTable(table, upsert, rows)` loads rows into a replicated table or any partitions.
+//!
+//! The `table, upsert, rows` group may be repeated. A call is atomic and returns one `modified_tuples` result
+//! per group.
 
 use crate::{
     abort::Abort,
@@ -23,7 +25,7 @@ use tollgate_schema::{
 };
 use tollgate_storage::{Store, WriteError, dynamic, typed::Access};
 
-/// Both procedures.
+/// Returns both loader procedures.
 pub fn procedures() -> Vec<Procedure> {
     let rows = ("rows", Type::Varbinary { max: VALUE_BYTES_MAX });
     let key = ("key", Type::Varbinary { max: VALUE_BYTES_MAX });
@@ -37,16 +39,17 @@ pub fn procedures() -> Vec<Procedure> {
         };
         list.iter().map(parameter).collect()
     };
-    let (here, anywhere) = (Code::Single(Box::new(load_here)), Code::Multi(Box::new(load_anywhere)));
-    let here_parameters = parameters(&[key, table, upsert, rows]);
-    let anywhere_parameters = parameters(&[table, upsert, rows]);
+    let (single, multi) =
+        (Code::Single(Box::new(load_single_partition)), Code::Multi(Box::new(load_multi_partition)));
+    let single_parameters = parameters(&[key, table, upsert, rows]);
+    let multi_parameters = parameters(&[table, upsert, rows]);
     vec![
-        Procedure::new("@LoadSinglepartitionTable", here_parameters, Kind::Single { parameter: 0 }, here),
-        Procedure::new("@LoadMultipartitionTable", anywhere_parameters, Kind::Multi, anywhere),
+        Procedure::new("@LoadSinglepartitionTable", single_parameters, Kind::Single { parameter: 0 }, single),
+        Procedure::new("@LoadMultipartitionTable", multi_parameters, Kind::Multi, multi),
     ]
 }
 
-/// What is to be loaded.
+/// One `table, upsert, rows` parameter group.
 struct Load<'a> {
     table: TableId,
     upsert: bool,
@@ -54,7 +57,7 @@ struct Load<'a> {
 }
 
 impl<'a> Load<'a> {
-    /// `skip`: parameters in front of the first table's name.
+    /// Parses all groups that follow the first `skip` parameters.
     fn read_all(
         catalog: &Catalog,
         procedure: &str,
@@ -78,31 +81,31 @@ impl<'a> Load<'a> {
         let skip = ParamReader::position(reader);
         let mut next =
             || Ok::<_, Abort>(reader.next_param().map_err(ParameterError::from)?.expect("counted above"));
-        let wrong = |name: &str, position: usize, raw: &RawParam<'_>, wanted: &str| {
+        let type_error = |name: &str, position: usize, raw: &RawParam<'_>, expected: &str| {
             Abort::from(ParameterError::value(
                 name,
                 skip + position,
-                format!("{} is not {wanted}", raw.type_name()),
+                format!("expected {expected}, found {}", raw.type_name()),
             ))
         };
         let (table, upsert, rows) = (next()?, next()?, next()?);
-        let name = table.as_str().ok_or_else(|| wrong("table", 0, &table, "a table's name"))?;
-        let upsert = upsert.as_integer().ok_or_else(|| wrong("upsert", 1, &upsert, "TINYINT"))? != 0;
-        let RawParam::Table(body) = rows else { return Err(wrong("rows", 2, &rows, "a table")) };
-        let refuse = |reason: String| Abort::from(ParameterError::value("rows", skip + 2, reason));
-        let rows = TableReader::new(body).map_err(|e| refuse(e.to_string()))?;
+        let name = table.as_str().ok_or_else(|| type_error("table", 0, &table, "a table name"))?;
+        let upsert = upsert.as_integer().ok_or_else(|| type_error("upsert", 1, &upsert, "TINYINT"))? != 0;
+        let RawParam::Table(body) = rows else { return Err(type_error("rows", 2, &rows, "a table")) };
+        let rows_error = |reason: String| Abort::from(ParameterError::value("rows", skip + 2, reason));
+        let rows = TableReader::new(body).map_err(|e| rows_error(e.to_string()))?;
         let table = catalog.find(name).filter(|&table| !catalog.table(table).is_internal());
-        let table = table.ok_or_else(|| Abort::Row(format!("there is no table {name}")))?;
+        let table = table.ok_or_else(|| Abort::Row(format!("unknown table {name}")))?;
         let def = catalog.table(table);
         if def.is_view() {
             return Err(Abort::Row(format!("{} is a view", def.name)));
         }
         if upsert && def.primary_key.is_none() {
-            return Err(Abort::Row(format!("{} has no primary key to upsert by", def.name)));
+            return Err(Abort::Row(format!("cannot upsert into {} because it has no primary key", def.name)));
         }
         if !(def.values_min()..=def.visible().len()).contains(&rows.column_count()) {
-            return Err(refuse(format!(
-                "{} columns, {} has {}",
+            return Err(rows_error(format!(
+                "got {} columns, but {} has {}",
                 rows.column_count(),
                 def.name,
                 def.visible().len()
@@ -111,11 +114,11 @@ impl<'a> Load<'a> {
         Ok(Load { table, upsert, rows })
     }
 
-    /// Calls `each` with the values of each row; answers how many there were.
-    fn each(
+    /// Calls `visit` with the values of each row and returns the row count.
+    fn for_each_row(
         self,
         catalog: &Catalog,
-        mut each: impl FnMut(Vec<Value>) -> Result<(), Abort>,
+        mut visit: impl FnMut(Vec<Value>) -> Result<(), Abort>,
     ) -> Result<i64, Abort> {
         let mut count = 0;
         let text = |abort| match abort {
@@ -125,7 +128,7 @@ impl<'a> Load<'a> {
         for row in self.rows.rows() {
             let malformed = |e: &dyn std::fmt::Display| Abort::Row(format!("row {}: {e}", count + 1));
             let values = row.and_then(|row| row.to_values()).map_err(|e| malformed(&e))?;
-            each(values).map_err(|abort| Abort::Row(format!("row {}: {}", count + 1, text(abort))))?;
+            visit(values).map_err(|abort| Abort::Row(format!("row {}: {}", count + 1, text(abort))))?;
             count += 1;
         }
         Ok(count)
@@ -137,16 +140,16 @@ fn put(store: &mut Store, table: TableId, upsert: bool, values: &[Value], now_us
         let columns = store.catalog().table(table).visible();
         let given = values.len();
         let rest = columns[given..].iter().map(|column| default_value(column, now_us));
-        let (values, kept) = (values.iter().cloned().chain(rest), given..columns.len());
-        let (values, kept): (Vec<Value>, Vec<usize>) = (values.collect(), kept.collect());
-        dynamic::upsert(store, table, &values, &kept, now_us)?;
+        let (values, omitted) = (values.iter().cloned().chain(rest), given..columns.len());
+        let (values, omitted): (Vec<Value>, Vec<usize>) = (values.collect(), omitted.collect());
+        dynamic::upsert(store, table, &values, &omitted, now_us)?;
     } else {
         dynamic::insert(store, table, values, now_us)?;
     }
     Ok(())
 }
 
-fn load_here(tx: &mut Tx<'_>, bytes: &[u8], results: &mut Results<'_>) -> Result<(), Abort> {
+fn load_single_partition(tx: &mut Tx<'_>, bytes: &[u8], results: &mut Results<'_>) -> Result<(), Abort> {
     let catalog = tx.store().catalog().clone();
     for load in Load::read_all(&catalog, "@LoadSinglepartitionTable", bytes, 1)? {
         let (table, upsert, now_us) = (load.table, load.upsert, Access::now_us(tx));
@@ -154,46 +157,48 @@ fn load_here(tx: &mut Tx<'_>, bytes: &[u8], results: &mut Results<'_>) -> Result
             let name = &catalog.table(table).name;
             return Err(Abort::Row(format!("{name} is replicated: use @LoadMultipartitionTable")));
         }
-        let count = load.each(&catalog, |values| put(tx.store_mut(), table, upsert, &values, now_us))?;
+        let count =
+            load.for_each_row(&catalog, |values| put(tx.store_mut(), table, upsert, &values, now_us))?;
         results.scalar("modified_tuples", count);
     }
     Ok(())
 }
 
-fn load_anywhere(tx: &mut MultiTx<'_>, bytes: &[u8], results: &mut Results<'_>) -> Result<(), Abort> {
+fn load_multi_partition(tx: &mut MultiTx<'_>, bytes: &[u8], results: &mut Results<'_>) -> Result<(), Abort> {
     let catalog = tx.partition(0).store().catalog().clone();
     for load in Load::read_all(&catalog, "@LoadMultipartitionTable", bytes, 0)? {
-        let count = load_everywhere(tx, &catalog, load)?;
+        let count = distribute_rows(tx, &catalog, load)?;
         results.scalar("modified_tuples", count);
     }
     Ok(())
 }
 
-fn load_everywhere(tx: &mut MultiTx<'_>, catalog: &Catalog, load: Load<'_>) -> Result<i64, Abort> {
+fn distribute_rows(tx: &mut MultiTx<'_>, catalog: &Catalog, load: Load<'_>) -> Result<i64, Abort> {
     let (table, upsert, now_us) = (load.table, load.upsert, tx.now_us());
     let def = catalog.table(table);
-    load.each(catalog, |values| {
-        let home = match def.partition_column {
-            // A stream without a partitioning column has each row once, wherever it is.
+    load.for_each_row(catalog, |values| {
+        let partitions = match def.partition_column {
+            // An unpartitioned stream is not replicated, so each row goes to only one partition.
             None if def.is_stream() => 0..1,
             None => 0..tx.partitions(),
             Some(column) => {
-                let partition = home_of(tx.ring(), def, column, &values[column])?;
+                let partition = partition_of_row(tx.ring(), def, column, &values[column])?;
                 partition..partition + 1
             }
         };
-        for partition in home {
+        for partition in partitions {
             put(tx.partition(partition).store_mut(), table, upsert, &values, now_us)?;
         }
         Ok(())
     })
 }
 
-/// The partition of a row whose partitioning column has this value.
-fn home_of(ring: &Ring, def: &TableDef, column: usize, value: &Value) -> Result<usize, Abort> {
+/// Returns the partition of a row whose partitioning column holds `value`.
+fn partition_of_row(ring: &Ring, def: &TableDef, column: usize, value: &Value) -> Result<usize, Abort> {
     let column = &def.columns[column];
-    let refused = |reason: String| Abort::Row(format!("{}.{}: {reason}", def.name, column.name));
-    let value = convert(value, column.column_type).map_err(|e| refused(e.to_string()))?;
-    let partition = ring.partition_of_value(&value).ok_or_else(|| refused("must not be NULL".to_string()))?;
+    let key_error = |reason: String| Abort::Row(format!("{}.{}: {reason}", def.name, column.name));
+    let value = convert(value, column.column_type).map_err(|e| key_error(e.to_string()))?;
+    let partition =
+        ring.partition_of_value(&value).ok_or_else(|| key_error("must not be NULL".to_string()))?;
     Ok(usize::from(partition))
 }

@@ -1,6 +1,7 @@
-//! How a caller's parameters become arguments of Rust types, converted as VoltDB converts them: an integer of
-//! any width that fits, text that reads as a number, numbers for TIMESTAMP as microseconds. Never allocates
-//! for integers.
+//! Converts call parameters to Rust types, following VoltDB's rules.
+//!
+//! Integers of any width are accepted if the value fits, numeric strings are parsed, and a number passed as a
+//! TIMESTAMP means microseconds. Converting an integer never allocates.
 
 use std::fmt;
 use tollgate_schema::{
@@ -10,22 +11,21 @@ use tollgate_schema::{
     value::{Decimal, Value, check_text_length, convert, timestamp},
 };
 
-/// A parameter as a procedure declares it.
+/// The declaration of a procedure parameter.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Parameter {
     pub name: String,
     pub column_type: Type,
     pub nullable: bool,
-    /// Who calls by name may leave it out though that is not NULL: of a table's own procedures, a column
-    /// whose default, or whose value in a row that is there, is then taken; and the key of an update, for
-    /// which the parameter of the same name before it then stands.
+    /// Whether a caller that uses named parameters may omit this one, which differs from passing NULL. See
+    /// [`crate::defaults`] for the value that is used instead.
     pub omittable: bool,
 }
 
-/// Why a call's parameters were refused; the text names the parameter.
+/// An error in a call's parameters.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum ParameterError {
-    #[error("procedure {procedure} takes {expected} parameters, {got} were given")]
+    #[error("procedure {procedure} takes {expected} parameters, got {got}")]
     Count { procedure: String, expected: usize, got: usize },
     #[error("parameter {name} (position {position}): {reason}")]
     Value { name: String, position: usize, reason: String },
@@ -50,7 +50,7 @@ impl ParameterError {
 pub struct Timestamp(pub i64);
 
 impl fmt::Display for Timestamp {
-    /// `yyyy-MM-dd hh:mm:ss.ffffff`, UTC.
+    /// Formats the timestamp as `yyyy-MM-dd hh:mm:ss.ffffff` in UTC.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         timestamp::Display(self.0).fmt(f)
     }
@@ -64,34 +64,34 @@ impl codec::ToCell for Timestamp {
 }
 
 impl From<Timestamp> for Value {
-    fn from(moment: Timestamp) -> Value {
-        Value::Timestamp(moment.0)
+    fn from(time: Timestamp) -> Value {
+        Value::Timestamp(time.0)
     }
 }
 
-/// A Rust type that a parameter can become.
+/// A Rust type that can be used as a procedure parameter.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` is no type for a procedure's parameter",
-    note = "parameters are `i8`, `i16`, `i32`, `i64`, `f64`, `bool`, `Decimal`, `Timestamp`, `String`, `Vec<u8>`, \
-            or an `Option` of one of them"
+    message = "`{Self}` cannot be used as a procedure parameter",
+    note = "parameters are `i8`, `i16`, `i32`, `i64`, `f64`, `bool`, `Decimal`, `Timestamp`, `String`, \
+         `Vec<u8>`, or an `Option` of one of them"
 )]
 pub trait FromParameter: Sized {
     const TYPE: Type;
     const NULLABLE: bool = false;
-    /// The number as this type, if it is an integer type that has it: the quick way for what calls carry
-    /// most.
+    /// Converts an integer directly, as a fast path. Returns `None` unless `Self` is an integer type that can
+    /// hold the value.
     #[inline]
     fn from_integer(_number: i64) -> Option<Self> {
         None
     }
-    /// The reason, when it cannot be.
+    /// Converts a parameter, or returns the reason why it is invalid.
     fn from_parameter(raw: &RawParam<'_>) -> Result<Self, String>;
 }
 
-/// NULL in a CSV file. VoltDB's loaders pass the file's fields on as text, whatever the columns' types.
+/// The NULL marker in CSV files. VoltDB's loaders send all fields as strings, regardless of column type.
 pub const CSV_NULL: &str = "\\N";
 
-/// Whether a parameter of the declared type `to` is NULL.
+/// Returns whether `raw` represents NULL for the declared type `to`.
 pub fn is_null(raw: &RawParam<'_>, to: Type) -> bool {
     let is_number = to.is_integer() || to == Type::Float;
     match *raw {
@@ -102,29 +102,29 @@ pub fn is_null(raw: &RawParam<'_>, to: Type) -> bool {
     }
 }
 
-/// A parameter as a value of its declared type, or the reason why it is none.
+/// Converts a parameter to its declared type, or returns the reason why it is invalid.
 #[inline(always)]
 pub fn value_of(raw: &RawParam<'_>, to: Type) -> Result<Value, String> {
-    // Most come as they are declared. The smallest number of each width is no value of it.
+    // Fast path for parameters that already have the declared type. The minimum value is reserved for NULL.
     Ok(match (*raw, to) {
         (RawParam::TinyInt(number), Type::TinyInt) if number != i8::MIN => Value::TinyInt(number),
         (RawParam::Integer(number), Type::Integer) if number != i32::MIN => Value::Integer(number),
         (RawParam::BigInt(number), Type::BigInt) if number != i64::MIN => Value::BigInt(number),
         (RawParam::Timestamp(micros), Type::Timestamp) if micros != i64::MIN => Value::Timestamp(micros),
-        _ => converted(raw, to)?,
+        _ => convert_parameter(raw, to)?,
     })
 }
 
-fn converted(raw: &RawParam<'_>, to: Type) -> Result<Value, String> {
+fn convert_parameter(raw: &RawParam<'_>, to: Type) -> Result<Value, String> {
     if is_null(raw, to) {
         return Ok(Value::Null);
     }
     if let (RawParam::Varchar(text), Type::Varchar { max, in_bytes }) = (raw, to) {
-        // A conversion would copy the text once more.
+        // Avoid `convert`, which would copy the string again.
         check_text_length(text, max, in_bytes).map_err(|error| error.to_string())?;
         return Ok(Value::from(*text));
     }
-    let value = raw.to_value().ok_or_else(|| format!("{} is not {to}", raw.type_name()))?;
+    let value = raw.to_value().ok_or_else(|| format!("cannot convert {} to {to}", raw.type_name()))?;
     convert(&value, to).or_else(|error| match (raw, to) {
         (RawParam::Varchar(text), Type::Timestamp) => {
             lenient_timestamp(text).ok_or_else(|| error.to_string())
@@ -152,7 +152,7 @@ fn lenient_timestamp(text: &str) -> Option<Value> {
     timestamp::parse_timestamp(&padded).map(Value::Timestamp)
 }
 
-fn slow(raw: &RawParam<'_>, to: Type) -> Result<Value, String> {
+fn non_null_value(raw: &RawParam<'_>, to: Type) -> Result<Value, String> {
     match value_of(raw, to)? {
         Value::Null => Err("must not be NULL".to_string()),
         value => Ok(value),
@@ -174,7 +174,7 @@ macro_rules! integer_parameter {
                     RawParam::SmallInt(v) => i64::from(v),
                     RawParam::Integer(v) => i64::from(v),
                     RawParam::BigInt(v) => v,
-                    _ => return slow_integer(raw, $type).and_then(|v| narrow::<$rust>(v, $type)),
+                    _ => return convert_integer(raw, $type).and_then(|v| narrow::<$rust>(v, $type)),
                 };
                 match <$rust>::try_from(wide) {
                     Ok(v) if v != $null => Ok(v),
@@ -185,8 +185,8 @@ macro_rules! integer_parameter {
     };
 }
 
-fn slow_integer(raw: &RawParam<'_>, to: Type) -> Result<i64, String> {
-    match slow(raw, to)? {
+fn convert_integer(raw: &RawParam<'_>, to: Type) -> Result<i64, String> {
+    match non_null_value(raw, to)? {
         Value::TinyInt(v) => Ok(i64::from(v)),
         Value::SmallInt(v) => Ok(i64::from(v)),
         Value::Integer(v) => Ok(i64::from(v)),
@@ -197,7 +197,7 @@ fn slow_integer(raw: &RawParam<'_>, to: Type) -> Result<i64, String> {
 
 #[cold]
 fn narrow<T: TryFrom<i64>>(wide: i64, to: Type) -> Result<T, String> {
-    // The smallest value of each integer type is its null.
+    // The minimum value of each integer type is reserved for NULL.
     let smallest = match to {
         Type::TinyInt => i64::from(i8::MIN),
         Type::SmallInt => i64::from(i16::MIN),
@@ -215,7 +215,7 @@ integer_parameter!(i16, Type::SmallInt, SmallInt, i16::MIN);
 integer_parameter!(i32, Type::Integer, Integer, i32::MIN);
 integer_parameter!(i64, Type::BigInt, BigInt, i64::MIN);
 
-/// VoltDB has no type for it: a TINYINT, 1 or 0, or the text `true` or `false`.
+/// Accepts the TINYINT values 1 and 0 or the strings `true` and `false`, since VoltDB has no boolean type.
 impl FromParameter for bool {
     const TYPE: Type = Type::TinyInt;
     fn from_parameter(raw: &RawParam<'_>) -> Result<Self, String> {
@@ -224,7 +224,7 @@ impl FromParameter for bool {
             Some(text) if text.eq_ignore_ascii_case("false") => return Ok(false),
             _ => {}
         }
-        match slow_integer(raw, Type::TinyInt)? {
+        match convert_integer(raw, Type::TinyInt)? {
             0 => Ok(false),
             1 => Ok(true),
             other => Err(format!("{other} is neither 1 (true) nor 0 (false)")),
@@ -235,14 +235,14 @@ impl FromParameter for bool {
 impl FromParameter for Timestamp {
     const TYPE: Type = Type::Timestamp;
     fn from_parameter(raw: &RawParam<'_>) -> Result<Self, String> {
-        slow_integer(raw, Type::Timestamp).map(Timestamp)
+        convert_integer(raw, Type::Timestamp).map(Timestamp)
     }
 }
 
 impl FromParameter for f64 {
     const TYPE: Type = Type::Float;
     fn from_parameter(raw: &RawParam<'_>) -> Result<Self, String> {
-        match slow(raw, Type::Float)? {
+        match non_null_value(raw, Type::Float)? {
             Value::Float(v) => Ok(v),
             other => Err(format!("{other:?} is not FLOAT")),
         }
@@ -252,7 +252,7 @@ impl FromParameter for f64 {
 impl FromParameter for Decimal {
     const TYPE: Type = Type::Decimal;
     fn from_parameter(raw: &RawParam<'_>) -> Result<Self, String> {
-        match slow(raw, Type::Decimal)? {
+        match non_null_value(raw, Type::Decimal)? {
             Value::Decimal(v) => Ok(v),
             other => Err(format!("{other:?} is not DECIMAL")),
         }
@@ -262,8 +262,8 @@ impl FromParameter for Decimal {
 impl FromParameter for String {
     const TYPE: Type = VARCHAR_DEFAULT;
     fn from_parameter(raw: &RawParam<'_>) -> Result<Self, String> {
-        // A parameter has no declared length: only the limit of any value holds.
-        match slow(raw, Type::Varchar { max: VALUE_BYTES_MAX, in_bytes: true })? {
+        // The parameter has no declared length, so only the global limit applies.
+        match non_null_value(raw, Type::Varchar { max: VALUE_BYTES_MAX, in_bytes: true })? {
             Value::Varchar(v) => Ok(v),
             other => Err(format!("{other:?} is not VARCHAR")),
         }
@@ -273,7 +273,7 @@ impl FromParameter for String {
 impl FromParameter for Vec<u8> {
     const TYPE: Type = Type::Varbinary { max: VALUE_BYTES_MAX };
     fn from_parameter(raw: &RawParam<'_>) -> Result<Self, String> {
-        match slow(raw, Self::TYPE)? {
+        match non_null_value(raw, Self::TYPE)? {
             Value::Varbinary(v) => Ok(v),
             other => Err(format!("{other:?} is not VARBINARY")),
         }
@@ -288,18 +288,24 @@ impl<T: FromParameter> FromParameter for Option<T> {
     }
 }
 
-/// The partition that a key of this declared type belongs to; the key may come in any form that converts.
+/// Returns the partition of a key after converting it to `key_type`.
+///
+/// # Errors
+///
+/// Fails if the key is NULL or cannot be converted.
 #[inline]
 pub fn partition_of(ring: &Ring, key_type: Type, raw: &RawParam<'_>) -> Result<u16, String> {
     if let Some(key) = raw.as_integer().filter(|_| key_type.is_integer()) {
         return Ok(ring.partition_of_int(key));
     }
     match (key_type, raw) {
-        (_, raw) if is_null(raw, key_type) => Err("must not be NULL: it decides the partition".to_string()),
-        // A key of an integer column may come as its eight little-endian bytes.
+        (_, raw) if is_null(raw, key_type) => {
+            Err("must not be NULL because it is the partitioning key".to_string())
+        }
+        // Clients may send an integer key as eight little-endian bytes.
         (t, RawParam::Varbinary(bytes)) if t.is_integer() => match <[u8; 8]>::try_from(*bytes) {
             Ok(bytes) => Ok(ring.partition_of_int(i64::from_le_bytes(bytes))),
-            Err(_) => Err(format!("{} bytes are not an integer key", bytes.len())),
+            Err(_) => Err(format!("a binary integer key must be 8 bytes long, got {}", bytes.len())),
         },
         (Type::Timestamp, _) => Timestamp::from_parameter(raw).map(|t| ring.partition_of_int(t.0)),
         (t, _) if t.is_integer() => i64::from_parameter(raw).map(|key| ring.partition_of_int(key)),
@@ -309,7 +315,7 @@ pub fn partition_of(ring: &Ring, key_type: Type, raw: &RawParam<'_>) -> Result<u
         (Type::Varbinary { .. }, _) => {
             Vec::<u8>::from_parameter(raw).map(|key| ring.partition_of_bytes(&key))
         }
-        (other, _) => Err(format!("{other} is no type for a partitioning key")),
+        (other, _) => Err(format!("{other} cannot be used as a partitioning key")),
     }
 }
 

@@ -1,4 +1,6 @@
-//! What a procedure is: a name, typed parameters, where it runs, and its code. A plain function becomes one:
+//! Stored procedure definitions: a name, typed parameters, partitioning and code.
+//!
+//! A procedure is created from a plain function:
 //!
 //! ```ignore
 //! fn top_up(tx: &mut Tx<'_>, card_id: i32, amount: i32) -> Result<i64, Abort> { … }
@@ -13,25 +15,25 @@ use crate::{
 };
 use tollgate_schema::codec::params::{ParamError, ParamReader};
 
-/// Where a procedure runs.
+/// The partitioning of a procedure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// In the partition that this parameter (position from 0) belongs to. Rows that belong to another
-    /// partition, and replicated tables, are not its to write: the transaction is rolled back.
+    /// Runs in the partition that owns the value of this zero-based parameter. Writing to another partition's
+    /// rows or to a replicated table aborts the transaction.
     Single { parameter: usize },
-    /// In whatever partition the caller names.
+    /// Runs in the partition that the caller specifies.
     Directed,
-    /// In any one partition, for it reads replicated tables only.
+    /// Runs in any single partition, because it only reads replicated tables.
     Anywhere,
-    /// In all partitions at once, one such transaction at a time. It writes each row in the partition it
-    /// belongs to, and replicated tables in all.
+    /// Runs in all partitions, one such transaction at a time. It must write each row to its own partition
+    /// and replicated rows to every partition.
     Multi,
 }
 
 type SingleCode = Box<dyn Fn(&mut Tx<'_>, &[u8], &mut Results<'_>) -> Result<(), Abort> + Send + Sync>;
 type MultiCode = Box<dyn Fn(&mut MultiTx<'_>, &[u8], &mut Results<'_>) -> Result<(), Abort> + Send + Sync>;
 
-/// The code of a procedure; its parameters arrive as the bytes the caller sent.
+/// The type-erased code of a procedure, which receives the encoded parameter set.
 pub enum Code {
     Single(SingleCode),
     Multi(MultiCode),
@@ -39,30 +41,31 @@ pub enum Code {
 
 /// A compiled procedure.
 pub struct Procedure {
-    /// Looked up exactly first, then without regard to case.
+    /// The name. Lookups try an exact match first and then ignore case.
     pub name: String,
     pub parameters: Vec<Parameter>,
     pub kind: Kind,
     /// Writes by a read-only procedure abort it.
     pub read_only: bool,
-    /// Only the server's own front ends call it: to a client it is not there.
+    /// Whether the procedure is hidden from clients and callable only by the server.
     pub internal: bool,
-    /// What it writes lets go of more: it may run while there is no room for writes.
-    pub frees: bool,
-    /// Its work is bounded by what one call can bring. So it may hold up others for longer before it is
-    /// undone and begins again alone: on a busy machine that would happen to any call.
+    /// Whether its writes free space, so that it may run while other writes are rejected for lack of space.
+    pub frees_space: bool,
+    /// Whether its work is bounded by the size of the request. A slow call is rolled back and retried outside
+    /// its batch. Bounded calls get more time before that happens, because their slowness usually means a
+    /// busy machine.
     pub is_bounded: bool,
-    /// Tables whose rows of the partitioning key it looks at.
+    /// The tables whose rows for the partitioning key are prefetched.
     pub reads_tables: Vec<String>,
-    /// Whether it looks at the strings of those rows, too.
+    /// Whether to also prefetch the string data of those rows.
     pub reads_strings: bool,
-    /// Names of its rules: bit n of [`Decision::hits`](crate::transaction::Decision) is the n-th.
+    /// The rule names. Rule `n` corresponds to bit `n` of [`Decision::hits`](crate::transaction::Decision).
     pub rules: Vec<String>,
     pub code: Code,
 }
 
 impl Procedure {
-    /// A procedure that writes, has no rules and says nothing of what it will look at.
+    /// Creates a read-write procedure without rules or prefetch hints.
     pub fn new(name: &str, parameters: Vec<Parameter>, kind: Kind, code: Code) -> Procedure {
         Procedure {
             name: name.to_string(),
@@ -70,7 +73,7 @@ impl Procedure {
             kind,
             read_only: false,
             internal: false,
-            frees: false,
+            frees_space: false,
             is_bounded: false,
             reads_tables: Vec::new(),
             reads_strings: false,
@@ -79,8 +82,8 @@ impl Procedure {
         }
     }
 
-    /// A procedure of one partition: the one its first parameter belongs to, unless
-    /// [`Procedure::partitioned_by`] says otherwise. `names` are the parameters' names, in order.
+    /// Creates a single-partition procedure. `names` lists the parameter names in order. The first parameter
+    /// is the partitioning key unless you call [`Procedure::partitioned_by`].
     pub fn single<Args, F, const N: usize>(name: &str, names: [&str; N], code: F) -> Procedure
     where
         F: Handler<Args, N>,
@@ -89,7 +92,7 @@ impl Procedure {
         Procedure::new(name, F::parameters(names), Kind::Single { parameter: 0 }, code)
     }
 
-    /// A procedure of whatever partition the caller names.
+    /// Creates a procedure that runs in the partition that the caller specifies.
     pub fn directed<Args, F, const N: usize>(name: &str, names: [&str; N], code: F) -> Procedure
     where
         F: Handler<Args, N>,
@@ -97,7 +100,7 @@ impl Procedure {
         Procedure { kind: Kind::Directed, ..Procedure::single(name, names, code) }
     }
 
-    /// A procedure of all partitions.
+    /// Creates a multi-partition procedure.
     pub fn multi<Args, F, const N: usize>(name: &str, names: [&str; N], code: F) -> Procedure
     where
         F: MultiHandler<Args, N>,
@@ -106,75 +109,82 @@ impl Procedure {
         Procedure::new(name, F::parameters(names), Kind::Multi, code)
     }
 
-    /// The position of the parameter that decides the partition.
+    /// Sets the zero-based index of the partitioning parameter.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the index is out of range.
     pub fn partitioned_by(mut self, parameter: usize) -> Procedure {
         assert!(parameter < self.parameters.len(), "{} has no parameter {parameter}", self.name);
         self.kind = Kind::Single { parameter };
         self
     }
 
-    /// Names the tables whose rows of the partitioning key the procedure looks at, so that they are on their
-    /// way from memory before it runs: of the first four. Changes no answer, only the time it takes.
+    /// Lists the tables whose rows for the partitioning key should be prefetched into the CPU cache. Only the
+    /// first four are used. This hint affects performance but not results.
     pub fn touching<const N: usize>(mut self, tables: [&str; N]) -> Procedure {
         self.reads_tables = tables.map(str::to_string).to_vec();
         self
     }
 
-    /// Promises that a call's work is bounded: see [`Procedure::is_bounded`]. Its first call runs among
-    /// others, too.
+    /// Declares that each call's work is bounded, so that even the first call is batched with others. See
+    /// [`Procedure::is_bounded`].
     pub fn bounded(mut self) -> Procedure {
         self.is_bounded = true;
         self
     }
 
-    /// Names the rules it decides by, in the order of the bits in its decisions: under these names operators
-    /// see how often each hit.
+    /// Sets the rule names under which hit counts are reported, in the order of the decision's hit bits.
+    ///
+    /// # Panics
+    ///
+    /// Panics if there are more than `RULES_MAX` rules.
     pub fn deciding_by<const N: usize>(mut self, rules: [&str; N]) -> Procedure {
-        assert!(N <= RULES_MAX, "{} has {N} rules, a decision tells {RULES_MAX} apart", self.name);
+        assert!(N <= RULES_MAX, "{} has {N} rules, but the maximum is {RULES_MAX}", self.name);
         self.rules = rules.map(str::to_string).to_vec();
         self
     }
 
-    /// For the server's own front ends only.
+    /// Hides the procedure from clients.
     pub fn internal(mut self) -> Procedure {
         self.internal = true;
         self
     }
 
-    /// Promises that it makes room.
-    pub fn that_frees(mut self) -> Procedure {
-        self.frees = true;
+    /// Declares that the procedure frees space, so it may run when the server is full.
+    pub fn freeing_space(mut self) -> Procedure {
+        self.frees_space = true;
         self
     }
 
-    /// Promises that it only reads.
+    /// Declares that the procedure does not write.
     pub fn read_only(mut self) -> Procedure {
         self.read_only = true;
         self
     }
 }
 
-/// A function of a transaction and up to twelve parameters.
+/// A function that takes a [`Tx`] and up to twelve parameters.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` is no procedure of one partition with as many parameters as names are given",
-    note = "a procedure is `fn(&mut Tx<'_>, parameters…) -> Result<answer, Abort>`, with at most twelve parameters"
+    message = "`{Self}` is not a single-partition procedure with one parameter per listed name",
+    note = "expected `fn(&mut Tx<'_>, parameters…) -> Result<T, Abort>` with at most twelve parameters"
 )]
 pub trait Handler<Args, const N: usize>: Send + Sync + 'static {
     fn parameters(names: [&str; N]) -> Vec<Parameter>;
     fn into_code(self, procedure: String, names: [String; N]) -> SingleCode;
 }
 
-/// The same over all partitions.
+/// A function that takes a [`MultiTx`] and up to twelve parameters.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` is no procedure of all partitions with as many parameters as names are given",
-    note = "it is `fn(&mut MultiTx<'_>, parameters…) -> Result<answer, Abort>`, with at most twelve parameters"
+    message = "`{Self}` is not a multi-partition procedure with one parameter per listed name",
+    note = "expected `fn(&mut MultiTx<'_>, parameters…) -> Result<T, Abort>` with at most twelve parameters"
 )]
 pub trait MultiHandler<Args, const N: usize>: Send + Sync + 'static {
     fn parameters(names: [&str; N]) -> Vec<Parameter>;
     fn into_code(self, procedure: String, names: [String; N]) -> MultiCode;
 }
 
-/// Reads the parameters of one call, in order.
+/// A decoder for the parameters of one call.
 struct Arguments<'a> {
     reader: ParamReader<'a>,
     names: &'a [String],
@@ -197,7 +207,7 @@ impl<'a> Arguments<'a> {
             self.reader = quick;
             return Ok(value);
         }
-        // A copy takes the slow way, so that the reader can stay in registers.
+        // Run the slow path on a copy so that the reader can stay in registers.
         let mut slow = Arguments { ..*self };
         let value = slow.take_any();
         self.reader = slow.reader;
@@ -207,7 +217,7 @@ impl<'a> Arguments<'a> {
     #[inline(never)]
     fn take_any<T: FromParameter>(&mut self) -> Result<T, ParameterError> {
         let position = self.reader.position();
-        let raw = self.reader.next_param()?.expect("open counted them");
+        let raw = self.reader.next_param()?.expect("`open` checked the parameter count");
         T::from_parameter(&raw)
             .map_err(|reason| ParameterError::value(&self.names[position], position, reason))
     }
@@ -258,9 +268,9 @@ macro_rules! handlers {
     };
     (@code $self:ident, $procedure:ident, $names:ident; $($arg:ident),*) => {
         Box::new(move |tx, bytes, results| {
-            #[allow(unused_mut, reason = "a procedure without parameters takes none")]
+            #[allow(unused_mut, reason = "a procedure may have no parameters")]
             let mut arguments = Arguments::open(&$procedure, &$names, bytes)?;
-            $(#[allow(non_snake_case, reason = "the type's name stands for its argument")]
+            $(#[allow(non_snake_case, reason = "type parameter names are reused as variable names")]
             let $arg: $arg = arguments.take()?;)*
             arguments.reader.finish().map_err(ParameterError::from)?;
             $self(tx, $($arg),*)?.to_results(results);

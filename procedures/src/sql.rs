@@ -1,5 +1,6 @@
-//! Procedures that the DDL gives as SQL: `CREATE PROCEDURE … AS`. Their statements are planned once for each
-//! catalogue, and each answers with a table: its rows, or `modified_tuples`. It never knows how SQL is run.
+//! SQL stored procedures, declared with `CREATE PROCEDURE … AS`.
+//!
+//! Statements are planned once per catalog. Each returns one table: its rows or `modified_tuples`.
 
 use crate::{
     abort::Abort,
@@ -21,52 +22,61 @@ use tollgate_sql::{
 };
 use tollgate_storage::{Store, typed::Access};
 
-/// What a statement may hold to sort, group and join: as much as VoltDB allows for its temporary tables.
+/// A statement's memory limit for sorting, grouping and joining. Matches VoltDB's temporary table limit.
 const MEMORY_BYTES_MAX: usize = 100 << 20;
 
-/// The tables of one answer together, below what a response can carry.
-const ANSWER_BYTES_MAX: usize = 40 << 20;
+/// The maximum total size of a call's result tables. It is below the protocol's response size limit.
+const RESULT_BYTES_MAX: usize = 40 << 20;
 
-/// The procedure that a declaration's SQL is. `None`: it has no SQL. An error says why it can't run over this
-/// catalogue.
+/// Compiles a declaration's SQL against `catalog`. Returns `None` if the declaration has no SQL.
 pub fn procedure(declaration: &ProcedureDecl, catalog: &Catalog) -> Option<Result<Procedure, SqlError>> {
     declaration.statements().map(|text| compile(declaration, text, catalog, &PlanBudget::default()))
 }
 
-/// What of `after` can't be planned although it could in `before`, or was not there: a change must not break
-/// a procedure or a view in silence.
+/// Returns an error message if a procedure or view cannot be planned in `after`. Those that were already
+/// broken in `before` are ignored.
 pub fn broken_by_change(before: &Catalog, after: &Catalog) -> Option<String> {
     // Every node plans the whole catalog when it loads it, so its procedures and views share one budget.
     let (budget, earlier) = (&PlanBudget::default(), &PlanBudget::default());
-    let fault = |declaration: &ProcedureDecl, catalog, budget| {
+    let plan_error = |declaration: &ProcedureDecl, catalog, budget| {
         compile(declaration, declaration.statements()?, catalog, budget).err()
     };
     let procedure = after.procedures.iter().find_map(|declaration| {
-        let was_broken =
-            |known: &ProcedureDecl| known.sql == declaration.sql && fault(known, before, earlier).is_some();
+        let was_broken = |existing: &ProcedureDecl| {
+            existing.sql == declaration.sql && plan_error(existing, before, earlier).is_some()
+        };
         let error =
-            fault(declaration, after, budget).filter(|_| !before.procedures.iter().any(was_broken))?;
-        Some(format!("procedure {} would not run: {error}", declaration.name))
+            plan_error(declaration, after, budget).filter(|_| !before.procedures.iter().any(was_broken))?;
+        Some(format!("procedure {} would be invalid: {error}", declaration.name))
     });
     let reason = procedure.or_else(|| {
-        let fault = |view, catalog, budget| describe_view(view, &PlanContext::new(catalog), budget).err();
-        let was_sound = |view| !before.query_views.contains(view) || fault(view, before, earlier).is_none();
+        let plan_error =
+            |view, catalog, budget| describe_view(view, &PlanContext::new(catalog), budget).err();
+        let was_valid =
+            |view| !before.query_views.contains(view) || plan_error(view, before, earlier).is_none();
         let error = after
             .query_views
             .iter()
-            .find_map(|view| fault(view, after, budget).filter(|_| was_sound(view)))?;
-        Some(format!("a view would not run: {}", error.message))
+            .find_map(|view| plan_error(view, after, budget).filter(|_| was_valid(view)))?;
+        Some(format!("a view would be invalid: {}", error.message))
     })?;
-    Some(reason + if budget.is_exhausted() { " (all procedures and views count together)" } else { "" })
+    Some(
+        reason
+            + if budget.is_exhausted() {
+                " (the limit applies to all procedures and views combined)"
+            } else {
+                ""
+            },
+    )
 }
 
-/// Why views that are not stored can't be read, for the server's log.
+/// Returns a warning for each non-materialized view that cannot be planned.
 pub fn view_warnings(catalog: &Catalog) -> impl Iterator<Item = String> {
-    let faults = catalog
+    let errors = catalog
         .query_views
         .iter()
         .filter_map(|view| describe_view(view, &PlanContext::new(catalog), &PlanBudget::default()).err());
-    faults.map(|error| format!("a view can't be read: {}", error.message))
+    errors.map(|error| format!("invalid view: {}", error.message))
 }
 
 fn compile(
@@ -75,15 +85,16 @@ fn compile(
     catalog: &Catalog,
     budget: &PlanBudget,
 ) -> Result<Procedure, SqlError> {
-    let refused = |message: String| SqlError::new(ErrorKind::Syntax, message);
+    let invalid = |message: String| SqlError::new(ErrorKind::Syntax, message);
     let script = Script::parse(text, budget)?
-        .ok_or_else(|| refused("a procedure can't change the schema".to_string()))?;
+        .ok_or_else(|| invalid("a procedure cannot change the schema".to_string()))?;
     let mut types = vec![SqlType::Unknown; script.parameters()];
     if let Some(clause) = &declaration.partition {
         let count = types.len();
         let key = types.get_mut(clause.parameter).ok_or_else(|| {
-            refused(format!(
-                "it is partitioned on parameter {}, from 0, and has {count}; or let it be DIRECTED",
+            invalid(format!(
+                "partitioning parameter {} (zero-based) is out of range for {count} parameters; use an \
+                 existing parameter or declare the procedure DIRECTED",
                 clause.parameter
             ))
         })?;
@@ -101,8 +112,8 @@ fn compile(
                     && (declaration.partition.is_some() || declaration.directed) =>
             {
                 let table = &catalog.table(write.table()).name;
-                return Err(refused(format!(
-                    "{table} is replicated: only a procedure of all partitions writes it"
+                return Err(invalid(format!(
+                    "{table} is replicated: only multi-partition procedures can write to it"
                 )));
             }
             Statement::Write(_) => writes = true,
@@ -114,7 +125,7 @@ fn compile(
         None if is_replicated && !writes => Kind::Anywhere,
         None => Kind::Multi,
     };
-    let parameters = declared(&plans.parameters);
+    let parameters = declare_parameters(&plans.parameters);
     let body = Body {
         name: declaration.name.clone(),
         parameters: parameters
@@ -134,13 +145,13 @@ fn compile(
     Ok(procedure)
 }
 
-/// A parameter is called like the column that it is compared with or written to; else, or if that name is
-/// taken, it has its position in its name.
-fn declared(planned: &[tollgate_sql::Parameter]) -> Vec<Parameter> {
+/// Names each parameter after the column that it is compared with or assigned to. If there is no such column
+/// or the name is taken, the name includes the parameter's position.
+fn declare_parameters(planned: &[tollgate_sql::Parameter]) -> Vec<Parameter> {
     let mut parameters: Vec<Parameter> = Vec::new();
     for (position, parameter) in planned.iter().enumerate() {
         let name = match parameter.column.as_ref().map(|column| column.to_ascii_lowercase()) {
-            Some(name) if parameters.iter().all(|known| known.name != name) => name,
+            Some(name) if parameters.iter().all(|existing| existing.name != name) => name,
             name => format!("{}_{position}", name.as_deref().unwrap_or("parameter")),
         };
         let column_type = parameter.sql_type.element().unwrap_or(parameter.sql_type).column_type();
@@ -161,11 +172,11 @@ fn header(statement: &Statement) -> TableHeader {
 struct Body {
     name: String,
     parameters: Vec<(Parameter, SqlType)>,
-    /// Each with the shape of its answer.
+    /// The statements, each with the header of its result table.
     statements: Vec<(TableHeader, Statement)>,
 }
 
-/// What a transaction gives its statements besides the stores.
+/// The per-call context of the statements.
 struct Call<'a> {
     parameters: &'a [u8],
     now_us: i64,
@@ -202,7 +213,7 @@ impl Body {
         // Short calls never report their usage, so they do not touch the memory pool.
         let mut memory = None;
         let watch = &mut |usage: Usage| {
-            call.checkpoint.pass();
+            call.checkpoint.check_canceled();
             let Some(resize) = memory.get_or_insert_with(|| call.checkpoint.memory()) else { return Ok(()) };
             resize(usage.bytes).map_err(|reason| SqlError::new(ErrorKind::Limit, reason))
         };
@@ -210,12 +221,12 @@ impl Body {
         self.read(call.parameters, parameters)?;
         let environment =
             &mut Environment { parameters, now_us, ring, memory_bytes: MEMORY_BYTES_MAX, watch };
-        let (mut size, mut bytes_left) = (ChangeSize::default(), ANSWER_BYTES_MAX);
+        let (mut size, mut bytes_left) = (ChangeSize::default(), RESULT_BYTES_MAX);
         for (header, statement) in &self.statements {
-            call.checkpoint.pass();
+            call.checkpoint.check_canceled();
             match statement {
                 Statement::Query(query) => {
-                    answer(query, header, (stores, environment), &mut bytes_left, results)?
+                    write_query_result(query, header, (stores, environment), &mut bytes_left, results)?
                 }
                 Statement::Write(write) => {
                     let rows = write.run(stores, environment, &mut size)?;
@@ -226,14 +237,14 @@ impl Body {
         Ok(())
     }
 
-    /// `data` gets the parameters: to return them would copy all that it has room for.
+    /// Decodes the parameters into `data`. Returning a `SmallVec` would copy its entire inline buffer.
     fn read(&self, bytes: &[u8], data: &mut SmallVec<[Datum; 8]>) -> Result<(), ParameterError> {
         let mut reader = ParamReader::new(bytes)?;
         if reader.total() != self.parameters.len() {
             return Err(ParameterError::count(&self.name, self.parameters.len(), reader.total()));
         }
         for (position, (parameter, sql_type)) in self.parameters.iter().enumerate() {
-            // Most are integers, which need no way through a parameter and a value.
+            // Fast path: decode integers without the intermediate `RawParam` and `Value`.
             let mut ahead = reader;
             let fits = |number: &i64| match sql_type {
                 SqlType::Integer => number.unsigned_abs() <= i32::MAX as u64,
@@ -244,15 +255,15 @@ impl Body {
                 data.push(Datum::Integer(number));
                 continue;
             }
-            let raw = reader.next_param()?.expect("they were counted");
-            let refused = |reason| ParameterError::value(&parameter.name, position, reason);
-            data.push(datum_of(&raw, *sql_type).map_err(refused)?);
+            let raw = reader.next_param()?.expect("the parameter count was checked");
+            let invalid = |reason| ParameterError::value(&parameter.name, position, reason);
+            data.push(datum_of(&raw, *sql_type).map_err(invalid)?);
         }
         Ok(reader.finish()?)
     }
 }
 
-fn answer(
+fn write_query_result(
     query: &Query,
     header: &TableHeader,
     (stores, environment): (&[&mut Store], &mut Environment<'_>),
@@ -263,7 +274,7 @@ fn answer(
     results.table(header, |table| {
         outcome = query.visit(Partitions::Stores(stores), environment, |row| {
             // Columns may share one large value, so a single row can be far larger than the limit.
-            let fits = row.data().map(Datum::bytes).sum::<usize>() <= ANSWER_BYTES_MAX;
+            let fits = row.data().map(Datum::bytes).sum::<usize>() <= RESULT_BYTES_MAX;
             if fits {
                 table.row(|cells| {
                     query
@@ -275,8 +286,8 @@ fn answer(
             }
             if !fits || table.len() > *bytes_left {
                 let message = format!(
-                    "the answer has more than {} MiB: narrow it by WHERE or LIMIT",
-                    ANSWER_BYTES_MAX >> 20
+                    "the result exceeds {} MiB; narrow the query with WHERE or LIMIT",
+                    RESULT_BYTES_MAX >> 20
                 );
                 return Err(SqlError::new(ErrorKind::Limit, message));
             }
@@ -287,8 +298,8 @@ fn answer(
     outcome
 }
 
-/// A parameter as a datum of that type, or the reason why it is none. `Unknown` leaves it as it came. A
-/// single value may stand for an array of one.
+/// Converts a parameter to type `to`, or returns the reason why it is invalid. `Unknown` keeps the
+/// parameter's type. A scalar is accepted as a one-element array.
 #[inline]
 pub fn datum_of(raw: &RawParam<'_>, to: SqlType) -> Result<Datum, String> {
     let array = |elements: &mut dyn Iterator<Item = RawParam<'_>>| {
@@ -310,7 +321,7 @@ pub fn datum_of(raw: &RawParam<'_>, to: SqlType) -> Result<Datum, String> {
         (_, SqlType::Unknown) => raw
             .to_value()
             .map(|value| Datum::from(&value))
-            .ok_or_else(|| format!("SQL takes no {}", raw.type_name())),
+            .ok_or_else(|| format!("{} parameters are not supported in SQL", raw.type_name())),
         (_, SqlType::Boolean | SqlType::Date | SqlType::Interval) => {
             cast(Datum::from(&value_of(raw, to.column_type())?), to).map_err(|error| error.message)
         }

@@ -15,16 +15,18 @@ use tollgate_schema::codec::{
     status::Status,
 };
 
-/// A value on its way between the server and its own procedures.
+/// A value that can be passed to or returned from a system procedure.
 pub trait Message: Sized {
+    /// Appends the encoded value to `out`.
     fn write(&self, out: &mut Vec<u8>);
-    /// Takes it from the front, if it is there.
+    /// Decodes a value from the front of `from`. Returns `None` if the input is truncated or invalid.
     fn read(from: &mut BytesMut) -> Option<Self>;
 }
 
 /// The parameters of a system procedure call.
 pub trait SystemCall: Message + 'static {
     const NAME: &'static str;
+    /// The result type of the procedure.
     type Answer: Message;
 
     /// Returns the partitioning key, or `None` if the caller specifies the partition or the call is
@@ -34,7 +36,7 @@ pub trait SystemCall: Message + 'static {
     }
 }
 
-/// Declares a message: a struct, all of whose fields are public, or an enum without any.
+/// Declares a type that implements `Message`: a struct with public fields or a fieldless enum.
 #[macro_export]
 macro_rules! message {
     ($(#[$about:meta])* struct $name:ident {
@@ -47,12 +49,12 @@ macro_rules! message {
         }
 
         impl $crate::system_call::Message for $name {
-            #[allow(unused_variables, reason = "there may be no field")]
+            #[allow(unused_variables, reason = "the struct may have no fields")]
             fn write(&self, out: &mut Vec<u8>) {
                 $($crate::system_call::Message::write(&self.$field, out);)*
             }
 
-            #[allow(unused_variables, reason = "there may be no field")]
+            #[allow(unused_variables, reason = "the struct may have no fields")]
             fn read(from: &mut bytes::BytesMut) -> Option<$name> {
                 Some($name { $($field: $crate::system_call::Message::read(from)?,)* })
             }
@@ -80,8 +82,9 @@ macro_rules! message {
     };
 }
 
-/// Declares a call: `Name("@Procedure") -> Answer { parameter: type, … }`. With `by parameter` behind the
-/// procedure's name it runs in the partition of that text.
+/// Declares a system procedure call: `Name("@Procedure") -> Output { parameter: type, … }`.
+///
+/// Write `Name("@Procedure" by parameter)` to partition the call by a string parameter.
 #[macro_export]
 macro_rules! system_call {
     ($(#[$about:meta])* $name:ident($procedure:literal $(by $key:ident)?) -> $answer:ty {
@@ -107,8 +110,8 @@ pub use message;
 pub use system_call;
 
 impl Procedure {
-    /// A procedure of the server's own, in one partition.
-    pub fn own<C: SystemCall>(
+    /// Creates a single-partition system procedure.
+    pub fn system<C: SystemCall>(
         code: impl Fn(&mut Tx<'_>, C) -> Result<C::Answer, Abort> + Send + Sync + 'static,
     ) -> Procedure {
         let code = Code::Single(Box::new(move |tx, parameters, results| {
@@ -118,8 +121,8 @@ impl Procedure {
         Procedure::new(C::NAME, Vec::new(), Kind::Directed, code).internal()
     }
 
-    /// A procedure of the server's own, in all partitions.
-    pub fn own_everywhere<C: SystemCall>(
+    /// Creates a multi-partition system procedure.
+    pub fn system_multi<C: SystemCall>(
         code: impl Fn(&mut MultiTx<'_>, C) -> Result<C::Answer, Abort> + Send + Sync + 'static,
     ) -> Procedure {
         let code = Code::Multi(Box::new(move |tx, parameters, results| {
@@ -133,14 +136,17 @@ impl Procedure {
 fn read_call<C: SystemCall>(parameters: &[u8]) -> Result<C, Abort> {
     let mut from = BytesMut::from(parameters);
     let call = C::read(&mut from).filter(|_| from.is_empty());
-    call.ok_or_else(|| Abort::Internal(format!("{} can't read how it was called", C::NAME)))
+    call.ok_or_else(|| Abort::Internal(format!("cannot decode the parameters of {}", C::NAME)))
 }
 
-/// The answer in the response frame of a call that was done. Bytes in it stay where they are. An error: it
-/// was longer than a response can be.
-pub fn answer_of<A: Message>(frame: Vec<u8>) -> Result<A, String> {
-    const WELL_FORMED: &str = "our own frames are well formed";
-    let response: Result<_, ResponseError> = Response::of_frame(&frame);
+/// Decodes the result of a completed call from its response frame, without copying byte fields.
+///
+/// # Errors
+///
+/// Returns the status text if the result was too large for a response.
+pub fn decode_response<A: Message>(frame: Vec<u8>) -> Result<A, String> {
+    const WELL_FORMED: &str = "server-generated frames are well formed";
+    let response: Result<_, ResponseError> = Response::from_frame(&frame);
     let response = response.expect(WELL_FORMED);
     if response.status != Status::Success {
         return Err(response.status_text.unwrap_or_default().to_string());
@@ -152,6 +158,7 @@ pub fn answer_of<A: Message>(frame: Vec<u8>) -> Result<A, String> {
     Ok(A::read(&mut from).filter(|_| from.is_empty()).expect(WELL_FORMED))
 }
 
+/// Consumes the first `N` bytes, or returns `None` if there are fewer.
 pub fn take<const N: usize>(from: &mut BytesMut) -> Option<[u8; N]> {
     let bytes = *from.first_chunk()?;
     from.advance(N);
@@ -172,7 +179,7 @@ macro_rules! numbers {
     )*};
 }
 
-// The smallest number with a sign is NULL to a table, so it is none here.
+// The minimum signed value represents NULL in tables, so it is rejected.
 numbers! {
     i16, |&number| number != i16::MIN;
     i32, |&number| number != i32::MIN;
@@ -204,7 +211,7 @@ fn write_length(length: usize, out: &mut Vec<u8>) {
     u32::try_from(length).expect("a message is shorter than 4 GiB").write(out);
 }
 
-/// Bytes that may be changed where they are.
+/// Decodes to bytes that can be modified in place.
 impl Message for BytesMut {
     fn write(&self, out: &mut Vec<u8>) {
         write_length(self.len(), out);
@@ -252,7 +259,7 @@ impl Message for String {
     }
 }
 
-/// What is only shown to people needs no type of its own.
+/// Lets display-only results use JSON instead of a dedicated type.
 impl Message for serde_json::Value {
     fn write(&self, out: &mut Vec<u8>) {
         self.to_string().write(out);
@@ -286,7 +293,7 @@ impl<M: Message> Message for Vec<M> {
 }
 
 #[cfg(test)]
-#[allow(unreachable_pub, reason = "whatever is declared is public")]
+#[allow(unreachable_pub, reason = "the macros always declare public types")]
 mod tests {
     use super::*;
     use crate::results::Results;
@@ -294,7 +301,6 @@ mod tests {
     use tollgate_schema::codec::response::{self, Tables};
 
     message! {
-        /// How it went.
         enum Verdict {
             Good,
             Bad,
@@ -303,7 +309,7 @@ mod tests {
 
     message! {
         struct Part {
-            place: i32,
+            index: i32,
             bytes: Bytes,
         }
     }
@@ -320,7 +326,6 @@ mod tests {
     }
 
     system_call! {
-        /// Says what it was given.
         Echo("@Echo" by name) -> Whole {
             name: String,
             whole: Whole,
@@ -329,7 +334,7 @@ mod tests {
 
     fn whole() -> impl Strategy<Value = Whole> {
         let part = (0..i32::MAX, any::<Vec<u8>>());
-        let part = part.prop_map(|(place, bytes)| Part { place, bytes: bytes.into() });
+        let part = part.prop_map(|(index, bytes)| Part { index, bytes: bytes.into() });
         let parts = proptest::collection::vec(part, 0..5);
         let fields = (
             any::<bool>(),
@@ -347,7 +352,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(whole in whole()) {
+        fn messages_round_trip(whole in whole()) {
             let call = Echo { name: "n".to_string(), whole };
             let mut set = Vec::new();
             call.write(&mut set);
@@ -359,7 +364,7 @@ mod tests {
             results.message(&call.whole);
             let count = results.tables();
             response::write_success(&mut frame, 7, Tables { count, bytes: &tables });
-            prop_assert_eq!(answer_of(frame), Ok(call.whole));
+            prop_assert_eq!(decode_response(frame), Ok(call.whole));
         }
     }
 }

@@ -1,7 +1,7 @@
-//! Transactions that are planned while the server runs, and so are nobody's procedures: ad hoc SQL.
-//! Whoever has planned one leaves it here and calls one of the procedures of the server's own with its
-//! number: so it comes in by the same door as other calls, and is as durable before its reply. Never knows:
-//! what a task does.
+//! One-off transactions that are planned at run time, such as ad hoc SQL.
+//!
+//! The caller registers a [`Task`] and passes its number to a system procedure. Tasks therefore get the same
+//! admission control and durability as any other call.
 
 use crate::{
     abort::Abort,
@@ -14,52 +14,51 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tollgate_storage::{Store, typed::Access};
 
 system_call! {
-    /// Runs a task in the partition that the caller names. Answers how many rows each of its statements
-    /// changed.
+    /// Runs a task in the specified partition. Returns the number of rows changed by each statement.
     RunTaskInPartition("@RunTaskInPartition") -> Vec<i64> {
         number: i64,
     }
 }
 
 system_call! {
-    /// The same in all partitions.
+    /// Runs a multi-partition task.
     RunTaskEverywhere("@RunTaskEverywhere") -> Vec<i64> {
         number: i64,
     }
 }
 
 system_call! {
-    /// The same for a task that is short by itself, and is not to be undone when the machine is busy: a
-    /// change of the schema.
+    /// Runs a short multi-partition task, such as a schema change, that should not be rolled back just
+    /// because the machine is busy.
     RunShortTaskEverywhere("@RunShortTaskEverywhere") -> Vec<i64> {
         number: i64,
     }
 }
 
 system_call! {
-    /// Runs a task that only reads, in the partition that the caller names.
+    /// Runs a read-only task in the specified partition.
     ReadTaskInPartition("@ReadTaskInPartition") -> Vec<i64> {
         number: i64,
     }
 }
 
 system_call! {
-    /// The same in all partitions.
+    /// Runs a read-only multi-partition task.
     ReadTaskEverywhere("@ReadTaskEverywhere") -> Vec<i64> {
         number: i64,
     }
 }
 
-/// A transaction.
+/// A one-off transaction.
 pub trait Task: Send {
-    /// Carries it out, once. `stores`: those of the partitions that the call goes to, in the order of their
-    /// numbers. Answers how many rows each of its statements changed.
+    /// Runs the task and returns the number of rows changed by each statement. It is called at most once.
+    /// `stores` holds the target partitions in order.
     fn run(&mut self, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort>;
 }
 
 type Shared = Arc<Mutex<dyn Task>>;
 
-/// The tasks that wait to be called, by their numbers.
+/// The pending tasks, by number.
 #[derive(Default)]
 pub struct Tasks(Mutex<Waiting>);
 
@@ -69,8 +68,8 @@ struct Waiting {
     tasks: FxHashMap<i64, Shared>,
 }
 
-/// A task that can be called by its number for as long as this is there. It is not dropped before this, by
-/// those who carry it out: what it holds may be large.
+/// A guard that keeps a task callable. It also keeps the task alive, so that executor threads do not have to
+/// free its potentially large state.
 pub struct Ticket<'a> {
     tasks: &'a Tasks,
     number: i64,
@@ -78,7 +77,7 @@ pub struct Ticket<'a> {
 }
 
 impl Tasks {
-    /// Keeps a task to be called.
+    /// Registers a task until it runs or the ticket is dropped.
     pub fn put(&self, task: impl Task + 'static) -> Ticket<'_> {
         let task: Shared = Arc::new(Mutex::new(task));
         let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -90,19 +89,19 @@ impl Tasks {
 
     fn run(&self, number: i64, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort> {
         let waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner).tasks.remove(&number);
-        let task = waiting.ok_or_else(|| Abort::Internal(format!("there is no task {number}")))?;
-        // Nobody else has it now; a task that panicked is not run again.
+        let task = waiting.ok_or_else(|| Abort::Internal(format!("unknown task {number}")))?;
+        // The lock is uncontended. Poisoning is harmless because a task never runs twice.
         task.lock().unwrap_or_else(PoisonError::into_inner).run(stores)
     }
 }
 
 impl Ticket<'_> {
-    /// What to call the procedures with.
+    /// Returns the number to pass to the task procedures.
     pub fn number(&self) -> i64 {
         self.number
     }
 
-    /// For whoever wants to drop it elsewhere.
+    /// Returns a reference to the task, so that it can be dropped on another thread.
     pub fn task(&self) -> Arc<Mutex<dyn Task>> {
         self.task.clone()
     }
@@ -110,24 +109,24 @@ impl Ticket<'_> {
 
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
-        // A call that was refused at the door has left it there.
+        // The task is still registered if admission control rejected the call.
         self.tasks.0.lock().unwrap_or_else(PoisonError::into_inner).tasks.remove(&self.number);
     }
 }
 
-/// The procedures for the tasks left there.
+/// Returns the system procedures that run `tasks`.
 pub fn procedures(tasks: &Arc<Tasks>) -> [Procedure; 5] {
     fn in_partition<C: SystemCall<Answer = Vec<i64>> + 'static>(
         tasks: Arc<Tasks>,
         number: fn(C) -> i64,
     ) -> Procedure {
-        Procedure::own(move |tx: &mut Tx<'_>, call| tasks.run(number(call), &mut [tx.store_mut()]))
+        Procedure::system(move |tx: &mut Tx<'_>, call| tasks.run(number(call), &mut [tx.store_mut()]))
     }
     fn everywhere<C: SystemCall<Answer = Vec<i64>> + 'static>(
         tasks: Arc<Tasks>,
         number: fn(C) -> i64,
     ) -> Procedure {
-        Procedure::own_everywhere(move |tx: &mut MultiTx<'_>, call| tasks.run(number(call), tx.stores()))
+        Procedure::system_multi(move |tx: &mut MultiTx<'_>, call| tasks.run(number(call), tx.stores()))
     }
     [
         in_partition(tasks.clone(), |ReadTaskInPartition { number }| number).read_only().bounded(),
@@ -135,6 +134,6 @@ pub fn procedures(tasks: &Arc<Tasks>) -> [Procedure; 5] {
         in_partition(tasks.clone(), |RunTaskInPartition { number }| number),
         everywhere(tasks.clone(), |RunTaskEverywhere { number }| number),
         // Schema changes that need space are rejected when they are planned.
-        everywhere(tasks.clone(), |RunShortTaskEverywhere { number }| number).bounded().that_frees(),
+        everywhere(tasks.clone(), |RunShortTaskEverywhere { number }| number).bounded().freeing_space(),
     ]
 }

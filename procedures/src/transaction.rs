@@ -1,4 +1,4 @@
-//! What a procedure's code sees: one partition's tables and the transaction's own time and chance.
+//! Transaction handles, which give a procedure its tables, timestamp and deterministic random numbers.
 
 use crate::{
     abort::Abort,
@@ -7,45 +7,46 @@ use crate::{
 use tollgate_schema::{catalog::TableId, ring::Ring, value::Value};
 use tollgate_storage::{Store, WriteError, typed::Access};
 
-/// What a procedure decided that judges a risk, next to its reply: for counters, and for whoever explains it.
+/// A risk decision that a procedure reports in addition to its result, for metrics and explanations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Decision {
     pub outcome: Outcome,
-    /// How risky it looked, from 0 to [`SCORE_MAX`].
+    /// The risk score, from 0 to [`SCORE_MAX`].
     pub score: u16,
-    /// Bit n: rule n of the procedure hit.
+    /// A bit mask in which bit `n` is set if rule `n` matched.
     pub hits: u32,
 }
 
 impl From<Outcome> for Decision {
-    /// No rule hit.
+    /// Creates a decision with no matching rules.
     fn from(outcome: Outcome) -> Decision {
         Decision { outcome, ..Decision::default() }
     }
 }
 
-/// The score of what is certainly bad.
+/// The highest risk score.
 pub const SCORE_MAX: u16 = 1000;
 
-/// Rules that a decision tells apart.
+/// The number of rules that [`Decision::hits`] can represent.
 pub const RULES_MAX: usize = u32::BITS as usize;
 
+/// The category of a decision.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Outcome {
-    /// The procedure decides nothing.
+    /// The procedure made no decision.
     #[default]
     None,
     Accept,
-    /// Somebody has to look at it.
+    /// The event needs manual review.
     Review,
-    /// It can't be done: a balance is too low, something has expired.
+    /// The event failed a business check, such as balance or expiration.
     Reject,
-    /// It could be done, but looks like fraud.
+    /// The event is suspected fraud.
     Block,
 }
 
 impl Outcome {
-    /// In the order of their numbers.
+    /// All outcomes, in discriminant order.
     pub const ALL: [Outcome; 5] =
         [Outcome::None, Outcome::Accept, Outcome::Review, Outcome::Reject, Outcome::Block];
 }
@@ -77,48 +78,53 @@ pub struct Tx<'a> {
     seed: u64,
     pub decision: Decision,
     interrupt: &'a Interrupt,
-    /// For that.
+    /// The number that identifies this transaction to `interrupt`.
     number: u64,
-    /// The rules that its procedure asks.
+    /// The rules that the procedure evaluates.
     policy: Option<&'a dyn RuleEvaluator>,
 }
 
 impl<'a> Tx<'a> {
-    /// `tables`: the store's number of each table of the procedure's schema; `now_us`: the transaction's
-    /// time, strictly increasing in a partition; `seed`: its source of chance.
+    /// Creates a transaction.
+    ///
+    /// `tables` holds the store's ID for each table of the procedure's schema. `now_us` must be strictly
+    /// increasing within a partition. `seed` initializes [`Tx::random`].
     pub fn new(store: &'a mut Store, tables: &'a [TableId], now_us: i64, seed: u64) -> Tx<'a> {
         let (decision, interrupt, number) = (Decision::default(), &NEVER, u64::MAX);
         Tx { store, tables, now_us, seed, decision, interrupt, number, policy: None }
     }
 
-    /// Gives it the chance of that partition. Others have transactions at the same time, and so of the same
-    /// seed; the number goes into the highest bits, which no time before the year 2500 has.
+    /// Mixes the partition number into the random seed.
+    ///
+    /// Seeds are timestamps, so simultaneous transactions in different partitions would otherwise share one.
+    /// The number goes into the high bits, which timestamps do not use before the year 2500.
     pub fn in_partition(self, partition: usize) -> Tx<'a> {
         Tx { seed: self.seed ^ (partition as u64).reverse_bits(), ..self }
     }
 
-    /// Ends when that says so of this number.
+    /// Makes the transaction cancelable through `interrupt` under the given number.
     pub fn interrupted_by(self, interrupt: &'a Interrupt, number: u64) -> Tx<'a> {
         Tx { interrupt, number, ..self }
     }
 
-    /// Lets its procedure ask these rules.
-    pub fn asking(self, policy: Option<&'a dyn RuleEvaluator>) -> Tx<'a> {
+    /// Attaches the rules that [`Tx::policy`] returns.
+    pub fn with_policy(self, policy: Option<&'a dyn RuleEvaluator>) -> Tx<'a> {
         Tx { policy, ..self }
     }
 
-    /// The rules that users brought for the procedure, if they did.
+    /// Returns the rules deployed for this procedure, if any.
     pub fn policy(&self) -> Option<&'a dyn RuleEvaluator> {
         self.policy
     }
 
-    /// The transaction's time, microseconds since 1970-01-01 UTC: the only clock a procedure has.
+    /// Returns the transaction's timestamp in microseconds since the Unix epoch. Procedures must not use any
+    /// other clock.
     pub fn now_us(&self) -> i64 {
         self.interrupt.check(self.number);
         self.now_us
     }
 
-    /// The next pseudo-random number of this transaction (splitmix64): the same for the same seed.
+    /// Returns the next deterministic pseudo-random number (SplitMix64).
     pub fn random(&mut self) -> u64 {
         self.seed = self.seed.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut z = self.seed;
@@ -127,11 +133,12 @@ impl<'a> Tx<'a> {
         z ^ (z >> 31)
     }
 
+    /// Returns a handle for cancellation checks.
     pub fn checkpoint(&self) -> Checkpoint<'a> {
         Checkpoint(self.interrupt, self.number)
     }
 
-    /// Says what was decided.
+    /// Records the transaction's decision.
     pub fn decided(&mut self, decision: impl Into<Decision>) {
         self.decision = decision.into();
     }
@@ -165,9 +172,9 @@ impl Access for Tx<'_> {
     }
 }
 
-/// A transaction over all partitions of the node.
+/// A multi-partition transaction.
 pub struct MultiTx<'a> {
-    /// In the order of partition numbers.
+    /// The stores, indexed by partition.
     stores: Vec<&'a mut Store>,
     ring: &'a Ring,
     tables: &'a [TableId],
@@ -179,6 +186,7 @@ pub struct MultiTx<'a> {
 }
 
 impl<'a> MultiTx<'a> {
+    /// Creates a transaction over `stores`, which must not be empty. See [`Tx::new`].
     pub fn new(
         stores: Vec<&'a mut Store>,
         ring: &'a Ring,
@@ -191,12 +199,12 @@ impl<'a> MultiTx<'a> {
         MultiTx { stores, ring, tables, now_us, seed, decision, interrupt: &NEVER, number: u64::MAX }
     }
 
-    /// As [`Tx::interrupted_by`].
+    /// Makes the transaction cancelable. See [`Tx::interrupted_by`].
     pub fn interrupted_by(self, interrupt: &'a Interrupt, number: u64) -> MultiTx<'a> {
         MultiTx { interrupt, number, ..self }
     }
 
-    /// What a policy has decided in it.
+    /// Returns the recorded decision.
     pub fn decision(&self) -> Decision {
         self.decision
     }
@@ -210,7 +218,7 @@ impl<'a> MultiTx<'a> {
         self.now_us
     }
 
-    /// The ring that says which partition a key belongs to.
+    /// Returns the hash ring that maps keys to partitions.
     pub fn ring(&self) -> &'a Ring {
         self.ring
     }
@@ -219,29 +227,36 @@ impl<'a> MultiTx<'a> {
         Checkpoint(self.interrupt, self.number)
     }
 
-    /// The tables of all partitions.
+    /// Returns the stores of all partitions.
     pub fn stores(&mut self) -> &mut [&'a mut Store] {
         &mut self.stores
     }
 
-    /// One partition's tables.
+    /// Returns a handle to one partition.
     pub fn partition(&mut self, partition: usize) -> Tx<'_> {
         let tx = Tx::new(self.stores[partition], self.tables, self.now_us, self.seed).in_partition(partition);
         tx.interrupted_by(self.interrupt, self.number)
     }
 
-    /// The tables of the partition that the rows with this partitioning key belong to.
+    /// Returns a handle to the partition that owns `key`.
     ///
     /// # Panics
-    /// If no row can have such a key: it is NULL, or neither an integer nor a text nor binary.
+    ///
+    /// Panics if `key` is not an integer, string or binary value.
     pub fn partition_of(&mut self, key: impl Into<Value>) -> Tx<'_> {
-        let partition =
-            self.ring.partition_of_value(&key.into()).expect("a key is an integer, text or binary");
+        let partition = self
+            .ring
+            .partition_of_value(&key.into())
+            .expect("a partitioning key must be an integer, string or binary value");
         self.partition(usize::from(partition))
     }
 
-    /// The same change in every partition: how a replicated table is written. The first error ends it, and
-    /// with it the whole transaction.
+    /// Applies `change` to every partition and returns the last result. Use this to write to a replicated
+    /// table.
+    ///
+    /// # Errors
+    ///
+    /// Stops at the first error, which aborts the transaction.
     pub fn everywhere<R>(
         &mut self,
         mut change: impl FnMut(&mut Tx<'_>) -> Result<R, WriteError>,

@@ -1,5 +1,7 @@
-//! What a DDL text declares, once it is checked: the names, types and keys everything else goes by.
-//! Knows nothing of SQL text (that is `ddl`) and nothing of rows' contents.
+//! The catalog: validated definitions of tables, streams, views, topics, procedures and other objects.
+//!
+//! The `ddl` module builds a catalog from SQL text. Definitions refer to tables by ID and to columns by
+//! index.
 
 use std::cmp::Ordering;
 
@@ -11,16 +13,16 @@ use crate::{
     value::Value,
 };
 
-/// Position of a table, stream or view in [`Catalog::tables`]: one numbering for the three.
+/// An index into [`Catalog::tables`]. Tables, streams and materialized views share one ID space.
 pub type TableId = u16;
 
-/// What the names of the server's own tables begin with.
+/// The name prefix of system tables.
 pub const INTERNAL_PREFIX: &str = "TOLLGATE_";
 
-/// What the tables are called that stand where others were dropped.
+/// The name prefix of the placeholders that replace dropped tables.
 const DROPPED_PREFIX: &str = "TOLLGATE_DROPPED_";
 
-/// Everything declared, in the order of declaration.
+/// All objects in a database, in declaration order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Catalog {
     pub tables: Vec<TableDef>,
@@ -32,50 +34,53 @@ pub struct Catalog {
     pub roles: Vec<RoleDef>,
 }
 
-/// A view that is not stored: its query runs whenever it is read. It shares its name with no table, and no
-/// chain of such views is a circle.
+/// A non-materialized view, whose query runs on every read. Query views share a namespace with tables and
+/// cannot form reference cycles.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueryView {
-    /// Upper case.
+    /// The name, in upper case.
     pub name: String,
-    /// Upper case. Empty: the query names them.
+    /// The column names, in upper case. If empty, the names come from the query.
     pub columns: Vec<String>,
-    /// The SELECT, as it was written.
+    /// The original text of the SELECT statement.
     pub sql: String,
 }
 
-/// `CREATE ROLE`.
+/// A role declared with `CREATE ROLE`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RoleDef {
-    /// Lower case.
+    /// The name, in lower case.
     pub name: String,
-    /// Upper case, in the order of the alphabet. Which there are is not known here.
+    /// The permission names, sorted and in upper case. This crate does not validate them.
     pub permissions: Vec<String>,
 }
 
+/// The definition of a table, stream or materialized view.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TableDef {
-    /// Upper case, as VoltDB folds names. Looked up without regard to case.
+    /// The name, folded to upper case as in VoltDB. Lookups are case-insensitive.
     pub name: String,
     pub columns: Vec<ColumnDef>,
     pub layout: Layout,
     pub kind: TableKind,
-    /// `None`: replicated (a table) or unpartitioned (a stream).
+    /// The index of the partition column, or `None` for a replicated table or an unpartitioned stream.
     pub partition_column: Option<usize>,
     pub primary_key: Option<KeyDef>,
     /// Unique constraints other than the primary key.
     pub uniques: Vec<KeyDef>,
     pub indexes: Vec<IndexDef>,
-    /// In the order of their names.
+    /// Expression indexes and partial indexes, sorted by name.
     pub expression_indexes: Vec<ExpressionIndex>,
     pub ttl: Option<Ttl>,
 }
 
+/// The kind of relation that a [`TableDef`] describes.
 #[derive(Clone, Debug, PartialEq)]
 pub enum TableKind {
-    /// How its rows are kept is [`TableOrganization`].
+    /// An ordinary table.
     Table(TableOrganization),
-    /// Insert-only, numbered by offset. `key`: columns of the message key. `topic`: where it is published.
+    /// An append-only stream whose rows are numbered by offset. `key` lists the columns of the message key,
+    /// and `topic` names the topic to publish to.
     Stream {
         key: Vec<usize>,
         topic: Option<String>,
@@ -95,40 +100,43 @@ pub enum TableOrganization {
     Heap,
 }
 
+/// The definition of a column.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ColumnDef {
-    /// Upper case.
+    /// The name, in upper case.
     pub name: String,
     pub column_type: Type,
     pub nullable: bool,
-    /// `Value::Null` when none was given.
+    /// The default value, or `Value::Null` if none is declared.
     pub default: Value,
-    /// DEFAULT NOW / CURRENT_TIMESTAMP: the transaction's time.
+    /// Whether the default is the transaction time (`DEFAULT NOW` or `DEFAULT CURRENT_TIMESTAMP`).
     pub default_now: bool,
-    /// Kept for the procedures alone: not among the columns that clients insert, list or select by `*`.
-    /// Hidden columns are the last ones, of fixed width, and have a default or may be NULL.
+    /// Whether the column is reserved for procedures and omitted from client inserts, listings and `SELECT
+    /// *`. Hidden columns come last, are fixed-width, and are nullable or have a default.
     pub hidden: bool,
-    /// Declared `PERSONAL`: see [`crate::mask`].
+    /// Whether the column is declared `PERSONAL`. See [`crate::mask`].
     pub personal: bool,
-    /// 0: the column came with its table. Those added to a table later count from 1: in a row they lie behind
-    /// all that were there before, wherever they stand among the columns.
+    /// The order in which `ALTER TABLE` added the column, starting at 1, or 0 for an original column. An
+    /// added column is stored after all older columns, regardless of its logical position.
     pub added: u16,
 }
 
 impl ColumnDef {
-    /// Whether the DDL says what the column holds when nobody gives a value.
+    /// Returns whether the column has a default other than NULL.
     pub fn has_default(&self) -> bool {
         self.default_now || self.default != Value::Null
     }
 }
 
+/// A primary key or unique constraint.
 #[derive(Clone, Debug, PartialEq)]
 pub struct KeyDef {
-    /// Upper case; generated when the DDL gives none.
+    /// The constraint name, in upper case. Generated if the DDL does not specify one.
     pub name: String,
     pub columns: Vec<usize>,
 }
 
+/// An index on plain columns.
 #[derive(Clone, Debug, PartialEq)]
 pub struct IndexDef {
     pub name: String,
@@ -136,17 +144,19 @@ pub struct IndexDef {
     pub unique: bool,
 }
 
-/// An index on expressions, or of the rows for which a condition holds. It finds no rows; if it begins with
-/// columns, [`TableDef::indexes`] has an index of its name on those, of all rows and not unique.
+/// An expression index or partial index. It can enforce uniqueness but is not used for lookups.
+///
+/// If its key starts with plain columns, [`TableDef::indexes`] also contains a non-unique index of the same
+/// name on those columns, covering all rows.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ExpressionIndex {
     pub name: String,
-    /// What the DDL has behind the table's name.
+    /// The DDL text that follows the table name.
     pub text: String,
     pub unique: Option<UniqueExpressions>,
 }
 
-/// No two rows for which the filter holds have the same values of the parts.
+/// A constraint that the values of `parts` are unique among the rows that match `filter`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct UniqueExpressions {
     pub parts: Vec<Expression>,
@@ -154,7 +164,7 @@ pub struct UniqueExpressions {
 }
 
 impl ExpressionIndex {
-    /// The parts of a unique one that are columns.
+    /// Returns the key parts that are plain columns, or an empty list if the index is not unique.
     pub fn unique_columns(&self) -> Vec<usize> {
         let parts = self.unique.iter().flat_map(|unique| &unique.parts);
         parts
@@ -168,36 +178,37 @@ impl ExpressionIndex {
 pub struct Ttl {
     pub period_us: i64,
     pub column: usize,
-    /// What the column counts since 1970: microseconds if it is a TIMESTAMP, the clause's unit if an integer.
+    /// The column's unit in microseconds: 1 for a TIMESTAMP, or the TTL clause's unit for an integer. Values
+    /// count from the Unix epoch.
     pub unit_us: i64,
-    /// Rows deleted in one go, per partition.
+    /// The maximum number of rows deleted per batch in each partition.
     pub batch_size: u32,
-    /// Goes per second. At [`Ttl::DEFAULT_PACE`] a table that is behind has more.
+    /// The number of batches per second. With [`Ttl::DEFAULT_PACE`], a table with a backlog may exceed it.
     pub max_frequency: u32,
 }
 
 impl Ttl {
-    /// `batch_size` and `max_frequency` of a clause that says neither, as in VoltDB.
+    /// The default `batch_size` and `max_frequency`, as in VoltDB.
     pub const DEFAULT_PACE: (u32, u32) = (1000, 1);
 }
 
-/// `SELECT group…, aggregate… FROM source [WHERE …] GROUP BY group…`. The view's own columns are the groups,
-/// then the aggregates, in this order.
+/// A materialized view: `SELECT group…, aggregate… FROM source [WHERE …] GROUP BY group…`. Its columns are
+/// the groups followed by the aggregates.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ViewDef {
     pub source: TableId,
-    /// What is computed of each of the source's rows. Where the groups, the aggregates and the filter name a
-    /// column, these follow the source's own columns.
+    /// Expressions evaluated for each source row. Groups, aggregates and the filter refer to them as extra
+    /// columns, numbered after the source's columns.
     pub computed: Vec<Computed>,
     pub groups: Vec<GroupExpr>,
     pub aggregates: Vec<Aggregate>,
     pub filter: Vec<Comparison>,
 }
 
-/// A value that a view computes of a row.
+/// A value that a view computes from each source row.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Computed {
-    /// Over the source's own columns.
+    /// An expression over the source's columns. It cannot refer to other computed values.
     pub expression: Expression,
     pub column_type: Type,
     pub nullable: bool,
@@ -212,7 +223,8 @@ pub enum GroupExpr {
         unit: TimeUnit,
         column: usize,
     },
-    /// `TIME_WINDOW(unit, count, column [, START | END])`, aligned to the epoch, weeks to Monday.
+    /// `TIME_WINDOW(unit, count, column [, START | END])`. Windows are aligned to the Unix epoch, except that
+    /// weeks start on Monday.
     TimeWindow {
         unit: TimeUnit,
         count: u32,
@@ -221,6 +233,7 @@ pub enum GroupExpr {
     },
 }
 
+/// A unit accepted by SQL date and time functions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimeUnit {
     Microsecond,
@@ -235,7 +248,7 @@ pub enum TimeUnit {
     Year,
 }
 
-/// An aggregate over a group's rows; the column is the source's.
+/// An aggregate over a group's rows. The field is a column index in the source table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Aggregate {
     CountAll,
@@ -246,7 +259,7 @@ pub enum Aggregate {
     Max(usize),
 }
 
-/// `column op literal`; all of a filter's comparisons must hold.
+/// A `column op literal` predicate. A row passes a filter if all of its comparisons are true.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Comparison {
     pub column: usize,
@@ -266,10 +279,10 @@ pub enum CompareOp {
     IsNotNull,
 }
 
-/// `CREATE TOPIC`, in either of VoltDB's dialects.
+/// A topic declared with either of VoltDB's `CREATE TOPIC` syntaxes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopicDef {
-    /// As written: topic names keep their case.
+    /// The name, with its original case.
     pub name: String,
     pub source: TopicSource,
     pub profile: Option<String>,
@@ -277,9 +290,10 @@ pub struct TopicDef {
     pub properties: Vec<(String, String)>,
 }
 
+/// The stream, procedure or opaque log that backs a topic.
 #[derive(Clone, Debug, PartialEq)]
 pub enum TopicSource {
-    /// `USING STREAM`: the stream of the topic's own name.
+    /// `USING STREAM`: publishes the stream that has the same name as the topic.
     Stream(String),
     /// `EXECUTE PROCEDURE p`.
     Procedure(String),
@@ -288,7 +302,7 @@ pub enum TopicSource {
     },
 }
 
-/// `CREATE [DIRECTED] PROCEDURE`: what the DDL says of a procedure whose code is registered elsewhere.
+/// A `CREATE [DIRECTED] PROCEDURE` declaration. Compiled procedure code is registered separately.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ProcedureDecl {
     pub name: String,
@@ -298,12 +312,12 @@ pub struct ProcedureDecl {
     pub allow: Vec<String>,
     /// `FROM CLASS x`.
     pub class: Option<String>,
-    /// `AS sql`: the text.
+    /// The SQL text that follows `AS`.
     pub sql: Option<String>,
 }
 
 impl ProcedureDecl {
-    /// Its SQL without BEGIN and END around it.
+    /// Returns the SQL body without any enclosing `BEGIN` and `END`.
     pub fn statements(&self) -> Option<&str> {
         let text = self.sql.as_deref()?;
         let (first, rest) = text.split_at_checked("BEGIN".len()).unwrap_or_default();
@@ -315,22 +329,23 @@ impl ProcedureDecl {
     }
 }
 
-/// `CREATE PACK`: rules that users bring, as the files they wrote. What is in them is not known here.
+/// A rule pack declared with `CREATE PACK`. This crate stores the source files without parsing them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PackDef {
-    /// As written.
+    /// The name, with its original case.
     pub name: String,
-    /// Names and texts, in the order of the names.
+    /// `(file name, contents)` pairs, sorted by name.
     pub files: Vec<(String, String)>,
 }
 
 impl PackDef {
-    /// The text of the file of that name.
+    /// Returns the contents of the named file.
     pub fn text(&self, file: &str) -> Option<&str> {
         self.files.iter().find(|(name, _)| name == file).map(|(_, text)| text.as_str())
     }
 }
 
+/// A procedure's `PARTITION ON` clause. `parameter` is the zero-based index of the routing parameter.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PartitionClause {
     pub table: TableId,
@@ -339,7 +354,7 @@ pub struct PartitionClause {
 }
 
 impl CompareOp {
-    /// Whether two values that are not NULL compare so.
+    /// Returns the operator's result for two non-NULL values with the given ordering.
     pub fn holds(self, ordering: Ordering) -> bool {
         match self {
             CompareOp::Equal => ordering.is_eq(),
@@ -355,7 +370,7 @@ impl CompareOp {
 }
 
 impl ViewDef {
-    /// The type of a column that the view goes by, and whether it may be NULL: the source's, or computed.
+    /// Returns the type and nullability of a source column or computed column.
     pub fn column(&self, source: &TableDef, column: usize) -> (Type, bool) {
         match column.checked_sub(source.columns.len()) {
             None => (source.columns[column].column_type, source.columns[column].nullable),
@@ -365,17 +380,17 @@ impl ViewDef {
 }
 
 impl Catalog {
-    /// The table, stream or view of that name, in any case.
+    /// Looks up a table, stream or materialized view by name, ignoring case.
     pub fn find(&self, name: &str) -> Option<TableId> {
         self.tables.iter().position(|t| t.name.eq_ignore_ascii_case(name)).map(|i| i as TableId)
     }
 
-    /// The topic of that name, in any case.
+    /// Looks up a topic by name, ignoring case.
     pub fn topic(&self, name: &str) -> Option<&TopicDef> {
         self.topics.iter().find(|topic| topic.name.eq_ignore_ascii_case(name))
     }
 
-    /// The view of that name that is not stored, in any case.
+    /// Looks up a non-materialized view by name, ignoring case.
     pub fn query_view(&self, name: &str) -> Option<&QueryView> {
         self.query_views.iter().find(|view| view.name.eq_ignore_ascii_case(name))
     }
@@ -384,8 +399,8 @@ impl Catalog {
         &self.tables[id as usize]
     }
 
-    /// Whether every partition has the same rows of it: a table without a partitioning column, or a view of
-    /// one.
+    /// Returns whether every partition holds the same rows. This is true for user tables without a partition
+    /// column and for views on them.
     pub fn is_replicated(&self, id: TableId) -> bool {
         let table = self.table(id);
         match &table.kind {
@@ -395,8 +410,10 @@ impl Catalog {
         }
     }
 
-    /// Whether it is a view whose rows may be deleted. Its source is a stream, for nothing else ever takes a
-    /// group away then. Each group is in one partition, and is no more than its row.
+    /// Returns whether `id` is a view that supports `DELETE`.
+    ///
+    /// The source must be a stream, because its rows are never subtracted from a group. Each group must also
+    /// be in a single partition and have no state outside its row, which excludes `COUNT(DISTINCT)`.
     pub fn has_deletable_groups(&self, id: TableId) -> bool {
         let table = self.table(id);
         let TableKind::View(view) = &table.kind else { return false };
@@ -405,14 +422,14 @@ impl Catalog {
             && !view.aggregates.iter().any(|aggregate| matches!(aggregate, Aggregate::CountDistinct(_)))
     }
 
-    /// The streams that clients know.
+    /// Returns all streams except system streams.
     pub fn streams(&self) -> impl Iterator<Item = &TableDef> {
-        self.tables.iter().filter(|table| table.is_clients_stream())
+        self.tables.iter().filter(|table| table.is_user_stream())
     }
 }
 
 impl TableDef {
-    /// What stands in the place of a table that was dropped, so that those behind it keep their numbers.
+    /// Creates the placeholder for a dropped table, which keeps the IDs of later tables stable.
     pub fn dropped(id: TableId) -> TableDef {
         let column = ColumnDef {
             name: "GONE".to_owned(),
@@ -438,46 +455,47 @@ impl TableDef {
         }
     }
 
-    /// Whether an index on expressions, or of some rows, keeps rows apart.
+    /// Returns whether the table has a unique expression index or unique partial index.
     pub fn has_unique_expressions(&self) -> bool {
         self.expression_indexes.iter().any(|index| index.unique.is_some())
     }
 
-    /// Whether it only stands where a table was.
+    /// Returns whether this is a placeholder for a dropped table.
     pub fn is_dropped(&self) -> bool {
         self.name.starts_with(DROPPED_PREFIX)
     }
 
-    /// The columns that clients know: all but the hidden ones, which are the last.
+    /// Returns the columns that are not hidden.
     pub fn visible(&self) -> &[ColumnDef] {
         let count = self.columns.iter().take_while(|column| !column.hidden).count();
         &self.columns[..count]
     }
 
-    /// How many values a caller gives at least for a new row who lists them in order: who knows the table as
-    /// it was before columns were added leaves those out that may be.
+    /// Returns the minimum number of values in a positional insert. Trailing columns added by `ALTER TABLE`
+    /// are optional if they are nullable or have a default, so that existing clients keep working.
     pub fn values_min(&self) -> usize {
         let visible = self.visible();
-        let is_left_out = |column: &&ColumnDef| column.added > 0 && (column.nullable || column.has_default());
-        visible.len() - visible.iter().rev().take_while(is_left_out).count()
+        let is_optional = |column: &&ColumnDef| column.added > 0 && (column.nullable || column.has_default());
+        visible.len() - visible.iter().rev().take_while(is_optional).count()
     }
 
-    /// The column of that name, in any case.
+    /// Returns the index of the named column, ignoring case.
     pub fn column(&self, name: &str) -> Option<usize> {
         self.columns.iter().position(|c| c.name.eq_ignore_ascii_case(name))
     }
 
-    /// Whether it is the server's own: not told to clients, not theirs to write.
+    /// Returns whether this is a system table, which clients cannot list or modify.
     pub fn is_internal(&self) -> bool {
         self.name.starts_with(INTERNAL_PREFIX)
     }
 
-    /// Whether a column is declared personal. A view declares none; its [`Mask`](crate::mask::Mask) knows.
+    /// Returns whether any column is declared `PERSONAL`. Always `false` for a view; use
+    /// [`Mask`](crate::mask::Mask) to find the personal columns of a view.
     pub fn has_personal(&self) -> bool {
         self.columns.iter().any(|column| column.personal)
     }
 
-    /// What it is, in a message.
+    /// Returns "table", "stream" or "view", for use in messages.
     pub fn kind_word(&self) -> &'static str {
         match self.kind {
             TableKind::Table(_) => "table",
@@ -490,8 +508,8 @@ impl TableDef {
         matches!(self.kind, TableKind::Stream { .. })
     }
 
-    /// Whether it is a stream that clients know, and not the audit trail.
-    pub fn is_clients_stream(&self) -> bool {
+    /// Returns whether this is a user-defined stream, as opposed to the audit log.
+    pub fn is_user_stream(&self) -> bool {
         self.is_stream() && !self.is_internal()
     }
 

@@ -1,5 +1,6 @@
-//! What a view computes of a row: checked expressions and their values. An expression has a value or an error
-//! for every row, the same one everywhere. Knows nothing of SQL text, of views and of how rows are kept.
+//! Type-checked expressions for materialized views and unique indexes.
+//!
+//! Evaluation is deterministic: a given row produces the same value or error on every node.
 
 mod calendar;
 mod cost;
@@ -17,10 +18,10 @@ use crate::{
     value::{ArithmeticOp, Value},
 };
 
-/// Names are positions, types agree.
+/// A type-checked scalar expression whose column names are resolved to indexes.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Expression {
-    /// Of the row.
+    /// A column of the input row.
     Column(usize),
     Literal(Value),
     Negate(Box<Expression>),
@@ -33,7 +34,7 @@ pub enum Expression {
         function: Function,
         arguments: Vec<Expression>,
     },
-    /// The first branch whose condition holds.
+    /// The value of the first branch whose condition is true.
     Case {
         branches: Vec<(Condition, Expression)>,
         otherwise: Option<Box<Expression>>,
@@ -44,7 +45,7 @@ pub enum Expression {
     },
 }
 
-/// What is true, false, or unknown for a NULL.
+/// A boolean expression in SQL's three-valued logic.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Condition {
     Compare { op: CompareOp, left: Expression, right: Expression },
@@ -54,13 +55,14 @@ pub enum Condition {
     Or(Vec<Condition>),
 }
 
+/// A scalar function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Function {
     Abs,
     /// The first argument that is not NULL.
     Coalesce,
-    /// `DECODE(value, search, result, … [, default])`: the result behind the first search that equals the
-    /// value. A NULL equals a NULL here.
+    /// `DECODE(value, search, result, … [, default])`: the result paired with the first search that equals
+    /// the value. Two NULLs are considered equal.
     Decode,
     /// The start of the calendar unit, UTC.
     Truncate(TimeUnit),
@@ -72,13 +74,13 @@ pub enum Function {
     Extract(DatePart),
     /// Whole seconds, milliseconds or microseconds since 1970.
     SinceEpoch(TimeUnit),
-    /// The other way round.
+    /// The inverse of `SinceEpoch`.
     ToTimestamp(TimeUnit),
-    /// `DATEADD(unit, count, time)`. A day that the new month does not have becomes its last one.
+    /// `DATEADD(unit, count, time)`. The day is clamped to the length of the target month.
     DateAdd(TimeUnit),
     Upper,
     Lower,
     Concat,
-    /// `SUBSTRING(text, first [, count])`, in characters that count from 1.
+    /// `SUBSTRING(text, first [, count])`. Characters are numbered from 1.
     Substring,
 }

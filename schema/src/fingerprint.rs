@@ -1,5 +1,5 @@
-//! Tells whether the positions in blocks and snapshots mean what this binary means by them: one number of a
-//! catalogue (`docs/internals/storage-format.md`, "Fingerprint of a catalogue"). Pure.
+//! Catalog fingerprints, which detect whether stored blocks and snapshots were written with a given row
+//! layout. See `docs/internals/storage-format.md`.
 
 use crate::{
     catalog::{Catalog, TableDef, TableKind, TableOrganization},
@@ -8,22 +8,23 @@ use crate::{
 };
 use std::{fmt::Write as _, sync::Arc};
 
-/// The same for two catalogues exactly if a row of the one is that row of the other: the same tables in the
-/// same places, with the same columns, primary keys and organisation. Indexes, defaults, TTLs, topics and
-/// procedures may differ.
+/// Returns a checksum of the parts of a catalog that determine how stored rows are interpreted.
+///
+/// It covers table order, columns, primary keys and storage organization. It ignores indexes, defaults, TTLs,
+/// topics and procedures.
 pub fn fingerprint(catalog: &Catalog) -> u32 {
-    let mut bare = Catalog { tables: catalog.tables.clone(), ..Catalog::default() };
-    bare.tables.iter_mut().for_each(strip);
-    let mut text = ddl::render(&bare);
+    let mut stripped = Catalog { tables: catalog.tables.clone(), ..Catalog::default() };
+    stripped.tables.iter_mut().for_each(strip);
+    let mut text = ddl::render(&stripped);
     for table in &catalog.tables {
-        // An index can decide it, and those are not in the text.
-        writeln!(text, "{}", organisation(table)).expect("a String takes all that is written to it");
+        // The organization can depend on an index, and the rendered DDL omits indexes.
+        writeln!(text, "{}", organization(table)).expect("writing to a String cannot fail");
     }
     crc32c::crc32c(text.as_bytes())
 }
 
-/// How the rows of a table lie together.
-fn organisation(table: &TableDef) -> String {
+/// Describes a table's storage organization. These strings are hashed, so they must not change.
+fn organization(table: &TableDef) -> String {
     match table.kind {
         TableKind::Table(TableOrganization::Keyed) => "keyed".to_string(),
         TableKind::Table(TableOrganization::History { key, time }) => format!("history {key} {time}"),
@@ -33,8 +34,7 @@ fn organisation(table: &TableDef) -> String {
     }
 }
 
-/// Catalogues that data may have been written under which does not carry its own: that of a server's first
-/// versions. Their fingerprint in the data says which it was.
+/// Candidate catalogs for data written by early versions, which stored a fingerprint but no catalog.
 #[derive(Debug, Default)]
 pub struct LegacyCatalogs(Vec<Arc<Catalog>>);
 
@@ -43,8 +43,8 @@ impl LegacyCatalogs {
         LegacyCatalogs(catalogs.into_iter().collect())
     }
 
-    /// The catalogue with that fingerprint: one of them, or one that another continues with more tables, as
-    /// schemas could grow then.
+    /// Returns the candidate with the given fingerprint. Also tries each prefix of a candidate's table list,
+    /// because early versions allowed tables to be appended.
     pub fn find(&self, wanted: u32) -> Option<Arc<Catalog>> {
         self.0.iter().find_map(|catalog| {
             if fingerprint(catalog) == wanted {
@@ -58,7 +58,7 @@ impl LegacyCatalogs {
     }
 }
 
-/// Takes out what does not say where a value of a row is.
+/// Removes the properties that do not affect the row layout.
 fn strip(table: &mut TableDef) {
     table.indexes.clear();
     table.expression_indexes.clear();
@@ -82,14 +82,14 @@ fn strip(table: &mut TableDef) {
 mod tests {
     use super::*;
 
-    fn of(ddl: &str) -> u32 {
+    fn fingerprint_of(ddl: &str) -> u32 {
         fingerprint(&ddl::parse(ddl).expect("a schema"))
     }
 
     const TABLE: &str = "CREATE TABLE t (a INTEGER NOT NULL, b TIMESTAMP NOT NULL, PRIMARY KEY (a));";
 
     #[test]
-    fn what_says_where_a_value_is_tells_catalogues_apart() {
+    fn layout_changes_affect_fingerprint() {
         let others = [
             "CREATE TABLE u (a INTEGER NOT NULL, b TIMESTAMP NOT NULL, PRIMARY KEY (a));",
             "CREATE TABLE t (a INTEGER NOT NULL, c TIMESTAMP NOT NULL, PRIMARY KEY (a));",
@@ -100,39 +100,39 @@ mod tests {
             "CREATE TABLE t (a INTEGER NOT NULL, b TIMESTAMP NOT NULL);",
             "CREATE STREAM t (a INTEGER NOT NULL, b TIMESTAMP NOT NULL);",
         ];
-        let mut all: Vec<u32> = others.into_iter().chain([TABLE]).map(of).collect();
+        let mut all: Vec<u32> = others.into_iter().chain([TABLE]).map(fingerprint_of).collect();
         all.sort_unstable();
         all.dedup();
         assert_eq!(all.len(), others.len() + 1);
     }
 
-    /// The same columns, but an index makes it a history.
+    /// An index can turn a heap table into a history table without changing its columns.
     #[test]
-    fn how_rows_lie_together_tells_catalogues_apart() {
+    fn organization_affects_fingerprint() {
         let heap = "CREATE TABLE t (a INTEGER NOT NULL, b TIMESTAMP NOT NULL);
             PARTITION TABLE t ON COLUMN a;";
-        assert_ne!(of(heap), of(&format!("{heap} CREATE INDEX i ON t (a, b);")));
-        assert_eq!(of(heap), of(&format!("{heap} CREATE INDEX i ON t (b);")));
+        assert_ne!(fingerprint_of(heap), fingerprint_of(&format!("{heap} CREATE INDEX i ON t (a, b);")));
+        assert_eq!(fingerprint_of(heap), fingerprint_of(&format!("{heap} CREATE INDEX i ON t (b);")));
     }
 
     #[test]
-    fn what_may_be_changed_is_no_part_of_it() {
+    fn ignores_defaults_indexes_and_ttl() {
         let changed = "CREATE TABLE t (a INTEGER DEFAULT 5 NOT NULL, b TIMESTAMP DEFAULT NOW NOT NULL,
                 CONSTRAINT named PRIMARY KEY (a), UNIQUE (b)) USING TTL 1 HOURS ON COLUMN b;
             CREATE INDEX i ON t (b);";
-        assert_eq!(of(TABLE), of(changed));
+        assert_eq!(fingerprint_of(TABLE), fingerprint_of(changed));
     }
 
     #[test]
-    fn the_catalogue_of_old_data_is_found() {
+    fn finds_legacy_catalog_by_fingerprint() {
         let all = format!(
             "{TABLE} CREATE STREAM s (a INTEGER); CREATE VIEW v AS SELECT a, COUNT(*) FROM t GROUP BY a;"
         );
         let known = Arc::new(ddl::parse(&all).expect("a schema"));
         let legacy = LegacyCatalogs::new([known.clone()]);
-        assert_eq!(legacy.find(of(&all)).as_ref(), Some(&known));
-        assert_eq!(legacy.find(of(TABLE)).map(|catalog| catalog.tables.len()), Some(1));
-        assert_eq!(legacy.find(of("")).map(|catalog| catalog.tables.len()), Some(0));
-        assert_eq!(legacy.find(of("CREATE TABLE t (a FLOAT)")), None);
+        assert_eq!(legacy.find(fingerprint_of(&all)).as_ref(), Some(&known));
+        assert_eq!(legacy.find(fingerprint_of(TABLE)).map(|catalog| catalog.tables.len()), Some(1));
+        assert_eq!(legacy.find(fingerprint_of("")).map(|catalog| catalog.tables.len()), Some(0));
+        assert_eq!(legacy.find(fingerprint_of("CREATE TABLE t (a FLOAT)")), None);
     }
 }

@@ -104,7 +104,7 @@ impl Token<'_> {
     }
 }
 
-/// An iterator over the tokens of a text.
+/// An iterator over the tokens of an SQL string.
 #[derive(Clone, Debug)]
 pub struct Lexer<'a> {
     text: &'a str,
@@ -252,7 +252,7 @@ pub(crate) fn upgrade_comments(mut text: &str) -> String {
     }
 }
 
-/// A detector for the semicolon that ends a statement. Those inside `CREATE … AS BEGIN … END` do not.
+/// A detector for the semicolon that ends a statement. It skips semicolons in `CREATE … AS BEGIN … END`.
 #[derive(Debug, Default)]
 pub struct StatementEnd {
     is_create: Option<bool>,
@@ -269,7 +269,7 @@ impl StatementEnd {
                 "(" => self.parentheses += 1,
                 ")" => self.parentheses = self.parentheses.saturating_sub(1),
                 ";" => self.parentheses = 0,
-                // An END in parentheses belongs to a CASE there, or to TIME_WINDOW.
+                // An END inside parentheses belongs to a nested CASE or to TIME_WINDOW.
                 _ if self.parentheses > 0 => {}
                 _ if self.blocks == 0 => self.blocks = usize::from(self.follows_as && token.is("BEGIN")),
                 _ if token.is("CASE") => self.blocks += 1,
@@ -325,7 +325,7 @@ mod tests {
     use crate::ddl;
 
     #[test]
-    fn the_shell_and_the_server_split_statements_alike() {
+    fn shell_and_server_split_statements_identically() {
         for expected in [
             &["select ';''', \";\", `;`", "select E'\\';', x'\\'", "select 2"][..],
             &["select $a$;$$;$a$, $1", "select 1 /* ; /* ; */ ; */ + -- ;\n 2"],

@@ -1,5 +1,4 @@
-//! What stands for the value of a `PERSONAL` column before those who may not see it. It never knows who they
-//! are.
+//! Masks the values of `PERSONAL` columns. Callers decide which users receive masked data.
 
 use crate::{
     catalog::{Aggregate, Catalog, ColumnDef, GroupExpr, TableDef, TableId, TableKind, TableOrganization},
@@ -9,10 +8,11 @@ use crate::{
     value::Value,
 };
 
-/// Stands for a text of any length.
+/// The replacement for a masked string of any length.
 pub const STARS: &str = "****";
 
-/// A number as long as a card's keeps its last four digits, which PCI DSS 4, 3.4.1, lets anybody see.
+/// Masks a string. A card number (13 to 19 digits) keeps its last four digits, as PCI DSS 4.0 requirement
+/// 3.4.1 permits.
 pub fn text(personal: &str) -> String {
     let is_card = (13..=19).contains(&personal.len()) && personal.bytes().all(|byte| byte.is_ascii_digit());
     format!("{STARS}{}", if is_card { &personal[personal.len() - 4..] } else { "" })
@@ -25,13 +25,14 @@ pub struct Mask {
 }
 
 impl Mask {
-    /// `None`: nothing in it is personal.
+    /// Returns the mask for a table, or `None` if it has no personal columns. A view inherits personal
+    /// columns from its source.
     pub fn of(catalog: &Catalog, table: TableId) -> Option<Mask> {
         let table = catalog.table(table);
         let mut table = (table.has_personal() || table.is_view()).then(|| table.clone())?;
         if let TableKind::View(view) = &table.kind {
             let source = catalog.table(view.source);
-            // What is computed may come from any column.
+            // A computed value may depend on any source column.
             let is_personal =
                 |at: usize| source.columns.get(at).map_or(source.has_personal(), |column| column.personal);
             let groups = view.groups.iter().map(|group| match *group {
@@ -52,24 +53,24 @@ impl Mask {
         table.has_personal().then_some(Mask { table })
     }
 
-    /// Whether the column at that position is personal.
+    /// Returns whether the column at this index is personal.
     pub fn hides(&self, column: usize) -> bool {
         self.table.columns[column].personal
     }
 
-    /// What is shown of the value at that position.
+    /// Masks `value` if the column is personal, and returns it unchanged otherwise.
     pub fn value(&self, column: usize, value: Value) -> Value {
         let column = &self.table.columns[column];
         if column.personal { substitute(column, &value) } else { value }
     }
 
-    /// What stands for the value of the column of that name. `None`: it is not personal.
+    /// Returns the masked value for the named column, or `None` if the column is not personal.
     pub fn named(&self, name: &str, value: &Value) -> Option<Value> {
         let mut personal = self.table.columns.iter().filter(|column| column.personal);
         personal.find(|column| column.name.eq_ignore_ascii_case(name)).map(|column| substitute(column, value))
     }
 
-    /// What is shown of one of the table's rows.
+    /// Returns a copy of `row` with its personal columns masked.
     pub fn row(&self, row: RowRef<'_>) -> RowBuf {
         let values = decode_row(&self.table, row).into_iter().enumerate();
         let values: Vec<Value> = values.map(|(column, value)| self.value(column, value)).collect();
@@ -79,8 +80,8 @@ impl Mask {
     }
 }
 
-/// Returns whether the order in which a full scan finds the rows may depend on a personal column, through the
-/// partitioning or the storage layout.
+/// Returns whether the row order of a full scan could reveal personal data, because a personal column
+/// determines the partitioning or the storage layout.
 pub fn has_personal_order(catalog: &Catalog, id: TableId) -> bool {
     let table = catalog.table(id);
     let is_personal = |column: &usize| table.columns[*column].personal;
@@ -96,7 +97,7 @@ pub fn has_personal_order(catalog: &Catalog, id: TableId) -> bool {
     }
 }
 
-/// It fits the column, because readers of a stream have its schema.
+/// Returns a masked value that is valid for the column, because stream consumers rely on the schema.
 fn substitute(column: &ColumnDef, value: &Value) -> Value {
     match (value, column.column_type) {
         (Value::Varchar(personal), Type::Varchar { max, .. }) => {
@@ -114,13 +115,13 @@ mod tests {
     use crate::ddl;
 
     #[test]
-    fn only_a_card_number_keeps_its_end() {
+    fn only_card_numbers_keep_last_four_digits() {
         let masks = ["4111111111111111", "6175550123", "a long name of somebody", ""].map(text);
         assert_eq!(masks, ["****1111", STARS, STARS, STARS]);
     }
 
     #[test]
-    fn a_masked_row_fits_its_table_whatever_the_type() {
+    fn masked_row_is_valid_for_every_type() {
         let types = "TINYINT SMALLINT INTEGER BIGINT FLOAT DECIMAL TIMESTAMP VARCHAR(2) VARBINARY(2)";
         for (name, null) in types.split(' ').flat_map(|name| [(name, "NULL"), (name, "NOT NULL")]) {
             let catalog =
@@ -135,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn views_inherit_and_only_set_not_personal_unmasks() {
+    fn views_inherit_masking_until_explicitly_removed() {
         let personal = |more: &str| {
             let text = format!(
                 "CREATE TABLE t (a INTEGER, b VARCHAR(9)); ALTER TABLE t ALTER COLUMN b SET PERSONAL; {more}

@@ -1,5 +1,5 @@
-//! Rows as lists of values, for whoever knows the table only at run time: ad hoc SQL, loaders, default
-//! procedures. Never knows how rows are kept.
+//! Converts between encoded rows and lists of values. Used where the table is known only at run time: ad hoc
+//! SQL, loaders and default procedures.
 
 use std::borrow::Borrow;
 
@@ -15,24 +15,30 @@ use crate::{
     },
 };
 
-/// Why values are no row of a table.
+/// An error in encoding values as a table row.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum RowError {
-    #[error("{table} has {columns} columns, {given} values were given")]
+    #[error("{table} has {columns} columns, but {given} values were given")]
     TooManyValues { table: String, columns: usize, given: usize },
-    #[error("{table}.{column} is NOT NULL")]
+    #[error("{table}.{column} must not be NULL")]
     NotNull { table: String, column: String },
     #[error("{table}.{column}: {error}")]
     Convert { table: String, column: String, error: ConvertError },
 }
 
-/// What a column holds when an INSERT does not name it. `now_us`: the transaction's time.
+/// Returns the value for a column that an INSERT omits. `now_us` is the transaction time.
 pub fn default_value(column: &ColumnDef, now_us: i64) -> Value {
     if column.default_now { Value::Timestamp(now_us) } else { column.default.clone() }
 }
 
-/// Appends a row's image to `fixed` and `tail`. The values are in the order of the columns and are converted
-/// to their types; columns beyond them get their defaults. On an error nothing is appended.
+/// Encodes a row and appends it to `fixed` and `tail`.
+///
+/// `values` are in column order and are converted to the column types. Any remaining columns get their
+/// defaults.
+///
+/// # Errors
+///
+/// Fails if there are too many values or a value is invalid for its column. Nothing is appended on error.
 pub fn encode_row(
     table: &TableDef,
     values: &[impl Borrow<Value>],
@@ -53,8 +59,8 @@ pub fn encode_row(
     })
 }
 
-/// Appends a row's image to `fixed` and `tail`; `fill` is asked for each column, by its position. On an error
-/// nothing is appended.
+/// Encodes a row by calling `fill` with the index of each column, in storage order. If `fill` fails, nothing
+/// is appended to `fixed` or `tail`.
 #[inline]
 pub fn encode_columns(
     table: &TableDef,
@@ -76,7 +82,7 @@ pub fn encode_columns(
     Ok(())
 }
 
-/// Takes the value of one column, converts it to the column's type and checks it.
+/// A writer that converts, validates and encodes the value of one column.
 #[derive(Debug)]
 pub struct ColumnWriter<'a> {
     table: &'a TableDef,
@@ -88,7 +94,7 @@ pub struct ColumnWriter<'a> {
 impl ColumnWriter<'_> {
     #[inline(always)]
     pub fn put_value(self, value: &Value) -> Result<(), RowError> {
-        // Most values come as their columns are declared.
+        // Fast path for the most common types, when no conversion is needed.
         match (value, &self.column.column_type) {
             (Value::BigInt(number), Type::BigInt) | (Value::Timestamp(number), Type::Timestamp)
                 if *number != NULL_BIGINT =>
@@ -100,42 +106,44 @@ impl ColumnWriter<'_> {
         }
     }
 
-    /// A VARCHAR takes it without a copy in between.
+    /// Writes a string. For a VARCHAR column, this avoids an intermediate copy.
     #[inline]
     pub fn put_text(self, text: &str) -> Result<(), RowError> {
         let Type::Varchar { max, in_bytes } = self.column.column_type else {
             return self.put_value(&Value::from(text));
         };
-        check_text_length(text, max, in_bytes).map_err(|error| refused(self.table, self.column, error))?;
+        check_text_length(text, max, in_bytes)
+            .map_err(|error| conversion_error(self.table, self.column, error))?;
         write_tail(text.as_bytes(), self.tail);
         Ok(())
     }
 
-    /// A VARBINARY takes what `write` appends, without a copy in between.
+    /// Writes the bytes that `write` appends, without an intermediate copy.
     ///
     /// # Panics
-    /// If the column is of another type.
+    ///
+    /// Panics if the column is not VARBINARY.
     #[inline]
     pub fn put_binary(self, write: impl FnOnce(&mut Vec<u8>)) -> Result<(), RowError> {
         let Type::Varbinary { max } = self.column.column_type else {
-            panic!("{} is no VARBINARY", self.column.name)
+            panic!("column {} is not VARBINARY", self.column.name)
         };
         let start = self.tail.len();
         write_tail(&[], self.tail);
         write(self.tail);
-        let (length, bytes) = self.tail[start..].split_first_chunk_mut().expect("it has only appended");
+        let (length, bytes) = self.tail[start..].split_first_chunk_mut().expect("`write` only appends");
         *length = (bytes.len() as u32).to_le_bytes();
-        check_binary_length(bytes, max).map_err(|error| refused(self.table, self.column, error))
+        check_binary_length(bytes, max).map_err(|error| conversion_error(self.table, self.column, error))
     }
 
-    /// `now_us`: the transaction's time.
+    /// Writes the column's default. `now_us` is the transaction time.
     pub fn put_default(self, now_us: i64) -> Result<(), RowError> {
         let default = default_value(self.column, now_us);
         self.put_value(&default)
     }
 }
 
-/// Checks a value and appends it to the part of the row it belongs to.
+/// Converts and validates a value, then appends it to `fixed` or `tail` according to its type.
 pub fn encode(
     table: &TableDef,
     column: &ColumnDef,
@@ -147,7 +155,8 @@ pub fn encode(
     let value = if is_of_type(value, column.column_type) {
         value
     } else {
-        converted = convert(value, column.column_type).map_err(|error| refused(table, column, error))?;
+        converted =
+            convert(value, column.column_type).map_err(|error| conversion_error(table, column, error))?;
         &converted
     };
     if value.is_null() && !column.nullable {
@@ -155,10 +164,10 @@ pub fn encode(
     }
     match (value, column.column_type) {
         (Value::Varchar(text), Type::Varchar { max, in_bytes }) => {
-            check_text_length(text, max, in_bytes).map_err(|error| refused(table, column, error))?;
+            check_text_length(text, max, in_bytes).map_err(|error| conversion_error(table, column, error))?;
         }
         (Value::Varbinary(bytes), Type::Varbinary { max }) => {
-            check_binary_length(bytes, max).map_err(|error| refused(table, column, error))?;
+            check_binary_length(bytes, max).map_err(|error| conversion_error(table, column, error))?;
         }
         _ => {}
     }
@@ -167,12 +176,12 @@ pub fn encode(
 }
 
 #[cold]
-fn refused(table: &TableDef, column: &ColumnDef, error: ConvertError) -> RowError {
+fn conversion_error(table: &TableDef, column: &ColumnDef, error: ConvertError) -> RowError {
     RowError::Convert { table: table.name.clone(), column: column.name.clone(), error }
 }
 
-/// Whether [`convert`] can be spared: numbers that may be a NULL in disguise go through it. The lengths of
-/// texts and bytes are the caller's to check.
+/// Returns whether `value` can be stored without calling [`convert`]. Returns `false` for numbers that could
+/// be a NULL sentinel. The caller must still check string and binary lengths.
 #[inline(always)]
 pub fn is_of_type(value: &Value, column_type: Type) -> bool {
     match (value, column_type) {
@@ -189,7 +198,7 @@ pub fn is_of_type(value: &Value, column_type: Type) -> bool {
     }
 }
 
-/// Appends a value that is of the column's type, or NULL.
+/// Appends a value without validation. It must be NULL or have the column's type.
 #[inline(always)]
 pub fn write(value: &Value, column_type: Type, fixed: &mut Vec<u8>, tail: &mut Vec<u8>) {
     match value {
@@ -223,31 +232,31 @@ fn write_null(column_type: Type, fixed: &mut Vec<u8>, tail: &mut Vec<u8>) {
     }
 }
 
-/// All values of a row, in the order of the columns. The row must be one of the table's.
+/// Decodes all values of a row, in column order. The row must belong to `table`.
 pub fn decode_row(table: &TableDef, row: RowRef<'_>) -> Vec<Value> {
     (0..table.columns.len()).map(|column| column_value(table, row, column)).collect()
 }
 
-/// One column's value. The row must be one of the table's, `column` a position in it.
+/// Decodes the value at index `column`. The row must belong to `table`.
 pub fn column_value(table: &TableDef, row: RowRef<'_>, column: usize) -> Value {
     value_at(row, table.layout.slots[column], table.columns[column].column_type)
 }
 
-/// The value of that type in that place of the row, which has one there.
+/// Decodes the value in `slot`, which must hold a value of `column_type`.
 pub fn value_at(row: RowRef<'_>, slot: Slot, column_type: Type) -> Value {
     match slot {
         Slot::Fixed { offset } => fixed_value(row, offset as usize, column_type),
         Slot::Tail { ordinal } => match (row.tail_value(ordinal as usize), column_type) {
             (None, _) => Value::Null,
             (Some(bytes), Type::Varbinary { .. }) => Value::Varbinary(bytes.to_vec()),
-            // Only text is ever written to a VARCHAR.
+            // VARCHAR columns always hold valid UTF-8, so this conversion is lossless.
             (Some(bytes), _) => Value::Varchar(String::from_utf8_lossy(bytes).into_owned()),
         },
     }
 }
 
 fn fixed_value(row: RowRef<'_>, offset: usize, column_type: Type) -> Value {
-    let width = column_type.fixed_width().expect("a column in the fixed part is of a fixed width");
+    let width = column_type.fixed_width().expect("fixed slots hold fixed-width types");
     let is_integer = column_type.is_integer() || column_type == Type::Timestamp;
     if is_integer {
         let number = row.integer(offset, width);
@@ -285,7 +294,7 @@ mod tests {
         let (mut fixed, mut tail) = (vec![9], vec![9]);
         let result = encode_row(table, values, 1_000, &mut fixed, &mut tail);
         if let Err(error) = result {
-            assert_eq!((fixed, tail), (vec![9], vec![9]), "an error leaves nothing behind");
+            assert_eq!((fixed, tail), (vec![9], vec![9]), "nothing is appended on error");
             return Err(error.to_string());
         }
         let image = [&fixed[1..], &tail[1..]].concat();
@@ -310,21 +319,21 @@ mod tests {
     }
 
     #[test]
-    fn refusals_name_the_column() {
+    fn errors_name_the_column() {
         let check = |values: &[Value], error: &str| assert_eq!(encoded(values), Err(error.to_owned()));
         let null = Value::Null;
-        check(&[null.clone(), null.clone()], "T.B is NOT NULL");
+        check(&[null.clone(), null.clone()], "T.B must not be NULL");
         check(&[Value::Integer(128)], "T.A: 128 is out of range for TINYINT");
         check(&[Value::TinyInt(-128)], "T.A: -128 is out of range for TINYINT");
         let mut long = vec![Value::TinyInt(1); 6];
         long.push(Value::Varchar("sieben".to_owned()));
         check(&long, "T.G: a value of 6 characters is too long for VARCHAR(5)");
-        check(&vec![Value::Varchar("1".to_owned()); 11], "T has 10 columns, 11 values were given");
+        check(&vec![Value::Varchar("1".to_owned()); 11], "T has 10 columns, but 11 values were given");
     }
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(
+        fn rows_round_trip(
             a in any::<i8>(), b in -32_767_i16.., c in any::<i32>(), d in any::<i64>(), e in any::<f64>(),
             f in -(10_i128.pow(38)) + 1..10_i128.pow(38), g in "[é-ö]{0,5}", h in proptest::collection::vec(any::<u8>(), 0..4),
             i in any::<i64>(), nulls in any::<u16>(),

@@ -1,14 +1,14 @@
-//! Which partition a key belongs to: VoltDB's consistent hash ring, byte for byte, so that its clients find a
-//! key's partition by themselves.
+//! Maps keys to partitions. This is an exact reimplementation of VoltDB's consistent hash ring, so that
+//! VoltDB clients can route calls themselves.
 //!
-//! The ring has [`TOKENS`] tokens at even distances. A key's hash belongs to the greatest token that is not
-//! above it.
+//! The ring has 16,384 evenly spaced tokens. A key maps to the greatest token that is less than or equal to
+//! its hash.
 
 use crate::value::Value;
 
 const TOKENS: usize = 16_384;
 const RUN: usize = 128;
-/// Distance between tokens. The last one reaches a little further, to the end of the numbers.
+/// The distance between tokens. The last token's range is slightly larger and extends to `i32::MAX`.
 const DISTANCE: u32 = 262_143;
 const _: () = assert!((TOKENS as u64 - 1) * (DISTANCE as u64) < 1 << 32);
 
@@ -18,11 +18,12 @@ pub struct Ring {
     partitions: u16,
     /// Partition of each token, in the order of the tokens.
     slots: Box<[u16; TOKENS]>,
-    /// The partition of each [`RUN`] of tokens that has only one. Unlike `slots`, this stays in the cache.
+    /// For each run of `RUN` tokens, the partition that owns all of them, if there is one. Unlike `slots`,
+    /// this table is small enough to stay in the CPU cache.
     runs: [Option<u8>; TOKENS / RUN],
 }
 
-/// The form of the keys that [`Ring::keys`] makes up.
+/// The type of key that [`Ring::keys`] generates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyKind {
     Integer,
@@ -33,26 +34,29 @@ pub enum KeyKind {
 }
 
 impl Ring {
+    /// Builds the ring for a number of partitions.
+    ///
     /// # Panics
-    /// If there are no partitions, or more than the ring has tokens.
+    ///
+    /// Panics if `partitions` is 0 or greater than 16,384.
     pub fn new(partitions: u16) -> Ring {
-        assert!(partitions > 0 && usize::from(partitions) <= TOKENS, "{partitions} partitions");
+        assert!(partitions > 0 && usize::from(partitions) <= TOKENS, "invalid partition count {partitions}");
         let mut slots = Box::new([0u16; TOKENS]);
-        // Tokens of each partition, the lowest last.
-        let mut held: Vec<Vec<usize>> = vec![(0..TOKENS).rev().collect()];
+        // The tokens of each partition, in descending order.
+        let mut owned: Vec<Vec<usize>> = vec![(0..TOKENS).rev().collect()];
         for _ in 1..partitions {
-            held.push(Vec::new());
+            owned.push(Vec::new());
             loop {
-                // Ties go to the highest partition when giving, to the lowest when receiving: only so does
-                // the ring come out as VoltDB's.
-                let from = (0..held.len()).max_by_key(|p| held[*p].len()).expect("there are partitions");
-                let to = (0..held.len()).min_by_key(|p| held[*p].len()).expect("there are partitions");
-                if held[from].len() - held[to].len() <= 1 {
+                // To match VoltDB, break ties by taking from the highest-numbered partition and giving to the
+                // lowest-numbered one.
+                let from = (0..owned.len()).max_by_key(|p| owned[*p].len()).expect("there are partitions");
+                let to = (0..owned.len()).min_by_key(|p| owned[*p].len()).expect("there are partitions");
+                if owned[from].len() - owned[to].len() <= 1 {
                     break;
                 }
-                let token = held[from].pop().expect("the most loaded partition has tokens");
-                let place = held[to].partition_point(|t| *t > token);
-                held[to].insert(place, token);
+                let token = owned[from].pop().expect("the most loaded partition has tokens");
+                let index = owned[to].partition_point(|t| *t > token);
+                owned[to].insert(index, token);
                 slots[token] = to as u16;
             }
         }
@@ -67,19 +71,19 @@ impl Ring {
         self.partitions
     }
 
-    /// The partition of an integer (or timestamp) key of any width.
+    /// Returns the partition of an integer or timestamp key.
     #[inline]
     pub fn partition_of_int(&self, key: i64) -> u16 {
         self.partition_of_token(token_of_int(key))
     }
 
-    /// The partition of a VARCHAR (its UTF-8) or VARBINARY key.
+    /// Returns the partition of a VARBINARY key or a UTF-8 encoded VARCHAR key.
     #[inline]
     pub fn partition_of_bytes(&self, key: &[u8]) -> u16 {
         self.partition_of_token(token_of_bytes(key))
     }
 
-    /// The partition of a key of any type a partitioning column can have; `None` for NULL and other types.
+    /// Returns the partition of a key, or `None` for NULL, FLOAT and DECIMAL.
     pub fn partition_of_value(&self, key: &Value) -> Option<u16> {
         match key {
             Value::TinyInt(v) => Some(self.partition_of_int(i64::from(*v))),
@@ -94,20 +98,20 @@ impl Ring {
 
     #[inline]
     fn partition_of_token(&self, token: i32) -> u16 {
-        // Tokens lie at even distances, so the slot is a division; the numbers after the last token are still
-        // its own.
+        // Tokens are evenly spaced, so a division finds the slot. Hashes past the last token use the last
+        // slot.
         let slot = (token as u32 ^ 0x8000_0000) / DISTANCE;
         let slot = (slot as usize).min(TOKENS - 1);
         self.runs[slot / RUN].map_or_else(|| self.slots[slot], u16::from)
     }
 
-    /// Each token with its partition, lowest first.
+    /// Returns `(token, partition)` pairs in ascending token order.
     pub fn tokens(&self) -> impl ExactSizeIterator<Item = (i32, u16)> + '_ {
         self.slots.iter().enumerate().map(|(i, p)| (token_at(i), *p))
     }
 
-    /// The ring as clients read it: the number of tokens, then each token and its partition, all int32
-    /// big-endian.
+    /// Encodes the ring for clients: the token count followed by `(token, partition)` pairs, all as
+    /// big-endian int32.
     pub fn raw_config(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(4 + TOKENS * 8);
         out.extend_from_slice(&(TOKENS as i32).to_be_bytes());
@@ -118,19 +122,19 @@ impl Ring {
         out
     }
 
-    /// The ring as a JSON object of token to partition, which the protocol carries compressed by gzip.
+    /// Encodes the ring as a JSON object that maps tokens to partitions. The protocol sends it gzipped.
     pub fn json_config(&self) -> String {
         use std::fmt::Write;
         let mut out = String::with_capacity(TOKENS * 16);
         for (token, partition) in self.tokens() {
             let comma = if out.is_empty() { '{' } else { ',' };
-            write!(out, "{comma}\"{token}\":{partition}").expect("a String takes all text");
+            write!(out, "{comma}\"{token}\":{partition}").expect("writing to a String cannot fail");
         }
         out.push('}');
         out
     }
 
-    /// For each partition the smallest number from 0 whose key of that kind belongs to it.
+    /// Returns, for each partition, the smallest non-negative number that maps to it when encoded as `kind`.
     pub fn keys(&self, kind: KeyKind) -> Vec<i32> {
         let mut found: Vec<Option<i32>> = vec![None; usize::from(self.partitions)];
         let mut missing = found.len();
@@ -140,16 +144,16 @@ impl Ring {
                 KeyKind::Varchar => self.partition_of_bytes(key.to_string().as_bytes()),
                 KeyKind::Varbinary => self.partition_of_bytes(&key.to_be_bytes()),
             };
-            let place = &mut found[usize::from(partition)];
-            if place.is_none() {
-                *place = Some(key);
+            let entry = &mut found[usize::from(partition)];
+            if entry.is_none() {
+                *entry = Some(key);
                 missing -= 1;
                 if missing == 0 {
                     break;
                 }
             }
         }
-        found.into_iter().map(|key| key.expect("every partition holds tokens, so some key")).collect()
+        found.into_iter().map(|key| key.expect("a key was found for every partition")).collect()
     }
 }
 
@@ -157,14 +161,14 @@ fn token_at(slot: usize) -> i32 {
     i32::MIN.wrapping_add((slot as u32 * DISTANCE) as i32)
 }
 
-/// Hash of an integer key: of its eight bytes, little-endian.
+/// Hashes an integer key as eight little-endian bytes.
 #[inline]
 pub fn token_of_int(key: i64) -> i32 {
     let h1 = mix_k1(key as u64) ^ 8;
     finish_h1(h1, 8)
 }
 
-/// Hash of a VARCHAR (its UTF-8) or VARBINARY key.
+/// Hashes a VARBINARY key or a UTF-8 encoded VARCHAR key.
 pub fn token_of_bytes(key: &[u8]) -> i32 {
     let (mut h1, mut h2) = (0u64, 0u64);
     let mut blocks = key.chunks_exact(16);
@@ -180,15 +184,14 @@ pub fn token_of_bytes(key: &[u8]) -> i32 {
     finish_h1(h1, h2)
 }
 
-/// Up to eight bytes as a number, little-endian.
+/// Reads up to eight bytes as a little-endian integer.
 fn word(bytes: &[u8]) -> u64 {
     let mut padded = [0; 8];
     padded[..bytes.len()].copy_from_slice(bytes);
     u64::from_le_bytes(padded)
 }
 
-// The hash is MurmurHash3 in its x64 form of 128 bits with seed 0, of which the upper half of the first word
-// is used.
+// The hash is the upper 32 bits of the first word of MurmurHash3_x64_128 with seed 0.
 const C1: u64 = 0x87c3_7b91_1142_53d5;
 const C2: u64 = 0x4cf5_ad43_2745_937f;
 
@@ -222,7 +225,7 @@ mod tests {
     use rand::{Rng, SeedableRng, rngs::SmallRng};
 
     #[test]
-    fn a_token_belongs_to_the_partition_that_clients_are_told() {
+    fn lookup_matches_advertised_tokens() {
         for ring in [1, 3, 4, 7, 48].map(Ring::new) {
             assert!(ring.tokens().all(|(token, partition)| ring.partition_of_token(token) == partition));
         }
@@ -242,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn an_integer_hashes_as_its_bytes() {
+    fn integer_hash_matches_byte_hash() {
         let mut rng = SmallRng::seed_from_u64(3);
         for _ in 0..1_000 {
             let key: i64 = rng.random();
@@ -258,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn the_slot_is_the_greatest_token_not_above() {
+    fn hash_maps_to_preceding_token() {
         let mut rng = SmallRng::seed_from_u64(4);
         for partitions in [1, 2, 3, 8, 13] {
             let ring = Ring::new(partitions);

@@ -1,13 +1,13 @@
-//! How a row is laid out in bytes: the one layout of tables, effects, snapshots and streams.
+//! The binary row layout shared by tables, effects, snapshots and streams.
 //!
-//! A row image is its *fixed part* followed by its *tail*.
-//! - Fixed part: the columns of fixed width, in the order of declaration, little-endian, without padding,
-//!   NULL as VoltDB's null of the type.
-//! - Tail: for each VARCHAR or VARBINARY column in the order of declaration a `u32` little-endian length,
-//!   `u32::MAX` for NULL, then the bytes. A table without such columns has no tail.
+//! A row image is a *fixed part* followed by a *tail*:
 //!
-//! Columns that were added to a table later follow those that were there before, in both parts: so code that
-//! was compiled before still finds what it knows.
+//! - The fixed part holds the fixed-width columns in declaration order, little-endian and without padding.
+//!   NULL is stored as VoltDB's sentinel for the type.
+//! - The tail holds the VARCHAR and VARBINARY columns in declaration order. Each is a little-endian `u32`
+//!   length (`u32::MAX` for NULL) followed by the bytes. A table without such columns has no tail.
+//!
+//! In both parts, columns added by `ALTER TABLE` come last, so that offsets in compiled code remain valid.
 
 use thiserror::Error;
 
@@ -16,54 +16,54 @@ use crate::{
     types::{Type, VALUE_BYTES_MAX},
 };
 
-/// Bytes by which a stored row says where its tail is.
-pub const TAIL_PLACE_BYTES: usize = 8;
+/// The size of the reference from a stored row to its tail.
+pub const TAIL_REF_BYTES: usize = 8;
 
-/// The widest stored row of a history: two of them fill a chunk.
+/// The maximum stored width of a row in a history table. Two such rows fill a chunk.
 pub const HISTORY_ROW_BYTES_MAX: usize = 4080;
 
-/// The length a NULL has in a tail.
+/// The length prefix that represents NULL in a tail.
 pub const TAIL_NULL: u32 = u32::MAX;
 
-/// Where one column is found.
+/// The location of a column within a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Slot {
     /// Byte offset in the fixed part.
     Fixed { offset: u32 },
-    /// The n-th value of the tail, from 0.
+    /// Zero-based index among the tail's values.
     Tail { ordinal: u32 },
 }
 
-/// Where each column of a row is found.
+/// The locations of all columns in a row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layout {
     pub slots: Vec<Slot>,
-    /// The columns in the order in which they follow each other in a row.
+    /// The column indexes in storage order.
     pub order: Vec<u16>,
     pub fixed_width: usize,
     pub tail_columns: usize,
 }
 
 impl Layout {
-    /// The layout of a row with these column types, in their order.
+    /// Creates a layout that stores columns of these types in the given order.
     pub fn new(types: impl IntoIterator<Item = Type>) -> Layout {
         let empty = Layout { slots: Vec::new(), order: Vec::new(), fixed_width: 0, tail_columns: 0 };
         empty.followed_by(types)
     }
 
-    /// The layout of a table's or a stream's rows.
-    pub fn of_columns(columns: &[ColumnDef]) -> Layout {
+    /// Creates the layout for a table or stream, storing added columns last.
+    pub fn from_columns(columns: &[ColumnDef]) -> Layout {
         let mut order: Vec<u16> = (0..columns.len() as u16).collect();
         order.sort_by_key(|&column| columns[usize::from(column)].added);
-        let lying = Layout::new(order.iter().map(|&column| columns[usize::from(column)].column_type));
-        let mut slots = lying.slots.clone();
-        for (&column, slot) in order.iter().zip(&lying.slots) {
+        let physical = Layout::new(order.iter().map(|&column| columns[usize::from(column)].column_type));
+        let mut slots = physical.slots.clone();
+        for (&column, slot) in order.iter().zip(&physical.slots) {
             slots[usize::from(column)] = *slot;
         }
-        Layout { slots, order, ..lying }
+        Layout { slots, order, ..physical }
     }
 
-    /// The same with more columns behind all others.
+    /// Returns the layout extended with additional columns.
     pub fn followed_by(mut self, types: impl IntoIterator<Item = Type>) -> Layout {
         for column_type in types {
             self.order.push(self.slots.len() as u16);
@@ -82,41 +82,48 @@ impl Layout {
         self
     }
 
-    /// Bytes of a stored row: the fixed part, and where the tail is.
+    /// Returns the width of a stored row in bytes: the fixed part plus any tail reference.
     pub fn stored_width(&self) -> usize {
-        self.fixed_width + if self.tail_columns > 0 { TAIL_PLACE_BYTES } else { 0 }
+        self.fixed_width + if self.tail_columns > 0 { TAIL_REF_BYTES } else { 0 }
     }
 }
 
-/// A row, borrowed.
+/// A borrowed row image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RowRef<'a> {
     /// Exactly `Layout::fixed_width` bytes.
     pub fixed: &'a [u8],
-    /// Empty, or one length and its bytes for each tail column.
+    /// One length-prefixed value per variable-length column.
     pub tail: &'a [u8],
 }
 
-/// A row, owned.
+/// An owned row image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RowBuf {
     pub fixed: Vec<u8>,
     pub tail: Vec<u8>,
 }
 
-/// Bytes that were to be a row image and are not.
+/// An error in decoding a row image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum ImageError {
-    #[error("the row's fixed part needs {needed} bytes, {left} are left")]
+    #[error("truncated row: expected {needed} bytes of fixed-width columns, found {left}")]
     FixedPart { needed: usize, left: usize },
-    #[error("the length of tail value {ordinal} is cut short")]
+    #[error("truncated row: incomplete length prefix for tail value {ordinal}")]
     TailLength { ordinal: usize },
-    #[error("tail value {ordinal} says {length} bytes, {left} are left, {VALUE_BYTES_MAX} are allowed")]
+    #[error(
+        "invalid length {length} for tail value {ordinal}: {left} bytes remain, and the limit is \
+         {VALUE_BYTES_MAX}"
+    )]
     TailValue { ordinal: usize, length: u32, left: usize },
 }
 
 impl Layout {
-    /// Takes one row image off the front of `bytes`: the row, and what follows it.
+    /// Splits `bytes` into the first row image and the remaining bytes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the image is truncated or contains an oversized value.
     pub fn split<'a>(&self, bytes: &'a [u8]) -> Result<(RowRef<'a>, &'a [u8]), ImageError> {
         let (fixed, rest) = bytes
             .split_at_checked(self.fixed_width)
@@ -129,7 +136,7 @@ impl Layout {
         Ok((RowRef { fixed, tail }, rest))
     }
 
-    /// Bytes of the tail at the front of `bytes`.
+    /// Validates the tail at the start of `bytes` and returns its length.
     #[inline]
     pub fn tail_length(&self, bytes: &[u8]) -> Result<usize, ImageError> {
         let mut at = 0;
@@ -151,8 +158,8 @@ impl Layout {
 }
 
 impl<'a> RowRef<'a> {
-    /// The integer or timestamp of `width` bytes at `offset` of the fixed part, sign-extended. A NULL is its
-    /// type's smallest value.
+    /// Reads and sign-extends an integer or timestamp of `width` bytes at `offset` in the fixed part. NULL is
+    /// returned as the type's minimum value.
     #[inline(always)]
     pub fn integer(&self, offset: usize, width: usize) -> i64 {
         let bytes = &self.fixed[offset..offset + width];
@@ -165,8 +172,8 @@ impl<'a> RowRef<'a> {
         }
     }
 
-    /// The tail's value number `ordinal`, `None` for NULL. The tail must be well formed: see
-    /// [`Layout::split`].
+    /// Returns the tail value at index `ordinal`, or `None` for NULL. The tail must be well-formed, as
+    /// checked by [`Layout::split`].
     #[inline]
     pub fn tail_value(&self, ordinal: usize) -> Option<&'a [u8]> {
         let mut rest = self.tail;
@@ -181,7 +188,7 @@ impl<'a> RowRef<'a> {
     }
 }
 
-/// The first value of a well-formed tail and the tail after it.
+/// Splits a well-formed tail into its first value and the rest.
 #[inline]
 pub fn split_tail_value(tail: &[u8]) -> (Option<&[u8]>, &[u8]) {
     let (length, rest) = tail.split_at(4);
@@ -204,7 +211,11 @@ impl RowBuf {
         match value {
             None => self.tail.extend_from_slice(&TAIL_NULL.to_le_bytes()),
             Some(value) => {
-                assert!(value.len() <= VALUE_BYTES_MAX as usize, "a value of {} bytes", value.len());
+                assert!(
+                    value.len() <= VALUE_BYTES_MAX as usize,
+                    "value of {} bytes is too long",
+                    value.len()
+                );
                 self.tail.extend_from_slice(&(value.len() as u32).to_le_bytes());
                 self.tail.extend_from_slice(value);
             }
@@ -222,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_is_split_at_its_end() {
+    fn split_returns_row_and_remainder() {
         let mut row = RowBuf { fixed: vec![1, 0, 0, 0x80, 0xFF], tail: Vec::new() };
         row.push_tail(Some(b"abc"));
         row.push_tail(None);
@@ -238,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_added_later_moves_nothing() {
+    fn added_columns_preserve_existing_offsets() {
         let text = Type::Varchar { max: 10, in_bytes: true };
         let column = |column_type, added| ColumnDef {
             name: String::new(),
@@ -257,7 +268,7 @@ mod tests {
             column(text, 0),
             column(Type::TinyInt, 0),
         ];
-        let layout = Layout::of_columns(&columns);
+        let layout = Layout::from_columns(&columns);
         let (fixed, tail) = (|offset| Slot::Fixed { offset }, |ordinal| Slot::Tail { ordinal });
         assert_eq!(layout.slots, [fixed(0), fixed(5), tail(1), tail(0), fixed(4)]);
         assert_eq!(layout.order, [0, 3, 4, 2, 1]);
@@ -265,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_image_names_what_is_missing() {
+    fn rejects_truncated_or_oversized_image() {
         let mut row = RowBuf { fixed: vec![0; 5], tail: Vec::new() };
         row.push_tail(Some(b"abc"));
         row.push_tail(Some(b""));

@@ -1,47 +1,49 @@
 //! Suggests corrections for unknown names. This runs only on error paths, never for a valid call.
 
-/// Longer names are not compared: nobody types them, and whoever sends them wants the time it takes.
+/// The maximum length of a name to compare. This bounds the CPU time that a malicious client can consume.
 const NAME_BYTES_MAX: usize = 64;
 
-/// The known name that a few typing errors lead to: letters that are wrong, missing, too many or exchanged.
-/// Case, `_` and `-` do not count. Of names that are equally near, the first.
+/// Returns the known name closest to `name`, if it is within a small edit distance. Ignores case, `_` and
+/// `-`. Ties go to the first candidate.
 pub fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let wanted = folded(name)?;
     let mut found = None;
-    // With more errors it is rather another name: CARDS.select is not CARDS.delete.
-    let mut errors_max = if wanted.len() < 3 { 0 } else { 1 + wanted.len() / 8 };
+    // A larger distance usually means a different name: CARDS.select is not a typo for CARDS.delete.
+    let mut distance_max = if wanted.len() < 3 { 0 } else { 1 + wanted.len() / 8 };
     for candidate in known {
-        let Some(errors) = folded(candidate).and_then(|folded| errors(&wanted, &folded, errors_max)) else {
+        let Some(edit_distance) =
+            folded(candidate).and_then(|folded| edit_distance(&wanted, &folded, distance_max))
+        else {
             continue;
         };
         found = Some(candidate);
-        if errors == 0 {
+        if edit_distance == 0 {
             break;
         }
-        errors_max = errors - 1;
+        distance_max = edit_distance - 1;
     }
     found
 }
 
-/// What goes behind an error about an unknown name: `; did you mean X?`, or nothing if none is near.
+/// Returns the suffix `; did you mean X?` for an error message, or an empty string if no name is close.
 pub fn did_you_mean<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> String {
-    nearest(name, known).map_or_else(String::new, |meant| format!("; did you mean {meant}?"))
+    nearest(name, known).map_or_else(String::new, |suggestion| format!("; did you mean {suggestion}?"))
 }
 
-/// What is compared of a name; `None` if it is too long.
+/// Normalizes a name for comparison. Returns `None` if it is too long.
 fn folded(name: &str) -> Option<Vec<u8>> {
-    let counts = |byte: &u8| !matches!(byte, b'_' | b'-');
+    let is_significant = |byte: &u8| !matches!(byte, b'_' | b'-');
     (name.len() <= NAME_BYTES_MAX)
-        .then(|| name.bytes().filter(counts).map(|byte| byte.to_ascii_lowercase()).collect())
+        .then(|| name.bytes().filter(is_significant).map(|byte| byte.to_ascii_lowercase()).collect())
 }
 
-/// How many letters have to be replaced, added, removed or exchanged with their neighbour to get from one to
-/// the other; `None` if more than `max`.
-fn errors(from: &[u8], to: &[u8], max: usize) -> Option<usize> {
+/// Returns the edit distance, counting substitutions, insertions, deletions and adjacent transpositions.
+/// Returns `None` if it exceeds `max`.
+fn edit_distance(from: &[u8], to: &[u8], max: usize) -> Option<usize> {
     if from.len().abs_diff(to.len()) > max {
         return None;
     }
-    // Each row has the errors between a beginning of `from` and every beginning of `to`.
+    // Each row holds the distances between one prefix of `from` and every prefix of `to`.
     let mut before = [0; NAME_BYTES_MAX + 1];
     let mut last: [usize; NAME_BYTES_MAX + 1] = std::array::from_fn(|length| length);
     for (i, letter) in from.iter().enumerate() {
@@ -54,12 +56,12 @@ fn errors(from: &[u8], to: &[u8], max: usize) -> Option<usize> {
             }
             row[j + 1] = least;
         }
-        if row[..=to.len()].iter().all(|errors| *errors > max) {
+        if row[..=to.len()].iter().all(|edit_distance| *edit_distance > max) {
             return None;
         }
         (before, last) = (last, row);
     }
-    Some(last[to.len()]).filter(|errors| *errors <= max)
+    Some(last[to.len()]).filter(|edit_distance| *edit_distance <= max)
 }
 
 #[cfg(test)]
@@ -69,8 +71,8 @@ mod tests {
     const KNOWN: [&str; 6] = ["ValidateEntry", "CARDS.insert", "CARDS.upsert", "CARDS", "balance", "card_id"];
 
     #[test]
-    fn a_few_typing_errors_are_seen_through() {
-        for (written, meant) in [
+    fn suggests_names_for_typos() {
+        for (input, suggestion) in [
             ("ValidateEntri", "ValidateEntry"),
             ("validate_entry", "ValidateEntry"),
             ("VaildateEntyr", "ValidateEntry"),
@@ -80,27 +82,26 @@ mod tests {
             ("ballance", "balance"),
             ("cardid", "card_id"),
         ] {
-            assert_eq!(nearest(written, KNOWN), Some(meant), "{written}");
+            assert_eq!(nearest(input, KNOWN), Some(suggestion), "{input}");
         }
         assert_eq!(did_you_mean("card", KNOWN), "; did you mean CARDS?");
     }
 
     #[test]
-    fn another_name_is_no_typing_error() {
-        for written in
-            ["", "a", "saldo", "ProcessExit", "CARDS.delete", "NoSuchProcedure", &"CARDS".repeat(20)]
+    fn ignores_unrelated_names() {
+        for input in ["", "a", "saldo", "ProcessExit", "CARDS.delete", "NoSuchProcedure", &"CARDS".repeat(20)]
         {
-            assert_eq!(nearest(written, KNOWN), None, "{written}");
+            assert_eq!(nearest(input, KNOWN), None, "{input}");
         }
         assert_eq!(did_you_mean("saldo", KNOWN), "");
     }
 
     #[test]
-    fn errors_are_counted() {
-        let errors = |from: &str, to: &str| errors(from.as_bytes(), to.as_bytes(), 9);
-        assert_eq!(errors("", "abc"), Some(3));
-        assert_eq!(errors("kitten", "sitting"), Some(3));
-        assert_eq!(errors("abcd", "abdc"), Some(1));
-        assert_eq!(errors("abcdefghij", ""), None);
+    fn computes_edit_distance() {
+        let edit_distance = |from: &str, to: &str| edit_distance(from.as_bytes(), to.as_bytes(), 9);
+        assert_eq!(edit_distance("", "abc"), Some(3));
+        assert_eq!(edit_distance("kitten", "sitting"), Some(3));
+        assert_eq!(edit_distance("abcd", "abdc"), Some(1));
+        assert_eq!(edit_distance("abcdefghij", ""), None);
     }
 }

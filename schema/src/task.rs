@@ -1,5 +1,5 @@
-//! `CREATE TASK`: a procedure that the server calls by itself, and when. Pure: it never knows what time it
-//! is, nor who calls.
+//! Definitions and schedules of tasks, which call a procedure periodically (`CREATE TASK`). This module never
+//! reads the clock; callers pass in the time.
 
 use crate::value::{
     Value,
@@ -7,34 +7,36 @@ use crate::value::{
 };
 use std::fmt;
 
+/// The definition of a scheduled task.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TaskDef {
-    /// Upper case.
+    /// The name, in upper case.
     pub name: String,
     pub schedule: Schedule,
     pub procedure: String,
     pub parameters: Vec<Value>,
     pub on_error: ErrorAction,
     pub scope: TaskScope,
-    /// `AS USER`: the procedure is called only while this user may call it.
+    /// The `AS USER` user. The task runs only while this user is authorized to call the procedure.
     pub user: Option<String>,
     pub is_enabled: bool,
 }
 
+/// The schedule on which a task runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Schedule {
-    /// From the end of one run to the start of the next.
+    /// A fixed delay from the end of one run to the start of the next.
     Delay {
         ms: i64,
     },
-    /// From one start to the next.
+    /// A fixed interval between the starts of consecutive runs.
     Every {
         ms: i64,
     },
     Cron(Cron),
 }
 
-/// What follows a run that fails.
+/// The action to take when a run fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorAction {
     Log,
@@ -43,11 +45,11 @@ pub enum ErrorAction {
     Stop,
 }
 
-/// `RUN ON`.
+/// The `RUN ON` clause of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TaskScope {
     Database,
-    /// One node runs all procedures, so this is once, too.
+    /// Equivalent to `Database`, because a single node runs all procedures.
     Hosts,
     Partitions,
 }
@@ -69,7 +71,7 @@ impl TaskScope {
 }
 
 impl Schedule {
-    /// With their milliseconds, the longest first.
+    /// The interval units and their lengths in milliseconds, longest first.
     pub(crate) const UNITS: [(&str, i64); 5] = [
         ("DAYS", 86_400_000),
         ("HOURS", 3_600_000),
@@ -78,7 +80,7 @@ impl Schedule {
         ("MILLISECONDS", 1),
     ];
 
-    /// When the next run is due, if the schedule counts from that time.
+    /// Returns the time of the next run after the reference time `since_us`.
     pub fn due_us(&self, since_us: i64) -> i64 {
         match self {
             Schedule::Delay { ms } | Schedule::Every { ms } => since_us.saturating_add(ms * 1000),
@@ -86,8 +88,8 @@ impl Schedule {
         }
     }
 
-    /// What the schedule counts from after a run that was due at one time and has ended at another. Runs that
-    /// were missed meanwhile are not made up for.
+    /// Returns the new reference time after a run that was due at `due_us` and ended at `end_us`. Runs missed
+    /// in between are skipped.
     pub fn since_us(&self, due_us: i64, end_us: i64) -> i64 {
         let end_us = end_us.max(due_us);
         match self {
@@ -105,20 +107,21 @@ impl fmt::Display for Schedule {
             Schedule::Cron(cron) => return write!(f, "CRON '{}'", cron.text),
         };
         let mut units = Schedule::UNITS.into_iter();
-        let (unit, unit_ms) = units.find(|(_, unit_ms)| ms % unit_ms == 0).expect("the last one is 1");
+        let (unit, unit_ms) =
+            units.find(|(_, unit_ms)| ms % unit_ms == 0).expect("the smallest unit is 1 ms");
         write!(f, "{word} {} {unit}", ms / unit_ms)
     }
 }
 
-/// `second minute hour day month weekday`, in UTC. All six have to hold.
+/// A cron expression, `second minute hour day month weekday`, in UTC. All six fields must match.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cron {
     text: String,
-    /// Bit n of a field: it holds for the value n.
+    /// One bit set per field. Bit n is set if the field matches the value n.
     fields: [u64; 6],
 }
 
-/// Of each field: its name, its least and its greatest value, and the names of its values from the least on.
+/// The name, minimum, maximum and symbolic values (starting at the minimum) of each field.
 const FIELDS: [(&str, u32, u32, &str); 6] = [
     ("second", 0, 59, ""),
     ("minute", 0, 59, ""),
@@ -128,56 +131,66 @@ const FIELDS: [(&str, u32, u32, &str); 6] = [
     ("weekday", 0, 7, "SUN MON TUE WED THU FRI SAT"),
 ];
 
-/// Within so many days every date falls on every weekday, the 29th of February too.
+/// The search horizon. Within this many days, every date, including February 29, falls on every weekday.
 const CALENDAR_DAYS: i64 = 41 * 366;
 
 impl Cron {
-    /// The error says which field is wrong.
+    /// Parses a cron expression.
+    ///
+    /// # Errors
+    ///
+    /// Returns a message if a field is invalid or the expression can never match.
     pub fn parse(text: &str) -> Result<Cron, String> {
         let text = text.to_ascii_uppercase();
-        let Ok(written) = <[&str; 6]>::try_from(text.split_whitespace().collect::<Vec<_>>()) else {
-            return Err("CRON has six fields: second, minute, hour, day, month and weekday".to_string());
+        let Ok(source) = <[&str; 6]>::try_from(text.split_whitespace().collect::<Vec<_>>()) else {
+            return Err("CRON requires six fields: second, minute, hour, day, month and weekday".to_string());
         };
         let mut fields = [0; 6];
-        for ((field, written), (name, least, most, names)) in fields.iter_mut().zip(written).zip(FIELDS) {
+        for ((field, source), (name, min, max, names)) in fields.iter_mut().zip(source).zip(FIELDS) {
             let bits =
-                written.split(',').try_fold(0, |bits, part| Some(bits | bits_of(part, least, most, names)?));
+                source.split(',').try_fold(0, |bits, part| Some(bits | parse_range(part, min, max, names)?));
             *field = bits.ok_or_else(|| {
-                format!("the {name} of CRON is `{written:.40}`; expected *, or values from {least} to {most} such as 1,3-5 or */2")
+                format!(
+                    "invalid CRON {name} `{source:.40}`: expected * or values from {min} to {max}, \
+                     such as 1,3-5 or */2"
+                )
             })?;
         }
         // Sunday is 0 and 7.
         fields[5] |= fields[5] >> 7;
-        let cron = Cron { text: written.join(" "), fields };
+        let cron = Cron { text: source.join(" "), fields };
         cron.next_us(0)
             .map(|_| cron)
-            .ok_or_else(|| "CRON names a day that its month does not have".to_string())
+            .ok_or_else(|| "CRON specifies a day that does not exist in the given months".to_string())
     }
 
-    /// The first time after that one for which it holds.
+    /// Returns the first matching time after `after_us`.
     fn next_us(&self, after_us: i64) -> Option<i64> {
-        let holds = |field: usize, value: i64| self.fields[field] >> value & 1 == 1;
+        let field_matches = |field: usize, value: i64| self.fields[field] >> value & 1 == 1;
         let (today, second) =
             (after_us.div_euclid(MICROS_PER_DAY), after_us.rem_euclid(MICROS_PER_DAY) / MICROS_PER_SECOND);
         (today..today + CALENDAR_DAYS).find_map(|day| {
             let date = Date::from_days(day);
-            if !(holds(3, date.day.into()) && holds(4, date.month.into()) && holds(5, days_since_sunday(day)))
+            if !(field_matches(3, date.day.into())
+                && field_matches(4, date.month.into())
+                && field_matches(5, days_since_sunday(day)))
             {
                 return None;
             }
-            let minutes = (0..24 * 60).filter(|minute| holds(2, minute / 60) && holds(1, minute % 60));
+            let minutes =
+                (0..24 * 60).filter(|minute| field_matches(2, minute / 60) && field_matches(1, minute % 60));
             let mut seconds = minutes.flat_map(|minute| minute * 60..minute * 60 + 60);
-            let found = seconds.find(|at| holds(0, at % 60) && (day > today || *at > second))?;
+            let found = seconds.find(|at| field_matches(0, at % 60) && (day > today || *at > second))?;
             day.checked_mul(MICROS_PER_DAY)?.checked_add(found * MICROS_PER_SECOND)
         })
     }
 }
 
-/// `*`, `?`, `a` or `a-b`, each with `/step` or without.
-fn bits_of(part: &str, least: u32, most: u32, names: &str) -> Option<u64> {
+/// Parses `*`, `?`, `a` or `a-b`, with an optional `/step`, into a bit set.
+fn parse_range(part: &str, min: u32, max: u32, names: &str) -> Option<u64> {
     let value = |text: &str| {
-        let named = names.split_whitespace().position(|name| name == text).map(|at| least + at as u32);
-        named.or_else(|| text.parse().ok()).filter(|value| (least..=most).contains(value))
+        let named = names.split_whitespace().position(|name| name == text).map(|at| min + at as u32);
+        named.or_else(|| text.parse().ok()).filter(|value| (min..=max).contains(value))
     };
     let (range, step) = match part.split_once('/') {
         Some((range, step)) => (range, Some(step.parse::<usize>().ok().filter(|step| *step > 0)?)),
@@ -185,8 +198,8 @@ fn bits_of(part: &str, least: u32, most: u32, names: &str) -> Option<u64> {
     };
     let (first, last) = match range.split_once('-') {
         Some((first, last)) => (value(first)?, value(last)?),
-        None if range == "*" || range == "?" => (least, most),
-        None => (value(range)?, if step.is_some() { most } else { value(range)? }),
+        None if range == "*" || range == "?" => (min, max),
+        None => (value(range)?, if step.is_some() { max } else { value(range)? }),
     };
     let bits = (first..=last).step_by(step.unwrap_or(1)).fold(0, |bits, value| bits | 1 << value);
     (bits != 0).then_some(bits)
@@ -212,17 +225,17 @@ mod tests {
         }
         for (cron, part) in [
             ("* * * * *", "six fields"),
-            ("60 * * * * *", "the second"),
-            ("* */0 * * * *", "the minute"),
-            ("* * 5-3 * * *", "the hour"),
-            ("0 0 0 30 2 *", "does not have"),
+            ("60 * * * * *", "invalid CRON second"),
+            ("* */0 * * * *", "invalid CRON minute"),
+            ("* * 5-3 * * *", "invalid CRON hour"),
+            ("0 0 0 30 2 *", "does not exist"),
         ] {
             assert!(Cron::parse(cron).unwrap_err().contains(part), "{cron}");
         }
     }
 
     #[test]
-    fn every_keeps_its_beat_and_delay_its_distance() {
+    fn every_is_fixed_rate_and_delay_is_fixed_delay() {
         let next = |schedule: Schedule, end_us| schedule.due_us(schedule.since_us(10_000, end_us));
         assert_eq!(next(Schedule::Every { ms: 5 }, 11_000), 15_000);
         assert_eq!(next(Schedule::Every { ms: 5 }, 27_000), 30_000);

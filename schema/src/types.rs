@@ -1,4 +1,4 @@
-//! VoltDB's column types. Pure data; knows nothing of values' storage or of the wire.
+//! The SQL column types, which match VoltDB's.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ pub enum Type {
     BigInt,
     /// IEEE double.
     Float,
-    /// 38 digits, 12 of them after the point.
+    /// Fixed-point number with precision 38 and scale 12.
     Decimal,
     /// At most `max` characters, or bytes when `in_bytes`.
     Varchar {
@@ -26,10 +26,10 @@ pub enum Type {
     Timestamp,
 }
 
-/// A value of VARCHAR or VARBINARY is never longer than this many bytes, whatever the column says.
+/// The maximum size of a VARCHAR or VARBINARY value in bytes, regardless of the declared length.
 pub const VALUE_BYTES_MAX: u32 = 1 << 20;
 
-/// What VARCHAR without a length holds, in streams and procedure parameters (VoltDB's default).
+/// The type of a VARCHAR declared without a length, as in VoltDB.
 pub const VARCHAR_DEFAULT: Type = Type::Varchar { max: 2048, in_bytes: false };
 
 /// The largest VARCHAR length that is measured in characters. Larger lengths are in bytes, as in VoltDB.
@@ -41,7 +41,7 @@ impl Type {
         Type::Varchar { max, in_bytes: in_bytes || max > VARCHAR_CHARACTERS_MAX }
     }
 
-    /// Bytes in the fixed part of a row, or `None` for a type stored in the tail.
+    /// Returns the width in bytes, or `None` for a variable-length type.
     #[inline]
     pub const fn fixed_width(self) -> Option<usize> {
         match self {
@@ -58,15 +58,15 @@ impl Type {
         matches!(self, Type::TinyInt | Type::SmallInt | Type::Integer | Type::BigInt)
     }
 
-    /// Whether the width of this type has room for the number. The smallest of a width is its NULL.
+    /// Returns whether `number` fits in this type's width. The minimum value is reserved for NULL.
     #[inline]
-    pub fn holds(self, number: i64) -> bool {
+    pub fn can_hold(self, number: i64) -> bool {
         self.fixed_width().is_some_and(|width| number.unsigned_abs().unbounded_shr(8 * width as u32 - 1) == 0)
     }
 
-    /// Whether keys of the two types find each other, and lead to the same partition. The text `7` does not
-    /// lead where the number does.
-    pub fn is_key_like(self, other: Type) -> bool {
+    /// Returns whether equal keys of the two types match and hash to the same partition. For example, the
+    /// string `'7'` and the integer 7 do not.
+    pub fn is_key_compatible(self, other: Type) -> bool {
         self.is_integer() && other.is_integer()
             || std::mem::discriminant(&self) == std::mem::discriminant(&other)
     }

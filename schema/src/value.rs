@@ -1,5 +1,5 @@
-//! A single value, away from its row. Events of policies, ad hoc SQL, loaders and HTTP use it; compiled
-//! procedures read their rows as they are.
+//! Dynamically typed SQL values, used by policy events, ad hoc SQL, loaders and the HTTP API. Compiled
+//! procedures read encoded rows directly instead.
 
 pub mod arithmetic;
 pub mod convert;
@@ -10,15 +10,15 @@ mod order;
 pub mod timestamp;
 
 pub use arithmetic::{ArithmeticError, ArithmeticOp, arithmetic, float, integer_arithmetic};
-pub use convert::{ConvertError, bytes_of_hex, check_binary_length, check_text_length, convert};
+pub use convert::{ConvertError, check_binary_length, check_text_length, convert, decode_hex};
 pub use order::{compare, compare_floats};
 
-/// Fixed point with 38 digits, 12 of them after the point: the number is `self.0 / 10^12`. `i128::MIN` is
-/// never a value (it is the null).
+/// A fixed-point number with precision 38 and scale 12, equal to `self.0 / 10^12`. `i128::MIN` is reserved
+/// for NULL.
 ///
-/// `+` and `-` are exact; `*`, `/` and [`Decimal::round`] round half up, away from zero, as VoltDB does when
-/// it stores a number. What has more than 38 digits panics, and so aborts the transaction of the procedure
-/// that asked for it: no sum ever wraps. The `checked_` methods give `None` instead.
+/// `+` and `-` are exact. `*`, `/` and [`Decimal::round`] round half away from zero, as VoltDB does when it
+/// stores a number. Overflow never wraps: it panics, which aborts the calling procedure's transaction. The
+/// `checked_` methods return `None` instead.
 ///
 /// ```
 /// use tollgate_schema::value::Decimal;
@@ -33,7 +33,7 @@ pub struct Decimal(pub i128);
 
 /// A value or NULL.
 #[derive(Clone, Debug, PartialEq)]
-// A tag of its own is read in one step, and takes no more room than one that hides in a text's capacity.
+// An explicit tag is faster to read than a niche in `String`'s capacity, and the size is the same.
 #[repr(u8)]
 pub enum Value {
     Null,
@@ -49,23 +49,23 @@ pub enum Value {
     Timestamp(i64),
 }
 
-/// VoltDB's nulls: the smallest value of each integer type; rows store them as they are.
+/// The NULL sentinel for TINYINT. As in VoltDB, rows store NULL as the minimum value of each integer type.
 pub const NULL_TINYINT: i8 = i8::MIN;
 pub const NULL_SMALLINT: i16 = i16::MIN;
 pub const NULL_INTEGER: i32 = i32::MIN;
 pub const NULL_BIGINT: i64 = i64::MIN;
-/// Written as this number; every FLOAT less than or equal to it reads as NULL.
+/// The NULL sentinel for FLOAT. Any stored value less than or equal to it is read as NULL.
 pub const NULL_FLOAT: f64 = -1.7E308;
 pub const NULL_DECIMAL: i128 = i128::MIN;
 
 impl Value {
-    /// Whether it is NULL. It is quicker than to compare with [`Value::Null`].
+    /// Returns whether the value is NULL. This is faster than comparing with [`Value::Null`].
     #[inline]
     pub fn is_null(&self) -> bool {
         matches!(self, Value::Null)
     }
 
-    /// The number of an integer of any width.
+    /// Returns the value if it is an integer of any width.
     #[inline]
     pub fn as_integer(&self) -> Option<i64> {
         match self {
@@ -77,7 +77,7 @@ impl Value {
         }
     }
 
-    /// The type's name in SQL, for messages.
+    /// Returns the SQL type name for use in messages.
     pub fn type_name(&self) -> &'static str {
         match self {
             Value::Null => "NULL",
@@ -95,10 +95,10 @@ impl Value {
 }
 
 macro_rules! from {
-    ($($rust:ty, $value:ident => $made:expr;)*) => {$(
+    ($($rust:ty, $value:ident => $converted:expr;)*) => {$(
         impl From<$rust> for Value {
             fn from($value: $rust) -> Value {
-                $made
+                $converted
             }
         }
     )*};

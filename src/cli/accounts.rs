@@ -1,4 +1,4 @@
-//! `tollgate user` and `tollgate role`: who may log in, and what he may do.
+//! `tollgate user` and `tollgate role`: user and role management over the HTTP API.
 
 use super::rules::api::{Api, cell, items, path, table};
 use anyhow::{Context, Result, ensure};
@@ -7,7 +7,9 @@ use console::Term;
 use serde_json::{Value as Json, json};
 use std::{io::IsTerminal, process::ExitCode};
 
-/// Make, change and remove users; with the first one, every port asks for a login
+/// Manage users
+///
+/// Once the first user exists, every port requires authentication.
 #[derive(Args)]
 pub(super) struct User {
     #[command(subcommand)]
@@ -16,53 +18,56 @@ pub(super) struct User {
 
 #[derive(Subcommand)]
 enum UserAction {
-    /// Show the users
+    /// List users
     List(Api),
-    /// Make a user; the password is asked for, or is the first line of the input
+    /// Create a user
+    ///
+    /// Prompts for the password, or reads it from the first line of standard input.
     Add {
         #[command(flatten)]
         user: Name,
-        /// His roles, with commas between them
+        /// Comma-separated roles to grant
         #[arg(long, required = true, value_delimiter = ',')]
         roles: Vec<String>,
-        /// He comes by a certificate or by single sign-on
+        /// Create the user without a password, for client certificates or single sign-on
         #[arg(long)]
         no_password: bool,
     },
-    /// Replace a user's roles; connections that he has follow at once
+    /// Replace a user's roles; takes effect immediately, including on open connections
+    #[command(name = "set-roles", alias = "roles")]
     Roles {
         #[command(flatten)]
         user: Name,
-        /// All that he is to have
+        /// Complete list of roles that the user should have
         #[arg(value_delimiter = ',')]
         roles: Vec<String>,
     },
-    /// Give a user a new password, which ends his sessions; without a name, change your own
+    /// Change a user's password and end their sessions
     Password {
-        /// Whose
+        /// User name [default: the current user]
         name: Option<String>,
         #[command(flatten)]
         api: Api,
     },
-    /// Keep a user out, on the connections that he has, too
+    /// Disable a user, including on open connections
     Disable(Name),
-    /// Let a disabled user in again
+    /// Enable a disabled user
     Enable(Name),
-    /// End a lockout after wrong passwords
+    /// Unlock a user who is locked out after failed logins
     Unlock(Name),
-    /// Remove a user for good
+    /// Delete a user permanently
     Remove(Name),
 }
 
 #[derive(Args)]
 struct Name {
-    /// Letters, digits and - _ . @ +
+    /// Name of the user or role (letters, digits and `-_.@+`)
     name: String,
     #[command(flatten)]
     api: Api,
 }
 
-/// Make, change and remove roles: sets of permissions that users are given
+/// Manage roles and their permissions
 #[derive(Args)]
 pub(super) struct Role {
     #[command(subcommand)]
@@ -71,29 +76,31 @@ pub(super) struct Role {
 
 #[derive(Subcommand)]
 enum RoleAction {
-    /// Show the roles, and the permissions that there are
+    /// List roles and available permissions
     List(Api),
-    /// Make a role, or replace its grants
+    /// Create a role or replace its grants
     Set {
         #[command(flatten)]
         role: Name,
-        /// Permissions such as SQLREAD; call:PROCEDURE, read:TOPIC, write:TOPIC. A role for ALLOW needs none
+        /// Permissions such as `SQLREAD`, `call:PROCEDURE`, `read:TOPIC` or `write:TOPIC`; a role that is
+        /// only used in `ALLOW` clauses needs none
         #[arg(value_delimiter = ',')]
         grants: Vec<String>,
     },
-    /// Remove a role that no user has
+    /// Delete a role that is not assigned to any user
     Remove(Name),
 }
 
-/// A password is never an argument, which other users of the machine could read.
+/// Reads a password from the terminal or standard input. An argument would be visible to other local users.
 fn new_password() -> Result<String> {
     if !std::io::stdin().is_terminal() {
         let line = std::io::stdin().lines().next();
-        return Ok(line.context("the input is empty: its first line has to be the password")??);
+        return Ok(line.context("standard input is empty; expected the password on the first line")??);
     }
-    let ask = |question| Term::stderr().write_str(question).and_then(|()| Term::stderr().read_secure_line());
-    let password = ask("New password: ")?;
-    ensure!(password == ask("Once more: ")?, "the two differ; nothing was changed");
+    let prompt =
+        |question| Term::stderr().write_str(question).and_then(|()| Term::stderr().read_secure_line());
+    let password = prompt("New password: ")?;
+    ensure!(password == prompt("Confirm password: ")?, "passwords do not match; nothing was changed");
     Ok(password)
 }
 
@@ -101,66 +108,68 @@ fn state(user: &Json) -> String {
     let words = [
         (user["disabled"] == true, "disabled"),
         (user["has_password"] == false, "no password"),
-        (user["configured"] == true, "of the configuration"),
+        (user["configured"] == true, "defined in configuration"),
     ];
-    words.iter().filter(|(is_so, _)| *is_so).map(|(_, word)| *word).collect::<Vec<_>>().join(", ")
+    words.iter().filter(|(applies, _)| *applies).map(|(_, word)| *word).collect::<Vec<_>>().join(", ")
 }
 
 impl Name {
-    fn is_user(&self) -> Result<bool> {
+    fn user_exists(&self) -> Result<bool> {
         Ok(items(&self.api.get(&path(&["users"]))?["users"]).iter().any(|user| user["name"] == *self.name))
     }
 
-    /// The server makes a user whom it does not have, so a typo is caught here.
+    /// Updates a user. Checks that the user exists first, because the server would create a misspelled one.
     fn change_user(&self, change: impl FnOnce() -> Result<Json>, outcome: &str) -> Result<ExitCode> {
-        ensure!(self.is_user()?, "there is no user {}: `tollgate user list` shows them", self.name);
-        let answer = self.api.post(&path(&["users", &self.name]), &change()?)?;
-        self.api.print(&answer, |user| format!("{} {outcome}; roles: {}", self.name, cell(&user["roles"])))
+        ensure!(self.user_exists()?, "user {} does not exist; see `tollgate user list`", self.name);
+        let response = self.api.post(&path(&["users", &self.name]), &change()?)?;
+        self.api.print(&response, |user| format!("{} {outcome}; roles: {}", self.name, cell(&user["roles"])))
     }
 
     fn add_user(&self, roles: &[String], has_password: bool) -> Result<ExitCode> {
         let Name { name, api } = self;
         ensure!(
-            !self.is_user()?,
-            "there is a user {name} already: `tollgate user roles|password` change him"
+            !self.user_exists()?,
+            "user {name} already exists; use `tollgate user set-roles` or `tollgate user password` to \
+             modify the user"
         );
         let is_first = api.get(&path(&["session"]))?["login_required"] == false;
         let password = has_password.then(new_password).transpose()?;
-        let answer = api.post(&path(&["users", name]), &json!({ "password": password, "roles": roles }))?;
+        let response = api.post(&path(&["users", name]), &json!({ "password": password, "roles": roles }))?;
         let advice = format!(
-            "\nEvery port asks for a login now: set TOLLGATE_USER={name} and TOLLGATE_PASSWORD for this command."
+            "\nAuthentication is now required on every port. Set TOLLGATE_USER={name} and \
+             TOLLGATE_PASSWORD for further commands."
         );
-        api.print(&answer, |user| {
-            format!("{name} is made; roles: {}{}", cell(&user["roles"]), if is_first { &advice } else { "" })
+        api.print(&response, |user| {
+            format!("{name} created; roles: {}{}", cell(&user["roles"]), if is_first { &advice } else { "" })
         })
     }
 
     fn remove(&self, kind: &str) -> Result<ExitCode> {
-        self.api.print(&self.api.delete(&path(&[kind, &self.name]))?, |_| format!("{} is removed", self.name))
+        self.api.print(&self.api.delete(&path(&[kind, &self.name]))?, |_| format!("{} removed", self.name))
     }
 }
 
 impl User {
     pub(super) fn run(self) -> Result<ExitCode> {
         match self.action {
-            UserAction::List(api) => api.print(&api.get(&path(&["users"]))?, |answer| {
+            UserAction::List(api) => api.print(&api.get(&path(&["users"]))?, |response| {
                 let row = |user: &Json| json!({ "name": user["name"], "roles": user["roles"], "state": state(user) });
-                table(&items(&answer["users"]).iter().map(row).collect::<Vec<_>>(), &["name", "roles", "state"])
+                table(&items(&response["users"]).iter().map(row).collect::<Vec<_>>(), &["name", "roles", "state"])
             }),
             UserAction::Add { user, roles, no_password } => user.add_user(&roles, !no_password),
-            UserAction::Roles { user, roles } => user.change_user(|| Ok(json!({ "roles": roles })), "is changed"),
+            UserAction::Roles { user, roles } => user.change_user(|| Ok(json!({ "roles": roles })), "updated"),
             UserAction::Password { name: Some(name), api } => {
                 Name { name, api }.change_user(|| Ok(json!({ "password": new_password()? })), "has a new password")
             }
             UserAction::Password { name: None, api } => {
-                let old = tollgate_client::Credentials::of_environment()?.password;
-                let answer = api.post(&path(&["session", "password"]), &json!({ "old": old, "new": new_password()? }))?;
-                api.print(&answer, |_| "you have a new password: set TOLLGATE_PASSWORD to it".to_string())
+                let old = tollgate_client::Credentials::from_env()?.password;
+                let response = api.post(&path(&["session", "password"]), &json!({ "old": old, "new": new_password()? }))?;
+                api.print(&response, |_| "password changed; update TOLLGATE_PASSWORD".to_string())
             }
             UserAction::Disable(user) => user.change_user(|| Ok(json!({ "disabled": true })), "is disabled"),
             UserAction::Enable(user) => user.change_user(|| Ok(json!({ "disabled": false })), "is enabled"),
-            // Any change of a user ends his lockout.
-            UserAction::Unlock(user) => user.change_user(|| Ok(json!({})), "is not locked out"),
+            // Any update to a user clears the lockout.
+            UserAction::Unlock(user) => user.change_user(|| Ok(json!({})), "is unlocked"),
             UserAction::Remove(user) => user.remove("users"),
         }
     }
@@ -169,13 +178,16 @@ impl User {
 impl Role {
     pub(super) fn run(self) -> Result<ExitCode> {
         match self.action {
-            RoleAction::List(api) => api.print(&api.get(&path(&["roles"]))?, |answer| {
-                let roles = table(items(&answer["roles"]), &["name", "built_in", "grants"]);
-                format!("{roles}\nPermissions (docs/operations/security.md): {}", cell(&answer["permissions"]))
+            RoleAction::List(api) => api.print(&api.get(&path(&["roles"]))?, |response| {
+                let roles = table(items(&response["roles"]), &["name", "built_in", "grants"]);
+                format!(
+                    "{roles}\nPermissions (docs/operations/security.md): {}",
+                    cell(&response["permissions"])
+                )
             }),
             RoleAction::Set { role: Name { name, api }, grants } => {
-                let answer = api.post(&path(&["roles", &name]), &json!({ "grants": grants }))?;
-                api.print(&answer, |role| format!("{name} has the grants [{}]", cell(&role["grants"])))
+                let response = api.post(&path(&["roles", &name]), &json!({ "grants": grants }))?;
+                api.print(&response, |role| format!("{name} has the grants [{}]", cell(&role["grants"])))
             }
             RoleAction::Remove(role) => role.remove("roles"),
         }

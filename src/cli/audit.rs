@@ -1,9 +1,9 @@
-//! `tollgate audit`: the audit trail, to be read, taken away and checked. The check is made here, and takes
-//! the server's word for nothing.
+//! `tollgate audit`: shows, exports and verifies the audit log. Verification runs on the client, so it does
+//! not have to trust the server.
 
 use super::{
     options,
-    output::{Grid, grouped, print_json, print_line, shown, time_text},
+    output::{Grid, grouped, print_json, print_line, sanitized, time_text},
     rules::api::{Api, progress_bar},
 };
 use anyhow::{Context, Result, anyhow, ensure};
@@ -17,7 +17,9 @@ use std::{
 };
 use tollgate_procedures::builtin::audit::{AuditRow, PAGE_ROWS_MAX};
 
-/// Read, export and verify the audit trail: logins, refusals, changes, reads of personal data
+/// Show, export and verify the audit log
+///
+/// The audit log records logins, denied requests, changes and reads of personal data.
 #[derive(Args)]
 pub(super) struct Audit {
     #[command(subcommand)]
@@ -26,31 +28,33 @@ pub(super) struct Audit {
 
 #[derive(Subcommand)]
 enum Action {
-    /// Show the last rows
+    /// Show the most recent audit log rows
     Show {
-        /// Begin at this serial number instead
+        /// Start at this serial number instead of showing the most recent rows
         #[arg(long, value_name = "SERIAL")]
         from: Option<u64>,
-        /// How many
+        /// Maximum number of rows to show
         #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=PAGE_ROWS_MAX))]
         limit: u64,
         #[command(flatten)]
         api: Api,
     },
-    /// Print all rows, a line of JSON for each
+    /// Print the audit log as JSON Lines
     Export {
-        /// Begin at this serial number
+        /// Start at this serial number
         #[arg(long, value_name = "SERIAL", default_value_t = 0)]
         from: u64,
         #[command(flatten)]
         api: Api,
     },
-    /// Check that no row was changed, taken out or put in; exit code 1 if one was
+    /// Verify the audit log's hash chain
+    ///
+    /// Exits with code 1 if a row was modified, removed or inserted.
     Verify {
-        /// Lines of JSON, as `export` and an [[export]] write them, instead of the node's rows
+        /// Verify a JSON Lines file written by `audit export` or an `[[export]]` instead of the server's log
         #[arg(long, value_name = "FILE", value_parser = options::path())]
         file: Option<PathBuf>,
-        /// What an earlier check ended with; it also shows a trail that was cut short or written anew
+        /// Anchor printed by an earlier verification; detects a truncated or rewritten log
         #[arg(long, value_name = "SERIAL:HASH", value_parser = anchor)]
         anchor: Option<(u64, String)>,
         #[command(flatten)]
@@ -61,23 +65,24 @@ enum Action {
 fn anchor(text: &str) -> Result<(u64, String), &'static str> {
     let parts =
         text.split_once(':').and_then(|(serial, hash)| Some((serial.parse().ok()?, hash.to_string())));
-    parts.ok_or("give it as `tollgate audit verify` prints it")
+    parts.ok_or("expected SERIAL:HASH, as printed by `tollgate audit verify`")
 }
 
-fn rows_of(mut answer: Json) -> Result<Vec<AuditRow>> {
-    serde_json::from_value(answer["rows"].take()).context("the answer has no rows of the audit trail")
+fn rows_of(mut response: Json) -> Result<Vec<AuditRow>> {
+    serde_json::from_value(response["rows"].take()).context("the response does not contain audit log rows")
 }
 
-/// The node's rows from one on, up to the last that it has now.
-fn each_row(api: &Api, mut from: u64, mut take: impl FnMut(AuditRow) -> Result<()>) -> Result<()> {
+/// Visits the audit log rows from serial number `from` to the current end.
+fn for_each_row(api: &Api, mut from: u64, mut visit: impl FnMut(AuditRow) -> Result<()>) -> Result<()> {
     let end = rows_of(api.get("/api/v1/audit?limit=1")?)?.pop().map_or(0, |last| last.serial + 1);
     let bar = progress_bar();
     bar.set_length(end);
     while from < end {
         let rows = rows_of(api.get(&format!("/api/v1/audit?from={from}&limit={PAGE_ROWS_MAX}"))?)?;
         let next = rows.last().map(|last| last.serial + 1).filter(|next| *next > from);
-        from = next.with_context(|| format!("the node gives no row from {from} on"))?;
-        rows.into_iter().try_for_each(&mut take)?;
+        from =
+            next.with_context(|| format!("the server returned no rows starting at serial number {from}"))?;
+        rows.into_iter().try_for_each(&mut visit)?;
         bar.set_position(from);
     }
     Ok(())
@@ -85,12 +90,12 @@ fn each_row(api: &Api, mut from: u64, mut take: impl FnMut(AuditRow) -> Result<(
 
 fn verify(api: &Api, file: Option<PathBuf>, anchor: Option<(u64, String)>) -> Result<ExitCode> {
     let (mut first, mut last, mut is_anchored) = (None, None::<AuditRow>, anchor.is_none());
-    let mut take = |row: AuditRow| {
+    let mut visit = |row: AuditRow| {
         row.verify(last.as_ref()).map_err(|fault| anyhow!(fault))?;
         if let Some((serial, hash)) = anchor.as_ref().filter(|(serial, _)| *serial == row.serial) {
             ensure!(
                 *hash == row.hash,
-                "row {serial} does not have the anchor's hash: the trail was written anew"
+                "row {serial} does not match the anchor's hash: the audit log was rewritten"
             );
             is_anchored = true;
         }
@@ -99,29 +104,33 @@ fn verify(api: &Api, file: Option<PathBuf>, anchor: Option<(u64, String)>) -> Re
         Ok(())
     };
     match file {
-        None => each_row(api, 0, take)?,
+        None => for_each_row(api, 0, visit)?,
         Some(file) => {
             let lines =
                 BufReader::new(File::open(&file).with_context(|| file.display().to_string())?).lines();
             for (line, number) in lines.zip(1..) {
-                take(
+                visit(
                     serde_json::from_str(&line?)
-                        .with_context(|| format!("line {number} is no row of the audit trail"))?,
+                        .with_context(|| format!("line {number} is not a valid audit log row"))?,
                 )?;
             }
         }
     }
     ensure!(
         is_anchored,
-        "the anchor's row is not there: the trail was cut short, or its oldest rows are trimmed"
+        "anchor row not found: the audit log was truncated, or its oldest rows were trimmed"
     );
     let Some((first, last)) = first.zip(last) else {
-        return print_line("the audit trail is empty").map(|()| ExitCode::SUCCESS);
+        return print_line("the audit log is empty").map(|()| ExitCode::SUCCESS);
     };
     let anchor = format!("{}:{}", last.serial, last.hash);
     api.print(&json!({ "first": first, "last": last.serial, "anchor": anchor }), |_| {
         let rows = grouped(last.serial - first + 1);
-        format!("{rows} rows, {first} to {}, are whole. Keep this elsewhere for the next check:\n--anchor {anchor}", last.serial)
+        format!(
+            "verified {rows} rows ({first} to {}). Store this anchor outside the server for the next \
+             verification:\n--anchor {anchor}",
+            last.serial
+        )
     })
 }
 
@@ -130,17 +139,17 @@ impl Audit {
         match self.action {
             Action::Show { from, limit, api } => {
                 let from = from.map(|from| format!("&from={from}")).unwrap_or_default();
-                let answer = api.get(&format!("/api/v1/audit?limit={limit}{from}"))?;
+                let response = api.get(&format!("/api/v1/audit?limit={limit}{from}"))?;
                 let mut grid = Grid::new(&[">serial", "time", "kind", "user", "origin", "subject"]);
-                for AuditRow { serial, event, .. } in rows_of(answer.clone())? {
+                for AuditRow { serial, event, .. } in rows_of(response.clone())? {
                     let texts = [event.kind, event.user_name, event.origin, event.subject]
-                        .map(|text| shown(&text).into_owned());
+                        .map(|text| sanitized(&text).into_owned());
                     grid.row([serial.to_string(), time_text(event.at_us)].into_iter().chain(texts).collect());
                 }
-                api.print(&answer, |_| grid.render())
+                api.print(&response, |_| grid.render())
             }
             Action::Export { from, api } => {
-                each_row(&api, from, |row| print_json(&json!(row))).map(|()| ExitCode::SUCCESS)
+                for_each_row(&api, from, |row| print_json(&json!(row))).map(|()| ExitCode::SUCCESS)
             }
             Action::Verify { file, anchor, api } => verify(&api, file, anchor),
         }

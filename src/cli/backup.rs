@@ -1,4 +1,4 @@
-//! `tollgate backup`: a running node's state, copied to a directory or an object store.
+//! `tollgate backup`: copies a running node's state to a directory or object store.
 
 use super::{
     options::Http,
@@ -14,18 +14,19 @@ use tollgate_config::{S3Config, StorageLocation};
 use tollgate_services::backup::{PointInTime, Progress, protocol::Request, save, target};
 use tollgate_sys::clock;
 
-/// Copy the state of a running node, consistent over all partitions, to a directory or an object store; only
-/// what is new is copied again
+/// Back up a running node to a directory or object store
+///
+/// Backups are incremental and consistent across partitions.
 #[derive(Args)]
 #[command(after_help = NOTES)]
 pub(super) struct Backup {
     #[command(flatten)]
-    place: Destination,
-    /// How long older backups stay, as 12h or 7d, so that `restore --until` can go back to any moment since;
-    /// without it, as long as the last one said, or not at all
-    #[arg(long, value_name = "TIME", value_parser = time::duration)]
+    destination: Destination,
+    /// Retain older backups for this long, such as 12h or 7d, for point-in-time recovery with `restore
+    /// --until` [default: the previous backup's setting, or no retention]
+    #[arg(long, value_name = "DURATION", value_parser = time::duration)]
     keep: Option<Duration>,
-    /// Take what a node has although its cluster has no leader; acknowledged decisions may be missing
+    /// Back up even if the cluster has no leader; acknowledged transactions may be missing
     #[arg(long)]
     without_leader: bool,
     #[command(flatten)]
@@ -33,26 +34,26 @@ pub(super) struct Backup {
 }
 
 pub(super) const NOTES: &str = "\
-For s3:// the credentials are those of AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or of AWS_PROFILE in
-AWS_SHARED_CREDENTIALS_FILE or ~/.aws/credentials. A node backs up continuously by [backup] in its configuration.";
+S3 credentials are read from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or from the AWS_PROFILE profile in
+AWS_SHARED_CREDENTIALS_FILE or ~/.aws/credentials. For continuous backup, configure the [backup] section.";
 
-/// Where backups are kept.
+/// The location of a backup repository.
 #[derive(Args)]
 pub(super) struct Destination {
-    /// A directory for backups alone, or s3://BUCKET/PREFIX
-    #[arg(required_unless_present = "to")]
-    place: Option<StorageLocation>,
-    /// The same, as an option
-    #[arg(long, visible_alias = "from", value_name = "PLACE", conflicts_with = "place")]
+    /// Backup location: a dedicated directory or `s3://BUCKET/PREFIX`
+    #[arg(value_name = "LOCATION", required_unless_present = "to")]
+    location: Option<StorageLocation>,
+    /// Backup location, as an alternative to the positional argument
+    #[arg(long, visible_alias = "from", value_name = "LOCATION", conflicts_with = "location")]
     to: Option<StorageLocation>,
-    /// http(s)://HOST:PORT of an object store that is not AWS's; without it, AWS_ENDPOINT_URL
+    /// URL of an S3-compatible object store [default: `AWS_ENDPOINT_URL`, or AWS]
     #[arg(long, value_name = "URL")]
     endpoint: Option<String>,
 }
 
 impl Destination {
-    pub(super) fn place(&self) -> &StorageLocation {
-        self.place.as_ref().or(self.to.as_ref()).expect("clap asks for one of them")
+    pub(super) fn location(&self) -> &StorageLocation {
+        self.location.as_ref().or(self.to.as_ref()).expect("clap requires one of the two arguments")
     }
 
     pub(super) fn s3(&self) -> S3Config {
@@ -63,43 +64,43 @@ impl Destination {
 impl Backup {
     pub(super) fn run(self) -> Result<ExitCode> {
         let started = clock::now();
-        let target = target::to_write(self.place.place(), &self.place.s3())?;
-        // What is there is read first, which may take long: a wrong address is told before.
+        let target = target::open_for_write(self.destination.location(), &self.destination.s3())?;
+        // Check the address first, because reading the existing backups can take a long time.
         http::get(&self.http.http, "/api/v1/health")?;
         let path =
             format!("/api/v1/admin/backup{}", if self.without_leader { "?without-leader" } else { "" });
-        let mut ask = |request: &Request| {
+        let mut send = |request: &Request| {
             let request = serde_json::to_vec(request)?;
-            let answer = http::post(&self.http.http, &path, &request)?;
-            Ok(Box::new(answer) as Box<dyn std::io::Read>)
+            let response = http::post(&self.http.http, &path, &request)?;
+            Ok(Box::new(response) as Box<dyn std::io::Read>)
         };
         let keep_s = self.keep.map(|keep| keep.as_secs());
-        let saved = save::run(&*target, keep_s, &mut ask, &mut Bar::default())?;
-        for damaged in &saved.damaged {
-            eprintln!("warning: {damaged}");
+        let saved = save::run(&*target, keep_s, &mut send, &mut Bar::default())?;
+        for corruption in &saved.corrupt {
+            eprintln!("warning: {corruption}");
         }
         let (taken, seconds) = (PointInTime(saved.taken_us), started.elapsed().as_secs_f64());
         let (all, new) = (bytes_text(saved.bytes), bytes_text(saved.new_bytes));
-        print_line(&format!("backup of {taken}: {all}, {new} of it new, in {seconds:.1} s"))?;
+        print_line(&format!("backup taken at {taken}: {all} total, {new} new, in {seconds:.1} s"))?;
         if saved.backups > 1 {
             let oldest = PointInTime(saved.oldest_us);
-            print_line(&format!("{} backups are kept, the oldest of {oldest}", saved.backups))?;
+            print_line(&format!("{} backups retained, the oldest from {oldest}", saved.backups))?;
         }
         Ok(ExitCode::SUCCESS)
     }
 }
 
-/// Shows how far a backup or a restore is.
+/// A progress bar for backup and restore.
 #[derive(Default)]
 pub(super) struct Bar(Option<ProgressBar>);
 
 impl Progress for Bar {
-    fn begin(&mut self, what: &'static str, bytes: u64) {
+    fn begin(&mut self, phase: &'static str, bytes: u64) {
         let style =
             ProgressStyle::with_template("{msg:8} {bar:40} {bytes}/{total_bytes} {bytes_per_sec} {eta}");
-        let style = style.expect("the template is a constant that indicatif takes");
+        let style = style.expect("the progress template should be valid");
         self.clear();
-        self.0 = Some(ProgressBar::new(bytes).with_style(style).with_message(what));
+        self.0 = Some(ProgressBar::new(bytes).with_style(style).with_message(phase));
     }
 
     fn add(&mut self, bytes: u64) {

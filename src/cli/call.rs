@@ -1,4 +1,4 @@
-//! `tollgate call`: one call, its arguments converted to what the procedure declares.
+//! `tollgate call`: calls a stored procedure after converting the arguments to its parameter types.
 
 use super::{
     options::Server,
@@ -15,24 +15,26 @@ use tollgate_client::{
 use tollgate_procedures::parameter::CSV_NULL;
 use tollgate_schema::{types::Type, value::Value};
 
-/// Call a procedure and print its result tables
+/// Call a stored procedure and print its result tables
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct Call {
-    /// The procedure's name, such as ValidateEntry, CARDS.select or @Statistics
+    /// Procedure name, such as `ValidateEntry`, `CARDS.select` or `@Statistics`
     procedure: String,
-    /// Its parameters in order; NULL or \N for none
+    /// Arguments in parameter order; use `NULL` or `\N` for a null value
     #[arg(allow_negative_numbers = true)]
     arguments: Vec<String>,
     #[command(flatten)]
     server: Server,
-    /// Print one line of JSON
+    /// Print the result as one line of JSON
     #[arg(long)]
     json: bool,
 }
 
 const EXAMPLES: &str = "\
-Put -- before an argument that begins with a dash and is no number. Examples:
+Put -- before an argument that starts with a dash and is not a number.
+
+Examples:
   tollgate call CARDS.select 17
   tollgate call ValidateEntry 17 1700000000000 5 1 0
   tollgate call --json @Statistics MEMORY 0
@@ -41,53 +43,53 @@ Put -- before an argument that begins with a dash and is no number. Examples:
 impl Call {
     pub(super) fn run(self) -> Result<ExitCode> {
         let mut connection = Connection::open(&self.server.server)?;
-        // System procedures declare nothing.
+        // System procedures do not declare parameter types.
         let values = if self.procedure.starts_with('@') {
-            self.arguments.iter().map(|text| guess(text)).collect()
+            self.arguments.iter().map(|text| infer_value(text)).collect()
         } else {
             convert(&catalog::procedure(&mut connection, &self.procedure)?, &self.arguments)?
         };
-        let answer = connection.call(&self.procedure, &values)?;
-        self.print(&answer)?;
-        if answer.is_success() {
+        let response = connection.call(&self.procedure, &values)?;
+        self.print(&response)?;
+        if response.is_success() {
             return Ok(ExitCode::SUCCESS);
         }
-        let CallResponse { status, status_text, .. } = &answer;
-        print_error(&format!("{} answered {}: {status_text}", self.procedure, status.name()));
+        let CallResponse { status, status_text, .. } = &response;
+        print_error(&format!("{} returned {}: {status_text}", self.procedure, status.name()));
         Ok(ExitCode::FAILURE)
     }
 
-    fn print(&self, answer: &CallResponse) -> Result<()> {
+    fn print(&self, response: &CallResponse) -> Result<()> {
         if self.json {
-            let tables: Vec<_> = answer.tables.iter().map(table_json).collect();
+            let tables: Vec<_> = response.tables.iter().map(table_json).collect();
             let line = json!({
-                "status": answer.status.code(),
-                "status_name": answer.status.name(),
-                "status_text": answer.status_text,
+                "status": response.status.code(),
+                "status_name": response.status.name(),
+                "status_text": response.status_text,
                 "tables": tables,
             });
             return print_json(&line);
         }
-        let tables: Vec<_> = answer.tables.iter().map(table_text).collect();
+        let tables: Vec<_> = response.tables.iter().map(table_text).collect();
         if tables.is_empty() { Ok(()) } else { print_line(tables.join("\n").trim_end()) }
     }
 }
 
-/// As people write it, and as CSV files have it, for which VoltDB's clients are understood, too.
+/// Returns whether `text` is `NULL` or the CSV null marker that VoltDB clients use.
 fn is_null(text: &str) -> bool {
     text == "NULL" || text == CSV_NULL
 }
 
-/// Each text as the type its parameter declares.
+/// Converts each argument to the declared type of its parameter.
 fn convert(procedure: &DeclaredProcedure, texts: &[String]) -> Result<Vec<Value>> {
     let parameters = &procedure.parameters;
-    // The server knows which of a table's last columns may be left out.
+    // The server decides which trailing columns can be omitted.
     let is_row = [".insert", ".upsert"].iter().any(|end| procedure.name.ends_with(end));
     if texts.len() > parameters.len() || texts.len() < parameters.len() && !is_row {
         let usage: Vec<String> =
             parameters.iter().map(|p| format!("{} {}", p.name, p.declared_type)).collect();
         bail!(
-            "{} takes {} parameters and {} were given; they are ({})",
+            "{} expects {} parameters, got {}; the parameters are ({})",
             procedure.name,
             parameters.len(),
             texts.len(),
@@ -96,7 +98,7 @@ fn convert(procedure: &DeclaredProcedure, texts: &[String]) -> Result<Vec<Value>
     }
     let convert = |(parameter, text): (&catalog::DeclaredField, &String)| match text.as_str() {
         text if is_null(text) => Ok(Value::Null),
-        // Microseconds, as on the other ways in.
+        // An integer timestamp is in microseconds, as in the other APIs.
         text if parameter.declared_type == Type::Timestamp
             && let Ok(micros) = text.parse() =>
         {
@@ -107,8 +109,8 @@ fn convert(procedure: &DeclaredProcedure, texts: &[String]) -> Result<Vec<Value>
     parameters.iter().zip(texts).map(convert).collect()
 }
 
-/// An integer where the text is one.
-fn guess(text: &str) -> Value {
+/// Parses an untyped argument as NULL, an integer or a string.
+fn infer_value(text: &str) -> Value {
     match text.parse::<i64>() {
         _ if is_null(text) => Value::Null,
         Ok(number) => i32::try_from(number).map_or(Value::BigInt(number), Value::Integer),
@@ -139,16 +141,19 @@ mod tests {
         assert_eq!(convert(&procedure, &texts(&["NULL", r"\N"])).unwrap(), [Value::Null, Value::Null]);
         assert_eq!(convert(&procedure, &texts(&["1", "7"])).unwrap()[1], Value::BigInt(7));
         let error = convert(&procedure, &texts(&["1"])).unwrap_err().to_string();
-        assert_eq!(error, "P takes 2 parameters and 1 were given; they are (count TINYINT, since TIMESTAMP)");
+        assert_eq!(
+            error,
+            "P expects 2 parameters, got 1; the parameters are (count TINYINT, since TIMESTAMP)"
+        );
         let error = convert(&procedure, &texts(&["300", "0"])).unwrap_err().to_string();
         assert!(error.starts_with("parameter count: "), "{error}");
     }
 
     #[test]
-    fn system_procedures_get_numbers_and_texts() {
-        assert_eq!(guess("0"), Value::Integer(0));
-        assert_eq!(guess("-5000000000"), Value::BigInt(-5_000_000_000));
-        assert_eq!(guess("TOPO"), Value::Varchar("TOPO".to_string()));
-        assert_eq!((guess("NULL"), guess(r"\N")), (Value::Null, Value::Null));
+    fn system_procedure_argument_types_are_inferred() {
+        assert_eq!(infer_value("0"), Value::Integer(0));
+        assert_eq!(infer_value("-5000000000"), Value::BigInt(-5_000_000_000));
+        assert_eq!(infer_value("TOPO"), Value::Varchar("TOPO".to_string()));
+        assert_eq!((infer_value("NULL"), infer_value(r"\N")), (Value::Null, Value::Null));
     }
 }

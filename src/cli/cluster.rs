@@ -1,5 +1,5 @@
-//! `tollgate cluster`: founds a cluster, shows it, and changes its leader and members. All but `init` ask a
-//! node over HTTP, any node, and wait until what they asked for is so.
+//! `tollgate cluster`: cluster initialization, status, leadership and membership. Except for `init`, the
+//! commands send an HTTP request to any node and wait for the change to take effect.
 
 use super::{
     options::{self, Http},
@@ -19,7 +19,7 @@ use tollgate_node::peers::{
 };
 use tollgate_sys::{clock, stop::StopSignal};
 
-/// Found a cluster, see how it is, change its leader and its members
+/// Initialize, inspect and manage a cluster
 #[derive(Args)]
 pub(super) struct Cluster {
     #[command(subcommand)]
@@ -28,70 +28,78 @@ pub(super) struct Cluster {
 
 #[derive(Subcommand)]
 enum Action {
-    /// Make this machine's node the first of a cluster, whether it runs or not; takes the options of `serve`
+    /// Initialize a cluster with the local node as its first member
     ///
-    /// On restored data this starts a new cluster epoch: members of the old cluster stop when they see it.
+    /// The node can be running or stopped. The options are the same as for `serve`. On restored data, this
+    /// starts a new cluster epoch, and members of the old cluster stop when they see it.
     Init(Serve),
-    /// Show the nodes; exit code 0 if this is a member, the leader serves and all keep up without warnings
+    /// Show the role and replication state of each node
+    ///
+    /// Exits with code 0 if the contacted node is a member, the leader is serving, and all members are caught
+    /// up and have no warnings.
     Status {
         #[command(flatten)]
         http: Http,
-        /// Print it as JSON
+        /// Print the result as one line of JSON
         #[arg(long)]
         json: bool,
     },
-    /// Follow a node that starts with an empty directory until it has all data and a vote
+    /// Wait for a new node to catch up and become a voter
+    ///
+    /// Start the node with an empty data directory and an existing member in `cluster.seeds`.
     Add(OneNode),
-    /// Take a node out for good; if it leads, it hands over first
+    /// Remove a node permanently, transferring leadership first if necessary
     Remove(OneNode),
-    /// Wait until a new node has a vote, then take out the old one
+    /// Wait for a new node to become a voter, then remove the old one
     Replace {
         #[command(flatten)]
         old: OneNode,
-        /// The node that takes its place
+        /// Name of the replacement node
         new: String,
     },
-    /// Have another node lead; calls wait for it meanwhile
+    /// Transfer leadership to another node; calls wait during the transfer
     Transfer {
-        /// Which one; without it, the one that is furthest
+        /// Name of the new leader [default: the most up-to-date follower]
         name: Option<String>,
         #[command(flatten)]
         http: Http,
     },
-    /// Have a node hand over and send its clients away, until it is restarted
+    /// Move leadership and clients away from a node until it is restarted
     Drain {
-        /// The node's cluster.name; without it, the node that is asked
+        /// Node name, as set in `cluster.name` [default: the contacted node]
         name: Option<String>,
         #[command(flatten)]
         http: Http,
-        /// End only so many seconds later, for a load balancer to notice
+        /// Wait this many seconds before exiting, so that load balancers notice the change
         #[arg(long, value_name = "N", value_parser = options::seconds)]
         wait: Option<f64>,
     },
-    /// List the last changes of leaders, with their reasons and how long each step took
+    /// List recent leader changes with their causes and timings
+    #[command(name = "elections", alias = "explain")]
     Explain(Http),
 }
 
 #[derive(Args)]
 struct OneNode {
-    /// The node's cluster.name
+    /// Node name, as set in `cluster.name`
     name: String,
     #[command(flatten)]
     http: Http,
 }
 
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// A change is given up when nothing has shown of it for so long.
-const PATIENCE: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Time without progress after which a command stops waiting.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Cluster {
     pub(super) fn run(self) -> Result<ExitCode> {
         let done = match self.action {
             Action::Init(node) => {
                 let config = node.config()?;
-                joining::found(&config)?;
+                joining::init_cluster(&config)?;
                 format!(
-                    "{} has founded a cluster in {}: nodes with an empty directory and it among their seeds join",
+                    "{} initialized a cluster in {}; to add a node, start it with an empty data directory \
+                     and this node in cluster.seeds",
                     config.cluster.name,
                     std::path::absolute(&config.data_dir)?.display()
                 )
@@ -100,7 +108,8 @@ impl Cluster {
             Action::Add(node) => add(&node.http.http, &node.name)?,
             Action::Remove(node) => remove(&node.http.http, &node.name)?,
             Action::Replace { old, new } if old.name == new => bail!(
-                "a node takes the place of its namesake by itself: stop it, and start it with an empty directory"
+                "the old and new names are the same; to replace a node under the same name, restart it \
+                 with an empty data directory"
             ),
             Action::Replace { old, new } => {
                 member(&report(&old.http.http)?, &old.name)?;
@@ -113,26 +122,28 @@ impl Cluster {
                 StopSignal::default().wait_until(clock::now() + Duration::from_secs_f64(wait.unwrap_or(0.0)));
                 done
             }
-            Action::Explain(http) => explain(&http.http)?,
+            Action::Explain(http) => list_elections(&http.http)?,
         };
         print_line(done.trim_end())?;
         Ok(ExitCode::SUCCESS)
     }
 }
 
-/// What a node knows of its cluster.
+/// Fetches a node's view of the cluster.
 pub(super) fn report(node: &ServerAddress) -> Result<ClusterReport> {
-    let answer = http::get(node, "/api/v1/cluster")?;
-    let json: serde_json::Value = serde_json::from_slice(&answer.body).context("the answer is no JSON")?;
+    let response = http::get(node, "/api/v1/cluster")?;
+    let json: serde_json::Value =
+        serde_json::from_slice(&response.body).context("the response is not valid JSON")?;
     if let Some(message) = json["error"]["message"].as_str() {
         bail!("{node}: {message}");
     }
-    let report: ClusterReport = serde_json::from_value(json).context("the answer is not about a cluster")?;
-    ensure!(!report.nodes.is_empty(), "the answer has no node");
+    let report: ClusterReport =
+        serde_json::from_value(json).context("the response is not a cluster report")?;
+    ensure!(!report.nodes.is_empty(), "the cluster report lists no nodes");
     Ok(report)
 }
 
-fn ask(node: &ServerAddress, path: &str, name: Option<&str>) -> Result<ClusterReport> {
+fn send_request(node: &ServerAddress, path: &str, name: Option<&str>) -> Result<ClusterReport> {
     Ok(serde_json::from_reader(http::post(node, path, json!({ "node": name }).to_string().as_bytes())?)?)
 }
 
@@ -143,7 +154,7 @@ fn address_of(node: &NodeReport) -> Result<ServerAddress> {
 fn member<'a>(report: &'a ClusterReport, name: &str) -> Result<&'a NodeReport> {
     let named = report.nodes.iter().filter(|node| node.view.name == name && node.view.role.is_member());
     let found = named.min_by_key(|node| node.view.is_alive);
-    found.with_context(|| format!("no member is called {name}: `tollgate cluster status` lists them"))
+    found.with_context(|| format!("unknown member {name}; see `tollgate cluster status`"))
 }
 
 fn status(node: &ServerAddress, as_json: bool) -> Result<ExitCode> {
@@ -152,14 +163,14 @@ fn status(node: &ServerAddress, as_json: bool) -> Result<ExitCode> {
         true => print_json(&serde_json::to_value(&report)?)?,
         false => print_line(&status_text(&report))?,
     }
-    let is_whole = report
+    let is_healthy = report
         .nodes
         .iter()
         .all(|node| node.view.is_caught_up && node.view.warnings.is_empty() || !node.view.role.is_member());
     let is_member = report.nodes[0].view.role.is_member();
     // A deliberate pause must not hold up a rolling restart.
     let serves = report.leader().is_some() && matches!(report.outage, None | Some(Outage::Paused));
-    Ok(if is_whole && is_member && serves { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if is_healthy && is_member && serves { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 pub(super) fn status_text(report: &ClusterReport) -> String {
@@ -178,43 +189,43 @@ pub(super) fn status_text(report: &ClusterReport) -> String {
         ]);
     }
     let voters = report.voters();
-    let verdict = match (&report.id, report.leader(), report.caught_up().saturating_sub(voters / 2 + 1)) {
-        (None, ..) => "not founded yet: `tollgate cluster init` lets others join".to_string(),
-        _ if report.nodes[0].view.role == Role::Outsider => "it is no member; ask another node".to_string(),
-        (_, None, _) if report.nodes[0].view.role == Role::Applicant => {
-            "it has no data yet, and there is no leader to let it join; ask a node that has data".to_string()
+    let summary = match (&report.id, report.leader(), report.caught_up().saturating_sub(voters / 2 + 1)) {
+        (None, ..) => "not initialized; run `tollgate cluster init` so that other nodes can join".to_string(),
+        _ if report.nodes[0].view.role == Role::Outsider => {
+            "this node is not a member; query another node".to_string()
         }
-        (_, None, _) => format!("no leader: {} of {voters} voters have to hear each other", voters / 2 + 1),
-        (.., 0) => "no further voter may fail".to_string(),
-        (.., spare) => format!("any {spare} of {voters} voters may fail"),
+        (_, None, _) if report.nodes[0].view.role == Role::Applicant => {
+            "this node has no data and cannot join without a leader; query a node that has data".to_string()
+        }
+        (_, None, _) => format!("no leader: a quorum requires {} of {voters} voters", voters / 2 + 1),
+        (.., 0) => "cannot tolerate a voter failure".to_string(),
+        (.., spare) => format!("tolerates the failure of {spare} of {voters} voters"),
     };
     let (name, term, version) = (&report.nodes[0].view.name, report.term, report.cluster_version());
-    let mut text = format!(
-        "{}as {name} sees it, in term {term} and cluster version {version}: {verdict}",
-        grid.render()
-    );
+    let mut text =
+        format!("{}reported by {name} (term {term}, cluster version {version}): {summary}", grid.render());
     text.extend(report.outage.map(|outage| format!("\nno decisions are being made: {outage}")));
     let newest = report.members().map(|node| node.cluster_version).max();
     text.extend(
-        newest.and_then(|newest| report.hindrance_to(newest)).map(|hindrance| format!("\n{hindrance}")),
+        newest.and_then(|newest| report.upgrade_blocker(newest)).map(|blocker| format!("\n{blocker}")),
     );
     text
 }
 
 fn state_text(report: &ClusterReport, node: &NodeReport) -> String {
     let view = &node.view;
-    let alive_namesakes =
+    let alive_with_same_name =
         report.nodes.iter().filter(|other| other.view.name == view.name && other.view.is_alive);
     let mut text = match view.role {
-        _ if !view.is_alive => return "silent".to_string(),
-        Role::Outsider => "was removed: stop it",
-        Role::Applicant if alive_namesakes.count() > 1 => "can't join: another node has its name",
-        Role::Applicant => "asks to join",
-        _ if view.is_receiving => "fetches snapshots",
+        _ if !view.is_alive => return "unreachable".to_string(),
+        Role::Outsider => "removed; stop this node",
+        Role::Applicant if alive_with_same_name.count() > 1 => "cannot join: duplicate node name",
+        Role::Applicant => "requesting to join",
+        _ if view.is_receiving => "fetching snapshots",
         _ if view.is_caught_up && !view.warnings.is_empty() => "degraded",
         _ if view.is_caught_up => "ok",
-        _ if report.leader().is_none() => "waits for a leader",
-        _ => "catches up",
+        _ if report.leader().is_none() => "waiting for a leader",
+        _ => "catching up",
     }
     .to_string();
     text.extend(view.impediment.map(|impediment| format!("; {impediment}")));
@@ -225,59 +236,62 @@ fn state_text(report: &ClusterReport, node: &NodeReport) -> String {
     text
 }
 
-/// Looks at the cluster until `missing` has nothing more to say. A text that stays the same for long is the
-/// error, unless snapshots are on their way.
-fn follow(node: &ServerAddress, missing: impl Fn(&ClusterReport) -> Option<String>) -> Result<()> {
+/// Polls the cluster until `pending` returns `None`. Fails with the pending message if it stays the same for
+/// `STALL_TIMEOUT`, unless a learner is still catching up.
+fn wait_for(node: &ServerAddress, pending: impl Fn(&ClusterReport) -> Option<String>) -> Result<()> {
     let (bar, mut since) = (ProgressBar::new_spinner(), clock::now());
     loop {
         let report = report(node)?;
-        let Some(text) = missing(&report) else { return Ok(()) };
+        let Some(text) = pending(&report) else { return Ok(()) };
         if text != bar.message()
             || report.nodes.iter().any(|node| node.view.is_alive && node.view.role == Role::Learner)
         {
             since = clock::now();
         }
-        ensure!(since.elapsed() < PATIENCE, "{text}");
+        ensure!(since.elapsed() < STALL_TIMEOUT, "{text}");
         bar.set_message(text);
-        std::thread::park_timeout(LOOK_EVERY);
+        std::thread::park_timeout(POLL_INTERVAL);
     }
 }
 
 fn add(node: &ServerAddress, name: &str) -> Result<String> {
-    let heard =
+    let reachable =
         Vec::from_iter(report(node)?.nodes.into_iter().map(|node| node.view).filter(|it| it.is_alive));
-    match heard.iter().filter(|node| node.name == name).min_by_key(|node| node.role == Role::Outsider) {
+    match reachable.iter().filter(|node| node.name == name).min_by_key(|node| node.role == Role::Outsider) {
         Some(known) if known.role == Role::Outsider => {
-            eprintln!("{name} was removed: waiting until it is stopped, and started with an empty directory")
+            eprintln!("{name} was removed; waiting for it to restart with an empty data directory")
         }
-        Some(_) => eprintln!("{name} gets a copy of all data, and a vote when it has caught up"),
+        Some(_) => {
+            eprintln!("{name} will receive a copy of all data and become a voter once it has caught up")
+        }
         None => {
-            let names = Vec::from_iter(heard.iter().map(|node| node.name.as_str())).join(", ");
-            eprintln!("waiting for a node called {name}; so far these are heard: {names}");
+            let names = Vec::from_iter(reachable.iter().map(|node| node.name.as_str())).join(", ");
+            eprintln!("waiting for node {name}; reachable nodes: {names}");
         }
     }
-    follow(node, |report| {
+    wait_for(node, |report| {
         let end = grouped(report.leader().map_or(0, |leader| leader.view.committed_index));
         match report.nodes.iter().filter(|node| node.view.name == name).max_by_key(|node| node.view.is_alive)
         {
             Some(new) if new.view.is_caught_up => None,
             Some(new) if new.view.is_alive && new.view.role.is_member() => Some(format!(
-                "{name} {}: log index {} of {end}",
+                "{name}: {} (log index {} of {end})",
                 state_text(report, new),
                 grouped(new.view.committed_index)
             )),
-            Some(new) if new.view.is_alive => Some(format!("{name} {}", state_text(report, new))),
+            Some(new) if new.view.is_alive => Some(format!("{name}: {}", state_text(report, new))),
             _ => Some(format!(
-                "{name} is not heard: start it with an empty directory, and a member among its seeds"
+                "{name} is unreachable; start it with an empty data directory and an existing member in \
+                 cluster.seeds"
             )),
         }
     })?;
-    Ok(format!("{name} has caught up and votes"))
+    Ok(format!("{name} has caught up and is now a voter"))
 }
 
 fn transfer(node: &ServerAddress, to: Option<&str>) -> Result<String> {
-    let after = ask(node, "/api/v1/cluster/transfer", to)?;
-    Ok(format!("{} leads", after.leader().context("there is no leader")?.view.name))
+    let after = send_request(node, "/api/v1/cluster/transfer", to)?;
+    Ok(format!("{} is now the leader", after.leader().context("there is no leader")?.view.name))
 }
 
 fn drain(node: &ServerAddress, name: Option<&str>) -> Result<String> {
@@ -293,9 +307,9 @@ fn drain(node: &ServerAddress, name: Option<&str>) -> Result<String> {
     let staying = report.nodes.iter().filter(stays).count();
     ensure!(
         staying > report.voters() / 2,
-        "the cluster would stop without {name}: see `tollgate cluster status`"
+        "the cluster would lose quorum without {name}; see `tollgate cluster status`"
     );
-    ask(&address, "/api/v1/admin/drain", None)?;
+    send_request(&address, "/api/v1/admin/drain", None)?;
     Ok(format!("{name} is drained and may be stopped"))
 }
 
@@ -303,33 +317,33 @@ fn remove(node: &ServerAddress, name: &str) -> Result<String> {
     let report = report(node)?;
     let leaving = member(&report, name)?.view.clone();
     if leaving.role == Role::Leader {
-        // The successor would refuse it, but only after the leader has changed for nothing.
+        // Check now to avoid a pointless transfer if the new leader would reject the removal.
         check_removal(report.nodes.iter().map(|node| &node.view), leaving.member)?;
-        eprintln!("{name} hands over first: {}", transfer(node, None)?);
+        eprintln!("transferred leadership from {name}: {}", transfer(node, None)?);
     }
-    ask(node, "/api/v1/cluster/remove", Some(name))?;
+    send_request(node, "/api/v1/cluster/remove", Some(name))?;
     let stays = |other: &NodeReport| other.view.member == leaving.member && other.view.role.is_member();
-    follow(node, |report| report.nodes.iter().any(stays).then(|| format!("{name} is still a member")))?;
-    Ok(format!("{name} is no member any more: stop it, and empty its data directory"))
+    wait_for(node, |report| report.nodes.iter().any(stays).then(|| format!("{name} is still a member")))?;
+    Ok(format!("{name} was removed from the cluster; stop it and clear its data directory"))
 }
 
-/// Each node knows how it came to lead since it started, so all that are alive are asked.
-fn explain(node: &ServerAddress) -> Result<String> {
+/// Lists leader changes. Queries every reachable node, because each records only the elections it has won.
+fn list_elections(node: &ServerAddress) -> Result<String> {
     let mut changes = Vec::new();
     for other in report(node)?.nodes.iter().filter(|other| other.view.is_alive) {
         match address_of(other).and_then(|address| report(&address)) {
-            Ok(its) => {
-                changes.extend(its.leader_changes.into_iter().map(|change| (other.view.name.clone(), change)))
-            }
-            Err(error) => eprintln!("without {}: {error:#}", other.view.name),
+            Ok(peer_report) => changes.extend(
+                peer_report.leader_changes.into_iter().map(|change| (other.view.name.clone(), change)),
+            ),
+            Err(error) => eprintln!("skipping {}: {error:#}", other.view.name),
         }
     }
     if changes.is_empty() {
-        return Ok("no node that is alive has taken over from another since it started".to_string());
+        return Ok("no leader changes recorded since the reachable nodes started".to_string());
     }
     changes.sort_by_key(|(_, change)| change.term);
     let mut grid =
-        Grid::new(&["when", ">term", "leader", ">noticed", ">elected", ">committed", ">serving", "why"]);
+        Grid::new(&["time", ">term", "leader", ">noticed", ">elected", ">committed", ">serving", "reason"]);
     for (leader, change) in changes {
         let steps = [change.noticed_ms, change.elected_ms, change.committed_ms, change.serving_ms];
         let cells = [time_text(change.at_us), change.term.to_string(), leader].into_iter();

@@ -16,19 +16,19 @@ pub(super) struct Record<Fields = StringRecord> {
     pub(super) line: u64,
     pub(super) fields: Fields,
     /// The index of the offending field and the reason, if the record is malformed.
-    pub(super) wrong: Option<(usize, String)>,
+    pub(super) malformed: Option<(usize, String)>,
 }
 
 impl Record<ByteRecord> {
     /// Decodes the fields. Invalid UTF-8 is replaced and marks the record as malformed.
     fn decode(self) -> Record {
-        let Record { line, fields, mut wrong } = self;
+        let Record { line, fields, mut malformed } = self;
         let fields = StringRecord::from_byte_record(fields).unwrap_or_else(|error| {
-            let reason = "it is not UTF-8; `iconv -f latin1 -t utf-8` converts older files";
-            wrong.get_or_insert((error.utf8_error().field(), reason.to_string()));
+            let reason = "invalid UTF-8; convert the file, for example with `iconv -f latin1 -t utf-8`";
+            malformed.get_or_insert((error.utf8_error().field(), reason.to_string()));
             StringRecord::from_byte_record_lossy(error.into_byte_record())
         });
-        Record { line, fields, wrong }
+        Record { line, fields, malformed }
     }
 }
 
@@ -37,8 +37,8 @@ impl Record<ByteRecord> {
 pub(super) enum ReadError {
     #[error("the file cannot be read: {0}")]
     Io(#[from] std::io::Error),
-    #[error("line {line}: a quote begins here that {how}")]
-    OpenQuote { line: u64, field: usize, how: &'static str },
+    #[error("line {line}: quoted field {problem}")]
+    OpenQuote { line: u64, field: usize, problem: &'static str },
 }
 
 /// A streaming reader of records.
@@ -93,7 +93,7 @@ pub(super) fn skip_byte_order_mark(file: &mut impl BufRead) -> std::io::Result<(
 }
 
 /// Returns the first record, or an empty one if it cannot be read. Used to detect the separator.
-pub(super) fn first_of(bytes: &[u8], separator: u8) -> StringRecord {
+pub(super) fn first_record(bytes: &[u8], separator: u8) -> StringRecord {
     let first = Records::new(bytes, separator).next_record().ok().flatten();
     first.map_or_else(StringRecord::new, |record| record.fields)
 }
@@ -124,7 +124,7 @@ struct Splitter {
     after_return: bool,
     field: Vec<u8>,
     fields: ByteRecord,
-    wrong: Option<(usize, String)>,
+    malformed: Option<(usize, String)>,
 }
 
 impl Splitter {
@@ -139,7 +139,7 @@ impl Splitter {
             after_return: false,
             field: Vec::new(),
             fields: ByteRecord::new(),
-            wrong: None,
+            malformed: None,
         }
     }
 
@@ -177,10 +177,12 @@ impl Splitter {
             _ if byte == self.separator => self.end_field(),
             State::Closed if matches!(byte, b' ' | b'\t') => {}
             State::Closed if self.quote_line == self.line => {
-                self.skip("text follows its closing quote; a quote within quotes is written twice");
+                self.skip("unexpected text after the closing quote; double any quote inside a quoted field");
             }
-            State::Closed => return Err(self.open_quote("ends in the midst of another line")),
-            _ if self.field.len() >= VALUE_BYTES_MAX as usize => self.skip("it is longer than any value"),
+            State::Closed => return Err(self.open_quote("ends in the middle of another line")),
+            _ if self.field.len() >= VALUE_BYTES_MAX as usize => {
+                self.skip("the value exceeds the size limit of 1 MiB")
+            }
             _ => {
                 self.field.push(byte);
                 self.state = State::Plain;
@@ -193,7 +195,7 @@ impl Splitter {
         match byte {
             b'"' => self.state = State::Closed,
             _ if self.field.len() >= VALUE_BYTES_MAX as usize => {
-                return Err(self.open_quote("is not closed within 1 MiB, the most that a value may have"));
+                return Err(self.open_quote("is not closed within 1 MiB, the maximum value size"));
             }
             _ => {
                 self.line += u64::from(byte == b'\n');
@@ -203,13 +205,13 @@ impl Splitter {
         Ok(())
     }
 
-    fn open_quote(&self, how: &'static str) -> ReadError {
-        ReadError::OpenQuote { line: self.quote_line, field: self.fields.len(), how }
+    fn open_quote(&self, problem: &'static str) -> ReadError {
+        ReadError::OpenQuote { line: self.quote_line, field: self.fields.len(), problem }
     }
 
     /// Marks the record as malformed and skips the rest of its line.
     fn skip(&mut self, reason: &str) {
-        self.wrong = Some((self.fields.len(), reason.to_string()));
+        self.malformed = Some((self.fields.len(), reason.to_string()));
         self.end_field();
         self.state = State::Skipping;
     }
@@ -219,7 +221,7 @@ impl Splitter {
         self.field.clear();
         self.state = State::FieldStart;
         if self.fields.len() > FIELDS_MAX || self.fields.as_slice().len() > FRAME_BYTES_MAX {
-            self.wrong = Some((self.fields.len(), "the line is longer than any row".to_string()));
+            self.malformed = Some((self.fields.len(), "the line exceeds the maximum row size".to_string()));
             self.state = State::Skipping;
         }
     }
@@ -247,10 +249,10 @@ impl Splitter {
     fn record(&mut self) -> Record<ByteRecord> {
         // Consecutive records usually have similar sizes.
         let next = ByteRecord::with_capacity(self.fields.as_slice().len(), self.fields.len());
-        let (fields, wrong) = (std::mem::replace(&mut self.fields, next), self.wrong.take());
+        let (fields, malformed) = (std::mem::replace(&mut self.fields, next), self.malformed.take());
         let line = std::mem::replace(&mut self.record_line, self.line);
         self.state = State::FieldStart;
-        Record { line, fields, wrong }
+        Record { line, fields, malformed }
     }
 }
 
@@ -259,7 +261,7 @@ mod tests {
     use super::*;
     use std::io::BufReader;
 
-    /// Read in pieces of 1 to 3 bytes, so that every state is left and entered again.
+    /// Reads in chunks of 1 to 3 bytes, so that the parser has to resume in every state.
     fn read(text: &[u8]) -> Result<Vec<Record>, String> {
         let read = |piece: usize| {
             let mut records = Records::new(BufReader::with_capacity(piece, text), b',');
@@ -279,7 +281,7 @@ mod tests {
     #[track_caller]
     fn check(text: &str, expected: &[(u64, &[&str])]) {
         let records = read(text.as_bytes()).unwrap();
-        assert!(records.iter().all(|record| record.wrong.is_none()), "{records:?}");
+        assert!(records.iter().all(|record| record.malformed.is_none()), "{records:?}");
         let found: Vec<(u64, Vec<&str>)> =
             records.iter().map(|record| (record.line, record.fields.iter().collect())).collect();
         let expected: Vec<(u64, Vec<&str>)> =
@@ -300,28 +302,28 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_quote_is_found_where_it_began() {
+    fn unclosed_quote_reports_opening_line() {
         let check = |text: &str, expected: &str| assert_eq!(read(text.as_bytes()).unwrap_err(), expected);
-        check("a,b\n1,\"x\n2,y\n", "line 2: a quote begins here that is never closed");
-        check("1,\"x\n2,\"y\"\n", "line 1: a quote begins here that ends in the midst of another line");
+        check("a,b\n1,\"x\n2,y\n", "line 2: quoted field is never closed");
+        check("1,\"x\n2,\"y\"\n", "line 1: quoted field ends in the middle of another line");
         let long = format!("1,\"{}\n", "x\n".repeat(VALUE_BYTES_MAX as usize));
         let error = Records::new(long.as_bytes(), b',').next_record().unwrap_err().to_string();
         assert!(error.starts_with("line 1: ") && error.contains("1 MiB"), "{error}");
     }
 
     #[test]
-    fn a_wrong_record_ends_with_its_line() {
+    fn parsing_resumes_after_malformed_line() {
         let records = read(b"1,\"5\" pipe\",x\n2,caf\xe9\n3,ok\n").unwrap();
-        let wrong: Vec<_> =
-            records.iter().map(|record| record.wrong.as_ref().map(|(field, _)| *field)).collect();
-        assert_eq!(wrong, [Some(1), Some(1), None]);
+        let malformed: Vec<_> =
+            records.iter().map(|record| record.malformed.as_ref().map(|(field, _)| *field)).collect();
+        assert_eq!(malformed, [Some(1), Some(1), None]);
         assert_eq!(records.iter().map(|record| record.line).collect::<Vec<_>>(), [1, 2, 3]);
         let long = format!("{}\nx", "a".repeat(VALUE_BYTES_MAX as usize + 1));
         let mut records = Records::new(long.as_bytes(), b',');
-        assert!(records.next_record().unwrap().unwrap().wrong.is_some());
+        assert!(records.next_record().unwrap().unwrap().malformed.is_some());
         assert_eq!(&records.next_record().unwrap().unwrap().fields[0], "x");
         let wide = ",".repeat(2 * FIELDS_MAX);
         let record = Records::new(wide.as_bytes(), b',').next_record().unwrap().unwrap();
-        assert!(record.wrong.is_some() && record.fields.len() <= FIELDS_MAX + 1);
+        assert!(record.malformed.is_some() && record.fields.len() <= FIELDS_MAX + 1);
     }
 }

@@ -1,4 +1,4 @@
-//! `tollgate export status`: how far each export has come, over HTTP.
+//! `tollgate export status`: fetches and prints the progress of each export.
 
 use super::{
     options::Http,
@@ -10,11 +10,11 @@ use serde::Deserialize;
 use std::process::ExitCode;
 use tollgate_client::http;
 
-/// See how streams leave for Kafka clusters
+/// Monitor Kafka and Parquet exports
 #[derive(Args)]
 pub(super) struct Export {
     #[command(subcommand)]
-    which: Command,
+    command: Command,
 }
 
 #[derive(Subcommand)]
@@ -22,12 +22,12 @@ enum Command {
     Status(Status),
 }
 
-/// Show how far each export has come in each partition, and what is wrong
+/// Show the progress and errors of each export, by partition
 #[derive(Args)]
 struct Status {
     #[command(flatten)]
     http: Http,
-    /// Print one line of JSON
+    /// Print the result as one line of JSON
     #[arg(long)]
     json: bool,
 }
@@ -57,23 +57,23 @@ struct PartitionExport {
 
 impl Export {
     pub(super) fn run(self) -> Result<ExitCode> {
-        let Command::Status(status) = self.which;
+        let Command::Status(status) = self.command;
         status.run()
     }
 }
 
 impl Status {
     fn run(self) -> Result<ExitCode> {
-        let answer = http::get(&self.http.http, "/api/v1/exports")?;
-        ensure!(answer.status == 200, "the server answered {}", answer.status);
+        let response = http::get(&self.http.http, "/api/v1/exports")?;
+        ensure!(response.status == 200, "the server returned HTTP status {}", response.status);
         if self.json {
             let json: serde_json::Value =
-                serde_json::from_slice(&answer.body).context("the server's answer cannot be read")?;
+                serde_json::from_slice(&response.body).context("cannot parse the server's response")?;
             print_json(&json)?;
         } else {
-            let answer: Response =
-                serde_json::from_slice(&answer.body).context("the server's answer cannot be read")?;
-            print_line(text(&answer.exports).trim_end())?;
+            let response: Response =
+                serde_json::from_slice(&response.body).context("cannot parse the server's response")?;
+            print_line(text(&response.exports).trim_end())?;
         }
         Ok(ExitCode::SUCCESS)
     }
@@ -133,22 +133,22 @@ mod tests {
     use expect_test::expect;
 
     #[test]
-    fn a_line_for_each_partition_and_its_error() {
-        let answer = r#"{"exports":[
+    fn status_lists_partitions_and_current_errors() {
+        let response = r#"{"exports":[
             {"export":"e","mode":"at_least_once","stream":"S","partition":0,"topic":"s","state":"running",
              "first_offset":0,"next_offset":1200,"acknowledged":1200,"lag_rows":0,"rows":1200,"errors":1,
              "dead_letters":0,"lost_rows":0,"last_error":"gone by now"},
             {"export":"e","mode":"at_least_once","stream":"S","partition":1,"topic":"s","state":"waiting",
              "first_offset":5,"next_offset":3000,"acknowledged":7,"lag_rows":2993,"rows":2,"errors":4,
              "dead_letters":1,"lost_rows":5,"last_error":"1/1 brokers are down"}]}"#;
-        let answer: Response = serde_json::from_str(answer).unwrap();
+        let response: Response = serde_json::from_str(response).unwrap();
         expect![[r#"
             export  stream  partition  topic  state    first   next  acknowledged    lag  dead letters  lost
             e       S               0  s      running      0  1,200         1,200      0             0     0
             e       S               1  s      waiting      5  3,000             7  2,993             1     5
 
             e S:1: 1/1 brokers are down"#]]
-        .assert_eq(&text(&answer.exports));
+        .assert_eq(&text(&response.exports));
         assert!(text(&[]).contains("[[export]]"));
     }
 }

@@ -1,4 +1,4 @@
-//! `tollgate init`: the commented sample of a configuration, and the directory of a new database.
+//! `tollgate init`: writes a sample configuration and creates the data directory.
 
 use super::{
     options,
@@ -17,13 +17,13 @@ use std::{
 use tollgate_config::{Config, SAMPLE};
 use tollgate_node::runtime::directory;
 
-/// Write a commented tollgate.toml with every key and its default, and make the data directory
+/// Create a commented `tollgate.toml` and a data directory
 #[derive(Args)]
 pub(super) struct Init {
-    /// Where to write tollgate.toml and make the data directory beside it; made if it is missing
+    /// Directory for `tollgate.toml` and the data directory; created if missing
     #[arg(long, value_name = "DIR", default_value = ".", conflicts_with = "config", value_parser = options::path())]
     dir: PathBuf,
-    /// Write no configuration, make the data directory that this one names
+    /// Only create the data directory for this existing configuration file
     #[arg(long, short, value_name = "FILE", value_parser = options::path())]
     config: Option<PathBuf>,
     /// Enable the tables, procedures and rules of an example application
@@ -44,10 +44,10 @@ impl Init {
             }
         };
         if directory::is_database(&data_dir) {
-            print_line(&format!("{} holds a database already and is left as it is", data_dir.display()))?;
+            print_line(&format!("{} already contains a database and was not modified", data_dir.display()))?;
         } else {
             directory::create(&data_dir)?;
-            print_line(&format!("{} made for a new database", data_dir.display()))?;
+            print_line(&format!("created data directory {}", data_dir.display()))?;
         }
         print_line(&format!("start a server with `{} serve --config {}`", program(), path.display()))?;
         Ok(ExitCode::SUCCESS)
@@ -56,35 +56,35 @@ impl Init {
 
 /// Writes the configuration and returns its data directory. The file is private: it may contain passwords.
 fn write_sample(directory: &Path, path: &Path, compiled_schemas: bool) -> Result<PathBuf> {
-    fs::create_dir_all(directory).with_context(|| format!("{} could not be made", directory.display()))?;
+    fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))?;
     let (sample, data_dir) = sample_for(directory)?;
     let sample =
         sample.replacen("compiled_schemas = false", &format!("compiled_schemas = {compiled_schemas}"), 1);
-    let shown = path.display();
+    let display_path = path.display();
     let mut file = match OpenOptions::new().write(true).create_new(true).mode(0o600).open(path) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => bail!(
-            "{shown} is there already and is left as it is; name another place with --dir, or make only its data \
-             directory with --config {shown}"
+            "{display_path} already exists; choose another directory with --dir, or create only the data \
+             directory with --config {display_path}"
         ),
-        Err(error) => return Err(error).with_context(|| format!("{shown} could not be made")),
+        Err(error) => return Err(error).with_context(|| format!("cannot create {display_path}")),
     };
-    file.write_all(sample.as_bytes()).with_context(|| format!("{shown} could not be written"))?;
+    file.write_all(sample.as_bytes()).with_context(|| format!("cannot write {display_path}"))?;
     Ok(data_dir)
 }
 
-/// The sample for that directory, and the data directory that it names: the one beside it. A server reads a
-/// relative path from where it is started, so anywhere but here the whole path is written.
+/// Returns the sample configuration for `directory` and its data directory. The server resolves paths against
+/// its working directory, so `data_dir` is absolute unless `directory` is the current directory.
 fn sample_for(directory: &Path) -> Result<(String, PathBuf)> {
-    let whole = |path: &Path| path.canonicalize().with_context(|| format!("{}", path.display()));
-    let (directory, default) = (whole(directory)?, Config::default().data_dir);
-    if directory == whole(Path::new("."))? {
+    let canonical = |path: &Path| path.canonicalize().with_context(|| format!("{}", path.display()));
+    let (directory, default) = (canonical(directory)?, Config::default().data_dir);
+    if directory == canonical(Path::new("."))? {
         return Ok((SAMPLE.to_string(), default));
     }
     let data_dir = directory.join(&default);
     let line = |path: &Path| path.to_str().map(|path| format!("data_dir = {}\n", toml::Value::from(path)));
     let (Some(new), Some(old)) = (line(&data_dir), line(&default)) else {
-        bail!("{}: a configuration can't name it, for it is not UTF-8", directory.display());
+        bail!("{}: paths in the configuration must be valid UTF-8", directory.display());
     };
     Ok((SAMPLE.replacen(&old, &new, 1), data_dir))
 }
@@ -110,26 +110,26 @@ mod tests {
     }
 
     #[test]
-    fn a_sample_is_written_once() {
+    fn existing_configuration_is_not_overwritten() {
         let temporary = tempfile::tempdir().unwrap();
         let dir = temporary.path().join("new");
         let path = dir.join("tollgate.toml");
         let data_dir = write_sample(&dir, &path, false).unwrap();
         assert_eq!(data_dir, dir.canonicalize().unwrap().join("tollgate-data"));
-        assert_eq!(Config::read(&path).unwrap().data_dir, data_dir, "wherever a server is started");
+        assert_eq!(Config::read(&path).unwrap().data_dir, data_dir, "data_dir should be absolute");
         fs::write(&path, "mine").unwrap();
         let error = write_sample(&dir, &path, false).unwrap_err();
-        assert!(error.to_string().contains("left as it is"), "{error}");
+        assert!(error.to_string().contains("already exists"), "{error}");
         assert_eq!(fs::read_to_string(&path).unwrap(), "mine");
     }
 
     #[test]
-    fn here_the_sample_is_written_as_it_is() {
+    fn current_directory_uses_relative_data_dir() {
         assert_eq!(sample_for(Path::new(".")).unwrap(), (SAMPLE.to_string(), "tollgate-data".into()));
     }
 
     #[test]
-    fn the_data_directory_of_a_configuration_is_made_once() {
+    fn init_with_config_is_idempotent() {
         let temporary = tempfile::tempdir().unwrap();
         let (path, data) = (temporary.path().join("some.toml"), temporary.path().join("disk/data"));
         fs::write(&path, format!("data_dir = {data:?}")).unwrap();

@@ -1,4 +1,4 @@
-//! `tollgate log`: what is in a log directory, without changing it.
+//! `tollgate log`: read-only inspection and verification of the write-ahead log (WAL).
 
 use super::{
     options,
@@ -23,11 +23,11 @@ use tollgate_node::runtime::{
     upgrade,
 };
 
-/// Look into a log directory of a server that is not running
+/// Inspect or verify the write-ahead log of a stopped server
 #[derive(Args)]
 pub(super) struct Log {
     #[command(subcommand)]
-    which: Command,
+    command: Command,
 }
 
 #[derive(Subcommand)]
@@ -36,32 +36,34 @@ enum Command {
     Verify(Verify),
 }
 
-/// Print segments, records and entries
+/// List the segments and records of the write-ahead log
 #[derive(Args)]
 struct Inspect {
-    /// A log directory, or a data directory with one in it
+    /// Data directory or its `log` subdirectory
     #[arg(value_parser = options::path())]
     dir: PathBuf,
-    /// Print a line for each record, too
+    /// Also print each record and its entries
     #[arg(long)]
     records: bool,
-    /// Print records from this sequence on
+    /// With `--records`, start at this sequence number
     #[arg(long, value_name = "SEQUENCE", default_value_t = 0)]
     from: u64,
 }
 
-/// Read all of it, and the snapshots in a data directory, and check all that recovery checks; exit code 1
-/// when it would not start
+/// Check the write-ahead log and snapshots for corruption
+///
+/// Runs the same checks as recovery. Snapshots are checked only if you pass a data directory. Exits with code
+/// 1 if a check fails.
 #[derive(Args)]
 struct Verify {
-    /// A log directory, or a data directory with one in it
+    /// Data directory or its `log` subdirectory
     #[arg(value_parser = options::path())]
     dir: PathBuf,
 }
 
 impl Log {
     pub(super) fn run(self) -> Result<ExitCode> {
-        match self.which {
+        match self.command {
             Command::Inspect(inspect) => inspect.run(),
             Command::Verify(verify) => verify.run(),
         }
@@ -103,7 +105,7 @@ impl Verify {
         }
         let (records, entries) = (grouped(report.records), grouped(report.entries));
         print_line(&format!(
-            "sound: {} segments, {records} records, {entries} entries",
+            "log is valid: {} segments, {records} records, {entries} entries",
             report.segments.len()
         ))?;
         if let Some((file, offset)) = &report.torn {
@@ -116,33 +118,34 @@ impl Verify {
 fn check_snapshots(groups: &[RecoveredGroup], data_dir: &Path) -> Result<()> {
     let snapshots = data_dir.join("snapshots");
     let Some(log) = groups.iter().find(|group| group.group == GROUP) else {
-        let check =
-            |own: &RecoveredGroup| check_snapshot(own.group, own, &upgrade::blocks_of(own), &snapshots);
+        let check = |group_log: &RecoveredGroup| {
+            check_snapshot(group_log.group, group_log, &upgrade::blocks_of(group_log), &snapshots)
+        };
         return groups.iter().try_for_each(check);
     };
     let mut partitions = (0..).zip(recover::blocks_by_partition(log, directory::partitions(data_dir)?)?);
     partitions.try_for_each(|(partition, blocks)| check_snapshot(partition, log, &blocks, &snapshots))
 }
 
-/// Whether a partition's newest whole snapshot and the log belong together.
+/// Checks that a partition's newest valid snapshot is consistent with the log.
 fn check_snapshot(partition: u32, log: &RecoveredGroup, blocks: &Blocks, snapshots: &Path) -> Result<()> {
     let newest = snapshot::open_latest(&RealDisk, snapshots, partition, u64::MAX)?;
     for invalid in &newest.invalid {
-        print_line(&format!("{invalid}; an older one and more of the log are used instead"))?;
+        print_line(&format!("{invalid}; recovery will use an older snapshot and replay more of the log"))?;
     }
     recover::check(log, blocks, newest.snapshot.as_ref().map(|snapshot| &snapshot.head))
 }
 
-/// The directory itself, or its `log`.
-fn log_directory(given: &Path) -> Result<PathBuf> {
-    ensure!(given.is_dir(), "{} is no directory", given.display());
-    let inner = given.join("log");
-    let directory = if inner.is_dir() { inner } else { given.to_path_buf() };
+/// Returns the `log` subdirectory if it exists, otherwise the path itself.
+fn log_directory(path: &Path) -> Result<PathBuf> {
+    ensure!(path.is_dir(), "{} is not a directory", path.display());
+    let inner = path.join("log");
+    let directory = if inner.is_dir() { inner } else { path.to_path_buf() };
     let names = RealDisk.list(&directory).with_context(|| format!("{}", directory.display()))?;
     ensure!(
         names.iter().any(|name| log::segment_of_file(name).is_some()),
-        "there is no log in {}: name a data directory, or the log directory in one",
-        given.display()
+        "no write-ahead log found in {}; specify a data directory or its log subdirectory",
+        path.display()
     );
     Ok(directory)
 }
@@ -155,8 +158,8 @@ fn record_text(record: &RecordSummary) -> String {
     for group in &record.groups {
         text.push_str(&format!("\n  group {}", group.group));
         if let Some((reset, index, term)) = group.start {
-            let how = if reset { "begins anew" } else { "begins" };
-            text.push_str(&format!(", {how} after {index} (term {term})"));
+            let verb = if reset { "restarts" } else { "starts" };
+            text.push_str(&format!(", {verb} after {index} (term {term})"));
         }
         if let Some((term, vote, commit)) = group.hard_state {
             text.push_str(&format!(", term {term}, vote {vote}, commit {commit}"));

@@ -1,6 +1,6 @@
-//! The command line: one file a subcommand. Never knows: how a server decides.
+//! The command-line interface, with one module per subcommand.
 //!
-//! Exit codes: 0, done; 1, the operation failed; 2, the command line was wrong.
+//! The exit code is 0 on success, 1 if the operation failed and 2 for a usage error.
 
 mod accounts;
 mod audit;
@@ -19,6 +19,9 @@ mod new;
 mod options;
 mod output;
 mod program;
+#[cfg(feature = "demo")]
+#[cfg(test)]
+mod reference;
 mod restore;
 mod rules;
 mod schema;
@@ -45,7 +48,7 @@ struct Cli {
     command: Command,
 }
 
-const ABOUT: &str = "An in-memory, transactional risk store: procedures next to the data they judge.";
+const ABOUT: &str = "An in-memory, transactional risk store with stored procedures and rules.";
 
 fn examples() -> String {
     format!("Examples:{}{EXAMPLES}", if cfg!(feature = "demo") { DEMO_EXAMPLES } else { "" })
@@ -65,15 +68,15 @@ const EXAMPLES: &str = "
   tollgate load ORDERS orders.csv               load a file into a table
   tollgate call ORDERS.select 42                call a stored procedure
   tollgate sql \"SELECT COUNT(*) FROM orders\"    run SQL, including DDL
-  tollgate rules check packs/payments           what is wrong with rules of your own
-  tollgate explain tx1001                       why a payment was refused
-  tollgate status                               how the server is
-  tollgate cluster status                       who leads, and who keeps up
-  tollgate user add ann --roles admin           the first user: every port asks for a login
-  tollgate backup /backups/gate                 copy the state of a running node
+  tollgate rules check packs/payments           validate a rule pack
+  tollgate explain tx1001                       show why a payment was declined
+  tollgate status                               show server health and statistics
+  tollgate cluster status                       show the leader and replication state
+  tollgate user add ann --roles admin           create the first user, which enables authentication
+  tollgate backup /backups/gate                 back up a running node
 
-Where a node asks for a login, set TOLLGATE_USER and TOLLGATE_PASSWORD (or TOLLGATE_PASSWORD_FILE); where it
-speaks TLS, TOLLGATE_CA_FILE. `tollgate COMMAND --help` has more of each.";
+To authenticate, set TOLLGATE_USER and TOLLGATE_PASSWORD (or TOLLGATE_PASSWORD_FILE). To connect with TLS,
+set TOLLGATE_CA_FILE. Run `tollgate COMMAND --help` for details on a command.";
 
 #[derive(Subcommand)]
 enum Command {
@@ -106,7 +109,7 @@ pub fn main(program: Program) -> ExitCode {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => {
-            // Help and version are such errors too, to stdout and with code 0.
+            // Clap also reports `--help` and `--version` as errors, with exit code 0.
             let code = error.exit_code();
             let _ = error.print();
             return ExitCode::from(u8::try_from(code).unwrap_or(2));
@@ -149,7 +152,7 @@ fn run(command: Command, program: Program) -> Result<ExitCode> {
     }
 }
 
-/// Whoever read our output has seen enough.
+/// Returns whether the reader closed standard output, as `head` does.
 fn is_broken_pipe(error: &anyhow::Error) -> bool {
     error.chain().any(|cause| {
         cause.downcast_ref::<output::OutputError>().is_some_and(|e| e.0.kind() == io::ErrorKind::BrokenPipe)
@@ -162,17 +165,50 @@ mod tests {
     use clap::CommandFactory;
 
     #[test]
-    fn the_command_line_is_sound() {
+    fn clap_definition_is_valid() {
         Cli::command().debug_assert();
     }
 
     #[test]
-    fn every_command_says_what_it_does() {
-        for command in Cli::command().get_subcommands() {
-            assert!(command.get_about().is_some(), "{}", command.get_name());
+    fn every_command_argument_and_value_has_help() {
+        let root = Cli::command();
+        let mut pending = vec![&root];
+        while let Some(command) = pending.pop() {
+            let name = command.get_name();
+            assert!(command.get_about().is_some(), "{name}");
             for argument in command.get_arguments() {
-                assert!(argument.get_help().is_some(), "{} {}", command.get_name(), argument.get_id());
+                assert!(argument.get_help().is_some(), "{name} {}", argument.get_id());
+                if argument.get_action().takes_values() {
+                    for value in argument.get_possible_values() {
+                        assert!(value.get_help().is_some(), "{name} {}", value.get_name());
+                    }
+                }
             }
+            pending.extend(command.get_subcommands());
+        }
+    }
+
+    #[test]
+    fn old_spellings_are_hidden_aliases() {
+        for (parent, old, new, rest) in [
+            ("rules", "list", "edit-list", "blocked entry"),
+            ("rules edit-list", "--heading", "--entry-column", "Card blocked --file a.csv"),
+            ("rules label", "--ids", "--id-column", "Ref pack.policy a.csv --as fraud"),
+            ("rules label", "--labels", "--label-column", "Kind pack.policy a.csv --id-column Ref"),
+            ("rules ledger", "uphold", "reject-appeal", "pack.ledger ann"),
+            ("cluster", "explain", "elections", ""),
+            ("user", "roles", "set-roles", "ann admin"),
+        ] {
+            let parse_error = |words: &str| {
+                let line = format!("tollgate {parent} {words}");
+                Cli::try_parse_from(line.split_whitespace()).err().map(|error| error.to_string())
+            };
+            assert_eq!(parse_error(&format!("{old} {rest}")), None);
+            assert_eq!(parse_error(&format!("{new} {rest}")), None);
+            let help = parse_error("--help").unwrap();
+            let is_listed =
+                |name: &str| help.lines().any(|line| line.split_whitespace().next() == Some(name));
+            assert!(is_listed(new) && !is_listed(old) && !help.contains("[alias"), "{help}");
         }
     }
 
@@ -188,8 +224,8 @@ mod tests {
     }
 
     #[test]
-    fn wrong_command_lines_are_usage_errors() {
-        for wrong in [
+    fn invalid_arguments_are_usage_errors() {
+        for invalid in [
             &["tollgate"][..],
             &["tollgate", "fly"],
             &["tollgate", "load", "T"],
@@ -198,8 +234,8 @@ mod tests {
             &["tollgate", "simulate", "riders", "--rate", "fast"],
             &["tollgate", "simulate", "riders", "--rate", "-5"],
         ] {
-            let error = Cli::try_parse_from(wrong).err().expect("it is refused");
-            assert_eq!(error.exit_code(), 2, "{wrong:?}");
+            let error = Cli::try_parse_from(invalid).err().expect("parsing should fail");
+            assert_eq!(error.exit_code(), 2, "{invalid:?}");
         }
     }
 }

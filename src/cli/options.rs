@@ -1,4 +1,4 @@
-//! Options that several commands take.
+//! Options and value parsers shared by several commands.
 
 use clap::{
     Args,
@@ -8,45 +8,45 @@ use std::path::PathBuf;
 use tollgate_client::ServerAddress;
 use tollgate_config::units;
 
-/// Where the server is, over the Volt port.
+/// The `--server` option.
 #[derive(Args, Clone)]
 pub(super) struct Server {
-    /// The server's Volt port, as host or host:port
+    /// Address of the server's VoltDB port
     #[arg(long, short, value_name = "HOST[:PORT]", default_value = "127.0.0.1:21212")]
     pub(super) server: ServerAddress,
 }
 
-/// Where the server is, over HTTP.
+/// The `--http` option.
 #[derive(Args, Clone)]
 pub(super) struct Http {
-    /// The server's HTTP port, as host or host:port
+    /// Address of the server's HTTP port
     #[arg(long, value_name = "HOST[:PORT]", default_value = "127.0.0.1:8080")]
     pub(super) http: ServerAddress,
 }
 
-/// Most that a number on the command line may say: beyond it, moments would overflow.
+/// Upper bound on numeric options, which prevents overflow in time arithmetic.
 const NUMBER_MAX: f64 = 1e9;
 
-/// A number above nothing.
+/// Parses a positive number.
 pub(super) fn positive(text: &str) -> Result<f64, String> {
     match text.parse::<f64>() {
         Ok(number) if number > 0.0 && number <= NUMBER_MAX => Ok(number),
         Ok(_) => Err(format!("must be more than 0 and at most {NUMBER_MAX:.0}")),
-        Err(_) => Err("is not a number".to_string()),
+        Err(_) => Err("expected a number".to_string()),
     }
 }
 
-/// A time above nothing, in seconds unless it has another unit.
+/// Parses a positive duration into seconds. A number without a unit is in seconds.
 pub(super) fn seconds(text: &str) -> Result<f64, String> {
     match units::seconds(text) {
         Some(number) => positive(&number.to_string()),
-        None => Err("is no time such as 90, 10s or 5m".to_string()),
+        None => Err("expected a duration such as 90, 10s or 5m".to_string()),
     }
 }
 
-/// A path, with the home directory for a `~` in front: shells leave it in `--option=~/path`.
+/// Returns a path parser that expands a leading `~`, which shells do not do in `--option=~/path`.
 pub(super) fn path() -> impl TypedValueParser<Value = PathBuf> {
-    PathBufValueParser::new().try_map(units::at_home)
+    PathBufValueParser::new().try_map(units::expand_home)
 }
 
 #[cfg(test)]
@@ -56,12 +56,12 @@ mod tests {
     #[test]
     fn numbers_and_durations() {
         assert_eq!(positive("0.5"), Ok(0.5));
-        for wrong in ["0", "-1", "nan", "inf", "1e10", "x", ""] {
-            assert!(positive(wrong).is_err(), "{wrong}");
+        for invalid in ["0", "-1", "nan", "inf", "1e10", "x", ""] {
+            assert!(positive(invalid).is_err(), "{invalid}");
         }
         assert_eq!((seconds("90"), seconds("0.5"), seconds("5m")), (Ok(90.0), Ok(0.5), Ok(300.0)));
-        for wrong in ["0s", "-1", "soon", "", "1e10", "99999d"] {
-            assert!(seconds(wrong).is_err(), "{wrong}");
+        for invalid in ["0s", "-1", "soon", "", "1e10", "99999d"] {
+            assert!(seconds(invalid).is_err(), "{invalid}");
         }
     }
 }

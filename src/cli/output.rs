@@ -1,6 +1,7 @@
-//! What is printed: lines to stdout, tables with aligned columns, values as JSON, errors and logs to stderr.
-//! Texts that came from outside reach no terminal as they are: they could move its cursor, change what was
-//! printed before, or turn the reading direction. All ways out of here show such characters escaped.
+//! Output helpers for lines, tables, JSON, errors and log fields.
+//!
+//! Untrusted strings can contain characters that move the cursor, overwrite earlier output or reverse the
+//! text direction. Every output function in this module escapes such characters.
 
 use anyhow::Result;
 use serde_json::{Map, Value as Json, json};
@@ -20,23 +21,22 @@ use tracing_subscriber::{
     fmt::{FormatFields, format},
 };
 
-/// This program as it was called: a project of one's own has a name of its own.
+/// Returns the name this program was invoked with, which differs for custom binaries.
 pub(super) fn program() -> String {
     std::env::args_os().next().map_or("tollgate".to_string(), |name| name.to_string_lossy().into_owned())
 }
 
-/// Standard output could not be written.
+/// A failure to write to standard output.
 #[derive(Debug, thiserror::Error)]
 #[error("standard output could not be written: {0}")]
 pub(super) struct OutputError(pub(super) io::Error);
 
-/// Writes a text, which may be of several lines, and ends its last.
+/// Prints one or more lines, followed by a newline.
 pub(super) fn print_line(text: &str) -> Result<()> {
     write_line(&escaped(text, |c| c != '\n' && is_hidden(c)))
 }
 
-/// Writes a line of JSON. What JSON itself leaves as it is gets JSON's own escapes, so that it still means
-/// the same.
+/// Prints one line of JSON. Invisible characters are written as JSON escapes, which preserves the value.
 pub(super) fn print_json(json: &Json) -> Result<()> {
     write_line(&json_line(json))
 }
@@ -62,28 +62,27 @@ fn write_line(text: &str) -> Result<()> {
     Ok(())
 }
 
-/// Writes an error to stderr; the first line of it begins with `error: `, and no other can.
+/// Prints an error to standard error. Continuation lines are indented so that they cannot fake a new error.
 pub(super) fn print_error(error: &str) {
-    let lines: Vec<Cow<'_, str>> = error.lines().map(|line| shown(line.trim())).collect();
+    let lines: Vec<Cow<'_, str>> = error.lines().map(|line| sanitized(line.trim())).collect();
     // There is nowhere to report a failure of stderr.
     let _ = logging::Stderr.write_all(format!("error: {}\n", lines.join("\n  ")).as_bytes());
 }
 
-/// How the fields of a log line are written.
+/// Returns a formatter that escapes the fields of log lines.
 pub(super) fn log_fields() -> impl for<'w> FormatFields<'w> {
     let field = |out: &mut format::Writer<'_>, field: &tracing::field::Field, value: &dyn std::fmt::Debug| {
         let value = format!("{value:?}");
         match field.name() {
-            "message" => out.write_str(&shown(&value)),
-            name => write!(out, "{name}={}", shown(&value)),
+            "message" => out.write_str(&sanitized(&value)),
+            name => write!(out, "{name}={}", sanitized(&value)),
         }
     };
     format::debug_fn(field).delimited(" ")
 }
 
-/// A text from outside as it may be shown, on one line: characters that are not seen but do something are
-/// escaped as Rust does it.
-pub(super) fn shown(text: &str) -> Cow<'_, str> {
+/// Escapes control and invisible characters so that an untrusted string is safe to print on one line.
+pub(super) fn sanitized(text: &str) -> Cow<'_, str> {
     escaped(text, is_hidden)
 }
 
@@ -98,8 +97,8 @@ fn escaped(text: &str, is_escaped: impl Fn(char) -> bool) -> Cow<'_, str> {
     Cow::Owned(out)
 }
 
-/// Control characters, those that change the direction of reading, and those that take no place. Joiners are
-/// left: some scripts need them.
+/// Returns whether `c` is a control, bidirectional or zero-width character. Joiners are allowed because some
+/// scripts need them.
 fn is_hidden(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{61c}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}')
@@ -107,7 +106,7 @@ fn is_hidden(c: char) -> bool {
         || matches!(c, '\u{e0000}'..='\u{e007f}')
 }
 
-/// Columns side by side; those marked so are aligned to the right.
+/// A text table with aligned columns.
 pub(super) struct Grid {
     headings: Vec<String>,
     right: Vec<bool>,
@@ -115,10 +114,13 @@ pub(super) struct Grid {
 }
 
 impl Grid {
-    /// A heading that begins with `>` aligns its column to the right.
+    /// Creates an empty table. A `>` prefix on a heading right-aligns its column.
     pub(super) fn new(headings: &[&str]) -> Grid {
         Grid {
-            headings: headings.iter().map(|h| shown(h.strip_prefix('>').unwrap_or(h)).into_owned()).collect(),
+            headings: headings
+                .iter()
+                .map(|h| sanitized(h.strip_prefix('>').unwrap_or(h)).into_owned())
+                .collect(),
             right: headings.iter().map(|h| h.starts_with('>')).collect(),
             rows: Vec::new(),
         }
@@ -126,8 +128,8 @@ impl Grid {
 
     pub(super) fn row(&mut self, cells: Vec<String>) {
         assert_eq!(cells.len(), self.headings.len(), "a row has one cell for each column");
-        // A line is a row, whatever a text holds.
-        self.rows.push(cells.iter().map(|cell| shown(cell).into_owned()).collect());
+        // Escape newlines so that each row stays on one line.
+        self.rows.push(cells.iter().map(|cell| sanitized(cell).into_owned()).collect());
     }
 
     pub(super) fn render(&self) -> String {
@@ -151,7 +153,7 @@ impl Grid {
     }
 }
 
-/// A result table in aligned columns.
+/// Formats a result table in aligned columns.
 pub(super) fn table_text(table: &ResultTable) -> String {
     let heading = |(name, type_code): &(String, i8)| {
         let right = !matches!(*type_code, code::STRING | code::TIMESTAMP | code::VARBINARY);
@@ -173,13 +175,12 @@ pub(super) fn value_text(value: &Value) -> String {
     }
 }
 
-/// A moment of so many microseconds since 1970, in UTC, as RFC 3339 has it. Parameters and files may have it
-/// so, too.
+/// Formats Unix microseconds as an RFC 3339 timestamp in UTC, a format that `call` and `load` also accept.
 pub(super) fn time_text(timestamp_us: i64) -> String {
     format!("{}Z", timestamp::Display(timestamp_us)).replacen(' ', "T", 1)
 }
 
-/// A result table as `{"columns": […], "rows": [{…}]}`.
+/// Converts a result table to `{"columns": […], "rows": [{…}]}`.
 pub(super) fn table_json(table: &ResultTable) -> Json {
     let columns =
         table.columns.iter().map(|(name, type_code)| json!({ "name": name, "type": code::name(*type_code) }));
@@ -190,7 +191,7 @@ pub(super) fn table_json(table: &ResultTable) -> Json {
     json!({ "columns": columns.collect::<Vec<_>>(), "rows": rows.collect::<Vec<_>>() })
 }
 
-/// Numbers as numbers, decimals and timestamps as text, binary as hexadecimal.
+/// Converts a value to JSON. Decimals and timestamps become strings, and binary data becomes hexadecimal.
 fn value_json(value: &Value) -> Json {
     match value {
         Value::Null => Json::Null,
@@ -216,7 +217,7 @@ pub(super) fn grouped(number: u64) -> String {
     out
 }
 
-/// A time in its two largest units.
+/// Formats a duration using its two largest units.
 pub(super) fn duration_text(seconds: u64) -> String {
     match (seconds / 86_400, seconds / 3_600 % 24, seconds / 60 % 60, seconds % 60) {
         (0, 0, 0, seconds) => format!("{seconds} s"),
@@ -226,7 +227,7 @@ pub(super) fn duration_text(seconds: u64) -> String {
     }
 }
 
-/// Bytes in the largest unit that leaves a number above one.
+/// Formats a byte count with a binary unit such as MiB.
 pub(super) fn bytes_text(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["bytes", "KiB", "MiB", "GiB", "TiB"];
     let mut number = bytes as f64;
@@ -244,7 +245,7 @@ mod tests {
     use expect_test::expect;
     use tollgate_schema::value::Decimal;
 
-    fn some() -> ResultTable {
+    fn sample_table() -> ResultTable {
         let column = |name: &str, code| (name.to_string(), code);
         let columns = vec![
             column("NAME", code::STRING),
@@ -272,12 +273,12 @@ mod tests {
             NULL           NULL            NULL  NULL
             (2 rows)
         "#]]
-        .assert_eq(&table_text(&some()));
+        .assert_eq(&table_text(&sample_table()));
     }
 
     #[test]
     fn tables_as_json() {
-        let json = table_json(&some());
+        let json = table_json(&sample_table());
         assert_eq!(json["columns"][1], json!({ "name": "FARE", "type": "SMALLINT" }));
         assert_eq!(json["rows"][0]["FARE"], json!(250));
         assert_eq!(json["rows"][0]["RATE"], json!("1.500000000000"));
@@ -285,14 +286,14 @@ mod tests {
         assert_eq!(json["rows"][1]["TIME"], Json::Null);
     }
 
-    /// Clears the screen in two ways, goes back to the line's beginning, and turns what follows around.
+    /// Two clear-screen sequences, a carriage return and a right-to-left override.
     const HOSTILE: &str = "a\u{1b}[2J\u{9b}2J\r\u{202e}b";
 
     #[test]
-    fn nothing_from_outside_reaches_a_terminal_unseen() {
-        assert_eq!(shown(HOSTILE), "a\\u{1b}[2J\\u{9b}2J\\r\\u{202e}b");
+    fn control_characters_are_escaped() {
+        assert_eq!(sanitized(HOSTILE), "a\\u{1b}[2J\\u{9b}2J\\r\\u{202e}b");
         let plain = "Zoë \"the gate\" \\ 改札 👩\u{200d}🚀";
-        assert_eq!(shown(plain), plain);
+        assert_eq!(sanitized(plain), plain);
         let columns = vec![(HOSTILE.to_string(), code::STRING)];
         let table = ResultTable { columns, rows: vec![vec![Value::Varchar(HOSTILE.to_string())]] };
         assert!(!table_text(&table).contains(|c| c != '\n' && is_hidden(c)));
@@ -302,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn log_lines_show_outside_texts_escaped() {
+    fn log_fields_are_escaped() {
         #[derive(Clone, Default)]
         struct Lines(std::sync::Arc<parking_lot::Mutex<Vec<u8>>>);
         impl Write for Lines {
@@ -321,12 +322,12 @@ mod tests {
             tracing::info!(topic = %HOSTILE, count = 2, "from {}", "x\n2026 ERROR y");
         });
         let written = String::from_utf8(lines.0.lock().clone()).unwrap();
-        let expected = format!("from x\\n2026 ERROR y topic={} count=2\n", shown(HOSTILE));
+        let expected = format!("from x\\n2026 ERROR y topic={} count=2\n", sanitized(HOSTILE));
         assert!(written.ends_with(&expected), "{written}");
     }
 
     #[test]
-    fn numbers_for_people() {
+    fn formats_numbers_durations_and_sizes() {
         for (number, text) in [(0, "0"), (999, "999"), (1_000, "1,000"), (1_234_567, "1,234,567")] {
             assert_eq!(grouped(number), text);
         }

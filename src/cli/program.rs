@@ -15,6 +15,7 @@ pub enum Program {
 /// An example application that `--example` selects.
 #[derive(Clone, Copy, ValueEnum)]
 pub(super) enum Example {
+    /// Metro fare cards with fraud detection
     Metro,
 }
 
@@ -22,15 +23,16 @@ impl Program {
     /// Returns whether a new database gets the compiled schemas.
     ///
     /// # Errors
-    /// If this binary does not contain the example.
+    ///
+    /// Fails if this binary does not contain the example.
     pub(super) fn enables_compiled_schemas(&self, example: Option<Example>) -> Result<bool> {
         match (self, example) {
             (Program::Custom(_), None) => Ok(true),
             (Program::Standard, None) => Ok(false),
             (Program::Standard, Some(Example::Metro)) if cfg!(feature = "demo") => Ok(true),
             (_, Some(Example::Metro)) => bail!(
-                "this binary does not contain the metro example; use a `tollgate` binary built with the Cargo \
-                 feature `demo`"
+                "this binary does not contain the metro example; use a `tollgate` binary built with the \
+                 Cargo feature `demo`"
             ),
         }
     }

@@ -1,4 +1,4 @@
-//! `tollgate restore`: a data directory from a backup, or a look at the backup alone.
+//! `tollgate restore`: verifies a backup and optionally restores it to a new data directory.
 
 use super::{
     backup::{Bar, Destination, NOTES},
@@ -16,18 +16,17 @@ use tollgate_config::Config;
 use tollgate_services::backup::{PointInTime, archive::Archive, restore::Restorable, target};
 use tollgate_sys::clock;
 
-/// Make a data directory from a backup, as it was at any moment that is kept; or only check the backup
+/// Restore or verify a backup, optionally at a point in time
 #[derive(Args)]
 #[command(after_help = NOTES)]
 pub(super) struct Restore {
     #[command(flatten)]
-    place: Destination,
-    /// The data directory to make: a new or an empty one. Without it the backup is checked, and nothing
-    /// written
-    #[arg(long, value_name = "NEW", value_parser = options::path())]
+    source: Destination,
+    /// New or empty directory to restore into; if omitted, the backup is only verified
+    #[arg(long, value_name = "DIR", value_parser = options::path())]
     data_dir: Option<PathBuf>,
-    /// Go back to this moment, as 2026-12-17T14:02:11Z or `5m ago`; without it, to the end of the newest
-    /// backup
+    /// Point in time to restore, such as `2026-12-17T14:02:11Z` or `5m ago` [default: the end of the latest
+    /// backup]
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
 }
@@ -36,7 +35,7 @@ impl Restore {
     pub(super) fn run(self) -> Result<ExitCode> {
         let until_us = self.until.as_deref().map(|text| time::parse(text, clock::wall_us())).transpose();
         let until_us = until_us.map_err(|reason| anyhow::anyhow!("--until: {reason}"))?;
-        let target = target::to_read(self.place.place(), &self.place.s3())?;
+        let target = target::open_for_read(self.source.location(), &self.source.s3())?;
         let archive = Archive::open(&*target)?;
         let mut bar = Bar::default();
         let restorable = Restorable::verify(&archive, until_us, &mut bar)?;
@@ -46,18 +45,20 @@ impl Restore {
         });
         let written = written.transpose()?;
         drop(bar);
-        for damaged in archive.damaged.values().chain(&restorable.damaged) {
-            eprintln!("warning: {damaged}; it was not needed");
+        for corruption in archive.corrupt.values().chain(&restorable.corrupt) {
+            eprintln!("warning: {corruption}; this restore does not need it");
         }
         let plan = &restorable.plan;
         let (earliest, latest) = (PointInTime(plan.earliest_us), PointInTime(restorable.latest_us()));
         match written {
-            None => print_line(&format!("sound: it has every moment from {earliest} to {latest}"))?,
+            None => {
+                print_line(&format!("backup is valid: restorable to any point from {earliest} to {latest}"))?
+            }
             Some((data_dir, contents)) => {
                 let (rows, tables) = (grouped(contents.rows), contents.tables);
                 print_line(&format!(
                     "restored to {}, the time of the last change: {rows} rows in {tables} tables and streams",
-                    PointInTime(plan.moment_us)
+                    PointInTime(plan.last_change_us)
                 ))?;
                 print_line(
                     "in a cluster, run `tollgate cluster init` on this node only; the others start empty",

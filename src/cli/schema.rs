@@ -1,10 +1,10 @@
-//! `tollgate schema`: a running server's schema beside a file's, and the change from the one to the other.
+//! `tollgate schema`: prints a server's schema, compares it with a DDL file and applies the difference.
 
 use super::{
     options::{self, Server},
-    output::{print_line, shown},
+    output::{print_line, sanitized},
     source::schema_file,
-    sql::schema_of,
+    sql::fetch_schema,
 };
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::{Args, Subcommand};
@@ -12,7 +12,7 @@ use std::{path::PathBuf, process::ExitCode};
 use tollgate_client::Connection;
 use tollgate_schema::{catalog::Catalog, ddl};
 
-/// Compare a server's schema with a file, or make it that
+/// Show a server's schema, compare it with a DDL file, or migrate it
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct Schema {
@@ -21,8 +21,8 @@ pub(super) struct Schema {
 }
 
 const EXAMPLES: &str = "\
-Things are known by their names: what is renamed in the file is one that goes and one that comes. Rows in the file
-are not written.
+Objects are matched by name, so a rename is treated as a drop and a create. Statements in the file that
+write rows are ignored.
 Examples:
   tollgate schema show > shop.sql
   tollgate schema diff shop.sql
@@ -32,18 +32,18 @@ Examples:
 enum Command {
     /// Print the server's schema as DDL
     Show(Server),
-    /// Print the statements that `apply` would send; the exit code is 1 if there are any
+    /// Print the statements that `apply` would run; exits with code 1 if there are any
     Diff(Comparison),
-    /// Send these statements as one change: all or none, on every node at one position of the log
+    /// Migrate the server to the file's schema in one atomic change
     Apply(Comparison),
 }
 
 #[derive(Args)]
 struct Comparison {
-    /// The whole schema as it is to be
+    /// DDL file with the complete target schema
     #[arg(value_parser = options::path())]
     file: PathBuf,
-    /// Drop what the file does not have, with its rows
+    /// Drop objects that are not in the file, including their data
     #[arg(long)]
     drop: bool,
     #[command(flatten)]
@@ -54,7 +54,7 @@ impl Schema {
     pub(super) fn run(self) -> Result<ExitCode> {
         match self.command {
             Command::Show(server) => {
-                print_line(ddl::render(&schema_of(&mut Connection::open(&server.server)?)?).trim_end())?;
+                print_line(ddl::render(&fetch_schema(&mut Connection::open(&server.server)?)?).trim_end())?;
             }
             Command::Diff(comparison) => {
                 if comparison.statements(&mut Connection::open(&comparison.server.server)?)?.is_some() {
@@ -64,9 +64,9 @@ impl Schema {
             Command::Apply(comparison) => {
                 let mut connection = Connection::open(&comparison.server.server)?;
                 if let Some(text) = comparison.statements(&mut connection)? {
-                    let answer = connection.call("@AdHoc", &[text.as_str().into()])?;
-                    ensure!(answer.is_success(), "nothing is changed: {}", answer.status_text);
-                    eprintln!("the schema is changed");
+                    let response = connection.call("@AdHoc", &[text.as_str().into()])?;
+                    ensure!(response.is_success(), "schema not changed: {}", response.status_text);
+                    eprintln!("schema updated");
                 }
             }
         }
@@ -75,18 +75,18 @@ impl Schema {
 }
 
 impl Comparison {
-    /// Prints what is to be done, and answers it. `None`: nothing is.
+    /// Prints and returns the migration statements. Returns `None` if there is nothing to change.
     fn statements(&self, connection: &mut Connection) -> Result<Option<String>> {
-        let (source, mut wanted) = (schema_file(&self.file)?, Catalog::default());
-        let warnings = source.extend(&mut wanted).map_err(|(file, error)| anyhow!("{file}: {error}"))?;
+        let (source, mut target) = (schema_file(&self.file)?, Catalog::default());
+        let warnings = source.extend(&mut target).map_err(|(file, error)| anyhow!("{file}: {error}"))?;
         warnings
             .iter()
-            .for_each(|(file, warning)| eprintln!("warning: {}", shown(&format!("{file}: {warning}"))));
-        let mut present = schema_of(connection)?;
-        let migration = ddl::migration(&present, &wanted, self.drop);
-        if !migration.kept.is_empty() {
+            .for_each(|(file, warning)| eprintln!("warning: {}", sanitized(&format!("{file}: {warning}"))));
+        let mut current = fetch_schema(connection)?;
+        let migration = ddl::migration(&current, &target, self.drop);
+        if !migration.retained.is_empty() {
             let hint = if self.drop { "" } else { " without --drop" };
-            eprintln!("unlike the file, the server keeps{hint}: {}", migration.kept.join(", "));
+            eprintln!("not in the file, but retained on the server{hint}: {}", migration.retained.join(", "));
         }
         if migration.statements.is_empty() {
             eprintln!("there is nothing to change");
@@ -94,7 +94,7 @@ impl Comparison {
         }
         let text = migration.statements.join("\n");
         print_line(&text)?;
-        ddl::change(&mut present, &text).context("the server would refuse these statements")?;
+        ddl::change(&mut current, &text).context("the server would reject these statements")?;
         Ok(Some(text))
     }
 }

@@ -1,4 +1,4 @@
-//! `tollgate serve`: a server until SIGINT or SIGTERM.
+//! `tollgate serve`: loads the configuration and runs a server until SIGINT or SIGTERM.
 
 use super::{options, output::log_fields, program::Program};
 use crate::server::Node;
@@ -20,37 +20,36 @@ use tracing_subscriber::EnvFilter;
 /// Start a server; Ctrl-C or SIGTERM stops it cleanly
 #[derive(Args, Default)]
 pub(super) struct Serve {
-    /// The configuration; without it, tollgate.toml here if there is one, else the defaults
+    /// Configuration file [default: `./tollgate.toml` if it exists, otherwise built-in defaults]
     #[arg(long, short, value_name = "FILE", value_parser = options::path())]
     config: Option<PathBuf>,
-    /// Where the log and the snapshots are, in place of the configuration's data_dir
+    /// Directory for the write-ahead log and snapshots (overrides `data_dir`)
     #[arg(long, value_name = "DIR", value_parser = options::path())]
     data_dir: Option<PathBuf>,
-    /// Make a new database if the data directory is missing or empty
+    /// Create a new database if the data directory is missing or empty
     #[arg(long)]
     create: bool,
-    /// Port for VoltDB clients, in place of the configuration's; 0 picks a free one
+    /// Port for VoltDB clients (overrides `listen.volt`); 0 picks a free port
     #[arg(long, value_name = "PORT")]
     volt_port: Option<u16>,
-    /// Port for HTTP, in place of the configuration's; 0 picks a free one
+    /// Port for HTTP (overrides `listen.http`); 0 picks a free port
     #[arg(long, value_name = "PORT")]
     http_port: Option<u16>,
-    /// Port for Kafka clients, in place of the configuration's; 0 picks a free one
+    /// Port for Kafka clients (overrides `listen.kafka`); 0 picks a free port
     #[arg(long, value_name = "PORT")]
     kafka_port: Option<u16>,
-    /// Port for PostgreSQL clients, in place of the configuration's; 0 picks a free one
+    /// Port for PostgreSQL clients (overrides `listen.postgres`); 0 picks a free port
     #[arg(long, value_name = "PORT")]
     postgres_port: Option<u16>,
-    /// This node's name in its cluster, in place of the configuration's cluster.name
+    /// Name of this node in the cluster (overrides `cluster.name`)
     #[arg(long)]
     name: Option<String>,
-    /// By which name or address others reach this node, in place of the configuration's cluster.host
+    /// Host name or IP address advertised to peers and clients (overrides `cluster.host`)
     #[arg(long)]
     host: Option<String>,
 }
 
-/// Read when no --config is given.
-const CONFIG_HERE: &str = "tollgate.toml";
+const DEFAULT_CONFIG_FILE: &str = "tollgate.toml";
 
 impl Serve {
     pub(super) fn run(self, program: Program) -> Result<ExitCode> {
@@ -63,14 +62,14 @@ impl Serve {
         };
         let node = Node::start(config, Arc::new(candidates.swap_remove(index)))?;
         stop.wait();
-        tracing::info!("stopping; a second signal ends the process at once");
+        tracing::info!("stopping; send the signal again to exit immediately");
         node.stop();
         Ok(ExitCode::SUCCESS)
     }
 
     pub(super) fn config(&self) -> Result<Config> {
-        let here = PathBuf::from(CONFIG_HERE);
-        let file = self.config.as_ref().or_else(|| here.exists().then_some(&here));
+        let default_file = PathBuf::from(DEFAULT_CONFIG_FILE);
+        let file = self.config.as_ref().or_else(|| default_file.exists().then_some(&default_file));
         let mut config = match file {
             Some(path) => Config::read(path)?,
             None => Config { compiled_schemas: CompiledSchemas::Auto, ..Config::default() },
@@ -112,7 +111,7 @@ fn candidate_registries(program: Program, config: &Config) -> Result<Vec<Registr
     }
     let without_example = load(Registry::without_compiled_schemas());
     if setting.is_none()
-        && config.cluster.is_on()
+        && config.cluster.is_enabled()
         && let Ok(with_example) = load(program.into_registry())
     {
         // The configured files may depend on the example, and then load only with it.
@@ -121,16 +120,16 @@ fn candidate_registries(program: Program, config: &Config) -> Result<Vec<Registr
     Ok(vec![without_example?])
 }
 
-/// Adds the schemas of the configuration behind those that are compiled in.
+/// Adds the configured DDL files after the compiled-in schemas.
 fn with_schemas(registry: Registry, files: &[PathBuf]) -> Result<Registry> {
     let compiled = registry.catalog().clone();
     files.iter().try_fold(registry, |registry, file| {
-        registry.schema_of(super::source::schema_file(file)?, []).map_err(|error| {
+        registry.schema_from_source(super::source::schema_file(file)?, []).map_err(|error| {
             let text = error.to_string();
-            let is_taken = |table: &TableDef| text.ends_with(&format!(" {} already", table.name));
-            match compiled.tables.iter().any(|table| !table.is_internal() && is_taken(table)) {
+            let conflicts = |table: &TableDef| text.contains(&format!(" {} already", table.name));
+            match compiled.tables.iter().any(|table| !table.is_internal() && conflicts(table)) {
                 true => anyhow!(
-                    "{text}, which this server was built with: `compiled_schemas = false` leaves it out"
+                    "{text} (it is compiled into this server; set `compiled_schemas = false` to exclude it)"
                 ),
                 false => error.into(),
             }
@@ -138,25 +137,25 @@ fn with_schemas(registry: Registry, files: &[PathBuf]) -> Result<Registry> {
     })
 }
 
-/// Adds the packs of the configuration.
-pub(super) fn with_packs(registry: Registry, folders: &[PathBuf]) -> Result<Registry> {
-    folders.iter().try_fold(registry, |registry, folder| Ok(registry.pack(&packs::read(folder)?)?))
+/// Adds the configured rule packs.
+pub(super) fn with_packs(registry: Registry, directories: &[PathBuf]) -> Result<Registry> {
+    directories.iter().try_fold(registry, |registry, pack_dir| Ok(registry.pack(&packs::read(pack_dir)?)?))
 }
 
-/// Whether a directory is missing right where the configuration lies. That disk is there, for the file was
-/// read from it, and the place of a disk of its own would not be missing but empty.
+/// Returns whether `data_dir` is missing and has the same parent as the configuration file. This rules out an
+/// unmounted disk: the parent is readable, and a mount point would be empty instead of missing.
 fn is_missing_beside(data_dir: &Path, file: &Path) -> bool {
     let parent = |path: &Path| std::path::absolute(path).ok()?.parent()?.canonicalize().ok();
     !data_dir.exists() && parent(data_dir).is_some_and(|directory| parent(file) == Some(directory))
 }
 
-/// Lines of what happens go to stderr, from this level on unless RUST_LOG says otherwise.
+/// Starts logging to standard error at `level`, unless `RUST_LOG` overrides it.
 pub(super) fn start_logging(level: &str) -> Result<()> {
     logging::start()?;
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(level));
     let logging = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| logging::Stderr);
     let logging = logging.fmt_fields(log_fields());
-    // A caller of `tollgate::main` may have set up its own.
+    // A caller of `tollgate::main` may already have installed a subscriber.
     let _ = logging.with_ansi(std::io::stderr().is_terminal()).try_init();
     Ok(())
 }
@@ -166,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn options_go_before_the_file() {
+    fn options_override_configuration_file() {
         let temporary = tempfile::tempdir().unwrap();
         let path = temporary.path().join("some.toml");
         std::fs::write(&path, "data_dir = \"a\"\npartitions = 3\n[listen]\nvolt = \"0.0.0.0:1\"\n").unwrap();
@@ -189,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_database_is_made_when_asked_or_beside_the_configuration() {
+    fn database_is_created_on_request_or_next_to_configuration() {
         let temporary = tempfile::tempdir().unwrap();
         let path = temporary.path().join("some.toml");
         std::fs::write(&path, "").unwrap();
@@ -202,10 +201,7 @@ mod tests {
         assert!(!creates(temporary.path().join("disk/data"), false));
         assert!(creates(temporary.path().join("disk/data"), true));
         std::fs::create_dir(temporary.path().join("disk")).unwrap();
-        assert!(
-            !creates(temporary.path().join("disk"), false),
-            "an empty directory may be the place of a disk"
-        );
+        assert!(!creates(temporary.path().join("disk"), false), "an empty directory may be a mount point");
         assert!(!creates(temporary.path().join("disk/data"), false));
     }
 }

@@ -1,5 +1,5 @@
-//! The bytes of a file: plain, packed with gzip, or standard input; counted as they are read. And the files
-//! that a script names.
+//! File input: reads plain files, gzip files and standard input, and resolves the files included by SQL
+//! scripts.
 
 use anyhow::{Context, Result};
 use flate2::read::MultiGzDecoder;
@@ -14,30 +14,30 @@ use std::{
 };
 use tollgate_schema::ddl;
 
-/// A file that a script names: beside the script, or else from the current directory, as sqlcmd has it.
-pub(super) fn beside(script: Option<&Path>, name: &str) -> PathBuf {
-    let near = script.and_then(Path::parent).map(|directory| directory.join(name));
-    near.filter(|path| path.exists()).unwrap_or_else(|| name.into())
+/// Resolves an included file relative to the script. Falls back to the current directory, as sqlcmd does.
+pub(super) fn resolve_include(script: Option<&Path>, name: &str) -> PathBuf {
+    let sibling = script.and_then(Path::parent).map(|directory| directory.join(name));
+    sibling.filter(|path| path.exists()).unwrap_or_else(|| name.into())
 }
 
-/// A schema's file with those that it names.
+/// Reads a schema file and the files that it includes.
 pub(super) fn schema_file(path: &Path) -> Result<ddl::Source> {
     let name = path.display().to_string();
     let text = std::fs::read_to_string(path).with_context(|| format!("schema: {name} could not be read"))?;
     let mut find = |script: &str, name: &str| {
-        let path = beside(Some(Path::new(script)), name);
+        let path = resolve_include(Some(Path::new(script)), name);
         Some((path.display().to_string(), std::fs::read_to_string(&path).ok()?))
     };
     ddl::Source::with_files(&name, &text, &mut find)
         .map_err(|(file, error)| anyhow::anyhow!("schema {file}: {error}"))
 }
 
-/// Reads the bytes of the file, unpacked, and counts those that were read as they lie there.
+/// An input stream that decompresses gzip and tracks its progress.
 pub(crate) struct Source {
     reader: BufReader<Box<dyn Read>>,
-    /// Of the file as it lies there; unknown for standard input.
+    /// File size before decompression. `None` for standard input.
     pub(crate) total_bytes: Option<u64>,
-    /// How much of it has been read.
+    /// Bytes read so far, before decompression.
     pub(crate) read_bytes: Arc<AtomicU64>,
 }
 
@@ -67,12 +67,12 @@ impl Source {
             let total = file.metadata().ok().map(|metadata| metadata.len());
             (Box::new(counting(Box::new(file) as Box<dyn Read>)), total)
         };
-        let packed = path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("gz"));
-        let input: Box<dyn Read> = if packed { Box::new(MultiGzDecoder::new(input)) } else { input };
+        let compressed = path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("gz"));
+        let input: Box<dyn Read> = if compressed { Box::new(MultiGzDecoder::new(input)) } else { input };
         Ok(Source { reader: BufReader::with_capacity(BUFFER_BYTES, input), total_bytes, read_bytes })
     }
 
-    /// What comes after so many lines.
+    /// Skips `lines` lines and returns a reader for the rest.
     pub(crate) fn skip_lines(mut self, lines: u64) -> Result<impl BufRead> {
         for _ in 0..lines {
             let skipped = self.reader.skip_until(b'\n').context("the file cannot be read")?;
@@ -91,16 +91,16 @@ mod tests {
     use std::io::Write;
 
     #[test]
-    fn plain_and_packed_files_read_alike() {
+    fn reads_plain_and_gzip_files() {
         let temporary = tempfile::tempdir().unwrap();
         let text = "skipped\nkept\n";
         let plain = temporary.path().join("a.csv");
         std::fs::write(&plain, text).unwrap();
-        let packed = temporary.path().join("a.csv.gz");
-        let mut encoder = GzEncoder::new(File::create(&packed).unwrap(), Compression::fast());
+        let compressed = temporary.path().join("a.csv.gz");
+        let mut encoder = GzEncoder::new(File::create(&compressed).unwrap(), Compression::fast());
         encoder.write_all(text.as_bytes()).unwrap();
         encoder.finish().unwrap();
-        for path in [plain, packed] {
+        for path in [plain, compressed] {
             let source = Source::open(&path).unwrap();
             let (total, read) = (source.total_bytes, source.read_bytes.clone());
             let mut rest = String::new();
@@ -111,8 +111,8 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_file_is_named() {
-        let error = Source::open(Path::new("no/such.csv")).err().expect("it is missing");
+    fn missing_file_error_includes_path() {
+        let error = Source::open(Path::new("no/such.csv")).err().expect("opening should fail");
         assert!(error.to_string().contains("no/such.csv"));
     }
 }

@@ -1,4 +1,4 @@
-//! `tollgate status`: how a server is, from its statistics and its health over HTTP.
+//! `tollgate status`: combines a node's HTTP health check with the statistics from its VoltDB port.
 
 use super::output::{Grid, bytes_text, duration_text, grouped, print_json, print_line, table_json};
 use anyhow::{Context, Result, ensure};
@@ -9,27 +9,28 @@ use tollgate_client::{Connection, ResultTable, ServerAddress, http};
 use tollgate_schema::value::Value;
 use tollgate_services::status::identity::host_id;
 
-/// Show health, tables with their memory, procedures, latency and the log of a server
+/// Show a server's health, table sizes, procedure statistics and latency
 #[derive(Args)]
 #[command(after_help = NOTES)]
 pub(super) struct Status {
-    /// The node's Volt port, as host or host:port
+    /// Address of the node's VoltDB port
     #[arg(long, short, value_name = "HOST[:PORT]")]
     server: Option<ServerAddress>,
-    /// The node's HTTP port, as host or host:port
+    /// Address of the node's HTTP port
     #[arg(long, value_name = "HOST[:PORT]")]
     http: Option<ServerAddress>,
-    /// Print one line of JSON
+    /// Print the result as one line of JSON
     #[arg(long)]
     json: bool,
 }
 
 const NOTES: &str = "\
-Name the node with --http or --server; its other port is discovered. The default is --http 127.0.0.1:8080.
+Select the node with --http or --server. Its other port is discovered automatically.
+The default is --http 127.0.0.1:8080.
 The first line shows the node's state and, if no decisions are being made, the reason.
 The exit code is 0 if decisions are being made or an operator paused them, and 1 otherwise.";
 
-/// What is asked of `@Statistics`.
+/// The `@Statistics` selectors to query.
 const SELECTORS: [&str; 8] =
     ["PARTITIONCOUNT", "TABLE", "INDEX", "PROCEDURE", "LATENCY", "MEMORY", "COMMANDLOG", "LIVECLIENTS"];
 
@@ -44,7 +45,7 @@ impl Status {
             (None, None) => "127.0.0.1:8080".parse()?,
         };
         let health = get_json(&http, "/api/v1/health")?;
-        // The Volt port is not open during recovery.
+        // The VoltDB port is not open during recovery.
         let report = (health["status"] != RECOVERING).then(|| self.report(&http)).transpose();
         let is_other_node = report.as_ref().is_err_and(|error| error.is::<DifferentNodes>());
         // The named node's health is useful even if its statistics are unavailable.
@@ -57,17 +58,17 @@ impl Status {
         Ok(if is_deciding || health["status"] == PAUSED { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
-    /// Reads the statistics of the node at `http` from its Volt port.
+    /// Reads the statistics of the node at `http` from its VoltDB port.
     fn report(&self, http: &ServerAddress) -> Result<Report> {
         let status = get_json(http, "/api/v1/status")?;
         let listen = status["listen"]["volt"].as_str().and_then(|text| text.parse::<SocketAddr>().ok());
         let volt = self.server.clone().or(listen.map(|listen| http.with_port(listen.port())));
-        let volt = volt.with_context(|| format!("{http} does not report its Volt port; pass --server"))?;
+        let volt = volt.with_context(|| format!("{http} does not report its VoltDB port; pass --server"))?;
         let mut connection = Connection::open(&volt)?;
         let overview = Overview::read(&mut connection)?;
         ensure!(overview.is_same_node(&status), DifferentNodes { http: http.clone(), volt });
         let statistics = statistics(&mut connection, overview.host_id)?;
-        Ok(Report { statistics, catalog: ask(&mut connection, "@SystemCatalog", &["TABLES"])? })
+        Ok(Report { statistics, catalog: call_system(&mut connection, "@SystemCatalog", &["TABLES"])? })
     }
 
     fn print(&self, http: &ServerAddress, health: &Json, report: Option<&Report>) -> Result<()> {
@@ -89,7 +90,8 @@ struct Report {
     catalog: ResultTable,
 }
 
-/// Behind port forwarding, a discovered port can belong to another node.
+/// The error for HTTP and VoltDB ports that belong to different nodes, which can happen behind port
+/// forwarding.
 #[derive(Debug, thiserror::Error)]
 #[error("{http} and {volt} are different nodes; pass the ports of one node with --http and --server")]
 struct DifferentNodes {
@@ -97,7 +99,7 @@ struct DifferentNodes {
     volt: ServerAddress,
 }
 
-/// The identity of the node behind a Volt connection.
+/// The identity of the node behind a VoltDB connection.
 struct Overview {
     host_id: u64,
     started_ms: i64,
@@ -106,8 +108,8 @@ struct Overview {
 
 impl Overview {
     fn read(connection: &mut Connection) -> Result<Overview> {
-        let host_id = number(&ask(connection, "@Statistics", &["PARTITIONCOUNT"])?, "HOST_ID");
-        let table = ask(connection, "@SystemInformation", &["OVERVIEW"])?;
+        let host_id = number(&call_system(connection, "@Statistics", &["PARTITIONCOUNT"])?, "HOST_ID");
+        let table = call_system(connection, "@SystemInformation", &["OVERVIEW"])?;
         let value = |key: &str| {
             let mut rows = table.rows.iter().filter(|row| unsigned(&table, row, "HOST_ID") == host_id);
             let row = rows.find(|row| table.text(row, "KEY") == Some(key));
@@ -131,32 +133,32 @@ impl Overview {
     }
 }
 
-/// Only the rows of the node that is asked: in a cluster the others have the same tables.
-fn statistics(connection: &mut Connection, own: u64) -> Result<BTreeMap<&'static str, ResultTable>> {
-    let of_own = |selector| {
-        let mut table = ask(connection, "@Statistics", &[selector])?;
+/// Fetches the statistics of one node, dropping the rows of other cluster members.
+fn statistics(connection: &mut Connection, node_id: u64) -> Result<BTreeMap<&'static str, ResultTable>> {
+    let fetch = |selector| {
+        let mut table = call_system(connection, "@Statistics", &[selector])?;
         let rows = std::mem::take(&mut table.rows).into_iter();
-        table.rows = rows.filter(|row| unsigned(&table, row, "HOST_ID") == own).collect();
+        table.rows = rows.filter(|row| unsigned(&table, row, "HOST_ID") == node_id).collect();
         Ok((selector, table))
     };
-    SELECTORS.into_iter().map(of_own).collect()
+    SELECTORS.into_iter().map(fetch).collect()
 }
 
-/// The first table of what a system procedure answers.
-fn ask(connection: &mut Connection, procedure: &str, parameters: &[&str]) -> Result<ResultTable> {
+/// Calls a system procedure and returns its first result table.
+fn call_system(connection: &mut Connection, procedure: &str, parameters: &[&str]) -> Result<ResultTable> {
     let values: Vec<Value> = parameters.iter().map(|text| Value::Varchar((*text).to_string())).collect();
-    let answer = connection.call(procedure, &values)?;
-    ensure!(answer.is_success(), "{procedure} {}: {}", parameters.join(" "), answer.status_text);
-    Ok(answer.into_first_table())
+    let response = connection.call(procedure, &values)?;
+    ensure!(response.is_success(), "{procedure} {}: {}", parameters.join(" "), response.status_text);
+    Ok(response.into_first_table())
 }
 
 fn get_json(server: &ServerAddress, path: &str) -> Result<Json> {
-    let answer = http::get(server, path)?;
-    serde_json::from_slice(&answer.body)
-        .with_context(|| format!("HTTP status {} without JSON", answer.status))
+    let response = http::get(server, path)?;
+    serde_json::from_slice(&response.body)
+        .with_context(|| format!("HTTP status {} without JSON", response.status))
 }
 
-/// The state first, with what it means for callers; then all that is one value, whatever the server tells.
+/// Formats the node's state and its causes, followed by the other scalar fields of the health response.
 fn health_text(health: &Json) -> String {
     let status = health["status"].as_str().unwrap_or("unknown");
     let mut parts = vec![state_text(status, &reasons(health))];
@@ -166,19 +168,19 @@ fn health_text(health: &Json) -> String {
 
 fn state_text(status: &str, reasons: &[String]) -> String {
     match (status, reasons) {
-        (PAUSED, _) => "paused: writes are refused until `tollgate call @Resume`".to_string(),
-        (RECOVERING, _) => "recovering: it takes no calls yet".to_string(),
+        (PAUSED, _) => "paused: writes are rejected until `tollgate call @Resume`".to_string(),
+        (RECOVERING, _) => "recovering: not accepting calls yet".to_string(),
         (status, []) => status.to_string(),
         (status, reasons) => format!("{status}: {}", reasons.join("; ")),
     }
 }
 
-/// What callers feel, and why.
+/// Returns the conditions that affect clients.
 fn reasons(health: &Json) -> Vec<String> {
     let list = |key: &str| health[key].as_array().into_iter().flatten();
-    let refused = health["writes_refused"].as_str().map(|reason| format!("writes are refused: {reason}"));
-    let follows = list("partitions").any(|partition| partition["leads"] == false);
-    let role = follows.then(|| "this node does not lead (see `tollgate cluster status`)".to_string());
+    let refused = health["writes_refused"].as_str().map(|reason| format!("writes are rejected: {reason}"));
+    let is_follower = list("partitions").any(|partition| partition["leads"] == false);
+    let role = is_follower.then(|| "this node is not the leader (see `tollgate cluster status`)".to_string());
     let clock = health["clock_warning"].as_str().map(str::to_string);
     let outage = health["outage"].as_str().map(|reason| format!("no decisions are being made: {reason}"));
     let problem = health["progress_problem"].as_str().map(str::to_string);
@@ -191,19 +193,17 @@ fn reasons(health: &Json) -> Vec<String> {
 
 fn long_call_text(call: &Json) -> String {
     let text = |key: &str| call[key].as_str().unwrap_or("unknown").to_string();
-    let place = match call["partition"].as_u64() {
+    let location = match call["partition"].as_u64() {
         Some(partition) => format!("partition {partition}"),
         None => "all partitions".to_string(),
     };
     let running = duration_text(call["running_ms"].as_u64().unwrap_or(0) / 1000);
     let consequence = match call["cannot_be_ended"] == true {
-        true => {
-            "and can't be ended: nobody is answered there until it ends by itself or the node is restarted"
-        }
-        false => "and others wait for it",
+        true => "and cannot be canceled: other calls are blocked until it finishes or the node restarts",
+        false => "and is blocking other calls",
     };
     let (procedure, caller) = (text("procedure"), text("caller"));
-    format!("a call of {procedure} from {caller} has run in {place} for {running}, {consequence}")
+    format!("a call of {procedure} from {caller} has run in {location} for {running}, {consequence}")
 }
 
 fn details(health: &Json, parts: &mut Vec<String>) {
@@ -230,7 +230,7 @@ fn text(statistics: &BTreeMap<&'static str, ResultTable>, catalog: &ResultTable)
     parts.join("\n")
 }
 
-/// A number of the first row.
+/// Returns an integer column of the first row, or 0.
 fn number(table: &ResultTable, column: &str) -> u64 {
     table.rows.first().map_or(0, |row| unsigned(table, row, column))
 }
@@ -243,7 +243,7 @@ fn general(statistics: &BTreeMap<&'static str, ResultTable>) -> String {
     let memory = &statistics["MEMORY"];
     let log = &statistics["COMMANDLOG"];
     format!(
-        "partitions {}, connections {}, resident {}, log segments {} ({} in use), waiting for the disk {}\n",
+        "partitions {}, connections {}, resident {}, log segments {} ({} in use), pending writes {}\n",
         number(&statistics["PARTITIONCOUNT"], "PARTITION_COUNT"),
         statistics["LIVECLIENTS"].rows.len(),
         bytes_text(number(memory, "RSS") << 10),
@@ -253,12 +253,11 @@ fn general(statistics: &BTreeMap<&'static str, ResultTable>) -> String {
     )
 }
 
-/// Rows and bytes, added over the partitions. A table that is the same in all of them has its rows counted
-/// once.
+/// Formats table sizes, summed over partitions. The rows of a replicated table are counted once.
 fn tables(tables: &ResultTable, indexes: &ResultTable, catalog: &ResultTable) -> String {
     let is_replicated = |name: &str| {
-        let is_it = |row: &&Vec<Value>| catalog.text(row, "TABLE_NAME") == Some(name);
-        catalog.rows.iter().find(is_it).is_some_and(|row| {
+        let has_name = |row: &&Vec<Value>| catalog.text(row, "TABLE_NAME") == Some(name);
+        catalog.rows.iter().find(has_name).is_some_and(|row| {
             let kind = catalog.text(row, "TABLE_TYPE");
             let partitioned = catalog.text(row, "REMARKS").is_some_and(|r| r.contains("partitionColumn"));
             kind == Some("TABLE") && !partitioned
@@ -295,13 +294,13 @@ fn procedures(procedures: &ResultTable) -> String {
     let mut sums: BTreeMap<&str, Sum> = BTreeMap::new();
     for row in &procedures.rows {
         let Some(name) = procedures.text(row, "PROCEDURE") else { continue };
-        let of = |column| unsigned(procedures, row, column);
+        let counter = |column| unsigned(procedures, row, column);
         let sum = sums.entry(name).or_default();
-        sum.calls += of("INVOCATIONS");
-        sum.timed += of("TIMED_INVOCATIONS");
-        sum.total_ns += of("AVG_EXECUTION_TIME") * of("TIMED_INVOCATIONS");
-        sum.aborts += of("ABORTS");
-        sum.failures += of("FAILURES");
+        sum.calls += counter("INVOCATIONS");
+        sum.timed += counter("TIMED_INVOCATIONS");
+        sum.total_ns += counter("AVG_EXECUTION_TIME") * counter("TIMED_INVOCATIONS");
+        sum.aborts += counter("ABORTS");
+        sum.failures += counter("FAILURES");
     }
     let mut grid = Grid::new(&["procedure", ">calls", ">mean us", ">aborts", ">failures"]);
     for (name, sum) in sums.into_iter().filter(|(_, sum)| sum.calls > 0) {
@@ -317,12 +316,12 @@ fn procedures(procedures: &ResultTable) -> String {
     grid.render()
 }
 
-/// The last interval that the server tells of.
+/// Formats the latency of the most recent interval.
 fn latency(latency: &ResultTable) -> String {
     let Some(row) = latency.rows.last() else { return String::new() };
     let ms = |column| unsigned(latency, row, column) as f64 / 1e3;
     format!(
-        "last interval: {} calls a second, p50 {:.3} ms, p99 {:.3} ms, p99.9 {:.3} ms, longest {:.3} ms\n",
+        "last interval: {} calls per second, p50 {:.3} ms, p99 {:.3} ms, p99.9 {:.3} ms, max {:.3} ms\n",
         grouped(unsigned(latency, row, "TPS")),
         ms("P50"),
         ms("P99"),
@@ -345,15 +344,15 @@ mod tests {
         ring::Ring,
     };
 
-    /// What the server would answer.
-    fn ask(selector: &str, stats: &NodeStats) -> ResultTable {
+    /// Builds the server's response to a `@Statistics` call.
+    fn statistics_table(selector: &str, stats: &NodeStats) -> ResultTable {
         let mut params = Vec::new();
         let mut writer = ParamWriter::new(&mut params);
         writer.put_str(selector);
         writer.finish();
         let request = statistics::Request::read(&params).unwrap();
-        let answer = statistics::answer(request, &ClusterInfo::default(), &Ring::new(2), stats);
-        CallResponse::of(&Response::success(1, answer.tables())).unwrap().into_first_table()
+        let response = statistics::respond(request, &ClusterInfo::default(), &Ring::new(2), stats);
+        CallResponse::decode(&Response::success(1, response.tables())).unwrap().into_first_table()
     }
 
     #[test]
@@ -393,15 +392,17 @@ mod tests {
             }],
             ..NodeStats::default()
         };
-        let statistics = SELECTORS.map(|selector| (selector, ask(selector, &stats))).into_iter().collect();
+        let statistics =
+            SELECTORS.map(|selector| (selector, statistics_table(selector, &stats))).into_iter().collect();
         let mut catalog = Catalog::default();
         let ddl = "CREATE TABLE stations (id INTEGER NOT NULL); CREATE TABLE cards (id INTEGER NOT NULL);
                    PARTITION TABLE cards ON COLUMN id;";
         ddl::extend(&mut catalog, ddl).unwrap();
-        let catalog = catalog::answer(catalog::Selector::Tables, &catalog, &[], &[]);
-        let catalog = CallResponse::of(&Response::success(1, catalog.tables())).unwrap().into_first_table();
+        let catalog = catalog::respond(catalog::Selector::Tables, &catalog, &[], &[]);
+        let catalog =
+            CallResponse::decode(&Response::success(1, catalog.tables())).unwrap().into_first_table();
         expect![[r#"
-            partitions 0, connections 0, resident 3.0 MiB, log segments 0 (0 in use), waiting for the disk 0 bytes
+            partitions 0, connections 0, resident 3.0 MiB, log segments 0 (0 in use), pending writes 0 bytes
 
             table      rows   memory  indexes
             CARDS     1,234  2.0 MiB  2.0 KiB
@@ -410,34 +411,34 @@ mod tests {
             procedure       calls  mean us  aborts  failures
             ValidateEntry  12,000      2.0       2         0
 
-            last interval: 2,000 calls a second, p50 1.500 ms, p99 0.000 ms, p99.9 0.000 ms, longest 0.000 ms
+            last interval: 2,000 calls per second, p50 1.500 ms, p99 0.000 ms, p99.9 0.000 ms, max 0.000 ms
         "#]]
         .assert_eq(&text(&statistics, &catalog));
     }
 
     #[test]
-    fn health_in_a_line() {
+    fn formats_health_line() {
         let mut health = json!({ "status": "ok", "timestamp_us": 1, "partitions": [1, 2], "uptime_s": 63 });
         assert_eq!(health_text(&health), "ok, up 1 min 3 s");
         assert_eq!(
             health_text(&json!({ "status": "paused", "uptime_s": 63 })),
-            "paused: writes are refused until `tollgate call @Resume`, up 1 min 3 s"
+            "paused: writes are rejected until `tollgate call @Resume`, up 1 min 3 s"
         );
         health["status"] = json!("degraded");
         health["writes_refused"] = json!("the disk is full");
-        assert_eq!(health_text(&health), "degraded: writes are refused: the disk is full, up 1 min 3 s");
+        assert_eq!(health_text(&health), "degraded: writes are rejected: the disk is full, up 1 min 3 s");
         let call = json!({ "procedure": "Stuck", "partition": 3, "caller": "10.0.0.1:5", "running_ms": 12_300,
             "cannot_be_ended": true });
         let stuck = json!({ "status": "degraded", "uptime_s": 63, "long_calls": [call],
             "partitions": [{ "partition": 0, "leads": true }, { "partition": 1, "leads": false }] });
         assert_eq!(
             health_text(&stuck),
-            "degraded: this node does not lead (see `tollgate cluster status`); \
-             a call of Stuck from 10.0.0.1:5 has run in partition 3 for 12 s, and \
-             can't be ended: nobody is answered there until it ends by itself or the node is restarted, up 1 min 3 s"
+            "degraded: this node is not the leader (see `tollgate cluster status`); a call of Stuck from \
+             10.0.0.1:5 has run in partition 3 for 12 s, and cannot be canceled: other calls are blocked \
+             until it finishes or the node restarts, up 1 min 3 s"
         );
         let recovering = json!({ "status": "recovering", "progress": { "blocks": 7, "of": null } });
-        assert_eq!(health_text(&recovering), "recovering: it takes no calls yet, blocks 7");
+        assert_eq!(health_text(&recovering), "recovering: not accepting calls yet, blocks 7");
         assert_eq!(health_text(&json!([])), "unknown");
     }
 }

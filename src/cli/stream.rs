@@ -1,4 +1,4 @@
-//! `tollgate stream tail`: the rows of a stream, over HTTP.
+//! `tollgate stream tail`: reads a stream's rows over HTTP and prints them.
 
 use super::{
     options::Http,
@@ -14,11 +14,11 @@ use tollgate_formats::url;
 use tollgate_schema::suggest::did_you_mean;
 use tollgate_sys::{clock, stop::StopSignal};
 
-/// Read the streams that transactions append to
+/// Read rows from streams
 #[derive(Args)]
 pub(super) struct Stream {
     #[command(subcommand)]
-    which: Command,
+    command: Command,
 }
 
 #[derive(Subcommand)]
@@ -26,22 +26,22 @@ enum Command {
     Tail(Tail),
 }
 
-/// Print the rows of a stream, partition after partition
+/// Print a stream's rows, one partition at a time
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 struct Tail {
-    /// The stream's name
+    /// Stream name
     name: String,
-    /// Offset to begin at in each partition; rows trimmed since are left out
+    /// Starting offset in each partition; trimmed rows are skipped
     #[arg(long, value_name = "OFFSET", default_value_t = 0)]
     from: u64,
-    /// One partition only
+    /// Read only this partition
     #[arg(long, value_name = "N")]
     partition: Option<u16>,
-    /// Go on with new rows until Ctrl-C
+    /// Keep printing new rows until Ctrl-C
     #[arg(long, short)]
     follow: bool,
-    /// Print each row as a line of JSON, with times as microseconds since 1970
+    /// Print each row as a line of JSON, with timestamps in Unix microseconds
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -49,15 +49,15 @@ struct Tail {
 }
 
 const EXAMPLES: &str = "\
-A line is PARTITION:OFFSET, the time of the transaction in UTC, and the columns.
+Each line shows PARTITION:OFFSET, the transaction time in UTC and the column values.
 Examples:
   tollgate stream tail fraud
   tollgate stream tail trips --from 1000 --follow --json";
 
-/// Rows asked for at once.
-const ROWS_AT_ONCE: usize = 1_000;
-/// How often a stream that is followed is asked for new rows.
-const ASK_EVERY: Duration = Duration::from_millis(250);
+/// Rows per request.
+const PAGE_ROWS: usize = 1_000;
+/// Polling interval for `--follow`.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The server's list of streams.
 #[derive(Debug, Deserialize)]
@@ -84,7 +84,7 @@ struct Partition {
     partition: u16,
 }
 
-/// Rows, as the server answers.
+/// One page of a stream's rows.
 #[derive(Debug, Deserialize)]
 struct Page {
     rows: Vec<Row>,
@@ -100,7 +100,7 @@ struct Row {
 
 impl Stream {
     pub(super) fn run(self) -> Result<ExitCode> {
-        let Command::Tail(tail) = self.which;
+        let Command::Tail(tail) = self.command;
         tail.run()
     }
 }
@@ -108,7 +108,7 @@ impl Stream {
 impl Tail {
     fn run(self) -> Result<ExitCode> {
         let stop = StopSignal::on_signals()?;
-        let listed: StreamList = self.ask("/api/v1/streams")?;
+        let listed: StreamList = self.get("/api/v1/streams")?;
         let stream = find(&listed, &self.name)?;
         let partitions = stream.partitions(self.partition)?;
         let mut next: Vec<(u16, u64)> =
@@ -119,13 +119,14 @@ impl Tail {
                 rows += self.print_from(stream, *partition, offset, &stop)?;
             }
             let done = !self.follow && rows == 0;
-            if done || stop.is_stopped() || (rows == 0 && stop.wait_until(clock::now() + ASK_EVERY)) {
+            if done || stop.is_stopped() || (rows == 0 && stop.wait_until(clock::now() + POLL_INTERVAL)) {
                 return Ok(ExitCode::SUCCESS);
             }
         }
     }
 
-    /// Prints a partition's rows from `offset` to its end now, and moves `offset` there.
+    /// Prints a partition's rows from `offset` to the current end and advances `offset`. Returns the row
+    /// count.
     fn print_from(
         &self,
         stream: &StreamInfo,
@@ -136,10 +137,10 @@ impl Tail {
         let mut printed = 0;
         while !stop.is_stopped() {
             let path = format!(
-                "/api/v1/streams/{}?partition={partition}&offset={offset}&limit={ROWS_AT_ONCE}",
+                "/api/v1/streams/{}?partition={partition}&offset={offset}&limit={PAGE_ROWS}",
                 url::escape(&stream.name)
             );
-            let page: Page = self.ask(&path)?;
+            let page: Page = self.get(&path)?;
             for row in &page.rows {
                 if self.json {
                     print_json(&row.json(partition))
@@ -156,12 +157,12 @@ impl Tail {
         Ok(printed)
     }
 
-    fn ask<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
-        let answer = http::get(&self.http.http, path)?;
-        if answer.status != 200 {
-            bail!("the server answered {}: {}", answer.status, error_text(&answer.body));
+    fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
+        let response = http::get(&self.http.http, path)?;
+        if response.status != 200 {
+            bail!("the server returned HTTP status {}: {}", response.status, error_text(&response.body));
         }
-        serde_json::from_slice(&answer.body).context("the server's answer cannot be read")
+        serde_json::from_slice(&response.body).context("cannot parse the server's response")
     }
 }
 
@@ -170,20 +171,22 @@ fn find<'a>(listed: &'a StreamList, name: &str) -> Result<&'a StreamInfo> {
     found.with_context(|| {
         let names: Vec<&str> = listed.streams.iter().map(|stream| stream.name.as_str()).collect();
         match did_you_mean(name, names.iter().copied()) {
-            hint if hint.is_empty() => format!("there is no stream {name}; there are {}", names.join(", ")),
-            hint => format!("there is no stream {name}{hint}"),
+            hint if hint.is_empty() => {
+                format!("unknown stream {name}; available streams: {}", names.join(", "))
+            }
+            hint => format!("unknown stream {name}{hint}"),
         }
     })
 }
 
 impl StreamInfo {
-    /// The one that is asked for, or all.
-    fn partitions(&self, asked: Option<u16>) -> Result<Vec<u16>> {
+    /// Returns the requested partition, or all partitions if none was requested.
+    fn partitions(&self, requested: Option<u16>) -> Result<Vec<u16>> {
         let all = self.partitions.iter().map(|known| known.partition);
-        let Some(asked) = asked else { return Ok(all.collect()) };
+        let Some(requested) = requested else { return Ok(all.collect()) };
         let last = all.clone().max().unwrap_or(0);
-        ensure!(all.into_iter().any(|known| known == asked), "{} has partitions 0 to {last}", self.name);
-        Ok(vec![asked])
+        ensure!(all.into_iter().any(|known| known == requested), "{} has partitions 0 to {last}", self.name);
+        Ok(vec![requested])
     }
 }
 
@@ -211,7 +214,7 @@ impl Row {
     }
 }
 
-/// The reason in an answer that is an error, in whichever shape it comes.
+/// Extracts the message from an error response, falling back to the raw body.
 fn error_text(body: &[u8]) -> String {
     let json: Option<Json> = serde_json::from_slice(body).ok();
     let text = json.as_ref().and_then(|json| {
@@ -242,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_for_people_and_for_programs() {
+    fn formats_rows_as_text_and_json() {
         let text = row().text(2, &listed().streams[0]);
         let expected =
             r#"2:7 1970-01-01T00:00:01.500000Z CARD_ID=3 NAME="A \u{1b} b" AT=1970-01-01T00:00:00.000001Z"#;
@@ -257,12 +260,12 @@ mod tests {
         let listed = listed();
         assert_eq!(find(&listed, "trips").unwrap().name, "TRIPS");
         let error = |name: &str| find(&listed, name).unwrap_err().to_string();
-        assert_eq!(error("trip"), "there is no stream trip; did you mean TRIPS?");
-        assert_eq!(error("moon"), "there is no stream moon; there are TRIPS");
+        assert_eq!(error("trip"), "unknown stream trip; did you mean TRIPS?");
+        assert_eq!(error("moon"), "unknown stream moon; available streams: TRIPS");
     }
 
     #[test]
-    fn a_partition_that_there_is_not_is_told_with_those_that_there_are() {
+    fn unknown_partition_error_shows_valid_range() {
         let mut stream = listed().streams.remove(0);
         stream.partitions = (0..4).map(|partition| Partition { partition }).collect();
         assert_eq!(stream.partitions(None).unwrap(), [0, 1, 2, 3]);
@@ -271,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_are_found_in_the_body() {
+    fn extracts_error_message_from_body() {
         assert_eq!(error_text(br#"{"error":"no stream moon"}"#), "no stream moon");
         assert_eq!(error_text(br#"{"error":{"message":"no stream moon"}}"#), "no stream moon");
         assert_eq!(error_text(b"busy\n"), "busy");

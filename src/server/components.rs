@@ -206,8 +206,8 @@ fn health_monitor(core: &Core) -> HealthMonitor {
 
 /// Creates the client ports, which report failed TLS handshakes to the audit log.
 fn ports(config: &Config, security: Arc<Security>) -> Result<Ports> {
-    let witness: TlsFailureHook = Arc::new(move |protocol, peer, reason| {
-        security.refuse("", Origin::new(protocol, peer.ip()), &format!("TLS: {reason}"));
+    let on_tls_failure: TlsFailureHook = Arc::new(move |protocol, peer, reason| {
+        security.reject_login("", Origin::new(protocol, peer.ip()), &format!("TLS: {reason}"));
     });
-    Ok(Ports::new(config, ServerTls::new(&config.tls)?, &witness))
+    Ok(Ports::new(config, ServerTls::new(&config.tls)?, &on_tls_failure))
 }

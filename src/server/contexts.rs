@@ -97,7 +97,7 @@ pub(super) fn http(core: &Core, services: &Services) -> Arc<HttpContext> {
         schemas: services.schemas.clone(),
         sql: services.sql.clone(),
         rules: services.rules.clone(),
-        former_exposures: HistoricalExposures::default(),
+        historical_exposures: HistoricalExposures::default(),
     })
 }
 

@@ -1,7 +1,7 @@
-//! What only the leader does: it brings in the schemas, coordinates Kafka's groups and topics, and exports.
-//! All that these know is rows, so each tenure begins by reading them, as a node alone does at its start.
-//! What it does for rules is in [`tollgate_services::rules::background`], what it does for tasks in
-//! [`super::tasks`].
+//! Leader-only work: applying schemas, coordinating Kafka groups and topics, and running exports.
+//!
+//! All of this state is stored in tables and is reloaded at the start of each leader epoch. Background work
+//! for rules is in `tollgate_services::rules::background`, and scheduled tasks are in `super::tasks`.
 
 use super::{
     components::{Core, Services},
@@ -24,7 +24,7 @@ use tollgate_node::{
     runtime::{executor::Input, replication::Leadership, thread::guarded},
     security::Security,
 };
-use tollgate_registry::schema_change::{GIVEN_AT_START, SchemaChange};
+use tollgate_registry::schema_change::{CONFIGURED_AT_START, SchemaChange};
 use tollgate_services::{
     export::{self, Exports, SourceNode},
     schema_registry::Schemas,
@@ -32,11 +32,12 @@ use tollgate_services::{
 use tollgate_storage::Store;
 use tollgate_sys::clock;
 
-const UNFIT_SCHEMAS: &str = "the data cannot go on with the server's schemas";
-const LEADER_CHANGED: &str = "nothing was done: the leader has changed";
+const INCOMPATIBLE_SCHEMAS: &str = "the stored data is incompatible with the server's schemas";
+const LEADER_CHANGED: &str = "the call had no effect: the leader has changed";
 
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
+/// The services that start when this node becomes the leader and stop when it steps down.
 pub(super) struct LeaderTasks {
     core: Arc<Core>,
     security: Arc<Security>,
@@ -44,39 +45,42 @@ pub(super) struct LeaderTasks {
     export_source: SourceNode,
     pub(super) kafka: Arc<KafkaPort>,
     exports: Mutex<Option<Exports>>,
-    /// Whether storing the configuration from the files failed in this leader epoch. A new epoch would not
-    /// help.
-    is_config_refused: AtomicBool,
+    /// Whether storing the file-based configuration failed in this leader epoch. If so, the node does not
+    /// start a new epoch to retry.
+    is_config_rejected: AtomicBool,
     /// Whether this node's schemas and packs were not applied, because another node had newer ones when this
     /// leader epoch began.
     had_older_files: AtomicBool,
 }
 
-/// Finds out at a follower's start what would else show only when it has to take over.
+/// Validates a follower's schemas and exports at startup, so that errors surface before a failover.
 pub(super) fn check(core: &Core, store: &Store) -> Result<()> {
-    let Some(given_us) = schemas_given_us(core).filter(|_| !store.catalog().tables.is_empty()) else {
+    let Some(timestamp_us) = schemas_timestamp_us(core).filter(|_| !store.catalog().tables.is_empty()) else {
         return Ok(());
     };
-    let change = SchemaChange::by_schemas(&core.router.registry(), store, given_us, clock::wall_us());
-    let checked = match change.context(UNFIT_SCHEMAS)? {
+    let change = SchemaChange::by_schemas(&core.router.registry(), store, timestamp_us, clock::wall_us());
+    let checked = match change.context(INCOMPATIBLE_SCHEMAS)? {
         Some(change) => export::check(&core.config.export, change.after()),
         None => export::check(&core.config.export, store.catalog()),
     };
     checked.map_err(|error| {
-        anyhow!("{error:#}; if the schema was changed while this node was down, let it catch up with its former file")
+        anyhow!(
+            "{error:#}; if the schema changed while this node was down, start it with its previous file \
+             until it has caught up"
+        )
     })
 }
 
-/// Has the router go by what this node has heard of an operator's pause.
-pub(super) fn follow_pause(core: &Core) {
+/// Applies the cluster-wide pause state to the router.
+pub(super) fn sync_pause_state(core: &Core) {
     if core.cluster.is_some() {
         core.router.pause(core.replication.read(Consensus::is_paused));
     }
 }
 
-/// `None`: another node was given newer ones.
-fn schemas_given_us(core: &Core) -> Option<i64> {
-    core.cluster.as_ref().map_or(Some(GIVEN_AT_START), |cluster| cluster.schemas_given_us())
+/// Returns the timestamp of this node's schema files, or `None` if another node has newer ones.
+fn schemas_timestamp_us(core: &Core) -> Option<i64> {
+    core.cluster.as_ref().map_or(Some(CONFIGURED_AT_START), |cluster| cluster.schemas_given_us())
 }
 
 impl LeaderTasks {
@@ -92,107 +96,132 @@ impl LeaderTasks {
                 executors: core.executors.clone(),
                 high_watermarks: core.high_watermarks.clone(),
                 schemas: services.schemas.clone(),
-                facts: services.status.exports.clone(),
+                stats: services.status.exports.clone(),
             },
             core,
             exports: Mutex::default(),
-            is_config_refused: AtomicBool::new(false),
+            is_config_rejected: AtomicBool::new(false),
             had_older_files: AtomicBool::new(false),
         })
     }
 
-    /// Waits for a tenure other than that one, and takes up the duties. Returns it when clients are served,
-    /// or when it has ended before that. An error is one of the configuration.
+    /// Waits for a leader epoch after `last` and starts the leader's services. Returns the epoch once the
+    /// node serves clients, or earlier if the epoch ends.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the configuration or schemas cannot be applied.
     pub(super) async fn begin(&self, last: Option<LeaderEpoch>) -> Result<LeaderEpoch> {
         let replication = &self.core.replication;
-        let tenure = replication.wait_for(|now| now.tenure > last).await.tenure.expect("it was waited for");
+        let leader_epoch = replication
+            .wait_for(|state| state.leader_epoch > last)
+            .await
+            .leader_epoch
+            .expect("the awaited state has a leader epoch");
         let outcome = tokio::select! {
-            outcome = self.take_over(tenure) => outcome,
-            _ = replication.wait_for(|now| now.tenure != Some(tenure)) => return Ok(tenure),
+            outcome = self.take_over(leader_epoch) => outcome,
+            _ = replication.wait_for(|state| state.leader_epoch != Some(leader_epoch)) => return Ok(leader_epoch),
         };
-        if replication.read(Consensus::tenure) == Some(tenure) && !self.core.router.is_stopping() {
+        if replication.read(Consensus::leader_epoch) == Some(leader_epoch) && !self.core.router.is_stopping()
+        {
             outcome?;
-            follow_pause(&self.core);
-            replication.change(Consensus::note_serving);
-            replication.set_serving(tenure, true);
+            sync_pause_state(&self.core);
+            replication.change(Consensus::record_serving);
+            replication.set_serving(leader_epoch, true);
         }
-        Ok(tenure)
+        Ok(leader_epoch)
     }
 
-    async fn take_over(&self, tenure: LeaderEpoch) -> Result<()> {
+    async fn take_over(&self, leader_epoch: LeaderEpoch) -> Result<()> {
         let core = &self.core;
         self.wait_for_partitions().await?;
-        let given_us = schemas_given_us(core);
-        self.had_older_files.store(given_us.is_none(), Relaxed);
-        let brought_in = core.schema_changes.by_schemas(given_us).await;
-        let brought_in = brought_in.map(|before| self.security.record_file_changes(&before));
-        if !self.tolerate(tenure, "the schema stays as it was", brought_in.context(UNFIT_SCHEMAS))? {
-            let before = core.schema_changes.by_schemas(None).await.context(UNFIT_SCHEMAS)?;
+        let timestamp_us = schemas_timestamp_us(core);
+        self.had_older_files.store(timestamp_us.is_none(), Relaxed);
+        let applied = core.schema_changes.apply_startup_schemas(timestamp_us).await;
+        let applied = applied.map(|before| self.security.record_file_changes(&before));
+        if !self.tolerate(
+            leader_epoch,
+            "the schema was not changed",
+            applied.context(INCOMPATIBLE_SCHEMAS),
+        )? {
+            let before =
+                core.schema_changes.apply_startup_schemas(None).await.context(INCOMPATIBLE_SCHEMAS)?;
             self.security.record_file_changes(&before);
         }
         let registry = core.router.registry();
         let warnings = registry.path_warnings().chain(registry.pack_warnings().iter().cloned());
         warnings.for_each(|warning| tracing::warn!("{warning}"));
-        self.schemas.forget();
-        self.take_config(tenure).await?;
-        self.tolerate(tenure, "the Kafka port is closed while it leads", self.kafka.open().await)?;
-        self.tolerate(tenure, "nothing is exported while it leads", self.start_exports()).map(drop)
+        self.schemas.invalidate();
+        self.activate_config(leader_epoch).await?;
+        self.tolerate(
+            leader_epoch,
+            "the Kafka port is closed while this node is the leader",
+            self.kafka.open().await,
+        )?;
+        self.tolerate(leader_epoch, "exports are stopped while this node is the leader", self.start_exports())
+            .map(drop)
     }
 
-    /// A long call of an earlier tenure may still have a partition, and none serves before all are back. It
-    /// would be undone anyway, so it is ended. If it cannot be, the progress monitor reports a stall.
+    /// Waits until all partitions are ready. Cancels long calls from an earlier leader epoch, which would be
+    /// rolled back anyway. If a call cannot be canceled, the progress monitor reports a stall.
     async fn wait_for_partitions(&self) -> Result<()> {
         let Core { executors, watchdog, cluster, .. } = &*self.core;
-        let mut served = pin!(executors.wait_for(Engine::serves));
+        let mut served = pin!(executors.wait_for(Engine::is_serving));
         loop {
-            if let Ok(outcome) = tokio::time::timeout(LOOK_EVERY, &mut served).await {
+            if let Ok(outcome) = tokio::time::timeout(POLL_INTERVAL, &mut served).await {
                 return Ok(outcome?);
             }
             if cluster.is_some() {
-                watchdog.end_all(LEADER_CHANGED);
+                watchdog.cancel_long_calls(LEADER_CHANGED);
             }
         }
     }
 
-    /// Settles which configuration this tenure goes by.
-    async fn take_config(&self, tenure: LeaderEpoch) -> Result<()> {
+    /// Determines and applies the configuration for this leader epoch.
+    async fn activate_config(&self, leader_epoch: LeaderEpoch) -> Result<()> {
         let Core { data_config, cluster, executors, .. } = &*self.core;
         self.security.refresh().await;
         let stored = match cluster.as_ref().and_then(|cluster| cluster.agreed_config()) {
             Some(json) => self.security.store_config(json).await,
             None => Ok(()),
         };
-        let is_stored = self.tolerate(tenure, "the configuration stays as it was", stored)?;
-        self.is_config_refused.store(!is_stored, Relaxed);
+        let is_stored = self.tolerate(leader_epoch, "the configuration was not changed", stored)?;
+        self.is_config_rejected.store(!is_stored, Relaxed);
         for export in data_config.exports_without_target() {
             tracing::warn!(
                 export,
-                "rows wait: this node's file lacks the [[export]] that says where they go"
+                "export is suspended: this node's configuration has no matching [[export]] section"
             );
         }
         let rows = data_config.get().session_rows;
         for partition in 0..executors.partitions() {
-            executors.tell(executors.owner_of(partition), Input::KeepSessions { partition, rows })?;
+            executors.send(executors.owner_of(partition), Input::SetSessionLimit { partition, rows })?;
         }
         Ok(())
     }
 
-    /// Has another tenure begin if the nodes' files have come to agree on a new configuration, or
-    /// this node's schemas and packs have become the newest.
-    pub(super) async fn follow_files(&self) {
-        if let Leadership { tenure: Some(tenure), is_serving: true, .. } = self.core.replication.leadership()
+    /// Starts a new leader epoch if the nodes' files now agree on a new configuration, or if this node's
+    /// schemas and packs have become the newest.
+    pub(super) async fn apply_file_changes(&self) {
+        if let Leadership { leader_epoch: Some(leader_epoch), is_serving: true, .. } =
+            self.core.replication.leadership()
             && let Some(cluster) = &self.core.cluster
-            && (!self.is_config_refused.load(Relaxed) && cluster.agreed_config().is_some()
+            && (!self.is_config_rejected.load(Relaxed) && cluster.agreed_config().is_some()
                 || self.had_older_files.load(Relaxed) && cluster.schemas_given_us().is_some())
         {
-            cluster.renew(tenure).await;
+            cluster.restart_leadership(leader_epoch).await;
         }
     }
 
-    /// What keeps a node alone from starting must not end a leader: its successors have the same files, and
-    /// would end one after the other. Whether the step has succeeded.
-    fn tolerate(&self, tenure: LeaderEpoch, consequence: &'static str, outcome: Result<()>) -> Result<bool> {
-        let still_leads = self.core.replication.read(Consensus::tenure) == Some(tenure);
+    /// Downgrades a startup error to a warning on a cluster leader, and returns whether the step succeeded.
+    /// Exiting would not help, because each successor has the same files and would fail too.
+    fn tolerate(
+        &self,
+        leader_epoch: LeaderEpoch,
+        consequence: &'static str,
+        outcome: Result<()>,
+    ) -> Result<bool> {
+        let still_leads = self.core.replication.read(Consensus::leader_epoch) == Some(leader_epoch);
         let Some(cluster) = self.core.cluster.as_ref().filter(|_| still_leads) else {
             return outcome.map(|()| true);
         };
@@ -204,31 +233,31 @@ impl LeaderTasks {
     fn start_exports(&self) -> Result<()> {
         let (exports, registry) = (self.core.data_config.exports(), self.core.router.registry());
         export::check(&exports, registry.catalog())?;
-        self.export_source.facts.begin(&exports, registry.catalog(), self.core.config.partitions);
+        self.export_source.stats.register(&exports, registry.catalog(), self.core.config.partitions);
         *self.exports.lock() = Some(Exports::start(&exports, &self.export_source)?);
         Ok(())
     }
 
-    /// Takes up the duties and lays them down, as leadership comes and goes.
+    /// Starts and stops the leader's services as this node gains and loses leadership.
     pub(super) async fn follow_leadership(self: Arc<Self>) {
         let mut last = None;
         loop {
             let begun = self.begin(last).await;
             last = Some(guarded("net", || begun));
-            tracing::info!("this node leads");
-            self.core.replication.wait_for(|now| !now.is_serving).await;
-            tracing::info!("this node no longer leads");
+            tracing::info!("this node is now the leader");
+            self.core.replication.wait_for(|state| !state.is_serving).await;
+            tracing::info!("this node is no longer the leader");
             self.kafka.close();
-            // It would be undone anyway, and the calls behind it are owed an answer.
-            self.core.watchdog.end_all(LEADER_CHANGED);
+            // Long calls would be rolled back anyway. Cancel them so that queued calls get a response.
+            self.core.watchdog.cancel_long_calls(LEADER_CHANGED);
             if let Some(exports) = self.exports.lock().take() {
-                // They may be waiting for their target, and the next tenure does not wait for them.
+                // An export may be blocked on its destination, which must not delay the next epoch.
                 tokio::task::spawn_blocking(move || exports.stop(clock::now() + Duration::from_secs(60)));
             }
         }
     }
 
-    /// Sends no more rows, and keeps how far each export came.
+    /// Stops the exports and stores their offsets.
     pub(super) fn stop_exports(&self, deadline: Instant) {
         let exports = self.exports.lock().take();
         exports.into_iter().for_each(|exports| exports.stop(deadline));

@@ -1,5 +1,5 @@
-//! The threads of a server process around the state machines: recovery, executors, the log thread, snapshots,
-//! front ends, shutdown. IO lives here and in `wire`; decisions don't.
+//! Node startup and shutdown. Recovers the data directory, then starts the executor, log, snapshot and
+//! network threads that drive the deterministic core.
 
 mod components;
 mod contexts;
@@ -38,7 +38,7 @@ use tollgate_node::{
         cluster::Cluster,
         digests,
         profile::Profile,
-        relay::Arrival,
+        relay::IncomingRelay,
         send_queue::SendQueues,
         transport::{PeersThread, TransportParts},
     },
@@ -60,7 +60,7 @@ use tollgate_node::{
         recovery_progress::RecoveryProgress,
         replication::Replication,
         snapshot_files::SnapshotDirectory,
-        snapshot_thread::{Growth, SnapshotReport, SnapshotSource, SnapshotThread, SnapshotTrigger},
+        snapshot_thread::{LogGrowth, SnapshotReport, SnapshotSource, SnapshotThread, SnapshotTrigger},
         status_board::RecoveryMetrics,
         thread::{join, spawn},
         upgrade,
@@ -82,12 +82,12 @@ use tollgate_services::{
 };
 use tollgate_sys::{
     allocator, clock, logging, open_files,
-    threads::{self, Processors},
+    threads::{self, CpuSet},
     usage,
 };
 
-/// A node alone that does not lead by then has a disk that does not answer.
-const LEADING_MAX: Duration = Duration::from_secs(60);
+/// Time limit for a standalone node to become leader. Exceeding it usually indicates an unresponsive disk.
+const LEADERSHIP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running server.
 pub struct Node {
@@ -99,9 +99,9 @@ pub struct Node {
     pub postgres_address: SocketAddr,
     threads: Threads,
     net: NetThread,
-    duties: Arc<LeaderTasks>,
+    leader_tasks: Arc<LeaderTasks>,
     _exported: Arc<ExportedStreams>,
-    // Held as long as the server runs: one server per directory.
+    // Holds the directory lock for the lifetime of the server.
     _directory: DataDirectory,
 }
 
@@ -113,8 +113,12 @@ struct NetThread {
 }
 
 impl Node {
-    /// Recovers what the data directory holds and starts serving. Returns when calls can be taken; a node of
-    /// a cluster may not have a leader for them yet.
+    /// Recovers the data directory and starts serving. Returns once the ports accept calls, which in a
+    /// cluster can be before a leader is elected.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the configuration is invalid, a port or the data directory is unavailable, or recovery fails.
     pub fn start(config: Config, registry: Arc<Registry>) -> Result<Node> {
         let started = clock::now();
         config.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
@@ -123,28 +127,32 @@ impl Node {
         config.export.iter().try_for_each(tollgate_services::export::check_features)?;
         let token_key = config.token_key()?;
         tokens::check(&registry.decision_policies(), token_key.as_ref()).map_err(anyhow::Error::msg)?;
-        open_files::allow_all(config.limits.connections, limits::EXTRA_CONNECTIONS);
-        open_files::keep_private();
+        open_files::raise_for_connections(config.limits.connections, limits::EXTRA_CONNECTIONS);
+        open_files::restrict_umask();
         let directory = DataDirectory::open(&config)?;
         if directory.is_new() {
             directory.record_compiled_schemas(&registry)?;
         }
-        directory.hold_to_token_key(token_key.map(|key| key.fingerprint()).as_deref())?;
-        // Data may have users, which is known only when it is read.
-        exposure::check(&config, config.names_users() || !directory.is_new() || directory.member.is_some())?;
+        directory.pin_token_key(token_key.map(|key| key.fingerprint()).as_deref())?;
+        // Existing data may contain users. The check is repeated after recovery.
+        exposure::check(
+            &config,
+            config.has_configured_logins() || !directory.is_new() || directory.member.is_some(),
+        )?;
         BackupThread::check(&config)?;
         let listeners = Listeners::bind(&config.listen, config.net_core)?;
         let addresses = listeners.addresses()?;
         let peers = config
             .cluster
-            .is_on()
+            .is_enabled()
             .then(|| listeners::bind(config.cluster.listen, "cluster.listen"))
             .transpose()?;
         let progress = Arc::new(RecoveryProgress::default());
-        let (told, tls) = (progress.clone(), ServerTls::new(&config.tls)?);
-        let listeners = listeners.meanwhile(async move |http| tell_recovery(http, tls, told).await)?;
+        let (reported_progress, tls) = (progress.clone(), ServerTls::new(&config.tls)?);
+        let listeners = listeners
+            .serve_during_recovery(async move |http| report_recovery(http, tls, reported_progress).await)?;
         if !directory.is_new() {
-            tracing::info!("recovering what is in {}", config.data_dir.display());
+            tracing::info!("recovering data from {}", config.data_dir.display());
         }
         let data = recover(&config, &registry, &directory, &progress)?;
         prepare_memory(&config);
@@ -152,35 +160,33 @@ impl Node {
         let peers = peers.map(|socket| (socket, to_net));
         let (core, services, threads) =
             Threads::start(config, &registry, &directory, data, addresses, peers)?;
-        let duties = LeaderTasks::new(core.clone(), &services);
+        let leader_tasks = LeaderTasks::new(core.clone(), &services);
         let exported = Arc::new(ExportedStreams(core.data_config.clone()));
-        let user: Weak<ExportedStreams> = Arc::downgrade(&exported);
-        core.schema_changes.tell(user);
+        let observer: Weak<ExportedStreams> = Arc::downgrade(&exported);
+        core.schema_changes.add_dependent(observer);
         let listeners = listeners.recovered();
         if core.cluster.is_none() {
-            // Rows are read through the executors' own threads: nobody helps them yet.
+            // The network thread has not started yet, so reads run on the executor threads.
             listeners.runtime.block_on(async {
-                let leading =
-                    tokio::time::timeout(LEADING_MAX, core.replication.wait_for(|now| now.tenure.is_some()));
-                leading.await.context(
-                    "the log's disk does not answer, or the data is a cluster's and its cluster.toml is lost",
-                )?;
-                duties.begin(None).await
+                wait_for_leadership(&core).await?;
+                leader_tasks.begin(None).await
             })?;
-            // The data may have packs that the configuration does not name.
+            // The database may contain deployed packs that are not in the configuration.
             tokens::check(&core.router.registry().decision_policies(), core.router.token_key())
                 .map_err(anyhow::Error::msg)?;
         } else if directory.member.is_none() {
             tracing::warn!(
-                "this node has data of its own and serves alone: `tollgate cluster init` lets others join it"
+                "this node has existing data and is running standalone; run `tollgate cluster init` so \
+                 that other nodes can join"
             );
         }
-        core.executors.refresh(LEADING_MAX);
+        core.executors.refresh(LEADERSHIP_TIMEOUT);
         // A failed start must not change the setting of an existing database.
         directory.record_compiled_schemas(&registry)?;
         // Startup warnings are visible by the time the node reports that it is healthy.
         logging::flush();
-        let net = start_net(listeners, core.clone(), services.clone(), &threads, duties.clone(), relays)?;
+        let net =
+            start_net(listeners, core.clone(), services.clone(), &threads, leader_tasks.clone(), relays)?;
         let (volt_address, http_address, kafka_address, postgres_address) =
             (addresses.volt, addresses.http, addresses.kafka, addresses.postgres);
         let recovery_ms = started.elapsed().as_millis() as u64;
@@ -195,17 +201,23 @@ impl Node {
             postgres_address,
             threads,
             net,
-            duties,
+            leader_tasks,
             _exported: exported,
             _directory: directory,
         })
     }
 
-    /// Has a snapshot of every partition taken and waits for it. An error means that nobody could be asked.
+    /// Takes a snapshot of every partition and waits for the result.
+    ///
+    /// # Errors
+    ///
+    /// The outer error means that the snapshot thread is unavailable, and the inner one that the snapshot
+    /// failed.
     pub fn take_snapshot(&self) -> Result<Result<SnapshotReport, String>> {
         self.core.snapshots.take()
     }
 
+    /// Returns the node's current status and statistics.
     pub fn status(&self) -> NodeStatus {
         NodeStatus::gather(&self.services.status)
     }
@@ -225,20 +237,20 @@ impl Node {
         &self.services.schemas
     }
 
-    /// Takes no more calls, finishes and makes durable what was taken, and ends every thread. What takes
-    /// longer than [`STOPPING_MAX`] is left behind: whatever it was at, nobody was told that it is done.
-    /// A node of a cluster is drained first.
+    /// Stops accepting calls, makes in-flight calls durable and stops all threads. A cluster member is
+    /// drained first. Work that exceeds the shutdown timeout is abandoned, which is safe because it is
+    /// unacknowledged.
     pub fn stop(self) {
-        let Node { core, services, threads, net, duties, .. } = self;
+        let Node { core, services, threads, net, leader_tasks, .. } = self;
         net.runtime.block_on(services.security.stop());
         if let Some(cluster) = &core.cluster {
             net.runtime.block_on(drain(cluster, &core.replication, &services.ports));
         }
-        threads.snapshots.ask_to_stop();
-        threads.watchdog.ask_to_stop();
-        duties.stop_exports(clock::now() + STOPPING_MAX);
-        // An export whose target does not answer must not take the time of the last sync.
-        let deadline = clock::now() + STOPPING_MAX;
+        threads.snapshots.request_stop();
+        threads.watchdog.request_stop();
+        leader_tasks.stop_exports(clock::now() + SHUTDOWN_TIMEOUT);
+        // Use a new deadline so that an unresponsive export cannot use up the time for the final sync.
+        let deadline = clock::now() + SHUTDOWN_TIMEOUT;
         core.router.stop();
         core.cluster.iter().for_each(|cluster| cluster.stop());
         drop(net.monitor);
@@ -252,44 +264,44 @@ impl Node {
         threads
             .backup
             .into_iter()
-            .for_each(|backup| backup.stop(deadline.min(clock::now() + LAST_BACKUP_MAX)));
+            .for_each(|backup| backup.stop(deadline.min(clock::now() + FINAL_BACKUP_TIMEOUT)));
         threads.watchdog.stop(deadline);
         threads.peers.into_iter().for_each(|peers| peers.stop(deadline));
-        core.replication.ask_log(log_thread::Request::Stop);
+        core.replication.send_to_log(log_thread::Request::Stop);
         join(threads.log, deadline);
         tracing::info!("stopped");
     }
 }
 
-/// How long a node takes to stop, whatever runs; and its exports before that.
-const STOPPING_MAX: Duration = Duration::from_millis(1_500);
-/// Of that, a last backup may take so much.
-const LAST_BACKUP_MAX: Duration = Duration::from_millis(800);
-/// Before that, a node of a cluster gives its clients so long to leave.
-const DRAIN_MAX: Duration = Duration::from_secs(3);
-/// And before that, a leader waits so long for a follower that can take over.
-const SUCCESSOR_WAIT_MAX: Duration = Duration::from_secs(1);
-/// The calls that a node has taken have so long to be answered when it stops.
-const LAST_ANSWERS_MAX: Duration = Duration::from_millis(300);
+/// Time limit for stopping the exports, and then again for stopping the rest of the node.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// The part of the shutdown timeout that the final backup can use.
+const FINAL_BACKUP_TIMEOUT: Duration = Duration::from_millis(800);
+/// Time that a cluster member waits for its clients to disconnect before it shuts down.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time that a stopping leader waits for a follower that can take over.
+const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time limit for responding to in-flight calls at shutdown.
+const IN_FLIGHT_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Hands over, and passes calls on until the clients have left.
+/// Transfers leadership, then forwards calls until the clients have disconnected.
 async fn drain(cluster: &Cluster, replication: &Replication, ports: &Ports) {
-    let deadline = clock::now() + SUCCESSOR_WAIT_MAX;
+    let deadline = clock::now() + SUCCESSOR_TIMEOUT;
     while cluster.drain().await.is_err() {
-        // Under load, followers are at times behind for a moment.
-        if cluster.for_clients().len() == 1 || clock::now() >= deadline {
-            return tracing::warn!("the leader stops, and no other node could take over");
+        // Retry, because followers can lag briefly under load.
+        if cluster.advertised_nodes().len() == 1 || clock::now() >= deadline {
+            return tracing::warn!("the leader is stopping, but no other node could take over");
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    let deadline = clock::now() + DRAIN_MAX;
-    let has_clients = || ports.volt.open() + ports.http.open() > 0;
-    while has_clients() && replication.leadership().other.is_some() && clock::now() < deadline {
+    let deadline = clock::now() + DRAIN_TIMEOUT;
+    let has_clients = || ports.volt.connection_count() + ports.http.connection_count() > 0;
+    while has_clients() && replication.leadership().remote_leader.is_some() && clock::now() < deadline {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
 
-/// What a data directory holds, ready to be worked on.
+/// The state recovered from a data directory.
 struct NodeData {
     state: NodeState,
     member: u64,
@@ -298,7 +310,7 @@ struct NodeData {
     clock: Arc<ClockMonitor>,
 }
 
-/// Followers that are less behind than this are sent their entries from memory.
+/// Size of the log tail cached in memory for replication to followers.
 const RECENT_LOG_BYTES: usize = 64 << 20;
 
 fn recover(
@@ -315,30 +327,39 @@ fn recover(
         database: directory.database(),
         legacy: Arc::new(legacy),
     };
-    // The first transaction brings the schemas in.
+    // The catalog starts empty. The first transaction applies the schemas.
     let recovery = Recovery { partitions: config.partitions, initial: Arc::default(), snapshots, progress };
     let (mut writer, log) = upgrade::open_log(&directory.log(), &log_config(config, directory), &recovery)?;
     log_end::check(&config.data_dir, log.last_index())?;
-    // All that a node alone has written is committed as soon as it leads.
+    // A standalone node commits its entire log as soon as it becomes leader.
     let through_index = if directory.member.is_none() { log.last_index() } else { log.committed_index() };
     let state = recovery.run(&log, through_index)?;
     let member = directory.member.as_ref().map_or(FOUNDER, |identity| identity.member);
-    let recent_bytes_max = if config.cluster.is_on() { RECENT_LOG_BYTES } else { 0 };
+    let recent_bytes_max = if config.cluster.is_enabled() { RECENT_LOG_BYTES } else { 0 };
     let (name, election_timeout_ms) = (config.cluster.name.clone(), config.cluster.election_timeout_ms);
     let mut consensus = Consensus::new(
         MemberConfig { member, name, recent_bytes_max, election_timeout_ms, seed: clock::entropy() },
         log,
     )?;
-    // The log has to be there before this member promises anything, so that its loss is noticed.
+    // Create the log before this member votes or acknowledges entries, so that a lost log can be detected.
     let mut first = Actions::default();
     consensus.poll(&mut first);
-    assert!(first.events.is_empty(), "nothing new is committed before the log has answered");
+    assert!(first.events.is_empty(), "nothing can commit before the first log write");
     let batch = LogBatch { groups: first.appends };
     writer.append(&batch).and_then(|()| writer.sync())?;
-    directory.log_has_begun()?;
+    directory.mark_log_started()?;
     consensus.persisted(batch.ready_number());
     let data_us = state.partitions.iter().map(Partition::last_timestamp_us).max().unwrap_or(0);
     Ok(NodeData { state, member, consensus, writer, clock: ClockMonitor::start(&config.data_dir, data_us) })
+}
+
+/// Waits until a standalone node has elected itself.
+async fn wait_for_leadership(core: &Core) -> Result<()> {
+    let elected = core.replication.wait_for(|state| state.leader_epoch.is_some());
+    tokio::time::timeout(LEADERSHIP_TIMEOUT, elected).await.map(drop).context(
+        "timed out waiting to become leader: the WAL disk is unresponsive, or the data belongs to a cluster \
+         and cluster.toml is missing",
+    )
 }
 
 /// Configures the allocator and prefaults `memory.ready_bytes`, as far as the memory limit allows.
@@ -353,7 +374,7 @@ fn prepare_memory(config: &Config) {
     }
 }
 
-/// Every thread but the front ends'.
+/// Handles to all threads except the network thread.
 struct Threads {
     helper: Arc<Helper>,
     executors: Vec<JoinHandle<()>>,
@@ -365,14 +386,14 @@ struct Threads {
 }
 
 impl Threads {
-    /// `peers`: in a cluster, the port for other nodes, and who takes the clients that they pass on.
+    /// Starts the threads. In a cluster, `peers` holds the peer socket and the channel for forwarded clients.
     fn start(
         config: Config,
         registry: &Registry,
         directory: &DataDirectory,
         data: NodeData,
         addresses: Addresses,
-        peers: Option<(TcpSocket, mpsc::Sender<Arrival>)>,
+        peers: Option<(TcpSocket, mpsc::Sender<IncomingRelay>)>,
     ) -> Result<(Arc<Core>, Arc<Services>, Threads)> {
         let NodeData { state, member, consensus, writer, clock } = data;
         let NodeState { partitions, snapshots: files, report } = state;
@@ -380,10 +401,10 @@ impl Threads {
         let mailboxes = (0..config.executor_count()).map(|_| Arc::new(ExecutorMailbox::new(helper.clone())));
         let executors = Executors::new(mailboxes.collect(), config.partitions);
         let ((to_log, log_requests), (to_snapshots, snapshot_requests)) = (unbounded(), unbounded());
-        let (outlets, (to_fetch, offers)) = (Arc::new(SendQueues::default()), mpsc::unbounded_channel());
+        let (send_queues, (to_fetch, offers)) = (Arc::new(SendQueues::default()), mpsc::unbounded_channel());
         let replication =
-            Replication::new(member, consensus, to_log, executors.clone(), outlets.clone(), to_fetch);
-        // Until the schemas are brought into the data, only the server itself calls.
+            Replication::new(member, consensus, to_log, executors.clone(), send_queues.clone(), to_fetch);
+        // Only internal calls run until the schemas have been applied.
         let procedures = Arc::new(SharedRegistry::from(registry.without_tables()));
         let start_ms = directory.cluster_start_ms;
         let identity = NodeIdentity {
@@ -397,10 +418,10 @@ impl Threads {
             Core::new(config, identity, procedures, executors.clone(), replication.clone(), trigger, clock)?;
         let (config, board) = (core.config.clone(), core.board.clone());
         if let Some((socket, _)) = &peers {
-            let own = Profile::new(member, &config, registry, addresses, socket.local_addr()?);
+            let profile = Profile::new(member, &config, registry, addresses, socket.local_addr()?);
             let data_config = core.data_config.clone();
             let cluster = Cluster::new(
-                own,
+                profile,
                 directory.member.as_ref(),
                 start_ms,
                 &config,
@@ -422,15 +443,15 @@ impl Threads {
             config: config.clone(),
             cluster,
             socket,
-            outlets,
+            send_queues,
             offers,
             snapshots: files.directory.clone(),
             snapshot_requests: to_snapshots.clone(),
             retention: retention.clone(),
         });
-        let spares = writer.spare_maker();
+        let spares = writer.preallocator();
         let source = SnapshotSource { config: config.clone(), executors, board, replication, spares };
-        let growth = Growth::new(report.log_bytes);
+        let growth = LogGrowth::new(report.log_bytes);
         let threads = Threads {
             helper,
             log: start_log(&core, writer, log_requests)?,
@@ -453,12 +474,12 @@ fn start_log(
     board.log.lock().stats = writer.stats();
     spawn("log", move || {
         if config.net_core {
-            threads::keep_to(Processors::Others);
+            threads::pin_to(CpuSet::Others);
         }
         let persisted = |number| replication.change(|consensus| consensus.persisted(number));
         log_thread::run(writer, requests, persisted, board, config.log.commit_delay, config.sync_every())?;
         // The whole log is synced now. A failure only weakens the check at the next start.
-        let _ = log_end::note(&config.data_dir, log_end::committed_index(&replication));
+        let _ = log_end::record(&config.data_dir, log_end::committed_index(&replication));
         Ok(())
     })
 }
@@ -480,12 +501,13 @@ fn start_executors(
     let Core { config, executors, replication, router, .. } = core;
     let compare_every = Duration::from_millis(config.cluster.compare_every_ms);
     let comparer = || digests::start(replication.clone(), executors.clone(), compare_every);
-    let comparer = config.cluster.is_on().then(comparer).transpose()?;
+    let comparer = config.cluster.is_enabled().then(comparer).transpose()?;
     for partition in &mut partitions {
-        partition.comparer.clone_from(&comparer);
-        partition.tell_high_watermarks(core.high_watermarks.clone());
+        partition.digest_publisher.clone_from(&comparer);
+        partition.attach_high_watermarks(core.high_watermarks.clone());
     }
-    let engines = deal(partitions, executors.count(), &router.shared_registry(), &router.shared_ring());
+    let engines =
+        assign_partitions(partitions, executors.count(), &router.shared_registry(), &router.shared_ring());
     let context = Arc::new(ExecutorContext {
         executors: executors.clone(),
         board: core.board.clone(),
@@ -493,16 +515,16 @@ fn start_executors(
         watchdog: core.watchdog.clone(),
         short_procedures: core.short_procedures.clone(),
         retention,
-        is_in_cluster: config.cluster.is_on(),
-        holds_long_calls: false.into(),
+        is_in_cluster: config.cluster.is_enabled(),
+        defers_long_calls: false.into(),
     });
     let start = |(number, engine): (usize, Engine)| {
         let (mailbox, net_core) = (executors.mailboxes()[number].clone(), config.net_core);
-        mailbox.seat(Executor::new(number, engine, Box::new(replication.clone()), context.clone()));
+        mailbox.set_worker(Executor::new(number, engine, Box::new(replication.clone()), context.clone()));
         spawn("executor", move || {
-            // The net thread helps the first executor before any other: its owner works where there is room.
+            // The network thread does much of the first executor's work, so that executor is not pinned.
             if net_core && number > 0 {
-                threads::keep_to(Processors::Others);
+                threads::pin_to(CpuSet::Others);
             }
             mailbox.work(Duration::from_millis(limits::EXECUTOR_TICK_MS));
             Ok(())
@@ -511,21 +533,21 @@ fn start_executors(
     engines.into_iter().enumerate().map(start).collect()
 }
 
-/// Partition p goes to executor `p % count`.
-fn deal(
+/// Creates one engine per executor and assigns partition `p` to executor `p % count`.
+fn assign_partitions(
     partitions: Vec<Partition>,
     count: usize,
     registry: &Arc<SharedRegistry>,
     ring: &Arc<Ring>,
 ) -> Vec<Engine> {
     let total = partitions.len();
-    let mut places: Vec<Vec<Option<Partition>>> =
+    let mut slots: Vec<Vec<Option<Partition>>> =
         (0..count).map(|_| (0..total).map(|_| None).collect()).collect();
     for partition in partitions {
         let id = usize::from(partition.id);
-        places[id % count][id] = Some(partition);
+        slots[id % count][id] = Some(partition);
     }
-    places.into_iter().map(|places| Engine::new(registry.clone(), ring.clone(), places)).collect()
+    slots.into_iter().map(|slots| Engine::new(registry.clone(), ring.clone(), slots)).collect()
 }
 
 fn log_config(config: &Config, directory: &DataDirectory) -> log::LogConfig {
@@ -537,29 +559,29 @@ fn log_config(config: &Config, directory: &DataDirectory) -> log::LogConfig {
     log::LogConfig {
         segment_bytes: config.log.segment_bytes,
         durability,
-        spares_kept: defaults.spares_kept.max(config.log.ready_segments),
+        spares_max: defaults.spares_max.max(config.log.ready_segments),
         spares_at_open: config.log.ready_segments,
-        replicated_group: config.cluster.is_on().then_some(GROUP),
+        replicated_group: config.cluster.is_enabled().then_some(GROUP),
         database: directory.database(),
     }
 }
 
-/// Has the HTTP port, and the log, say how far recovery is.
-async fn tell_recovery(http: &TcpListener, tls: Option<Arc<ServerTls>>, progress: Arc<RecoveryProgress>) {
+/// Reports recovery progress on the HTTP port and in the server log.
+async fn report_recovery(http: &TcpListener, tls: Option<Arc<ServerTls>>, progress: Arc<RecoveryProgress>) {
     tokio::select! {
         () = recovering::serve(http, tls, progress.clone()) => {}
         () = progress.log() => {}
     }
 }
 
-/// Serves the ports on one thread, which helps the executors, too.
+/// Starts the network thread, which serves all client ports and also runs executor work.
 fn start_net(
     listeners: Listeners,
     core: Arc<Core>,
     services: Arc<Services>,
     threads: &Threads,
-    duties: Arc<LeaderTasks>,
-    relays: mpsc::Receiver<Arrival>,
+    leader_tasks: Arc<LeaderTasks>,
+    relays: mpsc::Receiver<IncomingRelay>,
 ) -> Result<NetThread> {
     let (net_core, helper) = (core.config.net_core, threads.helper.clone());
     let addresses = listeners.addresses()?;
@@ -568,9 +590,9 @@ fn start_net(
         let _context = runtime.enter();
         let volt = volt
             .listen(listeners::BACKLOG)
-            .with_context(|| listeners::taken(addresses.volt, "listen.volt"))?;
+            .with_context(|| listeners::address_in_use(addresses.volt, "listen.volt"))?;
         let kafka = kafka.listen(listeners::BACKLOG);
-        (volt, kafka.with_context(|| listeners::taken(addresses.kafka, "listen.kafka"))?)
+        (volt, kafka.with_context(|| listeners::address_in_use(addresses.kafka, "listen.kafka"))?)
     };
     let handle = runtime.handle().clone();
     let Core { executors, watchdog, replication, .. } = &*core;
@@ -579,42 +601,47 @@ fn start_net(
     let (stop, stopped) = tokio::sync::oneshot::channel();
     let thread = spawn("net", move || {
         if net_core {
-            threads::keep_to(Processors::First);
+            threads::pin_to(CpuSet::First);
         }
         runtime.block_on(async move {
             let volt_context = contexts::volt(&core, &services);
-            let front =
+            let system_state =
                 SystemState::new(contexts::system_procedures(&core, &services, volt_context.clients.clone()));
-            let admin = contexts::http_admin(&core, &services, duties.kafka.clone());
+            let admin = contexts::http_admin(&core, &services, leader_tasks.kafka.clone());
             let (executors, replication) = (core.executors.clone(), core.replication.clone());
             let help = tokio::spawn(async move {
                 helper.help(executors.mailboxes(), |round| replication.gather(round)).await
             });
-            let front_watch = tokio::spawn(front.clone().watch());
-            let volt = tokio::spawn(tollgate_api_volt::serve(volt, volt_context, front.clone()));
+            let system_watch = tokio::spawn(system_state.clone().watch());
+            let volt = tokio::spawn(tollgate_api_volt::serve(volt, volt_context, system_state.clone()));
             let http = tokio::spawn(tollgate_api_http::serve(
                 http,
                 contexts::http(&core, &services),
-                front.clone(),
+                system_state.clone(),
                 admin,
             ));
-            let kafka = tokio::spawn(duties.kafka.clone().serve(kafka));
+            let kafka = tokio::spawn(leader_tasks.kafka.clone().serve(kafka));
             let postgres =
                 tokio::spawn(tollgate_api_postgres::serve(postgres, contexts::postgres(&core, &services)));
             if core.cluster.is_some() {
-                tokio::spawn(duties.clone().follow_leadership());
+                tokio::spawn(leader_tasks.clone().follow_leadership());
             }
             if core.config.durability == Durability::Sync {
                 tokio::spawn(log_end::keep_current(core.config.data_dir.clone(), core.replication.clone()));
             }
             let rules = tokio::spawn(background::run(services.rules.clone()));
             let tasks = tokio::spawn(tasks::run(tasks::Scheduler::new(&core, &services)));
-            let watch = tokio::spawn(keep_up(core.clone(), services.status.process.clone(), duties.clone()));
-            let relays = tokio::spawn(security::take_relays(core.clone(), services.clone(), front, relays));
+            let watch = tokio::spawn(run_maintenance(
+                core.clone(),
+                services.status.process.clone(),
+                leader_tasks.clone(),
+            ));
+            let relays =
+                tokio::spawn(security::accept_relays(core.clone(), services.clone(), system_state, relays));
             let tls = services.ports.tls.clone();
             tokio::spawn(security::renew_certificates(core.config.clone(), tls, core.cluster.clone()));
             tokio::spawn(services.security.clone().run(core.cluster.clone()));
-            // Ends when told to, or when the node is dropped.
+            // This completes when the node is stopped or dropped.
             let _ = stopped.await;
             rules.abort();
             tasks.abort();
@@ -623,64 +650,67 @@ fn start_net(
             http.abort();
             kafka.abort();
             postgres.abort();
-            duties.kafka.close();
-            let _ = tokio::time::timeout(LAST_ANSWERS_MAX, last_answers(&core, &services.ports)).await;
+            leader_tasks.kafka.close();
+            let _ =
+                tokio::time::timeout(IN_FLIGHT_TIMEOUT, finish_in_flight_calls(&core, &services.ports)).await;
             watch.abort();
-            front_watch.abort();
+            system_watch.abort();
             help.abort();
         });
-        // Connections are cut, and blocking work gets a moment.
+        // Close the remaining connections and give blocking tasks a short grace period.
         runtime.shutdown_timeout(Duration::from_millis(200));
         Ok(())
     })?;
     Ok(NetThread { runtime: handle, stop, thread, monitor })
 }
 
-/// Ends when the calls that a node took before it stopped have their answers.
-async fn last_answers(core: &Core, ports: &Ports) {
-    const WRITING: Duration = Duration::from_millis(20);
-    // Nobody counts the calls that were passed on.
-    if core.replication.leadership().other.is_some() {
+/// Waits until the calls accepted before shutdown have received their responses.
+async fn finish_in_flight_calls(core: &Core, ports: &Ports) {
+    const FLUSH_DELAY: Duration = Duration::from_millis(20);
+    // Forwarded calls are not tracked, so a follower waits for the full timeout.
+    if core.replication.leadership().remote_leader.is_some() {
         return std::future::pending().await;
     }
     let _ = core.executors.wait_for(Engine::is_settled).await;
-    tokio::time::sleep(WRITING).await;
-    while ports.kafka.open() + ports.postgres.open() > 0 {
-        tokio::time::sleep(WRITING).await;
+    tokio::time::sleep(FLUSH_DELAY).await;
+    while ports.kafka.connection_count() + ports.postgres.connection_count() > 0 {
+        tokio::time::sleep(FLUSH_DELAY).await;
     }
 }
 
-async fn keep_up(core: Arc<Core>, process: Arc<ProcessMonitor>, duties: Arc<LeaderTasks>) {
-    let mut every = tokio::time::interval(Duration::from_millis(500));
+/// Periodically checks resource usage, clocks, the pause state and configuration changes.
+async fn run_maintenance(core: Arc<Core>, process: Arc<ProcessMonitor>, leader_tasks: Arc<LeaderTasks>) {
+    let mut ticker = tokio::time::interval(Duration::from_millis(500));
     let mut buffers = usage::WriteBuffers::default();
     loop {
-        every.tick().await;
+        ticker.tick().await;
         check_usage(&core, process.usage(), &mut buffers);
         core.clock.check(&core.replication, core.board.last_timestamp_us());
-        leader::follow_pause(&core);
-        core.cluster.iter().for_each(|cluster| cluster.warn_of_clocks());
-        duties.follow_files().await;
+        leader::sync_pause_state(&core);
+        core.cluster.iter().for_each(|cluster| cluster.check_clock_skew());
+        leader_tasks.apply_file_changes().await;
     }
 }
 
-/// Looks once what the process uses, and has the router take or refuse writes.
+/// Compares memory and disk usage with the limits and enables or disables writes accordingly.
 fn check_usage(core: &Core, usage: usage::Usage, buffers: &mut usage::WriteBuffers) {
     let limits = &core.config.limits;
     let before = core.router.writes_refused();
     let limit = usage::memory_max(usage, limits.memory_bytes);
     core.memory_pool.update_capacity(usage.used_bytes(limit));
-    if usage.own_bytes > limit / 10 * 9 {
+    if usage.anonymous_bytes > limit / 10 * 9 {
         tokio::task::spawn_blocking(allocator::purge);
     }
-    let now = usage::verdict(usage, limits.memory_bytes, limits.disk_free_bytes, before.is_some());
+    let rejection =
+        usage::write_rejection_reason(usage, limits.memory_bytes, limits.disk_free_bytes, before.is_some());
     let would_refill =
         buffers.would_refill(before.is_some(), usage.used_bytes(limit), limit, core.board.row_bytes());
-    if before.is_some() != now.is_some() && !would_refill {
-        match &now {
-            Some(reason) => tracing::error!(%reason, "writes are refused"),
-            None => tracing::info!("writes are admitted again"),
+    if before.is_some() != rejection.is_some() && !would_refill {
+        match &rejection {
+            Some(reason) => tracing::error!(%reason, "writes are rejected"),
+            None => tracing::info!("writes are accepted again"),
         }
-        core.replication.change(|consensus| consensus.set_short_of_space(now.is_some()));
-        core.router.refuse_writes(now);
+        core.replication.change(|consensus| consensus.set_low_on_space(rejection.is_some()));
+        core.router.refuse_writes(rejection);
     }
 }

@@ -1,16 +1,16 @@
-//! What a server does about who comes in, beside its ports: it refuses to start open to strangers, renews its
-//! certificates, and takes the clients that other nodes pass on.
+//! Node-level security tasks: the startup check against insecure exposure, certificate reloading, and
+//! accepting connections that other nodes forward.
 
 use super::components::{Core, Services};
 use anyhow::Result;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::mpsc::Receiver;
-use tollgate_api_volt::{SystemState, answer_node};
+use tollgate_api_volt::{SystemState, serve_peer_statistics};
 use tollgate_config::Config;
 use tollgate_node::{
     peers::{
         cluster::Cluster,
-        relay::{Arrival, Service},
+        relay::{IncomingRelay, Service},
     },
     ports::{client::ServerTls, exposure, listeners::Addresses},
     runtime::directory::DataDirectory,
@@ -18,68 +18,69 @@ use tollgate_node::{
 };
 use tollgate_storage::Store;
 
-const RENEW_EVERY: Duration = Duration::from_secs(1);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Reads the accounts of partition 0, and says or refuses who can come in.
+/// Loads the accounts from partition 0 and logs the node's exposure. Fails if that exposure is insecure.
 pub(super) fn check(
     config: &Config,
     security: &Arc<Security>,
     directory: &DataDirectory,
     store: &Store,
-    at: &Addresses,
+    addresses: &Addresses,
 ) -> Result<()> {
     security.read(store);
-    // A node that has just joined gets its users with the data, and lets nobody in until then.
-    let awaits_users = directory.member.is_some() && store.catalog().tables.is_empty() && !security.is_open();
+    // A new member receives its users through replication and rejects all logins until then.
+    let awaits_users =
+        directory.member.is_some() && store.catalog().tables.is_empty() && !security.is_auth_disabled();
     let has_users = security.has_users() || awaits_users;
     exposure::check(config, has_users)?;
-    exposure::declare(config, at, has_users);
+    exposure::log_exposure(config, addresses, has_users);
     Ok(())
 }
 
-/// Looks at the certificates' files until the task is ended.
+/// Reloads changed certificate files until the task is aborted.
 pub(super) async fn renew_certificates(
     config: Arc<Config>,
     tls: Option<Arc<ServerTls>>,
     cluster: Option<Arc<Cluster>>,
 ) {
-    while config.tls.is_on() || config.cluster.tls.is_on() {
-        tokio::time::sleep(RENEW_EVERY).await;
+    while config.tls.is_enabled() || config.cluster.tls.is_enabled() {
+        tokio::time::sleep(RELOAD_INTERVAL).await;
         let (tls, cluster) = (tls.clone(), cluster.clone());
         let renew = move || {
-            tls.iter().for_each(|tls| tls.renew());
-            cluster.iter().for_each(|cluster| cluster.renew_certificates());
+            tls.iter().for_each(|tls| tls.reload());
+            cluster.iter().for_each(|cluster| cluster.reload_certificates());
         };
-        // It fails only while the node stops.
+        // This fails only during shutdown.
         let _ = tokio::task::spawn_blocking(renew).await;
     }
 }
 
-/// Gives each connection that another node has opened to the port whose protocol it speaks.
-pub(super) async fn take_relays(
+/// Dispatches each connection forwarded by another node to the port for its protocol.
+pub(super) async fn accept_relays(
     core: Arc<Core>,
     services: Arc<Services>,
-    front: Arc<SystemState>,
-    mut arrivals: Receiver<Arrival>,
+    system_state: Arc<SystemState>,
+    mut arrivals: Receiver<IncomingRelay>,
 ) {
     while let Some(arrival) = arrivals.recv().await {
-        let (core, services, front) = (core.clone(), services.clone(), front.clone());
+        let (core, services, system_state) = (core.clone(), services.clone(), system_state.clone());
         tokio::spawn(async move {
-            if let Err(error) = take_relay(&core, &services, &front, arrival).await {
-                tracing::debug!("a connection that a node passed on has ended: {error:#}");
+            if let Err(error) = accept_relay(&core, &services, &system_state, arrival).await {
+                tracing::debug!("forwarded connection closed: {error:#}");
             }
         });
     }
 }
 
-async fn take_relay(
+async fn accept_relay(
     core: &Core,
     services: &Services,
-    front: &Arc<SystemState>,
-    arrival: Arrival,
+    system_state: &Arc<SystemState>,
+    arrival: IncomingRelay,
 ) -> Result<()> {
-    let cluster = core.cluster.as_ref().expect("only a cluster has a peers' port");
-    let (stream, service, voucher) = cluster.accept(arrival).await?;
+    let cluster = core.cluster.as_ref().expect("only cluster members have a peer port");
+    let (stream, service, client_identity) = cluster.accept(arrival).await?;
     let (stream, service, channel) = match service {
         Service::Forwarding => {
             let barrier = async { core.schema_changes.confirm().await.map_err(std::io::Error::other) };
@@ -97,8 +98,8 @@ async fn take_relay(
         Service::Kafka => &services.ports.kafka,
         Service::Postgres => &services.ports.postgres,
         Service::Audit => return audit::receive(&services.security, stream).await,
-        Service::Statistics => return answer_node(front.clone(), stream).await,
+        Service::Statistics => return serve_peer_statistics(system_state.clone(), stream).await,
     };
-    port.take_relayed(stream, voucher, channel).await;
+    port.serve_relayed(stream, client_identity, channel).await;
     Ok(())
 }

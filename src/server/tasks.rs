@@ -1,6 +1,5 @@
-//! The leader calls the procedures of tasks (`CREATE TASK`) when their schedules say so. The time that a
-//! schedule counts from is a row, and each call has an identity, so a successor neither waits anew nor
-//! repeats a run. It never knows: what a procedure does.
+//! Runs scheduled tasks (`CREATE TASK`) on the leader. Each schedule's base time is stored in a system table
+//! and each call has an idempotency key, so a failover neither restarts the interval nor repeats a run.
 
 use super::components::{Core, Services};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -18,7 +17,7 @@ use tollgate_node::{
 };
 use tollgate_procedures::{
     Kind,
-    builtin::task_times::{TaskTimeBegin, TaskTimeKeep},
+    builtin::task_times::{TaskTimeBegin, TaskTimeSet},
 };
 use tollgate_schema::{
     codec::ParamWriter,
@@ -26,14 +25,14 @@ use tollgate_schema::{
 };
 use tollgate_sys::clock;
 
-/// A task that runs more often than this keeps no time and no identities: they would cost more than a run
-/// that comes early after a failover.
-const KEPT_INTERVAL_MS_MIN: i64 = 2_000;
-/// A call that the node can't take now is made again after this time.
-const RETRY: Duration = Duration::from_millis(500);
-/// The wall clock may be set meanwhile, so no wait is longer.
+/// Minimum interval at which a task stores its base time and idempotency keys. For more frequent tasks, the
+/// overhead outweighs the cost of an early run after a failover.
+const PERSISTENT_INTERVAL_MS_MIN: i64 = 2_000;
+/// Delay before retrying a call that failed with a temporary error.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// Maximum duration of one sleep, so that wall clock adjustments are noticed.
 const WAIT_MAX: Duration = Duration::from_secs(10);
-/// The same failure of a task is logged once in this time.
+/// Minimum interval between log messages for the same task failure.
 const LOG_EVERY_US: i64 = 60_000_000;
 
 /// The dependencies of scheduled tasks.
@@ -57,32 +56,32 @@ impl Scheduler {
     }
 }
 
-/// Works whenever this node leads, until it is ended.
+/// Runs the scheduled tasks whenever this node is the leader. Never returns.
 pub(super) async fn run(scheduler: Arc<Scheduler>) {
     loop {
-        let tenure = scheduler.replication.wait_for(|now| now.is_serving).await.tenure;
+        let leader_epoch = scheduler.replication.wait_for(|current| current.is_serving).await.leader_epoch;
         tokio::select! {
-            _ = scheduler.replication.wait_for(|now| !now.is_serving || now.tenure != tenure) => {}
+            _ = scheduler.replication.wait_for(|current| !current.is_serving || current.leader_epoch != leader_epoch) => {}
             () = follow_catalog(&scheduler) => {}
         }
     }
 }
 
-/// Has one runner at work for each task that is enabled. They end with this.
+/// Maintains one runner per enabled task. Dropping the future aborts all runners.
 async fn follow_catalog(scheduler: &Arc<Scheduler>) {
     let (mut runners, mut running) = (JoinSet::new(), BTreeMap::<String, (TaskDef, AbortHandle)>::new());
     let latency = Arc::new(Latency::new(0));
     loop {
-        let next_change = scheduler.schema_changes.next();
+        let next_change = scheduler.schema_changes.next_change();
         let catalog = scheduler.router.registry().catalog().clone();
         let enabled = || catalog.tasks.iter().filter(|task| task.is_enabled);
         let ended: Vec<_> =
-            running.extract_if(.., |_, (task, _)| !enabled().any(|now| now == task)).collect();
+            running.extract_if(.., |_, (task, _)| !enabled().any(|current| current == task)).collect();
         for (name, (task, runner)) in ended {
             runner.abort();
-            if !enabled().any(|now| now.name == name && now.schedule == task.schedule) {
+            if !enabled().any(|current| current.name == name && current.schedule == task.schedule) {
                 // If this fails, the task's first run may come early when it is enabled again.
-                let _ = system::call(&scheduler.router, Some(0), TaskTimeKeep { task: name, since_us: None })
+                let _ = system::call(&scheduler.router, Some(0), TaskTimeSet { task: name, since_us: None })
                     .await;
             }
         }
@@ -103,9 +102,9 @@ async fn follow_catalog(scheduler: &Arc<Scheduler>) {
     }
 }
 
-/// Why a run was not done.
+/// The reason why a run failed.
 enum RunError {
-    /// The server has no such procedure, which is no fault of a run.
+    /// The procedure does not exist. This does not trigger the task's `ON ERROR` action.
     NoProcedure(String),
     Failure(String),
 }
@@ -113,26 +112,26 @@ enum RunError {
 struct Runner {
     scheduler: Arc<Scheduler>,
     task: TaskDef,
-    /// No client waits for its calls, so their times are not counted among theirs.
+    /// A separate recorder, which keeps task calls out of the client latency statistics.
     latency: Arc<Latency>,
 }
 
-/// Makes a call until the node takes it.
+/// Retries a call until it succeeds or fails permanently.
 async fn with_retries<T, F: Future<Output = Result<T, CallError>>>(
     call: impl Fn() -> F,
 ) -> Result<T, CallError> {
     loop {
         match call().await {
-            Err(error) if error.is_temporary() => sleep(RETRY).await,
+            Err(error) if error.is_temporary() => sleep(RETRY_DELAY).await,
             outcome => return outcome,
         }
     }
 }
 
 impl Runner {
-    fn keeps_time(&self) -> bool {
+    fn is_persistent(&self) -> bool {
         match self.task.schedule {
-            Schedule::Delay { ms } | Schedule::Every { ms } => ms >= KEPT_INTERVAL_MS_MIN,
+            Schedule::Delay { ms } | Schedule::Every { ms } => ms >= PERSISTENT_INTERVAL_MS_MIN,
             Schedule::Cron(_) => true,
         }
     }
@@ -140,7 +139,7 @@ impl Runner {
     async fn run(self) {
         let (router, TaskDef { name, schedule, on_error, .. }) = (&self.scheduler.router, &self.task);
         let mut since_us = clock::wall_us();
-        if self.keeps_time() {
+        if self.is_persistent() {
             let begin = || system::call(router, Some(0), TaskTimeBegin { task: name.clone() });
             since_us = with_retries(begin).await.unwrap_or(since_us);
         }
@@ -154,57 +153,57 @@ impl Runner {
                 (Ok(()), _) | (Err(RunError::Failure(_)), ErrorAction::Ignore) => {}
                 (Err(RunError::Failure(reason)), ErrorAction::Stop) => {
                     tracing::error!(
-                        "task {name} has failed, and stops until ALTER TASK {name} ENABLE: {reason}"
+                        "task {name} failed and is disabled until ALTER TASK {name} ENABLE: {reason}"
                     );
                     let (ddl, four_eyes) = (
                         format!("ALTER TASK {name} DISABLE"),
-                        self.scheduler.change_control.wants_four_eyes(),
+                        self.scheduler.change_control.requires_four_eyes(),
                     );
                     if let Err(error) =
-                        self.scheduler.schema_changes.by_ddl(&ddl, four_eyes, |_, _| Ok(())).await
+                        self.scheduler.schema_changes.apply_ddl(&ddl, four_eyes, |_, _| Ok(())).await
                     {
-                        tracing::warn!("task {name} could not be disabled, and runs again: {error}");
-                        sleep(RETRY).await;
+                        tracing::warn!("task {name} could not be disabled and will run again: {error}");
+                        sleep(RETRY_DELAY).await;
                     } else {
                         return;
                     }
                 }
                 (Err(RunError::Failure(reason) | RunError::NoProcedure(reason)), _) => {
                     if reason != logged.0 || clock::wall_us() - logged.1 > LOG_EVERY_US {
-                        tracing::warn!("task {name} has failed: {reason}");
+                        tracing::warn!("task {name} failed: {reason}");
                         logged = (reason, clock::wall_us());
                     }
                 }
             }
             since_us = schedule.since_us(due_us, clock::wall_us());
-            if self.keeps_time() {
-                let keep = || {
+            if self.is_persistent() {
+                let store = || {
                     system::call(
                         router,
                         Some(0),
-                        TaskTimeKeep { task: name.clone(), since_us: Some(since_us) },
+                        TaskTimeSet { task: name.clone(), since_us: Some(since_us) },
                     )
                 };
-                // Without it a successor makes the run again, whose identity is known.
-                let _ = with_retries(keep).await;
+                // If this fails, the next leader repeats the call and the idempotency key deduplicates it.
+                let _ = with_retries(store).await;
             }
         }
     }
 
-    /// A partition whose call fails does not keep the others from theirs.
+    /// Runs the task once. A failure in one partition does not prevent the calls in the others.
     async fn run_once(&self, due_us: i64) -> Result<(), RunError> {
         let (registry, task) = (self.scheduler.router.registry(), &self.task);
         let Some(id) = registry.find(&task.procedure) else {
-            let reason = registry.missing(&task.procedure);
+            let reason = registry.unavailable_reason(&task.procedure);
             return Err(RunError::NoProcedure(
-                reason.unwrap_or_else(|| format!("there is no procedure {}", task.procedure)),
+                reason.unwrap_or_else(|| format!("unknown procedure {}", task.procedure)),
             ));
         };
         if let Some(user) =
             task.user.as_ref().filter(|user| !self.scheduler.security.may_call(user, &registry, id))
         {
             return Err(RunError::Failure(format!(
-                "there is no user {user} who may call {}",
+                "user {user} does not exist or is not allowed to call {}",
                 task.procedure
             )));
         }
@@ -214,14 +213,14 @@ impl Runner {
             }
             (TaskScope::Partitions, _) => {
                 return Err(RunError::Failure(format!(
-                    "RUN ON PARTITIONS needs a DIRECTED procedure, and {} is none",
+                    "RUN ON PARTITIONS requires a DIRECTED procedure, but {} is not DIRECTED",
                     task.procedure
                 )));
             }
             (TaskScope::Database | TaskScope::Hosts, _) => vec![None],
         };
         if registry.get(id).is_audited() {
-            self.scheduler.security.note_task_write(task);
+            self.scheduler.security.audit_task_write(task);
         }
         let mut outcome = Ok(());
         for partition in partitions {
@@ -236,7 +235,7 @@ impl Runner {
         self.task.parameters.iter().for_each(|value| _ = writer.put_value(value));
         writer.finish();
         let identity = format!("task {} {due_us}", self.task.name);
-        let identity = self.keeps_time().then_some(identity.as_bytes());
+        let identity = self.is_persistent().then_some(identity.as_bytes());
         let procedure = self.scheduler.router.admit(&self.task.procedure)?;
         let call = SingleCall { procedure, parameters, destination, identity };
         call.submit(&self.scheduler.router, &self.latency).await?.reply().await.map(drop)

@@ -1,12 +1,15 @@
-//! Clients of all nodes write and read while nodes are killed, paused, cut off and asked to hand over, and
-//! while their disks and clocks fail. Each write notes its place, so the order of commits is known, and the
-//! history can be checked for strict serializability: every read is the state after some number of writes,
-//! and that order agrees with real time.
+//! Checks strict serializability under faults. Clients read and write through all nodes while nodes are
+//! killed, paused, partitioned and stopped, and while their disks and clocks fail. Each write records its
+//! position in the commit order. Every read must see the state after some prefix of the writes, and the order
+//! must be consistent with real time.
 //!
-//! These are the five workloads by which VoltDB tests itself, in one history. Transfers are transactions over
-//! partitions (*multi*). A replicated table counts them, and each partition's copy is read (*redundant
-//! register*). Registers are written and read within one partition (*single*). No read may show a write that
-//! is not there in the end (*dirty read*), and a stream has exactly the writes that the table has (*export*).
+//! One history combines the five workloads of VoltDB's consistency tests:
+//!
+//! - *Multi*: transfers are multi-partition transactions.
+//! - *Redundant register*: a replicated table counts the transfers, and each partition's copy is read.
+//! - *Single*: registers are written and read within one partition.
+//! - *Dirty read*: no read may return a write that is missing from the final state.
+//! - *Export*: a stream contains exactly the same writes as the table.
 
 use super::sql;
 use crate::support::{
@@ -48,29 +51,29 @@ const SCHEMA: &str = "
         UPDATE tally SET place = place + 1, transfer = $1;
     END";
 
-/// One call. Its two moments are ticks of a counter that all clients share.
+/// A call in the history. `began` and `ended` are ticks of a logical clock shared by all clients.
 #[derive(Debug)]
 struct Call {
-    /// `None`: it is about the transfers.
+    /// The register that the call accesses, or `None` for the transfer workload.
     register: Option<u64>,
     began: u64,
     ended: u64,
     outcome: Outcome,
 }
 
-/// A write is known by the moment at which it began.
+/// The outcome of a call. A write is identified by its `began` tick.
 #[derive(Debug)]
 enum Outcome {
     Done,
     Refused,
     Unknown,
-    /// So many transfers were in the journal, and these were the balances.
+    /// The number of transfers in the journal, and the account balances.
     Balances(usize, Vec<i64>),
-    /// There were so many writes, and this was the last of them; 0 without any.
+    /// The number of writes, and the ID of the last one (0 if there are none).
     LastWrite(usize, i64),
 }
 
-/// From whom and to whom; the amount is the transfer's number.
+/// Returns the source and destination accounts. The transfer's ID is also its amount.
 fn parties(transfer: u64) -> [u64; 2] {
     [transfer % ACCOUNTS, transfer * 7 / 3 % ACCOUNTS]
 }
@@ -96,14 +99,15 @@ fn write(node: SocketAddr, register: Option<u64>, number: u64) -> Outcome {
     }
 }
 
-/// The first column of each of the queries, which see one moment.
+/// Runs the queries on one read snapshot and returns the first column of each result.
 fn columns(node: SocketAddr, queries: &str) -> Option<Vec<Vec<i64>>> {
-    let answer = post(node, "/api/v1/sql", &json!({ "sql": queries })).filter(|reply| reply.status == 200)?;
+    let response =
+        post(node, "/api/v1/sql", &json!({ "sql": queries })).filter(|reply| reply.status == 200)?;
     let column = |result: &Json| result["rows"].as_array()?.iter().map(|row| row[0].as_i64()).collect();
-    serde_json::from_str::<Json>(&answer.body).ok()?["results"].as_array()?.iter().map(column).collect()
+    serde_json::from_str::<Json>(&response.body).ok()?["results"].as_array()?.iter().map(column).collect()
 }
 
-/// `turn` chooses among the reads that there are.
+/// Performs a read. In the transfer workload, `turn` selects the kind of read.
 fn read(node: SocketAddr, register: Option<u64>, turn: u64) -> Option<Outcome> {
     let reply = match register {
         Some(register) => call(node, "ReadRegister", &[register]),
@@ -114,12 +118,13 @@ fn read(node: SocketAddr, register: Option<u64>, turn: u64) -> Option<Outcome> {
             return Some(Outcome::Balances(found[0][0] as usize, found.pop()?));
         }
     };
-    let answer = reply.filter(|reply| reply.status == 200)?.json();
-    let [place, writer] = [0, 1].map(|column| answer["results"][0]["rows"][0][column].as_i64().unwrap_or(0));
-    Some(Outcome::LastWrite(place as usize, writer))
+    let response = reply.filter(|reply| reply.status == 200)?.json();
+    let [position, writer] =
+        [0, 1].map(|column| response["results"][0]["rows"][0][column].as_i64().unwrap_or(0));
+    Some(Outcome::LastWrite(position as usize, writer))
 }
 
-/// The writers of a register in the order of the stream.
+/// Returns the IDs of a register's writes in stream order.
 fn streamed_writers(node: SocketAddr, register: u64) -> Option<Vec<i64>> {
     let mut writers = Vec::new();
     for partition in 0..Settings::default().partitions {
@@ -133,64 +138,73 @@ fn streamed_writers(node: SocketAddr, register: u64) -> Option<Vec<i64>> {
 }
 
 #[test]
-fn calls_are_strictly_serializable_whatever_happens_to_nodes() {
-    run_bank(Cluster::start(&Settings::default()), failovers(), disturb);
+fn strictly_serializable_under_node_faults() {
+    run_bank(Cluster::start(&Settings::default()), failovers(), inject_fault);
 }
 
-/// Clients call on both sides of each cut, and the side with the majority has to go on while it lasts.
+/// Clients call on both sides of each network partition, and the side with the quorum must make progress.
 #[test]
-fn calls_are_strictly_serializable_whatever_happens_to_cables() {
-    let (cluster, cables) = Cluster::start_with_cables(&Settings::default());
-    run_bank(cluster, failovers().max(5), |cluster, round, go_on| {
+fn strictly_serializable_under_network_faults() {
+    let (cluster, network) = Cluster::start_with_proxies(&Settings::default());
+    run_bank(cluster, failovers().max(5), |cluster, round, wait_for_writes| {
         let leader = cluster.leader();
         let [one, other] = [1, 2].map(|offset| (leader + offset) % 3);
-        let (mute, deaf) = ([(leader, one), (leader, other)], [(one, leader), (other, leader)]);
+        let (outbound, inbound) = ([(leader, one), (leader, other)], [(one, leader), (other, leader)]);
         let (cuts, is_deposed) = match round % 5 {
-            0 => ([mute, deaf].concat(), true),
-            1 => (mute.to_vec(), true),
-            2 => (deaf.to_vec(), true),
+            0 => ([outbound, inbound].concat(), true),
+            1 => (outbound.to_vec(), true),
+            2 => (inbound.to_vec(), true),
             3 => (vec![(leader, one), (one, leader)], false),
             _ => (vec![(leader, one), (one, leader), (one, other), (other, one)], false),
         };
-        cables.cut(&cuts);
+        network.cut(&cuts);
         if is_deposed {
             cluster.wait_for_successor(leader);
         } else {
-            let is_missed = || report(&cluster.nodes[leader]).caught_up() < 3;
-            wait::until(|| is_missed().then_some(())).expect("the leader misses a follower");
+            let is_detected = || report(&cluster.nodes[leader]).caught_up() < 3;
+            wait::until(|| is_detected().then_some(())).expect("the leader detects an unreachable follower");
         }
-        go_on();
-        cables.cut(&[]);
+        wait_for_writes();
+        network.cut(&[]);
     });
 }
 
 #[test]
-fn calls_are_strictly_serializable_whatever_happens_to_disks_and_clocks() {
-    const FAULTS: [Fault; 4] = [Fault::StalledDisk, Fault::LittleRoom, Fault::FullDisk, Fault::ClockAhead];
-    run_bank(Cluster::start(&faults::settings()), failovers().max(FAULTS.len()), |cluster, round, go_on| {
-        let (leader, fault) = (cluster.leader(), FAULTS[round % FAULTS.len()]);
-        faults::set(&cluster.nodes[leader], fault);
-        cluster.wait_for_successor(leader);
-        go_on();
-        let node = &mut cluster.nodes[leader];
-        if fault == Fault::FullDisk {
-            assert!(!node.end().success() && node.log().contains("No space left"), "{}", node.log());
-            node.restart();
-        }
-        faults::set(node, Fault::None);
-    });
+fn strictly_serializable_under_disk_and_clock_faults() {
+    const FAULTS: [Fault; 4] = [Fault::StalledDisk, Fault::LowDiskSpace, Fault::FullDisk, Fault::ClockAhead];
+    run_bank(
+        Cluster::start(&faults::settings()),
+        failovers().max(FAULTS.len()),
+        |cluster, round, wait_for_writes| {
+            let (leader, fault) = (cluster.leader(), FAULTS[round % FAULTS.len()]);
+            faults::set(&cluster.nodes[leader], fault);
+            cluster.wait_for_successor(leader);
+            wait_for_writes();
+            let node = &mut cluster.nodes[leader];
+            if fault == Fault::FullDisk {
+                assert!(
+                    !node.wait_for_exit().success() && node.log().contains("No space left"),
+                    "{}",
+                    node.log()
+                );
+                node.restart();
+            }
+            faults::set(node, Fault::None);
+        },
+    );
 }
 
-/// `disturb` gets the number of the round, and what waits until some more writes are done.
-fn run_bank(mut cluster: Cluster, rounds: usize, disturb: impl Fn(&mut Cluster, usize, &dyn Fn())) {
+/// Runs the workload and checks its history. `inject_fault` receives the round number and a function that
+/// waits for more writes to commit.
+fn run_bank(mut cluster: Cluster, rounds: usize, inject_fault: impl Fn(&mut Cluster, usize, &dyn Fn())) {
     sql(&cluster.nodes[0], SCHEMA);
     (0..ACCOUNTS)
         .for_each(|id| drop(sql(&cluster.nodes[0], &format!("INSERT INTO accounts VALUES ({id}, 0)"))));
     sql(&cluster.nodes[0], "INSERT INTO tally VALUES (0, 0)");
-    let (clock, done, is_over) = (AtomicU64::new(1), AtomicU64::new(0), AtomicBool::new(false));
+    let (clock, done, should_stop) = (AtomicU64::new(1), AtomicU64::new(0), AtomicBool::new(false));
     let client = |node: SocketAddr, reads: bool| {
         let mut calls = Vec::new();
-        for turn in (0_u64..).take_while(|_| !is_over.load(SeqCst)) {
+        for turn in (0_u64..).take_while(|_| !should_stop.load(SeqCst)) {
             let register = (turn % 2 == 1).then_some(turn / 2 % REGISTERS);
             let began = clock.fetch_add(1, SeqCst);
             let outcome =
@@ -206,21 +220,21 @@ fn run_bank(mut cluster: Cluster, rounds: usize, disturb: impl Fn(&mut Cluster, 
         }
         calls
     };
-    let go_on = || {
+    let wait_for_writes = || {
         let wanted = done.load(SeqCst) + 10;
-        wait::until(|| (done.load(SeqCst) >= wanted).then_some(())).expect("writes are done");
+        wait::until(|| (done.load(SeqCst) >= wanted).then_some(())).expect("writes make progress");
     };
     let calls: Vec<Call> = std::thread::scope(|scope| {
         let ports = cluster.nodes.iter().flat_map(|node| [(node.http, false), (node.http, true)]);
         let clients: Vec<_> = ports.map(|(node, reads)| scope.spawn(move || client(node, reads))).collect();
         let faults = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
             for round in 0..rounds {
-                go_on();
-                disturb(&mut cluster, round, &go_on);
+                wait_for_writes();
+                inject_fault(&mut cluster, round, &wait_for_writes);
             }
-            go_on();
+            wait_for_writes();
         }));
-        is_over.store(true, SeqCst);
+        should_stop.store(true, SeqCst);
         faults.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         clients.into_iter().flat_map(|client| client.join().unwrap()).collect()
     });
@@ -234,9 +248,9 @@ fn run_bank(mut cluster: Cluster, rounds: usize, disturb: impl Fn(&mut Cluster, 
         };
         let queries =
             format!("SELECT {writer} FROM {rows} ORDER BY place; SELECT place FROM {rows} ORDER BY place");
-        let [writers, places]: [Vec<i64>; 2] =
+        let [writers, positions]: [Vec<i64>; 2] =
             wait::until(|| columns(leader, &queries)?.try_into().ok()).unwrap();
-        assert!(places.iter().copied().eq(1..=places.len() as i64), "two writes saw the same state");
+        assert!(positions.iter().copied().eq(1..=positions.len() as i64), "two writes saw the same state");
         check(&calls.iter().filter(|call| call.register == register).collect::<Vec<_>>(), &writers);
         if let Some(register) = register {
             assert_eq!(wait::until(|| streamed_writers(leader, register)), Some(writers));
@@ -244,15 +258,15 @@ fn run_bank(mut cluster: Cluster, rounds: usize, disturb: impl Fn(&mut Cluster, 
     }
 }
 
-fn disturb(cluster: &mut Cluster, round: usize, go_on: &dyn Fn()) {
+fn inject_fault(cluster: &mut Cluster, round: usize, wait_for_writes: &dyn Fn()) {
     let leader = cluster.leader();
     match round % 3 {
         0 => cluster.fail_over(),
-        // When it wakes it still believes that it leads, and has calls waiting.
+        // The resumed node still considers itself the leader and has calls queued.
         1 => {
             cluster.nodes[leader].pause();
             cluster.wait_for_successor(leader);
-            go_on();
+            wait_for_writes();
             cluster.nodes[leader].resume();
         }
         _ => {
@@ -262,7 +276,7 @@ fn disturb(cluster: &mut Cluster, round: usize, go_on: &dyn Fn()) {
     }
 }
 
-/// The calls about the transfers, or about one register. `journal`: their writes in the order of the commits.
+/// Checks the history of one register or of the transfers. `journal` lists the writes in commit order.
 fn check(calls: &[&Call], journal: &[i64]) {
     let mut states = vec![vec![0; ACCOUNTS as usize]];
     for &transfer in journal {
@@ -271,32 +285,35 @@ fn check(calls: &[&Call], journal: &[i64]) {
         balances[to as usize] += transfer;
         states.push(balances);
     }
-    // Where each call stands in the serial order: a read comes right behind the last write that it saw.
-    let mut places = Vec::new();
+    // Assign each call a position in the serial order. A read directly follows the last write it saw.
+    let mut positions = Vec::new();
     for call in calls {
         let found: Vec<usize> = (0..journal.len()).filter(|at| journal[*at] == call.began as i64).collect();
         match (&call.outcome, &found[..]) {
-            (Outcome::Done, [at]) => places.push((call.began, call.ended, 2 * at + 2)),
-            (Outcome::Unknown, [at]) => places.push((call.began, u64::MAX, 2 * at + 2)),
+            (Outcome::Done, [at]) => positions.push((call.began, call.ended, 2 * at + 2)),
+            (Outcome::Unknown, [at]) => positions.push((call.began, u64::MAX, 2 * at + 2)),
             (Outcome::Refused | Outcome::Unknown, []) => {}
             (Outcome::Balances(transfers, balances), []) => {
-                assert_eq!(Some(balances), states.get(*transfers), "{call:?} saw no state that there was");
-                places.push((call.began, call.ended, 2 * transfers + 1));
+                assert_eq!(Some(balances), states.get(*transfers), "{call:?} saw a state that never existed");
+                positions.push((call.began, call.ended, 2 * transfers + 1));
             }
             (Outcome::LastWrite(writes, writer), []) => {
                 let last = writes.checked_sub(1).map_or(Some(&0), |at| journal.get(at));
-                assert_eq!(Some(writer), last, "{call:?} saw a write that is not there");
-                places.push((call.began, call.ended, 2 * writes + 1));
+                assert_eq!(Some(writer), last, "{call:?} saw an uncommitted write");
+                positions.push((call.began, call.ended, 2 * writes + 1));
             }
             _ => panic!("{call:?} is in the journal at {found:?}"),
         }
     }
     assert!(
         calls.iter().any(|call| matches!(call.outcome, Outcome::LastWrite(1.., _))),
-        "something was read"
+        "no read observed a write"
     );
-    for (_, ended, place) in &places {
-        let overtaken = places.iter().find(|(began, _, other)| began > ended && other < place);
-        assert_eq!(overtaken, None, "it began after the call at {place} had ended, and comes before it");
+    for (_, ended, position) in &positions {
+        let overtaken = positions.iter().find(|(began, _, other)| began > ended && other < position);
+        assert_eq!(
+            overtaken, None,
+            "a call is ordered before position {position}, but began after that call ended"
+        );
     }
 }

@@ -35,7 +35,7 @@ fn accept(node: &Server) {
 }
 
 #[test]
-fn a_jump_of_all_clocks_is_ignored_until_it_is_accepted() {
+fn cluster_wide_clock_jump_is_ignored_until_accepted() {
     let mut cluster = Cluster::start(&faults::settings());
     sql(&cluster.nodes[0], SCHEMA);
     let tomorrow_us = insert(&cluster.nodes[0]) + DAY_US;
@@ -43,8 +43,8 @@ fn a_jump_of_all_clocks_is_ignored_until_it_is_accepted() {
         faults::set(node, Fault::ClockAhead);
         wait_for_jump(node, 172_800);
     }
-    let place = cluster.leader();
-    let [leader, second, third] = [0, 1, 2].map(|offset| &cluster.nodes[(place + offset) % 3]);
+    let leader_index = cluster.leader();
+    let [leader, second, third] = [0, 1, 2].map(|offset| &cluster.nodes[(leader_index + offset) % 3]);
     assert!(insert(leader) < tomorrow_us && has_rows(leader, 2));
     accept(second);
     let is_warned = || report(third).nodes[0].view.warnings.concat().contains("is ahead of this node's");
@@ -53,14 +53,14 @@ fn a_jump_of_all_clocks_is_ignored_until_it_is_accepted() {
     assert!(insert(leader) < tomorrow_us, "one node does not move the cluster's time");
     accept(leader);
     wait_for_jump(third, 0);
-    let place = cluster.leader();
-    let leader = &cluster.nodes[place];
+    let leader_index = cluster.leader();
+    let leader = &cluster.nodes[leader_index];
     wait::until(|| has_rows(leader, 0).then_some(())).expect("expiry resumes");
     assert!(insert(leader) > tomorrow_us);
 }
 
 #[test]
-fn a_restart_does_not_accept_a_jump() {
+fn restart_does_not_accept_clock_jump() {
     let mut node = Server::with(&faults::settings());
     sql(&node, SCHEMA);
     faults::set(&node, Fault::ClockAhead);

@@ -1,9 +1,9 @@
-//! What callers are told while the leader is killed, paused, stopped or left alone.
+//! Client-visible behavior when the leader is killed, paused, stopped or isolated.
 
 use super::{load, sql, tap, verify, wait_for_decisions};
 use crate::support::{
     Server, Settings,
-    cluster::{Cluster, ask, failovers, report, transfer},
+    cluster::{Cluster, failovers, report, run_cli, transfer},
     http,
     kafka_client::KafkaClient,
     line,
@@ -13,7 +13,7 @@ use crate::support::{
 use tollgate_schema::{codec::status::Status, value::Value};
 
 #[test]
-fn no_acknowledged_decision_is_lost_changed_or_made_twice() {
+fn acknowledged_decisions_survive_failovers_exactly_once() {
     let mut cluster = Cluster::start(&Settings::default());
     load(&cluster.nodes[1]);
     let audit = tap(&cluster);
@@ -26,18 +26,18 @@ fn no_acknowledged_decision_is_lost_changed_or_made_twice() {
     cluster.wait_for_successor(leader);
     wait_for_decisions(&audit);
     cluster.nodes[leader].resume();
-    let explained = ask(&cluster.nodes[(leader + 1) % 3], &["cluster", "explain"]);
-    assert!(explained.contains("fell silent"), "{explained}");
+    let elections = run_cli(&cluster.nodes[(leader + 1) % 3], &["cluster", "elections"]);
+    assert!(elections.contains("stopped responding"), "{elections}");
     cluster.nodes.iter_mut().for_each(Server::kill);
-    cluster.nodes.iter_mut().for_each(Server::start_unwatched);
+    cluster.nodes.iter_mut().for_each(Server::spawn);
     wait_for_decisions(&audit);
     verify(audit, &mut cluster);
     let are_compared = || cluster.nodes.iter().all(|node| report(node).compared_index > 0);
-    wait::until(|| are_compared().then_some(())).expect("the copies are found equal");
+    wait::until(|| are_compared().then_some(())).expect("the replicas pass the consistency check");
 }
 
 #[test]
-fn a_call_with_a_key_has_one_answer_and_a_minority_gives_none() {
+fn idempotent_retries_survive_failover_and_minority_rejects_calls() {
     let mut cluster = Cluster::start(&Settings::default());
     load(&cluster.nodes[0]);
     let enter = |node: &Server, key: &str| {
@@ -45,38 +45,42 @@ fn a_call_with_a_key_has_one_answer_and_a_minority_gives_none() {
         let body = r#"{"parameters": [1, 1700000000000, 4, 1, 0]}"#;
         http::post_with(node.http, "/api/v1/procedures/ValidateEntry", &headers, body).unwrap()
     };
-    let answer = |node: &Server, key| {
+    let response = |node: &Server, key| {
         wait::until(|| Some(enter(node, key)).filter(|reply| reply.status == 200)).unwrap().body
     };
     let leader = cluster.leader();
     let [second, third] = [1, 2].map(|offset| (leader + offset) % 3);
-    let first_answer = answer(&cluster.nodes[second], "a");
-    // The next call is sent to it, and it never answers.
+    let first_response = response(&cluster.nodes[second], "a");
+    // The next call is forwarded to the paused leader, which never responds.
     cluster.nodes[leader].pause();
-    assert_ne!(answer(&cluster.nodes[second], "b"), first_answer);
-    assert_eq!(answer(&cluster.nodes[third], "a"), first_answer);
+    assert_ne!(response(&cluster.nodes[second], "b"), first_response);
+    assert_eq!(response(&cluster.nodes[third], "a"), first_response);
     cluster.nodes[leader].resume();
     let leader = cluster.leader();
     assert_eq!(sql(&cluster.nodes[leader], "SELECT COUNT(*) FROM card_events"), Some(Value::BigInt(2)));
 
     (1..3).for_each(|offset| cluster.nodes[(leader + offset) % 3].kill());
-    let alone = &cluster.nodes[leader];
-    let read = alone.connect().call("CARDS.select", &[Value::Integer(1)]).unwrap();
-    // It might be out of date. A read that runs in one block with a comparison of the copies shares its fate.
+    let isolated = &cluster.nodes[leader];
+    let read = isolated.connect().call("CARDS.select", &[Value::Integer(1)]).unwrap();
+    // The read must fail because it could be stale. Its outcome is reported as unknown if it shares a block
+    // with a replica consistency check.
     assert!(matches!(read.status, Status::ServerUnavailable | Status::ResponseUnknown), "{:?}", read.status);
-    let refused = enter(alone, "c");
-    assert_eq!((refused.status, &refused.json()["error"]["code"]), (503, &"no_leader".into()));
-    assert_eq!(http::get(alone.http, "/api/v1/health").unwrap().status, 503);
-    assert_eq!(http::post(alone.http, "/api/v1/admin/backup", "application/json", "{}").unwrap().status, 503);
-    ask(alone, &["backup", "copy", "--without-leader"]);
+    let rejected = enter(isolated, "c");
+    assert_eq!((rejected.status, &rejected.json()["error"]["code"]), (503, &"no_leader".into()));
+    assert_eq!(http::get(isolated.http, "/api/v1/health").unwrap().status, 503);
+    assert_eq!(
+        http::post(isolated.http, "/api/v1/admin/backup", "application/json", "{}").unwrap().status,
+        503
+    );
+    run_cli(isolated, &["backup", "copy", "--without-leader"]);
 }
 
 #[test]
-fn a_handover_answers_every_record_that_it_has_taken() {
+fn leadership_transfer_acknowledges_all_applied_records() {
     let mut cluster = Cluster::start(&Settings::default());
     load(&cluster.nodes[0]);
     let mut cents = 100_000;
-    // At the leader, and through a follower.
+    // Produce to the leader first, then through a follower.
     for distance in [0, 1] {
         let leader = cluster.leader();
         let hand_over = || drop(transfer(&cluster.nodes[leader], &((leader + 2) % 3).to_string()));
@@ -85,9 +89,9 @@ fn a_handover_answers_every_record_that_it_has_taken() {
     assert_eq!(line::balance(&mut cluster.nodes[0].connect(), 1), cents);
 }
 
-/// A machine that stands still while the node stops costs the last answers, so one attempt has to succeed.
+/// If the machine stalls during shutdown, the last responses are lost, so one successful attempt is enough.
 #[test]
-fn a_follower_that_stops_passes_its_last_answers_on() {
+fn stopping_follower_forwards_pending_responses() {
     let mut cluster = Cluster::start(&Settings::default());
     load(&cluster.nodes[0]);
     let are_all_answered = |_| {
@@ -102,13 +106,13 @@ fn a_follower_that_stops_passes_its_last_answers_on() {
 }
 
 #[test]
-fn a_leader_without_followers_answers_nothing_from_its_memory() {
+fn isolated_leader_does_not_serve_cached_metadata() {
     let mut cluster = Cluster::start(&Settings::default());
     let leader = cluster.leader();
     let node = &cluster.nodes[leader];
     let sessions = [(); 2].map(|()| PostgresClient::connect(node.postgres));
     let mut connection = node.connect();
-    // They may have elected another one and changed everything, for all that it knows.
+    // The leader cannot rule out that the followers have elected a new leader and changed the schema.
     (1..3).for_each(|offset| cluster.nodes[(leader + offset) % 3].pause());
     let post = |path, body| http::post(node.http, path, "application/json", body);
     std::thread::scope(|scope| {
@@ -119,7 +123,7 @@ fn a_leader_without_followers_answers_nothing_from_its_memory() {
         ];
         for (mut session, table) in sessions.into_iter().zip(["later", "pg_catalog.pg_class"]) {
             scope.spawn(move || {
-                assert!(session.ask(&format!("SELECT * FROM {table}")).starts_with("E 57P01"))
+                assert!(session.query(&format!("SELECT * FROM {table}")).starts_with("E 57P01"))
             });
         }
         assert_eq!(connection.call("NEW.select", &[]).unwrap().status, Status::ServerUnavailable);
@@ -127,40 +131,40 @@ fn a_leader_without_followers_answers_nothing_from_its_memory() {
     });
 }
 
-/// Has the leader begin a call without an end, and hand over to the next node. Answers the cluster, and which
-/// node has led.
+/// Starts an endless call on the leader and transfers leadership to the next node. Returns the cluster and
+/// the index of the former leader.
 fn hand_over_during(procedure: &'static str) -> (Cluster, usize) {
-    let more = "[procedures]\ntime_limit_ms = 3_600_000\n";
-    let mut cluster = Cluster::start(&Settings { more, ..Settings::example("every_type") });
+    let sections = "[procedures]\ntime_limit_ms = 3_600_000\n";
+    let mut cluster = Cluster::start(&Settings { sections, ..Settings::example("every_type") });
     let former = cluster.leader();
     let (node, mut connection) = (&cluster.nodes[former], cluster.nodes[former].connect());
     std::thread::spawn(move || connection.call(procedure, &[Value::Integer(1)]));
-    wait::until(|| is_running(node, procedure).then_some(())).expect("it runs alone");
+    wait::until(|| is_running(node, procedure).then_some(())).expect("the call is reported as long-running");
     transfer(node, &((former + 1) % 3).to_string());
     (cluster, former)
 }
 
-/// Whether it has run for a second.
+/// Returns whether the procedure has been running for at least a second.
 fn is_running(node: &Server, procedure: &str) -> bool {
     http::get(node.http, "/api/v1/health").unwrap().body.contains(procedure)
 }
 
 #[test]
-fn a_node_that_no_longer_leads_ends_its_long_call() {
+fn former_leader_cancels_long_call() {
     let (cluster, former) = hand_over_during("Linger");
     let has_ended = wait::until(|| (!is_running(&cluster.nodes[former], "Linger")).then_some(()));
-    has_ended.expect("it ends long before its time limit");
+    has_ended.expect("the call is canceled before its time limit");
 }
 
 #[test]
-fn a_node_with_a_call_that_cannot_be_ended_lets_another_one_lead() {
+fn node_with_uncancelable_call_gives_up_leadership() {
     let (cluster, stuck) = hand_over_during("Hang");
     let other = &cluster.nodes[(stuck + 1) % 3];
     let is_blocked = || report(&cluster.nodes[stuck]).nodes[0].view.warnings.concat().contains("is blocked");
     wait::until(|| is_blocked().then_some(())).expect("the stall is reported");
     let back = ["cluster", "transfer", &stuck.to_string(), "--http", &other.http.to_string()];
-    // It is either rejected as a successor or hands over again.
+    // The blocked node is either rejected as a successor or transfers leadership again.
     other.command(&back).output().unwrap();
-    let count = || other.connect().call("CountEverywhere", &[]).ok().filter(|answer| answer.is_success());
+    let count = || other.connect().call("CountEverywhere", &[]).ok().filter(|response| response.is_success());
     assert!(wait::until(count).is_some(), "{:#?}", report(other));
 }

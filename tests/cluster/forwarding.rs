@@ -39,7 +39,7 @@ fn add_cent(card: i32) -> String {
     format!("UPDATE cards SET balance = balance + 1 WHERE card_id = {card}")
 }
 
-/// Adds cents to a card and returns how many. It panics on any error.
+/// A client that adds cents to a card and returns the amount added. It panics on any error.
 type Deposit = Box<dyn FnMut() -> i64 + Send>;
 
 /// Pipelines `depth` calls, all with the same handle. `batch_rows` is set for a batch call.
@@ -49,11 +49,11 @@ fn volt(node: &Server, name: &'static str, params: Vec<u8>, depth: i64, batch_ro
         let call = Invocation { batch: batch_rows.is_some(), ..Invocation::new(name, 7, &params) };
         (0..depth).for_each(|_| connection.send(&call));
         for _ in 0..depth {
-            let (handle, answer) = connection.receive();
-            assert!(handle == 7 && answer.is_success(), "{name}: {}", answer.status_text);
+            let (handle, response) = connection.receive();
+            assert!(handle == 7 && response.is_success(), "{name}: {}", response.status_text);
             // The status of a batch row, the number of updated rows, or the result of a recharge.
             let expected = i64::from(call.batch || name == "@AdHoc");
-            assert!(answer.into_first_table().rows.iter().all(|row| row[0].as_integer() == Some(expected)));
+            assert!(response.into_first_table().rows.iter().all(|row| row[0].as_integer() == Some(expected)));
         }
         depth * batch_rows.unwrap_or(1)
     })
@@ -86,8 +86,8 @@ fn deposits(node: &Server, card: i32) -> [Deposit; 6] {
         ),
         post(node.http, "/api/v1/sql", format!(r#"{{"sql": "{}"}}"#, add_cent(card + 4))),
         Box::new(move || {
-            let answer = session.ask(&add_cent(card + 5));
-            assert!(answer.starts_with("C UPDATE 1"), "{answer}");
+            let response = session.query(&add_cent(card + 5));
+            assert!(response.starts_with("C UPDATE 1"), "{response}");
             1
         }),
     ]
@@ -151,34 +151,37 @@ fn forwarded_writes_apply_once_when_the_leader_hands_over() {
 
 #[test]
 fn forwarded_writes_apply_once_when_only_their_replies_are_lost() {
-    let (cluster, cables) = Cluster::start_with_cables(&Settings::default());
-    assert_invisible(cluster, |_, _| cables.drop_next_replies());
+    let (cluster, network) = Cluster::start_with_proxies(&Settings::default());
+    assert_invisible(cluster, |_, _| network.drop_next_replies());
 }
 
 /// Calls `procedure` through a follower, and expects that only the first leader ever runs it.
 fn assert_not_resubmitted(procedure: &'static str, reason: &str, meanwhile: impl FnOnce(&mut Server)) {
-    let more = "[procedures]\ntime_limit_ms = 3_600_000\n";
-    let mut cluster = Cluster::start(&Settings { more, ..Settings::example("every_type") });
+    let sections = "[procedures]\ntime_limit_ms = 3_600_000\n";
+    let mut cluster = Cluster::start(&Settings { sections, ..Settings::example("every_type") });
     let leader = cluster.leader();
     let mut connection = cluster.nodes[(leader + 1) % 3].connect();
     let call = thread::spawn(move || connection.call(procedure, &[Value::Integer(1)]).unwrap());
     meanwhile(&mut cluster.nodes[leader]);
-    let answer = call.join().unwrap();
-    assert!(answer.status == Status::ServerUnavailable && answer.status_text.contains(reason), "{answer:?}");
+    let response = call.join().unwrap();
+    assert!(
+        response.status == Status::ServerUnavailable && response.status_text.contains(reason),
+        "{response:?}"
+    );
     line::succeed(&mut cluster.nodes[(leader + 2) % 3].connect(), "CountEverywhere", &[]);
 }
 
 #[test]
-fn a_request_that_crashed_the_leader_is_not_resubmitted() {
+fn request_that_crashed_leader_is_not_resubmitted() {
     assert_not_resubmitted("OverflowStack", "the leader crashed", |leader| {
-        leader.end();
+        leader.wait_for_exit();
         assert!(leader.log().contains("overflowed its stack"));
     });
     assert_not_resubmitted("AbortProcess", "the leader crashed", |_| ());
 }
 
 #[test]
-fn a_long_request_is_not_resubmitted_when_the_leader_is_killed() {
+fn long_request_is_not_resubmitted_after_leader_kill() {
     assert_not_resubmitted("Linger", "long-running", |leader| {
         let is_running = || http::get(leader.http, "/api/v1/health").unwrap().body.contains("Linger");
         wait::until(|| is_running().then_some(())).expect("the call runs");
@@ -188,16 +191,16 @@ fn a_long_request_is_not_resubmitted_when_the_leader_is_killed() {
 }
 
 #[test]
-fn postgres_sessions_return_the_same_on_every_node_and_survive_a_handover() {
+fn postgres_sessions_work_on_every_node_across_leader_change() {
     let mut cluster = Cluster::start(&Settings::default());
     load(&cluster.nodes[0]);
     let leader = cluster.leader();
     let mut sessions = [0, 1, 2].map(|node| PostgresClient::connect(cluster.nodes[node].postgres));
     let mut check = |text: &str, expected: &str| {
-        let answers = sessions.each_mut().map(|session| session.ask(text));
+        let responses = sessions.each_mut().map(|session| session.query(text));
         assert!(
-            answers.iter().all(|answer| *answer == answers[0] && answer.contains(expected)),
-            "{answers:?}"
+            responses.iter().all(|response| *response == responses[0] && response.contains(expected)),
+            "{responses:?}"
         );
     };
     check("SET application_name = 'report'", "C SET");

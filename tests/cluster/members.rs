@@ -1,9 +1,9 @@
-//! Nodes that join, lose their disks and leave; and those that may not join.
+//! Cluster membership: joining, disk loss, node replacement and removal, and rejected joins.
 
 use super::{load, sql, tap, verify, wait_for_decisions};
 use crate::support::{
     Server, Settings,
-    cluster::{Cluster, ask, report, transfer},
+    cluster::{Cluster, report, run_cli, transfer},
     http, programs, wait,
 };
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
@@ -15,15 +15,16 @@ use std::{
 };
 use tollgate_schema::value::Value;
 
-fn wait_for_words(node: &Server, words: &str) {
-    wait::until(|| node.log().contains(words).then_some(())).unwrap_or_else(|| panic!("no {words:?}"));
+fn wait_for_log(node: &Server, text: &str) {
+    wait::until(|| node.log().contains(text).then_some(())).unwrap_or_else(|| panic!("no {text:?}"));
 }
 
-fn refusal(node: &Server, arguments: &[&str]) -> String {
+/// Runs a command that must fail and returns its standard error.
+fn run_failing(node: &Server, arguments: &[&str]) -> String {
     let errors = tempfile::NamedTempFile::new().unwrap();
     let mut command = node.command(arguments);
     let mut child = command.stdout(Stdio::null()).stderr(errors.reopen().unwrap()).spawn().unwrap();
-    // A server that is not refused would never end.
+    // Wait with a timeout, because a server that starts by mistake never exits.
     let status = wait::until(|| child.try_wait().unwrap());
     child.kill().and_then(|()| child.wait()).unwrap();
     let errors = fs::read_to_string(errors.path()).unwrap();
@@ -31,116 +32,123 @@ fn refusal(node: &Server, arguments: &[&str]) -> String {
     errors
 }
 
-/// What `cluster status` prints. It fails while any member is behind, which is not looked at here.
+/// Returns the output of `cluster status`. Ignores the exit code, which is nonzero while any member lags.
 fn status_of(node: &Server) -> String {
     let output = node.command(&["cluster", "status", "--http", &node.http.to_string()]).output().unwrap();
     String::from_utf8(output.stdout).unwrap()
 }
 
 #[test]
-fn one_node_grows_to_three_loses_a_disk_and_has_one_replaced_under_load() {
-    let mut alone = Server::start();
-    load(&alone);
-    assert!(alone.stop().success());
+fn scale_out_disk_loss_and_node_replacement_under_load() {
+    let mut standalone = Server::start();
+    load(&standalone);
+    assert!(standalone.stop().success());
     let mut cluster = Cluster::prepare(4, &Settings::default());
     let audit = tap(&cluster);
     let mut fourth = cluster.nodes.pop().unwrap();
-    fs::rename(alone.data_directory(), cluster.nodes[0].data_directory()).unwrap();
+    fs::rename(standalone.data_directory(), cluster.nodes[0].data_directory()).unwrap();
     cluster.nodes[0].restart();
     wait_for_decisions(&audit);
-    cluster.nodes[1..].iter_mut().for_each(Server::start_unwatched);
-    wait_for_words(&cluster.nodes[1], "belongs to none");
-    assert!(refusal(&cluster.nodes[1], &["cluster", "init"]).contains("found the cluster there"));
+    cluster.nodes[1..].iter_mut().for_each(Server::spawn);
+    wait_for_log(&cluster.nodes[1], "is not in a cluster");
+    assert!(
+        run_failing(&cluster.nodes[1], &["cluster", "init"])
+            .contains("run `tollgate cluster init` on that node")
+    );
     programs::run(&mut cluster.nodes[0].command(&["cluster", "init"]));
-    assert_eq!(ask(&cluster.nodes[0], &["cluster", "add", "2"]), "2 has caught up and votes\n");
+    assert_eq!(run_cli(&cluster.nodes[0], &["cluster", "add", "2"]), "2 has caught up and is now a voter\n");
     cluster.leader();
-    assert!(refusal(&fourth, &["cluster", "init"]).contains("belongs to a cluster already"));
-    // The first seed answers, and only of itself is it sure that it is alive.
-    assert!(refusal(&fourth, &["serve", "--name", "0"]).contains("another node is called 0"));
+    assert!(run_failing(&fourth, &["cluster", "init"]).contains("already belongs to a cluster"));
+    // Use the name of the first seed: it handles the join, and it always considers itself alive.
+    assert!(run_failing(&fourth, &["serve", "--name", "0"]).contains("a running node is already named 0"));
 
     let founder = report(&cluster.nodes[0]).nodes[0].view.member;
     cluster.nodes[0].kill();
-    fs::rename(cluster.nodes[0].data_directory(), alone.data_directory()).unwrap();
-    assert!(refusal(&alone, &["serve"]).contains("is that of the node \"0\" of a cluster"));
+    fs::rename(cluster.nodes[0].data_directory(), standalone.data_directory()).unwrap();
+    assert!(run_failing(&standalone, &["serve"]).contains("belongs to cluster node \"0\""));
     cluster.nodes[0].restart();
     assert_ne!(report(&cluster.nodes[0]).nodes[0].view.member, founder);
 
     let leader = cluster.leader();
-    fourth.start_unwatched();
-    ask(&cluster.nodes[(leader + 1) % 3], &["cluster", "replace", &leader.to_string(), "3"]);
-    wait_for_words(&cluster.nodes[leader], "this node was removed");
-    refusal(&fourth, &["cluster", "status", "--http", &cluster.nodes[leader].http.to_string()]);
+    fourth.spawn();
+    run_cli(&cluster.nodes[(leader + 1) % 3], &["cluster", "replace", &leader.to_string(), "3"]);
+    wait_for_log(&cluster.nodes[leader], "this node was removed");
+    run_failing(&fourth, &["cluster", "status", "--http", &cluster.nodes[leader].http.to_string()]);
     cluster.nodes[leader] = fourth;
     cluster.leader();
-    assert_eq!(transfer(&cluster.nodes[0], "3"), "3 leads\n");
+    assert_eq!(transfer(&cluster.nodes[0], "3"), "3 is now the leader\n");
     wait_for_decisions(&audit);
     verify(audit, &mut cluster);
 }
 
 #[test]
-fn new_ddl_and_new_rules_wait_until_the_last_member_is_upgraded() {
+fn ddl_and_deployments_wait_for_all_members_to_upgrade() {
     const DDL: &str = "CREATE TABLE t (id INTEGER)";
     const PACK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/procedures/packs/bonus");
     let mut cluster = Cluster::start(&Settings::default());
     let rosters = [0, 1].map(|node| cluster.nodes[node].data_directory().join("nodes.json"));
     let read = |path| serde_json::from_slice::<serde_json::Map<String, Json>>(&fs::read(path).ok()?).ok();
     let are_written = || rosters.iter().all(|path| read(path).is_some_and(|nodes| nodes.len() == 3));
-    wait::until(|| are_written().then_some(())).expect("each node has noted the others");
+    wait::until(|| are_written().then_some(())).expect("each node has recorded its peers");
     cluster.nodes.iter_mut().for_each(Server::kill);
-    // The others last heard of it when it ran a program from before there were cluster versions.
+    // Make the other nodes record node 2 as running a release that predates cluster versions.
     for path in &rosters {
         let mut nodes = read(path).unwrap();
         let last = nodes.values_mut().find(|node| node["name"] == "2").unwrap();
         last.as_object_mut().unwrap().remove("cluster_version").unwrap();
         fs::write(path, Json::Object(nodes).to_string()).unwrap();
     }
-    cluster.nodes[..2].iter_mut().for_each(Server::start_unwatched);
-    cluster.nodes[..2].iter_mut().for_each(Server::wait_until_well);
-    let (node, hindrance) =
-        (&cluster.nodes[0], "comes into force when these nodes are upgraded or removed: 2");
+    cluster.nodes[..2].iter_mut().for_each(Server::spawn);
+    cluster.nodes[..2].iter_mut().for_each(Server::wait_until_healthy);
+    let (node, upgrade_notice) =
+        (&cluster.nodes[0], "is not active until these nodes are upgraded or removed: 2");
     let (http, volt) = (node.http.to_string(), node.volt.to_string());
-    assert!(refusal(node, &["rules", "deploy", PACK, "--http", &http]).contains(hindrance));
-    assert!(refusal(node, &["call", "--server", &volt, "@AdHoc", DDL]).contains(hindrance));
+    assert!(run_failing(node, &["rules", "deploy", PACK, "--http", &http]).contains(upgrade_notice));
+    assert!(run_failing(node, &["call", "--server", &volt, "@AdHoc", DDL]).contains(upgrade_notice));
     let status = status_of(node);
-    assert!(status.contains("and cluster version 0:") && status.contains(hindrance), "{status}");
+    assert!(status.contains(", cluster version 0):") && status.contains(upgrade_notice), "{status}");
     load(node);
 
     cluster.nodes[2].restart();
     cluster.leader();
     sql(&cluster.nodes[0], DDL);
-    assert!(status_of(&cluster.nodes[0]).contains("and cluster version 2:"));
+    assert!(status_of(&cluster.nodes[0]).contains(", cluster version 2):"));
 }
 
 #[test]
-fn whoever_has_lost_a_majority_is_not_told_to_give_up_the_last_copy() {
+fn advice_after_quorum_loss_preserves_last_replica() {
     let mut cluster = Cluster::start(&Settings::default());
     let survivor = cluster.leader();
     let [wiped, dead] = [1, 2].map(|offset| (survivor + offset) % 3);
     let survivor_http = cluster.nodes[survivor].http.to_string();
     cluster.nodes[dead].kill();
-    let is_missed = || report(&cluster.nodes[survivor]).nodes.iter().any(|node| !node.view.is_alive);
-    wait::until(|| is_missed().then_some(())).expect("its silence is noticed");
-    let leader = report(&cluster.nodes[survivor]).leader().expect("two are a majority").view.name.clone();
-    let refused =
-        refusal(&cluster.nodes[survivor], &["cluster", "remove", &leader, "--http", &survivor_http]);
-    assert!(refused.contains("no majority") && !refused.contains("hands over"), "{refused}");
+    let is_detected = || report(&cluster.nodes[survivor]).nodes.iter().any(|node| !node.view.is_alive);
+    wait::until(|| is_detected().then_some(())).expect("the dead node is detected");
+    let leader =
+        report(&cluster.nodes[survivor]).leader().expect("two nodes form a quorum").view.name.clone();
+    let rejected =
+        run_failing(&cluster.nodes[survivor], &["cluster", "remove", &leader, "--http", &survivor_http]);
+    assert!(
+        rejected.contains("without a quorum") && !rejected.contains("transferred leadership"),
+        "{rejected}"
+    );
 
     cluster.nodes[wiped].kill();
     fs::remove_dir_all(cluster.nodes[wiped].data_directory()).unwrap();
-    cluster.nodes[wiped].start_unwatched();
+    cluster.nodes[wiped].spawn();
     let status = wait::until(|| {
         let status = status_of(&cluster.nodes[wiped]);
-        (status.contains(&survivor_http) && status.contains("ask a node that has data")).then_some(status)
+        (status.contains(&survivor_http) && status.contains("query a node that has data")).then_some(status)
     });
-    let status = status.expect("the empty node hears the one with the data");
-    assert!(status.contains("waits for a leader") && !status.contains("removed"), "{status}");
+    let status = status.expect("the empty node reaches the survivor");
+    assert!(status.contains("waiting for a leader") && !status.contains("removed"), "{status}");
 }
 
 #[test]
-fn an_old_copy_of_a_member_is_refused_and_whoever_knows_better_ends() {
+fn stale_copy_of_member_directory_is_detected() {
     let mut cluster = Cluster::start(&Settings::default());
-    let aside = tempfile::tempdir().unwrap();
-    if fs::metadata(aside.path()).unwrap().created().is_err() {
+    let scratch = tempfile::tempdir().unwrap();
+    if fs::metadata(scratch.path()).unwrap().created().is_err() {
         // The test harness would capture and hide the output of `eprintln!`.
         let notice = b"skipped: the stale member copy test requires a file system with creation times\n";
         return std::io::Write::write_all(&mut std::io::stderr(), notice).unwrap();
@@ -148,7 +156,7 @@ fn an_old_copy_of_a_member_is_refused_and_whoever_knows_better_ends() {
     sql(&cluster.nodes[0], "CREATE TABLE t (id INTEGER)");
     let leader = cluster.leader();
     let [absent, copied] = [1, 2].map(|offset| (leader + offset) % 3);
-    let (directory, old) = (cluster.nodes[copied].data_directory(), aside.path().join("old"));
+    let (directory, old) = (cluster.nodes[copied].data_directory(), scratch.path().join("old"));
     let copy =
         |from: &Path, to: &Path| programs::run(Command::new("cp").arg("-pR").arg(from.join(".")).arg(to));
     cluster.nodes[copied].kill();
@@ -158,38 +166,40 @@ fn an_old_copy_of_a_member_is_refused_and_whoever_knows_better_ends() {
     (0..20).for_each(|id| drop(sql(&cluster.nodes[leader], &format!("INSERT INTO t VALUES ({id})"))));
     [leader, copied].into_iter().for_each(|node| cluster.nodes[node].kill());
 
-    // The files that both have are overwritten where they are.
+    // Files that exist in both directories are overwritten in place.
     fs::remove_dir_all(directory.join("log")).unwrap();
     copy(&old, &directory);
-    assert!(refusal(&cluster.nodes[copied], &["serve"]).contains("is a copy of a member's directory"));
+    assert!(run_failing(&cluster.nodes[copied], &["serve"]).contains("is a copy of a member's directory"));
 
-    // No node can tell a snapshot of the whole volume.
+    // A node cannot detect that its whole volume was restored from a snapshot.
     fs::remove_dir_all(&directory).unwrap();
     fs::rename(&old, &directory).unwrap();
-    // The original of this file would have come back with the volume.
+    // A volume snapshot would have restored this file with its original creation time.
     fs::remove_file(directory.join("birth")).unwrap();
-    [absent, copied].into_iter().for_each(|node| cluster.nodes[node].start_unwatched());
-    [absent, copied].into_iter().for_each(|node| cluster.nodes[node].wait_until_well());
-    assert!(refusal(&cluster.nodes[leader], &["serve"]).contains("the leader has replaced entry"));
+    [absent, copied].into_iter().for_each(|node| cluster.nodes[node].spawn());
+    [absent, copied].into_iter().for_each(|node| cluster.nodes[node].wait_until_healthy());
+    assert!(run_failing(&cluster.nodes[leader], &["serve"]).contains("the leader has replaced entry"));
 }
 
 #[test]
-fn a_member_whose_log_has_lost_its_end_does_not_start() {
+fn member_with_truncated_log_does_not_start() {
     let mut cluster = Cluster::start(&Settings::default());
     let leader = cluster.leader();
     sql(&cluster.nodes[leader], "CREATE TABLE t (text VARCHAR(99))");
     sql(&cluster.nodes[leader], "INSERT INTO t VALUES ('the last decision')");
     let committed = report(&cluster.nodes[leader]).nodes[0].view.committed_index;
     let node = &mut cluster.nodes[(leader + 1) % 3];
-    let noted = || fs::read_to_string(node.data_directory().join("log-end")).ok()?.trim().parse::<u64>().ok();
-    wait::until(|| noted().filter(|noted| *noted >= committed)).expect("it learns what is committed");
+    let recorded_index =
+        || fs::read_to_string(node.data_directory().join("log-end")).ok()?.trim().parse::<u64>().ok();
+    wait::until(|| recorded_index().filter(|recorded_index| *recorded_index >= committed))
+        .expect("the follower records the commit index");
     node.kill();
-    let (path, at) = last_decision(node).expect("its log has it");
+    let (path, at) = last_decision(node).expect("the record is in the log");
     fs::File::options().write(true).open(path).unwrap().set_len(at as u64).unwrap();
-    assert!(refusal(node, &["serve"]).contains("its end is damaged"));
+    assert!(run_failing(node, &["serve"]).contains("the end of the log is corrupt"));
 }
 
-/// The segment of a node's log that has the last decision, and where.
+/// Returns the path of the log segment that contains the last decision, and the byte offset in it.
 fn last_decision(node: &Server) -> Option<(PathBuf, usize)> {
     const ROW: &[u8] = b"the last decision";
     fs::read_dir(node.data_directory().join("log")).ok()?.flatten().find_map(|file| {
@@ -199,14 +209,14 @@ fn last_decision(node: &Server) -> Option<(PathBuf, usize)> {
 }
 
 #[test]
-fn a_node_with_separate_data_does_not_serve_beside_its_seed() {
+fn node_with_separate_data_does_not_start_while_seed_serves() {
     let mut cluster = Cluster::prepare(2, &Settings::default());
     cluster.nodes.iter().for_each(init);
-    let [founder, stray] = &mut cluster.nodes[..] else { panic!("there are two") };
+    let [founder, stray] = &mut cluster.nodes[..] else { panic!("expected two nodes") };
     founder.restart();
-    assert!(refusal(stray, &["serve"]).contains("the seed 0 is already serving"));
+    assert!(run_failing(stray, &["serve"]).contains("the seed 0 is already serving"));
     fs::remove_file(stray.data_directory().join("cluster.toml")).unwrap();
-    assert!(refusal(stray, &["serve"]).contains("the seed 0 is already serving"));
+    assert!(run_failing(stray, &["serve"]).contains("the seed 0 is already serving"));
     assert_eq!(http::get(founder.http, "/api/v1/packs").unwrap().status, 200);
 }
 
@@ -216,46 +226,52 @@ fn init(node: &Server) {
 
 /// Replaces a node's data with a backup of that data.
 fn restore(node: &mut Server) {
-    ask(node, &["backup", "copy", "--without-leader"]);
+    run_cli(node, &["backup", "copy", "--without-leader"]);
     node.kill();
     fs::remove_dir_all(node.data_directory()).unwrap();
     programs::run(node.command(&["restore", "copy", "--data-dir"]).arg(node.data_directory()));
 }
 
 #[test]
-fn a_restored_member_waits_for_init_and_its_epoch_stops_old_members_permanently() {
+fn restored_member_requires_init_and_supersedes_old_members() {
     const SUPERSEDED: &str = "was superseded by cluster epoch";
     let mut cluster = Cluster::start(&Settings::default());
     sql(&cluster.nodes[0], "CREATE TABLE t (id INTEGER)");
     transfer(&cluster.nodes[0], "0");
-    let [running, returning, restored] = &mut cluster.nodes[..] else { panic!("there are three") };
+    let [running, returning, restored] = &mut cluster.nodes[..] else { panic!("expected three nodes") };
     restore(restored);
-    restored.start_unwatched();
-    wait_for_words(restored, "until you run `tollgate cluster init`");
-    assert!(refusal(restored, &["cluster", "init"]).contains("may still be serving"));
+    restored.spawn();
+    wait_for_log(restored, "until you run `tollgate cluster init`");
+    assert!(run_failing(restored, &["cluster", "init"]).contains("may still be serving"));
     assert!(http::get(restored.http, "/api/v1/packs").is_err());
 
     returning.kill();
     wait::until(|| report(running).leader().is_none().then_some(())).expect("the quorum is lost");
     init(restored);
-    restored.wait_until_well();
-    wait_for_words(running, SUPERSEDED);
-    assert!(refusal(returning, &["serve"]).contains(SUPERSEDED));
+    restored.wait_until_healthy();
+    wait_for_log(running, SUPERSEDED);
+    assert!(run_failing(returning, &["serve"]).contains(SUPERSEDED));
     restored.kill();
-    assert!(!running.end().success());
+    assert!(!running.wait_for_exit().success());
     for old in [running, returning] {
-        assert!(refusal(old, &["serve"]).contains(SUPERSEDED), "it stays stopped without the new cluster");
+        assert!(
+            run_failing(old, &["serve"]).contains(SUPERSEDED),
+            "the old member stays stopped while the new cluster is down"
+        );
         fs::remove_dir_all(old.data_directory()).unwrap();
     }
-    cluster.nodes.iter_mut().for_each(Server::start_unwatched);
+    cluster.nodes.iter_mut().for_each(Server::spawn);
     cluster.leader();
     sql(&cluster.nodes[0], "INSERT INTO t VALUES (1)");
 }
 
-/// Returns a stopped single node with a flipped bit in its last decision, taken before that many snapshots.
+/// Returns a stopped standalone node with a flipped bit in a log record. `snapshots` is the number of
+/// snapshots taken after that record was written.
 fn node_with_corrupt_record(snapshots: i64) -> Server {
-    let mut node =
-        Server::with(&Settings { made: "[log]\nsegment_bytes = \"1MiB\"\n".into(), ..Settings::default() });
+    let mut node = Server::with(&Settings {
+        dynamic_sections: "[log]\nsegment_bytes = \"1MiB\"\n".into(),
+        ..Settings::default()
+    });
     sql(&node, "CREATE TABLE t (text VARCHAR(99))");
     sql(&node, "INSERT INTO t VALUES ('the last decision')");
     for _ in 0..snapshots {
@@ -266,7 +282,7 @@ fn node_with_corrupt_record(snapshots: i64) -> Server {
         sql(&node, "INSERT INTO t VALUES ('later')");
     }
     assert!(node.stop().success());
-    let (path, at) = last_decision(&node).expect("its log has it");
+    let (path, at) = last_decision(&node).expect("the record is in the log");
     let mut bytes = fs::read(&path).unwrap();
     bytes[at] ^= 1;
     fs::write(path, bytes).unwrap();
@@ -274,12 +290,12 @@ fn node_with_corrupt_record(snapshots: i64) -> Server {
 }
 
 #[test]
-fn a_single_node_survives_a_corrupt_record_only_if_a_snapshot_covers_it() {
-    assert!(refusal(&node_with_corrupt_record(0), &["serve"]).contains("is damaged"));
+fn corrupt_log_record_is_tolerated_only_if_snapshot_covers_it() {
+    assert!(run_failing(&node_with_corrupt_record(0), &["serve"]).contains("the log is corrupt: "));
     for snapshots in [1, 3] {
         let mut node = node_with_corrupt_record(snapshots);
         node.restart();
-        wait_for_words(&node, "discarding corrupt log records");
+        wait_for_log(&node, "discarding corrupt log records");
         restore(&mut node);
         node.restart();
         assert_eq!(sql(&node, "SELECT COUNT(*) FROM t"), Some(Value::BigInt(snapshots + 1)));
@@ -287,18 +303,18 @@ fn a_single_node_survives_a_corrupt_record_only_if_a_snapshot_covers_it() {
 }
 
 #[test]
-fn no_node_is_removed_when_another_has_just_fallen_silent() {
+fn removal_is_rejected_right_after_another_node_fails() {
     let mut cluster = Cluster::start(&Settings::default());
     let leader = cluster.leader();
     cluster.nodes[(leader + 1) % 3].pause();
     let removal = format!(r#"{{"node": "{}"}}"#, (leader + 2) % 3);
     let reply =
         http::post(cluster.nodes[leader].http, "/api/v1/cluster/remove", "application/json", &removal);
-    let refusal = reply.unwrap().body;
-    assert!(refusal.contains("no majority"), "{refusal}");
+    let body = reply.unwrap().body;
+    assert!(body.contains("without a quorum"), "{body}");
 }
 
-/// A certificate for the loopback address and its authority, in a directory; the configuration for them.
+/// Writes a CA and a loopback certificate to `directory`, and returns the matching TLS configuration.
 fn certificates(directory: &Path) -> String {
     let mut authority = CertificateParams::new(Vec::new()).unwrap();
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -312,20 +328,22 @@ fn certificates(directory: &Path) -> String {
 }
 
 #[test]
-fn only_a_node_with_a_certificate_and_the_same_settings_joins() {
-    let [own, foreign] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let mut cluster =
-        Cluster::prepare(3, &Settings { made: certificates(own.path()), ..Settings::default() });
-    let mut stranger = cluster.nodes.pop().unwrap();
-    cluster.found();
+fn joining_requires_trusted_certificate_and_matching_settings() {
+    let [trusted, untrusted] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let mut cluster = Cluster::prepare(
+        3,
+        &Settings { dynamic_sections: certificates(trusted.path()), ..Settings::default() },
+    );
+    let mut outsider = cluster.nodes.pop().unwrap();
+    cluster.bootstrap();
     load(&cluster.nodes[1]);
-    stranger.change_config("partitions = 4", "partitions = 5");
-    assert!(refusal(&stranger, &["serve"]).contains("in partitions"));
-    // It believes the cluster's certificates; the cluster does not believe its own.
-    certificates(foreign.path());
-    fs::copy(own.path().join("ca"), foreign.path().join("ca")).unwrap();
-    stranger.change_config(own.path().to_str().unwrap(), foreign.path().to_str().unwrap());
-    stranger.start_unwatched();
-    wait_for_words(&stranger, "waiting for a cluster");
-    assert!(stranger.stop().success() && !stranger.data_directory().exists());
+    outsider.change_config("partitions = 4", "partitions = 5");
+    assert!(run_failing(&outsider, &["serve"]).contains("in partitions"));
+    // The node trusts the cluster's certificates, but the cluster does not trust the node's.
+    certificates(untrusted.path());
+    fs::copy(trusted.path().join("ca"), untrusted.path().join("ca")).unwrap();
+    outsider.change_config(trusted.path().to_str().unwrap(), untrusted.path().to_str().unwrap());
+    outsider.spawn();
+    wait_for_log(&outsider, "waiting for a cluster");
+    assert!(outsider.stop().success() && !outsider.data_directory().exists());
 }

@@ -1,14 +1,12 @@
-//! Real processes that are one cluster: what clients see while nodes die and fall silent ([`failover`]), how
-//! nodes come and go ([`members`]), that what the leader alone does goes on at its successor
-//! ([`duties`]), that calls stay strictly serializable ([`bank`]), and what
-//! [`followers`] answer by themselves.
+//! Tests of multi-process clusters: failover, membership changes, follower reads, request forwarding and
+//! strict serializability under faults.
 
 mod bank;
 mod clocks;
-mod duties;
 mod failover;
 mod followers;
 mod forwarding;
+mod leader_state;
 mod members;
 mod stalls;
 
@@ -24,7 +22,7 @@ fn load(node: &Server) {
     (1..=CARDS).for_each(|card| line::new_card(&mut connection, card, 100_000));
 }
 
-/// Taps through every node.
+/// Starts a tap workload through all nodes that records each acknowledged decision.
 fn tap(cluster: &Cluster) -> Audit {
     let ports: Vec<_> = cluster.nodes.iter().map(|node| node.volt.into()).collect();
     Audit::start(&ports, 300.0, CARDS)
@@ -32,13 +30,13 @@ fn tap(cluster: &Cluster) -> Audit {
 
 fn wait_for_decisions(audit: &Audit) {
     let wanted = audit.seen().acknowledged + 30;
-    wait::until(|| (audit.seen().acknowledged >= wanted).then_some(())).expect("taps are decided");
+    wait::until(|| (audit.seen().acknowledged >= wanted).then_some(())).expect("taps are acknowledged");
 }
 
 fn verify(mut audit: Audit, cluster: &mut Cluster) {
     let leader = cluster.leader();
     let findings = audit.verify(&cluster.nodes[leader].volt.into()).unwrap();
-    assert!(findings.is_sound() && findings.found > 0, "{findings:?}");
+    assert!(findings.is_consistent() && findings.found > 0, "{findings:?}");
 }
 
 fn sql(node: &Server, text: &str) -> Option<Value> {

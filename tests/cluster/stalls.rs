@@ -2,7 +2,7 @@
 
 use crate::support::{
     Server, Settings,
-    cluster::{Cluster, ask},
+    cluster::{Cluster, run_cli},
     faults::{self, Fault},
     http, wait,
 };
@@ -27,17 +27,17 @@ fn write_in_background(node: &Server) {
 
 #[test]
 fn leader_with_a_blocked_partition_is_replaced() {
-    let more = "[procedures.time_limits_ms]\nHang = 100\n";
-    let mut cluster = Cluster::start(&Settings { more, ..Settings::example("every_type") });
+    let sections = "[procedures.time_limits_ms]\nHang = 100\n";
+    let mut cluster = Cluster::start(&Settings { sections, ..Settings::example("every_type") });
     let leader = cluster.leader();
     let mut connection = cluster.nodes[leader].connect();
     std::thread::spawn(move || connection.call("Hang", &[Value::Integer(1)]));
     cluster.wait_for_successor(leader);
     let other = &cluster.nodes[(leader + 1) % 3];
-    let count = || other.connect().call("CountEverywhere", &[]).ok().filter(|answer| answer.is_success());
+    let count = || other.connect().call("CountEverywhere", &[]).ok().filter(|response| response.is_success());
     wait::until(count).expect("all partitions serve");
     wait_for_problem(&cluster.nodes[leader], "partitions is blocked");
-    assert!(ask(other, &["cluster", "explain"]).contains("partitions is blocked"));
+    assert!(run_cli(other, &["cluster", "elections"]).contains("partitions is blocked"));
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn standalone_node_reports_a_stalled_log() {
     write_in_background(&server);
     wait_for_problem(&server, "log is stalled");
     faults::set(&server, Fault::None);
-    server.wait_until_well();
+    server.wait_until_healthy();
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn full_output_pipe_blocks_neither_calls_nor_panics_nor_exits() {
     let mut connection = server.connect();
     faults::set(&server, Fault::FullDisk);
     assert!(connection.call("EVERYWHERE.insert", &[Value::Integer(1), Value::Varchar("a".into())]).is_err());
-    assert_eq!(server.end().code(), Some(70));
+    assert_eq!(server.wait_for_exit().code(), Some(70));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The demo as a process: it counts, stops when asked, and goes on from its directory.
+//! Runs `tollgate demo` as a process and checks its statistics, shutdown and recovery.
 
 use super::{command, run};
 use crate::support::{programs, server::free_address, wait};
@@ -12,7 +12,7 @@ use tollgate_client::{Credentials, http::request};
 const ARGUMENTS: [&str; 9] =
     ["demo", "--volt-port", "0", "--http-port", "0", "--kafka-port", "0", "--cards", "300"];
 
-fn timed(directory: &Path) -> serde_json::Value {
+fn timed_run(directory: &Path) -> serde_json::Value {
     let arguments = [&ARGUMENTS[..], &["--seconds", "1", "--json"]].concat();
     let outcome = run(directory, &arguments);
     assert_eq!(outcome.code, 0, "{outcome:?}");
@@ -20,19 +20,19 @@ fn timed(directory: &Path) -> serde_json::Value {
 }
 
 #[test]
-fn two_runs_on_one_directory() {
+fn second_run_recovers_data_directory() {
     let directory = tempfile::tempdir().unwrap();
-    // On a busy machine a second may pass before each simulator has had its turn.
+    // On a busy machine, a timed run can end before every simulator has been scheduled.
     let run = || {
-        let line = timed(directory.path());
-        assert_eq!(line["fraud_read"], line["fraud"], "what the group read over Kafka: {line}");
+        let line = timed_run(directory.path());
+        assert_eq!(line["fraud_read"], line["fraud"], "the Kafka consumer missed fraud alerts: {line}");
         assert_eq!(line["errors"].as_u64(), Some(0), "{line}");
         eprintln!("{line}");
         let counts = [("decisions", 300), ("fraud", 0), ("train_events", 0), ("recharges", 0)];
         counts.iter().all(|(key, count)| line[key].as_u64() > Some(*count)).then_some(line)
     };
     for blocks_min in [0, 10] {
-        let line = wait::until(run).expect("riders, thieves, trains and recharges are counted");
+        let line = wait::until(run).expect("all simulators report activity");
         for key in ["decisions_per_s", "accepted", "rejected", "p50_ms", "p99_ms", "p999_ms"] {
             assert!(line[key].is_number(), "{key} in {line}");
         }
@@ -42,7 +42,7 @@ fn two_runs_on_one_directory() {
 }
 
 #[test]
-fn the_first_password_shuts_everybody_out_but_the_simulators() {
+fn simulators_keep_running_after_authentication_is_enabled() {
     for (kind, failures) in [("demo --cards 300 --rate 500", "errors"), ("demo payments --rate 50", "failed")]
     {
         let (directory, http) = (tempfile::tempdir().unwrap(), free_address());
@@ -51,19 +51,19 @@ fn the_first_password_shuts_everybody_out_but_the_simulators() {
         let mut demo = command(directory.path(), &arguments);
         let mut demo = demo.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let mut lines = BufReader::new(demo.stderr.take().unwrap()).lines().map(Result::unwrap);
-        let mut runs_on = || lines.any(|line| line.contains(" p99 "));
-        let had_begun = runs_on();
+        let mut wait_for_report = || lines.any(|line| line.contains(" p99 "));
+        let has_started = wait_for_report();
         let status = |method, path, body: &str| {
-            let answer = request(&http.into(), &Credentials::default(), method, path, body.as_bytes());
-            answer.map_or(0, |answer| answer.status)
+            let response = request(&http.into(), &Credentials::default(), method, path, body.as_bytes());
+            response.map_or(0, |response| response.status)
         };
         let ann = r#"{"password": "twelve letters or more", "roles": ["admin"]}"#;
         let statuses = [status("POST", "/api/v1/users/ann", ann), status("GET", "/api/v1/status", "")];
-        let went_on = runs_on() && runs_on();
+        let has_continued = wait_for_report() && wait_for_report();
         programs::signal(demo.id(), libc::SIGTERM);
         let rest: Vec<String> = lines.collect();
         let ended = demo.wait_with_output().unwrap();
-        assert!(had_begun && went_on && ended.status.success(), "{kind}: {rest:?}");
+        assert!(has_started && has_continued && ended.status.success(), "{kind}: {rest:?}");
         assert_eq!(statuses, [200, 401], "{kind}");
         let summary: serde_json::Value = serde_json::from_slice(&ended.stdout).unwrap();
         assert_eq!(summary[failures], 0, "{summary}");
@@ -76,32 +76,32 @@ fn the_first_password_shuts_everybody_out_but_the_simulators() {
 }
 
 #[test]
-fn a_signal_ends_it_with_a_summary() {
+fn signal_stops_demo_with_summary() {
     for signal in [libc::SIGINT, libc::SIGTERM] {
         let directory = tempfile::tempdir().unwrap();
         let mut process = command(directory.path(), &ARGUMENTS);
         let mut process = process.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let mut lines = BufReader::new(process.stderr.take().expect("it is piped")).lines();
-        let running = lines.any(|line| line.expect("text").contains("decisions/s"));
-        assert!(running, "the demo ended before it was asked to");
-        // Whatever it still prints must find a reader.
+        let mut lines = BufReader::new(process.stderr.take().expect("the output is piped")).lines();
+        let running = lines.any(|line| line.expect("valid UTF-8").contains("decisions/s"));
+        assert!(running, "the demo exited before the signal");
+        // Keep draining the pipe so that the demo can write to it.
         let rest = std::thread::spawn(move || lines.for_each(drop));
         programs::signal(process.id(), signal);
-        let status = wait::until(|| process.try_wait().expect("a child of ours"));
+        let status = wait::until(|| process.try_wait().expect("the child process exists"));
         let status = status.unwrap_or_else(|| {
-            process.kill().expect("a child of ours");
+            process.kill().expect("the child process exists");
             panic!("the demo did not stop on {signal}")
         });
         assert!(status.success(), "{signal}: {status}");
-        rest.join().expect("it only reads");
+        rest.join().expect("the reader thread panicked");
         let mut out = String::new();
-        process.stdout.take().expect("it is piped").read_to_string(&mut out).expect("text");
+        process.stdout.take().expect("the output is piped").read_to_string(&mut out).expect("valid UTF-8");
         assert!(out.contains(" decisions in ") && out.contains("accepted"), "{out}");
     }
 }
 
 #[test]
-fn a_cluster_whose_leader_is_killed_by_a_key() {
+fn cluster_demo_survives_leader_kill() {
     let directory = tempfile::tempdir().unwrap();
     let keys = directory.path().join("keys");
     std::fs::write(&keys, "k").unwrap();
@@ -112,8 +112,8 @@ fn a_cluster_whose_leader_is_killed_by_a_key() {
     let mut demo = demo.spawn().unwrap();
     let (mut err, mut is_stopping) = (String::new(), false);
     for line in BufReader::new(demo.stderr.take().unwrap()).lines().map(Result::unwrap) {
-        let has_decisions = line.contains(" leads; ") && !line.contains("; 0 decisions");
-        if has_decisions && err.contains(" is killed;") && !is_stopping {
+        let has_decisions = line.starts_with("leader: ") && !line.contains("; 0 decisions");
+        if has_decisions && err.contains(" killed; restoring it") && !is_stopping {
             programs::signal(demo.id(), libc::SIGTERM);
             is_stopping = true;
         }
@@ -125,5 +125,5 @@ fn a_cluster_whose_leader_is_killed_by_a_key() {
     let summary = ran.json();
     assert_eq!((ran.code, &summary["faults"], &summary["twice"]), (0, &1.into(), &0.into()), "{ran:?}");
     assert!(summary["found"] == summary["acknowledged"] && summary["found"] != 0, "{ran:?}");
-    assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1, "the nodes' folder is gone");
+    assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1, "the nodes' directory is removed");
 }

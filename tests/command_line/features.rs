@@ -13,7 +13,7 @@ fn has_metro(server: &Server) -> bool {
 }
 
 #[test]
-fn a_database_created_without_a_configuration_has_no_metro_even_after_a_restore() {
+fn default_database_has_no_metro_even_after_restore() {
     let mut server = Server::prepare(&Settings::default());
     let data = server.data_directory();
     fs::remove_file(data.with_file_name("tollgate.toml")).unwrap();
@@ -58,7 +58,7 @@ fn auto_adopts_the_setting_of_the_cluster() {
     for (founder, expected) in [(AUTO, false), (PLACEHOLDER, true)] {
         let mut cluster = Cluster::prepare(3, &Settings { keys: AUTO, ..Settings::default() });
         cluster.nodes[0].change_config(AUTO, founder);
-        cluster.found();
+        cluster.bootstrap();
         cluster.fail_over();
         let leader = cluster.leader();
         assert_eq!(has_metro(&cluster.nodes[leader]), expected);
@@ -69,13 +69,13 @@ fn auto_adopts_the_setting_of_the_cluster() {
 fn offline_checks_include_the_metro_only_on_request() {
     let directory = tempfile::tempdir().unwrap();
     let transit = concat!(env!("CARGO_MANIFEST_DIR"), "/procedures/packs/transit");
-    assert_eq!(run(directory.path(), &["rules", "check", transit]).code, 1, "its tables do not exist");
+    assert_eq!(run(directory.path(), &["rules", "check", transit]).code, 1, "the pack's tables do not exist");
     let checked = run(directory.path(), &["rules", "check", "--example", "metro", transit]);
     assert_eq!(checked.code, 0, "{checked:?}");
 }
 
 #[test]
-fn a_kafka_login_names_the_missing_feature() {
+fn kafka_login_error_names_missing_feature() {
     let directory = tempfile::tempdir().unwrap();
     let arguments = ["simulate", "trains", "--server", "127.0.0.1:1", "--kafka", "127.0.0.1:1"];
     let failed = outcome(command(directory.path(), &arguments).env("TOLLGATE_USER", "ann"));

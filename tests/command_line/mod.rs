@@ -1,4 +1,4 @@
-//! The command line as a user runs it: what it prints, where, and with which exit code.
+//! End-to-end tests of the CLI: standard output, standard error and exit codes.
 
 mod demo;
 mod features;
@@ -11,7 +11,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-/// What a command came to.
+/// The exit code and output of a command.
 #[derive(Debug)]
 struct Outcome {
     code: i32,
@@ -20,9 +20,9 @@ struct Outcome {
 }
 
 impl Outcome {
-    /// Standard output as the one line of JSON it must be.
+    /// Parses standard output, which must be a single line of JSON.
     fn json(&self) -> Value {
-        assert_eq!(self.out.lines().count(), 1, "one line is promised: {self:?}");
+        assert_eq!(self.out.lines().count(), 1, "expected one line of output: {self:?}");
         serde_json::from_str(&self.out).unwrap_or_else(|e| panic!("{e} in {self:?}"))
     }
 }
@@ -33,13 +33,13 @@ fn command(directory: &Path, arguments: &[&str]) -> Command {
     command
 }
 
-/// Runs a command to its end.
+/// Runs a command to completion.
 fn run(directory: &Path, arguments: &[&str]) -> Outcome {
     outcome(&mut command(directory, arguments))
 }
 
 fn outcome(command: &mut Command) -> Outcome {
-    let output = command.output().expect("the product's own program starts");
+    let output = command.output().expect("cannot run tollgate");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     Outcome { code: output.status.code().unwrap_or(-1), out: text(&output.stdout), err: text(&output.stderr) }
 }

@@ -1,5 +1,5 @@
-//! Topics in Avro, and the schema registry behind them, as Confluent's own client uses them: records by their
-//! schema's number in and out, the registry of this server or of another one, across kills.
+//! Tests Avro topics and the schema registry with Confluent's Python client. Covers both the built-in
+//! registry and an external one, including recovery after a crash.
 
 use crate::{
     compat::tools,
@@ -19,12 +19,12 @@ use tollgate_client::Connection;
 use tollgate_schema::value::Value;
 
 /// Runs the client and returns its output.
-fn client(server: &Server, registry: SocketAddr, scenario: &str, words: &[&str]) -> String {
+fn client(server: &Server, registry: SocketAddr, scenario: &str, arguments: &[&str]) -> String {
     let mut command = tools::kafka::python("confluent-kafka", "avro_registry.py");
-    command.arg(server.kafka.to_string()).arg(scenario).arg(registry.to_string()).args(words);
-    let said = programs::run(&mut command);
-    assert!(said.ends_with("done\n"), "it came to its end: {said}");
-    said
+    command.arg(server.kafka.to_string()).arg(scenario).arg(registry.to_string()).args(arguments);
+    let output = programs::run(&mut command);
+    assert!(output.ends_with("done\n"), "the client did not finish: {output}");
+    output
 }
 
 fn balance(connection: &mut Connection, card: i32) -> Option<Value> {
@@ -32,12 +32,12 @@ fn balance(connection: &mut Connection, card: i32) -> Option<Value> {
     line::succeed(connection, "@AdHoc", &[text])
 }
 
-/// What the client reads from the topic of alerts: cards and amounts in order.
-fn alerts(said: &str) -> Vec<i64> {
-    let records = said.lines().filter(|line| line.starts_with('{'));
+/// Returns the sorted card IDs of the alerts in the client's output.
+fn alerts(output: &str) -> Vec<i64> {
+    let records = output.lines().filter(|line| line.starts_with('{'));
     let mut cards: Vec<i64> = records
         .map(|line| {
-            let alert: Json = serde_json::from_str(line).expect("a record as JSON");
+            let alert: Json = serde_json::from_str(line).expect("valid JSON record");
             alert["CARD_ID"].as_i64().unwrap_or_else(|| panic!("no card in {alert}"))
         })
         .collect();
@@ -45,69 +45,69 @@ fn alerts(said: &str) -> Vec<i64> {
     cards
 }
 
-/// Recharges go in by one schema, alerts come out by another, before and after a kill.
-fn in_and_out(server: &mut Server, registry: SocketAddr) {
+/// Produces recharges and consumes the resulting alerts, before and after killing the server.
+fn check_round_trip(server: &mut Server, registry: SocketAddr) {
     let lines = ["3,1,500", "4,2,700", "5,1,20", "3,9,100"];
-    let words = [&["recharges.avro"][..], &lines].concat();
-    client(server, registry, "produce", &words);
+    let arguments = [&["recharges.avro"][..], &lines].concat();
+    client(server, registry, "produce", &arguments);
     let balances = |server: &Server| [1, 2, 3].map(|card| balance(&mut server.connect(), card));
     assert_eq!(balances(server), [520, 700, 0].map(|cents| Some(Value::Integer(cents))));
-    let said = client(server, registry, "read", &["alerts.avro", "4"]);
-    assert_eq!(alerts(&said), [1, 1, 2, 9], "{said}");
+    let output = client(server, registry, "read", &["alerts.avro", "4"]);
+    assert_eq!(alerts(&output), [1, 1, 2, 9], "{output}");
     server.kill();
     server.restart();
-    let words = ["recharges.avro", "6,3,42"];
-    client(server, registry, "produce", &words);
+    let arguments = ["recharges.avro", "6,3,42"];
+    client(server, registry, "produce", &arguments);
     assert_eq!(balances(server), [520, 700, 42].map(|cents| Some(Value::Integer(cents))));
-    let said = client(server, registry, "read", &["alerts.avro", "5"]);
-    assert_eq!(alerts(&said), [1, 1, 2, 3, 9], "{said}");
+    let output = client(server, registry, "read", &["alerts.avro", "5"]);
+    assert_eq!(alerts(&output), [1, 1, 2, 3, 9], "{output}");
 }
 
 #[test]
-fn with_this_server_s_registry() {
+fn round_trip_with_built_in_registry() {
     let mut server = start(String::new());
     let registry = server.http;
-    in_and_out(&mut server, registry);
+    check_round_trip(&mut server, registry);
     client(&server, registry, "registry", &[]);
 }
 
 #[test]
-fn with_another_registry() {
+fn round_trip_with_external_registry() {
     let other = Server::start();
     let mut server = start(format!("[schema_registry]\nurl = \"http://{}\"\n", other.http));
-    in_and_out(&mut server, other.http);
+    check_round_trip(&mut server, other.http);
     let subjects = get(other.http, "/subjects");
     assert!(
         subjects.as_array().is_some_and(|names| names.contains(&json!("alerts.avro-value"))),
         "{subjects}"
     );
-    let reply = http::get(server.http, "/subjects").expect("an answer");
+    let reply = http::get(server.http, "/subjects").expect("HTTP request failed");
     assert_eq!(reply.status, 404);
     let text = reply.json()["message"].to_string();
-    assert!(text.contains(&other.http.to_string()), "it says where to ask: {text}");
+    assert!(text.contains(&other.http.to_string()), "the error must name the external registry: {text}");
 }
 
-/// A registry that is not there at first: rows wait for it, and records are not lost to it.
+/// Exported rows wait for an unavailable registry, and no records are lost.
 #[test]
-fn a_registry_that_comes_late() {
+fn registry_outage_loses_no_records() {
     let mut other = Server::start();
     other.kill();
     let server = start(format!("[schema_registry]\nurl = \"http://{}\"\n", other.http));
     other.restart();
-    let words = ["recharges.avro", "3,1,500"];
-    client(&server, other.http, "produce", &words);
+    let arguments = ["recharges.avro", "3,1,500"];
+    client(&server, other.http, "produce", &arguments);
     other.kill();
     assert_eq!(balance(&mut server.connect(), 1), Some(Value::Integer(500)));
     other.restart();
-    let said = client(&server, other.http, "read", &["alerts.avro", "1"]);
-    assert_eq!(alerts(&said), [1], "{said}");
+    let output = client(&server, other.http, "read", &["alerts.avro", "1"]);
+    assert_eq!(alerts(&output), [1], "{output}");
 }
 
-/// Rows leave for another cluster in Avro, under the names of its topics.
+/// The export registers its schemas under the topic names of the target cluster.
 #[test]
-fn an_export_in_avro() {
+fn avro_export_registers_target_topic_subjects() {
     let auto = "[kafka]\nauto_create_topics = true\n";
-    let target = Server::with(&Settings { more: auto, ..Settings::default() });
+    let target = Server::with(&Settings { sections: auto, ..Settings::default() });
     let server = start(format!(
         "[[export]]\nname = \"avro\"\nbrokers = \"{}\"\nstreams = [\"card_alert_export\"]\n\
          topic_prefix = \"metro.\"\nformat = \"avro\"\n",
@@ -122,34 +122,33 @@ fn an_export_in_avro() {
     assert!(arrived.iter().all(|message| message.payload().is_some_and(|value| value[0] == 0)));
     let subjects = get(server.http, "/subjects").to_string();
     assert!(subjects.contains("\"metro.CARD_ALERT_EXPORT-value\""), "{subjects}");
-    let said = client(&target, server.http, "read", &[topic, "2"]);
-    assert_eq!(alerts(&said), [1, 2], "{said}");
+    let output = client(&target, server.http, "read", &[topic, "2"]);
+    assert_eq!(alerts(&output), [1, 2], "{output}");
 }
 
-/// Records that no schema fits become dead letters, with the reason.
 #[test]
-fn strangers_become_dead_letters() {
+fn undecodable_records_become_dead_letters() {
     let server = start(String::new());
-    let (status, answer) = post(
+    let (status, response) = post(
         server.http,
         "/subjects/other/versions",
         &json!({ "schema": r#"{"type":"record","name":"R","fields":[{"name":"card_id","type":"string"}]}"# }),
     );
-    assert_eq!(status, 200, "{answer}");
-    let other = answer["id"].as_u64().expect("a number");
+    assert_eq!(status, 200, "{response}");
+    let other = response["id"].as_u64().expect("numeric schema ID");
     let values = ["00ffffffff", "0102", "", &format!("00{other:08x}020a")];
-    let words = [&["recharges.avro"][..], &values].concat();
-    client(&server, server.http, "strangers", &words);
-    let letters = read(&server, "recharges.avro.errors", values.len());
+    let arguments = [&["recharges.avro"][..], &values].concat();
+    client(&server, server.http, "produce_raw", &arguments);
+    let dead_letters = read(&server, "recharges.avro.errors", values.len());
     let reason = |letter: &OwnedMessage| {
         let headers = letter.headers().expect("a dead letter has headers");
         let found = headers.iter().find(|header| header.key == "tollgate.error").and_then(|it| it.value);
-        String::from_utf8_lossy(found.expect("a reason")).into_owned()
+        String::from_utf8_lossy(found.expect("missing error header")).into_owned()
     };
-    let reasons: Vec<String> = letters.iter().map(reason).collect();
+    let reasons: Vec<String> = dead_letters.iter().map(reason).collect();
     for part in [
-        "its schema, number 4294967295, is not known",
-        "does not begin with a zero byte",
+        "unknown schema ID 4294967295",
+        "missing Confluent header: expected a zero byte",
         "parameter card_id (position 0)",
     ] {
         assert!(reasons.iter().any(|reason| reason.contains(part)), "{part}: {reasons:#?}");

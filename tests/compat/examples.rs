@@ -8,7 +8,7 @@ fn example(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("examples").join(name)
 }
 
-/// A server with the line and card 42, which pays per ride and has 10.00.
+/// Starts a server with the metro stations and card 42, a pay-per-ride card with a balance of 10.00.
 fn metro() -> Server {
     let server = Server::start();
     line::load(&server);
@@ -16,7 +16,7 @@ fn metro() -> Server {
     server
 }
 
-/// Each caller taps at Harvard, prints what the gate says, recharges 5.00, and prints the balance.
+/// Checks an example's output. Each one taps at Harvard, recharges 5.00 and prints the balance.
 fn assert_output(printed: &str) {
     assert_eq!(printed, "accepted: Remaining Balance: 7.50\nbalance: 12.50\n");
 }
@@ -43,9 +43,9 @@ fn curl() {
     assert_output(&programs::run(bash.arg(example("tap.sh")).arg(server.http.to_string())));
 }
 
-/// In the order of the page: a voucher of 5 is made, 3.50 and 0.50 are taken from it.
+/// Runs the guide's snippets in order. They create a voucher worth 5.00, then redeem 3.50 and 0.50.
 #[test]
-fn the_callers_of_the_page_on_procedures() {
+fn stored_procedure_guide_examples() {
     let server = Server::with(&Settings::example("own_procedure"));
     let page = "docs/guides/stored-procedures.md";
     let curl = blocks(page, "sh").concat().replace("127.0.0.1:8080", &server.http.to_string());

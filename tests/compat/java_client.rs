@@ -1,5 +1,5 @@
-//! VoltDB's own Java clients, unmodified, from Maven Central: both clients, the bulk loader, the JDBC driver,
-//! of two versions. The programs are in tests/java; each checks its results itself.
+//! Tests two unmodified versions of VoltDB's Java library: `Client`, `Client2`, the bulk loader and the JDBC
+//! driver. The programs in `tests/java` contain the assertions.
 
 use crate::compat::tools::{self, Java};
 use crate::support::{Server, Settings, cluster::Cluster, line, programs};
@@ -11,14 +11,14 @@ use tollgate_schema::value::Value;
 
 const PARTITIONS: u16 = 8;
 
-/// Runs each program of tests/java on a server of its own.
+/// Runs each program in `tests/java/src` against a fresh server.
 fn run_all(version: &str) {
     let java = Java::compile(version, &tools::java_sources("tests/java/src"));
     for class in ["ClassicClient", "NewClient", "BulkLoader", "Jdbc"] {
         let server = Server::with(&Settings { partitions: PARTITIONS, ..Settings::example("every_type") });
         let port = server.volt.port().to_string();
         let printed = programs::run(java.start(class).args([port, PARTITIONS.to_string()]));
-        assert!(printed.ends_with("done\n"), "{class} came to its end: {printed}");
+        assert!(printed.ends_with("done\n"), "{class} did not finish: {printed}");
     }
 }
 
@@ -33,7 +33,7 @@ fn version_11() {
 }
 
 #[test]
-fn java_s_client_finds_the_other_nodes_and_outlives_all_of_them() {
+fn client_discovers_nodes_and_survives_rolling_restart() {
     let sources = tools::java_sources("tests/java/cluster");
     let java = Java::compile(tools::JAVA_CLIENT_VERSIONS[0], &sources);
     let mut cluster = Cluster::start(&Settings::default());

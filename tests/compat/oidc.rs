@@ -27,53 +27,60 @@ fn start() -> (Provider, Server) {
         .arg(address.port().to_string());
     let mut provider = Provider { address, process: node.stdout(Stdio::piped()).spawn().unwrap() };
     BufReader::new(provider.process.stdout.take().unwrap()).read_line(&mut String::new()).unwrap();
-    let made = format!(
+    let config = format!(
         "{GROUPS}[security.oidc]\nissuer = 'http://{address}'\nclient_id = 'tollgate'\nclient_secret_file = 'secret'\n\
          public_url = 'http://localhost:1'\n"
     );
-    (provider, Server::with(&Settings { made, shell: "echo 'top secret' > secret", ..secured() }))
+    (
+        provider,
+        Server::with(&Settings {
+            dynamic_sections: config,
+            shell: "echo 'top secret' > secret",
+            ..secured()
+        }),
+    )
 }
 
 #[test]
-fn a_browser_signs_on_once_with_each_code() {
+fn browser_login_accepts_each_code_once() {
     let (provider, server) = start();
-    // To the provider, which says where the browser would come back to.
+    // Starts a login and follows the redirect to the provider. Returns the cookie and the callback request.
     let begin = |next: &str| {
-        let begun = Exchange::make(&server, 1, &format!("GET /api/v1/session/oidc?next={next}"), &[], "");
-        let back =
-            http::get(provider.address, begun.header(&format!("location: http://{}", provider.address)))
+        let response = Exchange::send(&server, 1, &format!("GET /api/v1/session/oidc?next={next}"), &[], "");
+        let callback_url =
+            http::get(provider.address, response.header(&format!("location: http://{}", provider.address)))
                 .unwrap()
                 .body;
         (
-            begun.cookie("tollgate_sign_on"),
-            format!("GET {}", back.strip_prefix("http://localhost:1").expect(&back)),
+            response.cookie("tollgate_sign_on"),
+            format!("GET {}", callback_url.strip_prefix("http://localhost:1").expect(&callback_url)),
         )
     };
     let ((cookie, callback), (other_cookie, other_callback)) =
         (begin("/console/review"), begin("//elsewhere"));
-    let finish = |callback: &str, cookie: &str| Exchange::make(&server, 1, callback, &[cookie], "");
+    let finish = |callback: &str, cookie: &str| Exchange::send(&server, 1, callback, &[cookie], "");
     assert_eq!(
         finish(&callback, &other_cookie).reply.status,
         401,
-        "nobody is logged in with a stranger's code"
+        "a code issued to another browser must be rejected"
     );
     let finished = finish(&callback, &cookie);
     assert_eq!(finished.header("location: "), "/console/review");
     let session =
-        Exchange::make(&server, 1, "GET /api/v1/session", &[&finished.cookie("tollgate_session")], "")
+        Exchange::send(&server, 1, "GET /api/v1/session", &[&finished.cookie("tollgate_session")], "")
             .reply
             .json();
     assert_eq!((&session["user"], &session["roles"]), (&json!("ann@metro.example"), &json!(["analyst"])));
     assert_eq!(finish(&callback, &cookie).reply.status, 401);
-    assert_recorded(&server, "login_refused||http 127.0.0.1|the provider does not take the code");
+    assert_recorded(&server, "login_refused||http 127.0.0.1|the provider rejected the authorization code");
     assert_eq!(finish(&other_callback, &other_cookie).header("location: "), "/console/");
 }
 
 #[test]
-fn a_bearer_token_is_taken_only_as_the_provider_signed_it_for_this_node() {
+fn bearer_token_requires_valid_signature_and_claims() {
     let (provider, server) = start();
-    let status = |wish: &str| {
-        let token = http::get(provider.address, &format!("/mint?{wish}")).unwrap().body;
+    let status = |overrides: &str| {
+        let token = http::get(provider.address, &format!("/mint?{overrides}")).unwrap().body;
         status_with(&server, 1, &[&format!("Authorization: Bearer {token}")])
     };
     assert_eq!([status("alg=RS256"), status("alg=ES256")], [200; 2]);
@@ -90,8 +97,8 @@ fn a_bearer_token_is_taken_only_as_the_provider_signed_it_for_this_node() {
         "email=admin",
         "email_verified=false",
     ];
-    for wish in forgeries {
-        assert_eq!(status(wish), 401, "{wish}");
+    for overrides in forgeries {
+        assert_eq!(status(overrides), 401, "{overrides}");
     }
-    assert_recorded(&server, "login_refused||http 127.0.0.1|the token is not signed");
+    assert_recorded(&server, "login_refused||http 127.0.0.1|the token has no valid RS256 or ES256 signature");
 }

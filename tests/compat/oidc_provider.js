@@ -1,5 +1,6 @@
-// A provider of OpenID Connect with one user, who is always logged in: node provider.js PORT
-// /authorize answers with where it would send the browser. /mint makes a token, as wrong as its query asks.
+// A mock OpenID Connect provider with one user, who is always logged in. Usage: node oidc_provider.js PORT
+// /authorize returns the redirect URL in its body. /mint issues a token; its query parameters override claims
+// or invalidate the signature.
 
 const crypto = require("node:crypto");
 const http = require("node:http");
@@ -10,9 +11,9 @@ const keys = { RS256: rsa(), ES256: crypto.generateKeyPairSync("ec", { namedCurv
 const logins = new Map();
 const encoded = (value) => Buffer.from(JSON.stringify(value)).toString("base64url");
 
-function token({ alg = "RS256", key, tamper, ...more }) {
+function token({ alg = "RS256", key, tamper, ...overrides }) {
   const claims = { iss: issuer, aud: ["tollgate"], exp: Date.now() / 1000 + 600, email: "ann@metro.example",
-    groups: ["staff", "risk"], ...more };
+    groups: ["staff", "risk"], ...overrides };
   const header = encoded({ alg, kid: alg in keys ? alg : "RS256" });
   const signed = `${header}.${encoded(claims)}`;
   const { privateKey, publicKey } = key ? rsa() : keys[alg] ?? keys.RS256;
@@ -21,8 +22,8 @@ function token({ alg = "RS256", key, tamper, ...more }) {
   if (alg === "HS256") {
     signature = crypto.createHmac("sha256", publicKey.export({ type: "spki", format: "pem" })).update(signed).digest();
   }
-  const shown = tamper ? `${header}.${encoded({ ...claims, email: "eve@metro.example" })}` : signed;
-  return `${shown}.${signature.toString("base64url")}`;
+  const payload = tamper ? `${header}.${encoded({ ...claims, email: "eve@metro.example" })}` : signed;
+  return `${payload}.${signature.toString("base64url")}`;
 }
 
 function redeem(form, authorization) {
@@ -30,11 +31,11 @@ function redeem(form, authorization) {
   const login = logins.get(form.get("code"));
   logins.delete(form.get("code"));
   const challenge = crypto.createHash("sha256").update(form.get("code_verifier")).digest("base64url");
-  const isRight = login?.code_challenge === challenge && login.redirect_uri === form.get("redirect_uri");
-  return isRight ? [200, { id_token: token({ nonce: login.nonce }) }] : [400, { error: "invalid_grant" }];
+  const isValid = login?.code_challenge === challenge && login.redirect_uri === form.get("redirect_uri");
+  return isValid ? [200, { id_token: token({ nonce: login.nonce }) }] : [400, { error: "invalid_grant" }];
 }
 
-function answer(request, body) {
+function respond(request, body) {
   const url = new URL(request.url, issuer);
   const query = Object.fromEntries(url.searchParams);
   const typed = ([name, text]) => [name, /^(\d+|false)$/.test(text) ? JSON.parse(text) : text];
@@ -60,7 +61,7 @@ function answer(request, body) {
 http.createServer(async (request, response) => {
   let body = "";
   for await (const part of request) body += part;
-  const [status, value] = answer(request, body);
+  const [status, value] = respond(request, body);
   response.statusCode = status;
   response.end(typeof value === "string" ? value : JSON.stringify(value));
 }).listen(process.argv[2], "127.0.0.1", () => console.log("ready"));

@@ -13,7 +13,7 @@ fn url(server: &Server) -> String {
 }
 
 #[test]
-fn psql_describes_what_there_is() {
+fn psql_describes_catalog_objects() {
     let (server, _) = start();
     let commands = r"\dt (accounts|not*);\dv tiers;\di accounts*;\d accounts;\d+ notices;\d+ tiers;\d accounts_once
         ;\l;\dn;\df recharge*;\du ann;\dp accounts;\dx;\dT;\dm;\ds;SELECT * FROM accounts ORDER BY id";
@@ -24,7 +24,7 @@ fn psql_describes_what_there_is() {
     };
     expect_file!["../postgres/psql.txt"]
         .assert_eq(&run(commands).lines().map(|line| format!("{}\n", line.trim_end())).collect::<String>());
-    // These show sizes, and whatever else the product has.
+    // Match loosely, because this output includes sizes and all built-in objects.
     assert_like(
         &run(r"\d;\dt+;\di+;\l+;\dn+;\df+;\du+;\dS;\d pg_class"),
         "…public|cards|table|…relname|text…",
@@ -32,7 +32,7 @@ fn psql_describes_what_there_is() {
 }
 
 #[test]
-fn pgjdbc_tells_all_of_its_metadata() {
+fn pgjdbc_reads_metadata() {
     let jars = tools::installed("postgres-java");
     let (java, (server, _)) =
         (Java::compile_with(&jars, &tools::java_sources("tests/postgres/java")), start());
@@ -43,7 +43,7 @@ fn pgjdbc_tells_all_of_its_metadata() {
 #[test]
 fn psycopg_sqlalchemy_pandas_and_adbc_read_and_reflect() {
     let directory = tools::installed("pyarrow");
-    let (mut python, (server, _)) = (tools::python_of(&directory), start());
+    let (mut python, (server, _)) = (tools::venv_python(&directory), start());
     python.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/postgres/clients.py"));
     assert_eq!(programs::run(python.arg(url(&server))), "done\n");
 }

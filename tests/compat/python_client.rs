@@ -1,5 +1,5 @@
-//! VoltDB's own Python client, newest on PyPI and unmodified, as a user's programs use it: both of its
-//! modules. The programs are in tests/python; each checks its results itself.
+//! Tests both modules of VoltDB's unmodified Python client from PyPI. The programs in `tests/python` contain
+//! the assertions.
 
 use crate::compat::tools;
 use crate::support::{Server, Settings, programs};
@@ -9,7 +9,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-/// Python with VoltDB's client and a program of tests/python.
+/// Returns a command that runs a program from `tests/python` with the VoltDB client.
 fn program(name: &str) -> Command {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/python").join(name);
     let mut command = tools::python();
@@ -19,7 +19,7 @@ fn program(name: &str) -> Command {
 }
 
 #[test]
-fn one_call_at_a_time() {
+fn synchronous_calls() {
     let mut python = program("one_call_at_a_time.py");
     let server = Server::start();
     programs::run(python.arg(server.volt.port().to_string()));
@@ -41,26 +41,26 @@ fn topology_aware() {
 }
 
 #[test]
-fn across_a_restart() {
+fn reconnects_after_restart() {
     let mut python = program("across_a_restart.py");
     let mut server = Server::start();
     python.arg(server.volt.port().to_string()).stdin(Stdio::piped()).stdout(Stdio::piped());
-    let mut python = python.spawn().expect("Python starts");
-    let mut to_python = python.stdin.take().expect("it is piped");
-    let mut said = Vec::new();
-    for line in BufReader::new(python.stdout.take().expect("it is piped")).lines() {
-        let line = line.expect("Python prints text");
-        // A thread of the client prints its complaints, at times into the same line.
+    let mut python = python.spawn().expect("cannot start Python");
+    let mut to_python = python.stdin.take().expect("stdin is piped");
+    let mut output = Vec::new();
+    for line in BufReader::new(python.stdout.take().expect("stdout is piped")).lines() {
+        let line = line.expect("cannot read the client's output");
+        // Match substrings, because a background thread of the client can print errors on the same line.
         if line.contains("kill it") {
             server.kill();
         } else if line.contains("start it") {
             server.restart();
         }
-        said.push(line);
-        // After its last word the program reads no more.
+        output.push(line);
+        // The write can fail, because the program exits after its last line of output.
         let _ = to_python.write_all(b"done\n");
     }
-    let status = python.wait().expect("a child of ours");
-    assert!(status.success(), "{status} after {said:?}");
-    assert_eq!(said.last().map(String::as_str), Some("done"));
+    let status = python.wait().expect("cannot wait for Python");
+    assert!(status.success(), "{status} after {output:?}");
+    assert_eq!(output.last().map(String::as_str), Some("done"));
 }

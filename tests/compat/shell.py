@@ -1,4 +1,4 @@
-"""Runs the command of its arguments, which is the shell, in a terminal, and fails unless it shows what it should."""
+"""Runs the SQL shell in a pseudoterminal and checks its output. Usage: shell.py COMMAND [ARGUMENT...]"""
 
 import os
 import pty
@@ -8,7 +8,7 @@ import termios
 
 child, terminal = pty.fork()
 if child == 0:
-    # Else Ctrl-C throws away what is under way in the terminal, and that may be the answer to it.
+    # Without NOFLSH, Ctrl-C discards pending terminal output, which may include the shell's response.
     modes = termios.tcgetattr(0)
     modes[3] |= termios.NOFLSH
     termios.tcsetattr(0, termios.TCSANOW, modes)
@@ -28,12 +28,12 @@ def expect(*texts):
         screen = screen.split(text, 1)[1]
 
 
-def press(keys, *answers):
+def press(keys, *outputs):
     os.write(terminal, keys.encode())
-    expect(*answers, "sql> ")
+    expect(*outputs, "sql> ")
 
 
-# The numbers are long, so that no duration and no position of the cursor is taken for one.
+# Use long numbers so that they cannot match a duration or a cursor position in the output.
 expect("sql> ")
 press("create table pets (id integer not null,\r name varchar(9));\r", "done")
 press("insert into pe\tvalues (4000000, 'Rex');\r", "1 row changed")

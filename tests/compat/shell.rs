@@ -1,10 +1,10 @@
-//! `tollgate sql` as a person uses it: `shell.py` types into a terminal and reads what it shows.
+//! Tests the interactive `tollgate sql` shell, which `shell.py` drives through a pseudoterminal.
 
 use crate::compat::tools;
 use crate::support::{Server, Settings, programs};
 
 #[test]
-fn a_person_types_completes_pastes_and_interrupts() {
+fn shell_supports_editing_completion_paste_and_interrupt() {
     let mut python = tools::python();
     let (server, directory) = (Server::with(&Settings::default()), tempfile::tempdir().unwrap());
     python.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/compat/shell.py"));

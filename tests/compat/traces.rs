@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 use tollgate_protocol::kafka::records::{BatchWriter, Compression, NewRecord};
 
 #[test]
-fn sampled_calls_are_children_of_their_callers_and_show_no_parameter() {
+fn sampled_spans_have_caller_as_parent_and_omit_parameters() {
     let collector = Service::start("collector.py");
     let server = traced(collector.address, 1.0);
     let select = "/api/v1/procedures/CARDS.select";
@@ -33,8 +33,10 @@ fn sampled_calls_are_children_of_their_callers_and_show_no_parameter() {
     assert_eq!(post(&server, select, "malformed"), 200);
 
     wait::until(|| (spans(&server, "sent") + spans(&server, "dropped") >= 4).then_some(())).unwrap();
-    let taken = http::get(collector.address, "/").unwrap().json();
-    let [procedure, policy, record, root] = &taken.as_array().unwrap()[..] else { panic!("{taken:#}") };
+    let collected = http::get(collector.address, "/").unwrap().json();
+    let [procedure, policy, record, root] = &collected.as_array().unwrap()[..] else {
+        panic!("{collected:#}")
+    };
     let child = |trace: u8, name: &str, kind: &str, attributes: Json| {
         json!({ "trace": format!("{trace:032x}"), "parent": "00f067aa0ba902b7", "name": name, "kind": kind,
             "status": "STATUS_CODE_UNSET", "service": "tollgate", "attributes": attributes })

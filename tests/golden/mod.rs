@@ -1,8 +1,11 @@
-//! A block of version 1 as it was first written: it is read for ever, and what is written today is the same
-//! bytes. (The log and snapshot files have theirs in `cluster/tests/golden`, snapshot sections in
-//! `crates/storage/tests/store/golden`; a whole data directory is in [`data_directory`].)
+//! Golden test for the block format: a version 1 block must stay readable, and the encoder must still produce
+//! the same bytes.
 //!
-//! `TOLLGATE_WRITE_GOLDEN=1 cargo test --test all golden` writes a missing file; others never change.
+//! [`data_directory`] covers a complete data directory. Golden log and snapshot files are in
+//! `cluster/tests/golden`, and snapshot sections in `crates/storage/tests/store/golden`.
+//!
+//! `TOLLGATE_WRITE_GOLDEN=1 cargo test --test all golden` creates missing files. It never changes existing
+//! ones.
 
 mod data_directory;
 
@@ -12,7 +15,7 @@ use tollgate_engine::block;
 use tollgate_schema::{catalog::Catalog, ddl, value::Value};
 use tollgate_storage::{Store, dynamic};
 
-/// Every organisation of a table, and every type.
+/// A schema that covers every table layout and column type.
 const DDL: &str = "
     CREATE TABLE accounts (id INTEGER NOT NULL, name VARCHAR(20), worth DECIMAL, rate FLOAT, tag VARBINARY(8),
         small SMALLINT, big BIGINT, seen TIMESTAMP, PRIMARY KEY (id));
@@ -29,18 +32,18 @@ fn golden(name: &str, written: impl FnOnce() -> Vec<u8>) -> Bytes {
     if !path.exists() && std::env::var_os("TOLLGATE_WRITE_GOLDEN").is_some() {
         std::fs::write(&path, written()).expect("the file can be written");
     }
-    std::fs::read(&path).expect("a golden file").into()
+    std::fs::read(&path).expect("readable golden file").into()
 }
 
-/// A store that did everything there is an effect for, some of it before the block.
-fn lived() -> (Store, Vec<u8>) {
-    let catalog: Arc<Catalog> = Arc::new(ddl::parse(DDL).expect("a schema"));
+/// Returns a store and the encoded block that produced it. The block contains every kind of effect.
+fn sample_store() -> (Store, Vec<u8>) {
+    let catalog: Arc<Catalog> = Arc::new(ddl::parse(DDL).expect("valid schema"));
     let mut store = Store::new(catalog.clone());
-    let find = |name: &str| catalog.find(name).expect("a table of the schema");
+    let find = |name: &str| catalog.find(name).expect("the table exists");
     let text = |text: &str| Value::Varchar(text.to_string());
     let account = |id: i32, name: Value, big: i64| {
         let tag = Value::Varbinary(vec![0, 0xff, id as u8]);
-        let worth = Value::Decimal("12.000000000001".parse().expect("a number"));
+        let worth = Value::Decimal("12.000000000001".parse().expect("valid number"));
         [
             Value::Integer(id),
             name,
@@ -54,7 +57,7 @@ fn lived() -> (Store, Vec<u8>) {
     };
     for n in 0..5 {
         let insert = |store: &mut Store, table: &str, row: &[Value]| {
-            dynamic::insert(store, find(table), row, i64::from(n)).expect("it is new");
+            dynamic::insert(store, find(table), row, i64::from(n)).expect("the insert succeeds");
         };
         insert(&mut store, "accounts", &account(n, text("Zoë"), 1 << 40));
         insert(&mut store, "names", &[text("a\0b"), Value::TinyInt(n as i8)]);
@@ -67,12 +70,14 @@ fn lived() -> (Store, Vec<u8>) {
         insert(&mut store, "said", &[Value::Integer(n % 2), Value::BigInt(n.into()), text("x")]);
     }
     let key = [Value::Integer(1)];
-    dynamic::update(&mut store, find("accounts"), &key, &account(1, text("Zoë"), 2), 0).expect("it is there");
-    dynamic::update(&mut store, find("accounts"), &key, &account(1, Value::Null, 2), 0).expect("it is there");
-    dynamic::delete(&mut store, find("accounts"), &[Value::Integer(3)]).expect("it is there");
-    dynamic::delete(&mut store, find("names"), &[text("a\0b"), Value::TinyInt(3)]).expect("it is there");
+    dynamic::update(&mut store, find("accounts"), &key, &account(1, text("Zoë"), 2), 0)
+        .expect("the row exists");
+    dynamic::update(&mut store, find("accounts"), &key, &account(1, Value::Null, 2), 0)
+        .expect("the row exists");
+    dynamic::delete(&mut store, find("accounts"), &[Value::Integer(3)]).expect("the row exists");
+    dynamic::delete(&mut store, find("names"), &[text("a\0b"), Value::TinyInt(3)]).expect("the row exists");
     for table in ["events", "marks"] {
-        let row = store.scan(find(table)).next().expect("there are rows").row().to_buf();
+        let row = store.scan(find(table)).next().expect("the table is not empty").row().to_buf();
         assert_eq!(store.delete_equal(find(table), row.as_ref()), Ok(true));
     }
     store.trim_stream(find("said"), 2);
@@ -84,16 +89,16 @@ fn lived() -> (Store, Vec<u8>) {
 }
 
 #[test]
-fn a_block_of_version_1_is_read() {
-    let (store, written) = lived();
+fn v1_block_format_is_stable() {
+    let (store, written) = sample_store();
     let bytes = golden("block-v1.bin", || written.clone());
-    assert_eq!(bytes, written, "the form of blocks or effects changed without a new version");
-    let block = block::decode(&bytes).expect("a block");
+    assert_eq!(bytes, written, "the block or effect encoding changed without a version bump");
+    let block = block::decode(&bytes).expect("valid block");
     assert_eq!(
         (block.catalog, block.timestamp_us, block.transactions),
         (0xfeed_beef, 1_700_000_000_000_000, 42)
     );
     let mut follower = Store::new(store.catalog().clone());
-    follower.apply(&block.effects).expect("effects that fit");
+    follower.apply(&block.effects).expect("the effects apply");
     assert_eq!(follower.state_digest(), store.state_digest());
 }

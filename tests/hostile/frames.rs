@@ -1,4 +1,4 @@
-//! Frames that are malformed, or claim what they don't hold.
+//! Malformed Volt frames, and frames with incorrect lengths.
 
 use super::{raw, resident_bytes, under_attack};
 use crate::support::Server;
@@ -9,7 +9,7 @@ const GRACEFUL_FAILURE: i8 = -2;
 const UNEXPECTED_FAILURE: i8 = -3;
 
 #[test]
-fn lengths_that_no_frame_has() {
+fn invalid_frame_lengths_close_connection() {
     under_attack(|server| {
         for length in [0, -1, i32::MIN, (50 << 20) + 1, i32::MAX] {
             for logged_in in [false, true] {
@@ -22,7 +22,7 @@ fn lengths_that_no_frame_has() {
 }
 
 #[test]
-fn logins_that_are_none() {
+fn malformed_logins_are_rejected() {
     let good = raw::login();
     let mut digest_too_short = good.clone();
     digest_too_short.pop();
@@ -45,7 +45,7 @@ fn logins_that_are_none() {
         for body in &bodies {
             let mut socket = raw::connect(server);
             socket.write_all(&raw::framed(body)).unwrap();
-            // A refusal is two bytes: a version and a code that is not 0. Or nothing at all.
+            // The server either sends nothing or a two-byte rejection: a version and a nonzero code.
             if let Some(reply) = raw::read_frame(&mut socket).unwrap() {
                 assert!(reply.len() == 2 && reply[1] != 0, "{body:?}: {reply:?}");
             }
@@ -55,16 +55,16 @@ fn logins_that_are_none() {
 }
 
 #[test]
-fn calls_that_cannot_be_read_are_answered_or_hung_up_on() {
-    // Each with the handle 77, which the server can read: then it owes an answer, or a caller waits for
-    // minutes.
+fn malformed_calls_get_error_or_disconnect() {
+    // The handle (77) is readable in each call, so the server must respond. Otherwise the client would wait
+    // for minutes.
     let bodies = [
         raw::call("ValidateEntry", 77, &[]),
         raw::call("ValidateEntry", 77, &[0x7f, 0xff]),
         raw::call("ValidateEntry", 77, &[0, 1, 5, 0, 0]),
         raw::call("ValidateEntry", 77, &[0, 1, 99, 0, 0, 0, 0]),
         raw::call("ValidateEntry", 77, &[0, 1, 9, 0x7f, 0xff, 0xff, 0xff]),
-        // An array of no known length, as VoltDB's Python client writes an empty one.
+        // An array without a length, which is how VoltDB's Python client encodes an empty array.
         raw::call("ValidateEntry", 77, &[0, 2, 0x9d, 5, 5, 0, 0, 0, 1]),
         raw::call("ValidateEntry", 77, &[0, 1, 9, 0, 0, 0, 1, 0xff]),
         raw::call("ValidateEntry", 77, &[0, 0, 0, 0, 0, 0]),
@@ -75,14 +75,14 @@ fn calls_that_cannot_be_read_are_answered_or_hung_up_on() {
         for body in &bodies {
             let mut socket = raw::log_in(server);
             socket.write_all(&raw::framed(body)).unwrap();
-            let reply = raw::read_frame(&mut socket).unwrap().expect("an answer");
+            let reply = raw::read_frame(&mut socket).unwrap().expect("a response");
             let (handle, status, text) = raw::response(&reply);
             assert_eq!(handle, 77, "{text}");
             assert!([GRACEFUL_FAILURE, UNEXPECTED_FAILURE].contains(&status), "{status}: {text}");
             assert!(!text.is_empty());
-            // The next call on the same connection is as good as any.
+            // The connection is still usable.
             socket.write_all(&raw::framed(&raw::call("@Ping", 78, &[0, 0]))).unwrap();
-            let reply = raw::read_frame(&mut socket).unwrap().expect("an answer");
+            let reply = raw::read_frame(&mut socket).unwrap().expect("a response");
             assert_eq!(raw::response(&reply).0, 78);
         }
         for body in [&[9_u8][..], &[0], &[0, 0x7f, 0xff, 0xff, 0xff], &[2, 0xff, 0xff, 0xff, 0xff]] {
@@ -94,9 +94,9 @@ fn calls_that_cannot_be_read_are_answered_or_hung_up_on() {
     });
 }
 
-/// A hundred callers claim 50 MiB each, and send next to nothing of it.
+/// Each of 100 clients declares a 50 MiB frame but sends only 64 bytes.
 #[test]
-fn claimed_lengths_are_not_believed() {
+fn declared_frame_lengths_are_not_preallocated() {
     under_attack(|server| {
         let before = resident_bytes(server);
         let callers: Vec<TcpStream> = (0..100)
@@ -109,7 +109,7 @@ fn claimed_lengths_are_not_believed() {
             .collect();
         ping(server);
         let grown = resident_bytes(server).saturating_sub(before);
-        assert!(grown < 500 << 20, "{} MiB for what was only claimed", grown >> 20);
+        assert!(grown < 500 << 20, "{} MiB allocated for data that was never sent", grown >> 20);
         drop(callers);
     });
 }
@@ -122,27 +122,27 @@ fn random_bytes() {
             let mut socket = if n % 3 == 0 { raw::connect(server) } else { raw::log_in(server) };
             let mut bytes = vec![0; random.random_range(1..2000)];
             random.fill_bytes(&mut bytes);
-            // Some of it in a frame of the right length, so that more than the length is looked at.
+            // Give most inputs a valid length prefix, so that the server also parses the body.
             let bytes = if random.random_bool(0.7) { raw::framed(&bytes) } else { bytes };
-            // The server may have hung up already.
+            // The server may have disconnected already.
             let _ = socket.write_all(&bytes);
             let _ = socket.shutdown(std::net::Shutdown::Write);
-            assert!(raw::is_closed_by_server(&mut socket), "it hangs up when we do");
+            assert!(raw::is_closed_by_server(&mut socket), "the server closes the connection after EOF");
         }
     });
 }
 
-/// Good calls with a few bytes changed get further in.
+/// Valid calls with a few mutated bytes reach more of the parser than random bytes do.
 #[test]
-fn nearly_good_calls() {
+fn mutated_calls() {
     let mut random = SmallRng::seed_from_u64(5);
     let tap =
         [0, 5, 5, 0, 0, 0, 2, 6, 0, 0, 1, 0x8b, 0xcf, 0xe5, 0x68, 0, 5, 0, 0, 0, 4, 3, 1, 5, 0, 0, 0, 0];
     let good = [
         raw::call("ValidateEntry", 1, &tap),
-        raw::call("@AdHoc", 1, &raw::one_text("SELECT COUNT(*) FROM stations WHERE station_id > 3")),
-        raw::call("@SystemCatalog", 1, &raw::one_text("TABLES")),
-        raw::call("@Statistics", 1, &raw::one_text("TOPO")),
+        raw::call("@AdHoc", 1, &raw::string_parameter("SELECT COUNT(*) FROM stations WHERE station_id > 3")),
+        raw::call("@SystemCatalog", 1, &raw::string_parameter("TABLES")),
+        raw::call("@Statistics", 1, &raw::string_parameter("TOPO")),
         raw::call("CARDS.insert", 1, &[0, 1, 5, 0, 0, 0, 9]),
     ];
     under_attack(|server| {
@@ -151,8 +151,8 @@ fn nearly_good_calls() {
             for _ in 0..10 {
                 let mut body = good[n % good.len()].clone();
                 for _ in 0..random.random_range(1..4) {
-                    let place = random.random_range(0..body.len());
-                    body[place] = random.random();
+                    let index = random.random_range(0..body.len());
+                    body[index] = random.random();
                 }
                 if random.random_bool(0.2) {
                     body.truncate(random.random_range(1..body.len()));
@@ -160,7 +160,7 @@ fn nearly_good_calls() {
                 let _ = socket.write_all(&raw::framed(&body));
             }
             let _ = socket.shutdown(std::net::Shutdown::Write);
-            assert!(raw::is_closed_by_server(&mut socket), "it hangs up when we do");
+            assert!(raw::is_closed_by_server(&mut socket), "the server closes the connection after EOF");
         }
     });
 }

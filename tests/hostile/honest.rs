@@ -1,6 +1,5 @@
-//! An ordinary caller: taps, one after the other, on a thread of its own, and every answer has to be right.
-//! It fails when an answer takes longer than [`wait::PATIENCE`]: a server under attack may be slower, but not
-//! stuck.
+//! A well-behaved client that sends taps sequentially on its own thread and verifies every response. It fails
+//! if a response takes longer than `wait::TIMEOUT`: a server under attack may slow down, but must not hang.
 
 use crate::support::{Server, line, wait};
 use std::{
@@ -14,19 +13,19 @@ use tollgate_schema::value::Value;
 
 const BALANCE_CENTS: i32 = 1_000_000_000;
 
-pub(super) struct Honest {
-    answered: Arc<AtomicUsize>,
+pub(super) struct HonestClient {
+    completed: Arc<AtomicUsize>,
     stop: Arc<AtomicBool>,
     caller: JoinHandle<()>,
 }
 
-impl Honest {
-    pub(super) fn start(server: &Server) -> Honest {
-        let (answered, stop) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
+impl HonestClient {
+    pub(super) fn start(server: &Server) -> HonestClient {
+        let (completed, stop) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
         let mut connection = server.connect();
         line::new_card(&mut connection, 1, BALANCE_CENTS);
         let caller = {
-            let (answered, stop) = (answered.clone(), stop.clone());
+            let (completed, stop) = (completed.clone(), stop.clone());
             std::thread::spawn(move || {
                 let mut at_ms = line::MORNING_MS;
                 while !stop.load(Ordering::Relaxed) {
@@ -36,27 +35,27 @@ impl Honest {
                     let start = wait::now();
                     let accepted = line::succeed(&mut connection, "ValidateEntry", &tap);
                     assert_eq!(accepted, Some(Value::TinyInt(1)));
-                    assert!(start.elapsed() < wait::PATIENCE, "an answer took {:?}", start.elapsed());
-                    answered.fetch_add(1, Ordering::Relaxed);
+                    assert!(start.elapsed() < wait::TIMEOUT, "a response took {:?}", start.elapsed());
+                    completed.fetch_add(1, Ordering::Relaxed);
                 }
             })
         };
-        Honest { answered, stop, caller }
+        HonestClient { completed, stop, caller }
     }
 
-    /// Waits until that many more calls are answered.
-    pub(super) fn wait_for_answers(&self, more: usize) {
-        let enough = self.answered.load(Ordering::Relaxed) + more;
+    /// Waits for `count` more responses.
+    pub(super) fn wait_for_responses(&self, count: usize) {
+        let target = self.completed.load(Ordering::Relaxed) + count;
         let reached = wait::until(|| {
-            assert!(!self.caller.is_finished(), "the ordinary caller failed");
-            (self.answered.load(Ordering::Relaxed) >= enough).then_some(())
+            assert!(!self.caller.is_finished(), "the honest client failed");
+            (self.completed.load(Ordering::Relaxed) >= target).then_some(())
         });
-        assert!(reached.is_some(), "the ordinary caller gets answers");
+        assert!(reached.is_some(), "the honest client made no progress");
     }
 
     pub(super) fn finish(self) -> usize {
         self.stop.store(true, Ordering::Relaxed);
-        self.caller.join().expect("the ordinary caller got right answers");
-        self.answered.load(Ordering::Relaxed)
+        self.caller.join().expect("the honest client failed");
+        self.completed.load(Ordering::Relaxed)
     }
 }

@@ -1,4 +1,4 @@
-//! The Kafka port: requests that are none, batches that lie, clients that do not log in.
+//! Attacks on the Kafka port: malformed requests, invalid record batches and failed authentication.
 
 use super::under_attack;
 use crate::support::{
@@ -28,28 +28,30 @@ fn versions() -> Request {
     Request::ApiVersions(ApiVersionsRequest::default())
 }
 
-/// An honest client of the same port is served.
-pub(super) fn is_served(server: &Server) {
+/// Asserts that the Kafka port still serves a well-behaved client.
+pub(super) fn assert_serving(server: &Server) {
     let mut client = KafkaClient::connect(server);
-    let Response::ApiVersions(answer) = client.ask(3, &versions()) else { panic!("another answer") };
-    assert_eq!(answer.error, ErrorCode::None);
+    let Response::ApiVersions(response) = client.request(3, &versions()) else {
+        panic!("unexpected response type")
+    };
+    assert_eq!(response.error, ErrorCode::None);
     recharge(&mut client, 1, 1);
 }
 
-fn closes(server: &Server, bytes: &[u8], what: &str) {
+fn assert_closes(server: &Server, bytes: &[u8], case: &str) {
     let mut client = KafkaClient::connect(server);
-    // It may hang up before it has read all.
+    // The server may disconnect before it has read everything.
     let _ = client.socket.write_all(bytes);
-    assert!(client.is_closed_by_server(), "{what}");
+    assert!(client.is_closed_by_server(), "{case}");
 }
 
 #[test]
-fn kafka_lengths_that_no_request_has() {
+fn invalid_request_lengths_close_connection() {
     under_attack(|server| {
         for length in [0, -1, i32::MIN, i32::MAX, FRAME_BYTES_MAX + 1] {
-            closes(server, &length.to_be_bytes(), &format!("length {length}"));
+            assert_closes(server, &length.to_be_bytes(), &format!("length {length}"));
         }
-        // Claimed, and not sent.
+        // Declare large requests without sending them.
         let before = super::resident_bytes(server);
         let callers: Vec<KafkaClient> = (0..100)
             .map(|_| {
@@ -59,16 +61,16 @@ fn kafka_lengths_that_no_request_has() {
                 client
             })
             .collect();
-        is_served(server);
+        assert_serving(server);
         let grown = super::resident_bytes(server).saturating_sub(before);
-        assert!(grown < 300 << 20, "{} MiB for what was only claimed", grown >> 20);
+        assert!(grown < 300 << 20, "{} MiB allocated for data that was never sent", grown >> 20);
         drop(callers);
-        is_served(server);
+        assert_serving(server);
     });
 }
 
 #[test]
-fn kafka_requests_that_are_half_there() {
+fn partial_requests_do_not_block_other_clients() {
     under_attack(|server| {
         let whole = kafka_client::frame(3, &versions());
         let mut silent = Vec::new();
@@ -82,17 +84,17 @@ fn kafka_requests_that_are_half_there() {
                 silent.push((client, length));
             }
         }
-        is_served(server);
-        // Who took long is answered as soon as the rest is there.
+        assert_serving(server);
+        // A slow client gets its response as soon as the rest of the request arrives.
         for (mut client, length) in silent {
             client.socket.write_all(&whole[length..]).unwrap();
-            client.answer(ApiKey::ApiVersions, 3).unwrap();
+            client.receive(ApiKey::ApiVersions, 3).unwrap();
         }
     });
 }
 
 #[test]
-fn kafka_requests_that_cannot_be_read() {
+fn malformed_requests_close_connection() {
     under_attack(|server| {
         let metadata = kafka_client::frame(9, &Request::Metadata(MetadataRequest::default()));
         let mut unknown_api = metadata.clone();
@@ -107,13 +109,13 @@ fn kafka_requests_that_cannot_be_read() {
         let mut garbled_whole = garbled.clone();
         let length = garbled.len() as i32 - 4;
         garbled_whole[..4].copy_from_slice(&length.to_be_bytes());
-        closes(server, &unknown_api, "an unknown API");
-        closes(server, &negative_api, "a negative API");
-        closes(server, &unknown_version, "an unknown version");
-        closes(server, &long_client, "a client id longer than its frame");
-        closes(server, &garbled_whole, "a body that is none");
-        closes(server, b"GET / HTTP/1.1\r\nHost: x\r\n\r\n", "another protocol");
-        // Whoever asks for versions in a version that is not known is told in the oldest form.
+        assert_closes(server, &unknown_api, "an unknown API");
+        assert_closes(server, &negative_api, "a negative API");
+        assert_closes(server, &unknown_version, "an unknown version");
+        assert_closes(server, &long_client, "a client id longer than its frame");
+        assert_closes(server, &garbled_whole, "a malformed body");
+        assert_closes(server, b"GET / HTTP/1.1\r\nHost: x\r\n\r\n", "another protocol");
+        // An ApiVersions request with an unknown version gets a version 0 response.
         let mut client = KafkaClient::connect(server);
         let mut newer = kafka_client::frame(3, &versions());
         newer[6..8].copy_from_slice(&77i16.to_be_bytes());
@@ -121,11 +123,11 @@ fn kafka_requests_that_cannot_be_read() {
         let frame = client.frame().unwrap();
         assert_eq!(frame[..6], [0, 0, 0, 7, 0, 35], "the correlation id, then the error");
         let mut reader = Reader::new(frame.slice(4..), 0, false);
-        let told = Response::read(ApiKey::ApiVersions, &mut reader).unwrap();
-        let Response::ApiVersions(told) = told else { panic!("another answer") };
-        assert_eq!(told.api_keys.len(), ApiKey::ALL.len());
-        client.ask(3, &versions());
-        is_served(server);
+        let reply = Response::read(ApiKey::ApiVersions, &mut reader).unwrap();
+        let Response::ApiVersions(reply) = reply else { panic!("unexpected response type") };
+        assert_eq!(reply.api_keys.len(), ApiKey::ALL.len());
+        client.request(3, &versions());
+        assert_serving(server);
     });
 }
 
@@ -145,20 +147,20 @@ fn kafka_random_bytes() {
             if n % 3 > 0 {
                 bytes = good[n % good.len()].clone();
                 for _ in 0..random.random_range(1..4) {
-                    let place = random.random_range(4..bytes.len());
-                    bytes[place] = random.random();
+                    let index = random.random_range(4..bytes.len());
+                    bytes[index] = random.random();
                 }
             }
             let _ = client.socket.write_all(&bytes);
             let _ = client.socket.shutdown(Shutdown::Write);
-            assert!(client.is_closed_by_server(), "it hangs up when we do");
+            assert!(client.is_closed_by_server(), "the server closes the connection after EOF");
         }
-        is_served(server);
+        assert_serving(server);
     });
 }
 
-/// With its checksum made right again: what is wrong lies behind it.
-fn sealed(batch: &[u8], change: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+/// Modifies a batch and recomputes its checksum, so that validation continues past the checksum.
+fn modify_batch(batch: &[u8], change: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     let mut batch = batch.to_vec();
     change(&mut batch);
     let crc = crc32c::crc32c(&batch[21..]);
@@ -166,8 +168,8 @@ fn sealed(batch: &[u8], change: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     batch
 }
 
-/// Batches that must not be taken, each with the error it gets.
-fn lies(values: &[String]) -> Vec<(&'static str, Vec<u8>, ErrorCode)> {
+/// Returns invalid batches, each with a description and the expected error.
+fn invalid_batches(values: &[String]) -> Vec<(&'static str, Vec<u8>, ErrorCode)> {
     let good = batch(values, Compression::None, None);
     let numbered = |base_sequence| {
         let producer = Producer { id: 5, epoch: 0, base_sequence };
@@ -176,39 +178,43 @@ fn lies(values: &[String]) -> Vec<(&'static str, Vec<u8>, ErrorCode)> {
     let mut wrong_crc = good.clone();
     *wrong_crc.last_mut().unwrap() ^= 1;
     let count = |count: i32| {
-        sealed(&good, |batch| {
+        modify_batch(&good, |batch| {
             batch[23..27].copy_from_slice(&(count - 1).to_be_bytes());
             batch[57..61].copy_from_slice(&count.to_be_bytes());
         })
     };
-    let attribute = |bits: u8| sealed(&good, |batch| batch[22] |= bits);
+    let attribute = |bits: u8| modify_batch(&good, |batch| batch[22] |= bits);
     let bomb = |compression| batch(&["0".repeat(100 << 20)], compression, None);
     let invalid = ErrorCode::InvalidRecord;
     vec![
         ("a wrong checksum", wrong_crc, ErrorCode::CorruptMessage),
-        ("a bomb of gzip", bomb(Compression::Gzip), ErrorCode::MessageTooLarge),
-        ("a bomb of zstd", bomb(Compression::Zstd), ErrorCode::MessageTooLarge),
-        ("a bomb of lz4", bomb(Compression::Lz4), ErrorCode::MessageTooLarge),
+        ("a gzip bomb", bomb(Compression::Gzip), ErrorCode::MessageTooLarge),
+        ("a zstd bomb", bomb(Compression::Zstd), ErrorCode::MessageTooLarge),
+        ("an lz4 bomb", bomb(Compression::Lz4), ErrorCode::MessageTooLarge),
         (
-            "more than a batch may be",
+            "an oversized batch",
             batch(&["0".repeat(2 << 20)], Compression::None, None),
             ErrorCode::MessageTooLarge,
         ),
-        ("more records than there are", count(i32::MAX), invalid),
-        ("one record more than there are", count(values.len() as i32 + 1), invalid),
-        ("one record less than there are", count(values.len() as i32 - 1), invalid),
-        ("no record", count(0), invalid),
-        ("less than no record", count(-1), invalid),
-        ("a record of a transaction", attribute(1 << 4), invalid),
+        ("a huge record count", count(i32::MAX), invalid),
+        ("a record count one too high", count(values.len() as i32 + 1), invalid),
+        ("a record count one too low", count(values.len() as i32 - 1), invalid),
+        ("a record count of zero", count(0), invalid),
+        ("a negative record count", count(-1), invalid),
+        ("a transactional batch", attribute(1 << 4), invalid),
         ("a control record", attribute(1 << 5), invalid),
         ("an unknown compression", attribute(7), ErrorCode::UnsupportedCompressionType),
-        ("no gzip", attribute(1), invalid),
-        ("a producer that does not number", numbered(-1), invalid),
-        ("a negative epoch", sealed(&numbered(0), |batch| batch[51..53].fill(0xff)), invalid),
-        ("another format", sealed(&good, |batch| batch[16] = 1), ErrorCode::UnsupportedForMessageFormat),
-        ("half a batch", good[..good.len() - 3].to_vec(), invalid),
+        ("invalid gzip data", attribute(1), invalid),
+        ("a producer without a sequence number", numbered(-1), invalid),
+        ("a negative epoch", modify_batch(&numbered(0), |batch| batch[51..53].fill(0xff)), invalid),
+        (
+            "an old message format",
+            modify_batch(&good, |batch| batch[16] = 1),
+            ErrorCode::UnsupportedForMessageFormat,
+        ),
+        ("a truncated batch", good[..good.len() - 3].to_vec(), invalid),
         ("two batches", good.repeat(2), invalid),
-        ("nothing", Vec::new(), invalid),
+        ("empty input", Vec::new(), invalid),
     ]
 }
 
@@ -218,26 +224,26 @@ pub(super) fn balance(server: &Server, card: i32) -> Option<Value> {
 }
 
 #[test]
-fn kafka_batches_that_lie() {
+fn invalid_batches_are_rejected() {
     under_attack(|server| {
         line::new_card(&mut server.connect(), 2, 1000);
         let values = ["2,100,1".to_string(), "2,10,1".to_string(), "2,1,1".to_string()];
         let mut client = KafkaClient::connect(server);
         let before = super::resident_bytes(server);
-        for (what, batch, error) in lies(&values) {
-            let answer = client.produce("RECHARGE", 0, batch.into());
-            assert_eq!((answer.error, answer.base_offset), (error, -1), "{what}: {answer:?}");
-            assert_eq!(balance(server, 2), Some(Value::Integer(1000)), "{what}: nothing is done");
-            // The connection is as good as before.
+        for (case, batch, error) in invalid_batches(&values) {
+            let response = client.produce("RECHARGE", 0, batch.into());
+            assert_eq!((response.error, response.base_offset), (error, -1), "{case}: {response:?}");
+            assert_eq!(balance(server, 2), Some(Value::Integer(1000)), "{case}: no record is applied");
+            // The connection is still usable.
             recharge(&mut client, 1, 1);
         }
         for (topic, part) in [("RECHARGE", -1), ("RECHARGE", 1_000_000), ("nothing", 0), ("", 0)] {
             let batch = batch(&values, Compression::None, None);
-            let answer = client.produce(topic, part, batch.into());
-            assert_eq!(answer.error, ErrorCode::UnknownTopicOrPartition, "{topic:?} {part}");
+            let response = client.produce(topic, part, batch.into());
+            assert_eq!(response.error, ErrorCode::UnknownTopicOrPartition, "{topic:?} {part}");
         }
         let grown = super::resident_bytes(server).saturating_sub(before);
-        assert!(grown < 300 << 20, "{} MiB for batches that were refused", grown >> 20);
+        assert!(grown < 300 << 20, "{} MiB allocated for rejected batches", grown >> 20);
         assert_eq!(balance(server, 2), Some(Value::Integer(1000)));
         let good = batch(&values, Compression::Gzip, None);
         assert_eq!(client.produce("RECHARGE", 1, good.into()).error, ErrorCode::None);
@@ -245,9 +251,9 @@ fn kafka_batches_that_lie() {
     });
 }
 
-/// Nobody looks into the records of a plain log but its consumers, who could not read what is wrong.
+/// The server does not process the records of a plain topic, but invalid batches would break its consumers.
 #[test]
-fn kafka_batches_that_lie_to_a_plain_log() {
+fn invalid_batches_are_rejected_by_plain_topic() {
     under_attack(|server| {
         let mut client = KafkaClient::connect(server);
         let topic = CreatableTopic {
@@ -257,34 +263,34 @@ fn kafka_batches_that_lie_to_a_plain_log() {
             ..CreatableTopic::default()
         };
         let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
-        client.ask(5, &Request::CreateTopics(request));
+        client.request(5, &Request::CreateTopics(request));
         let values = ["a".to_string(), "b".to_string(), "c".to_string()];
         let good = batch(&values, Compression::Zstd, None);
-        for (number, (what, lie, error)) in lies(&values).into_iter().enumerate() {
-            let answer = client.produce("plain", 0, lie.into());
-            assert_eq!((answer.error, answer.base_offset), (error, -1), "{what}: {answer:?}");
-            let answer = client.produce("plain", 0, good.clone().into());
+        for (number, (case, invalid, error)) in invalid_batches(&values).into_iter().enumerate() {
+            let response = client.produce("plain", 0, invalid.into());
+            assert_eq!((response.error, response.base_offset), (error, -1), "{case}: {response:?}");
+            let response = client.produce("plain", 0, good.clone().into());
             let end = (number * values.len()) as i64;
-            assert_eq!((answer.error, answer.base_offset), (ErrorCode::None, end), "after {what}");
+            assert_eq!((response.error, response.base_offset), (ErrorCode::None, end), "after {case}");
         }
     });
 }
 
-/// Nobody is locked out here: the tests of security see to that.
-fn with_logins() -> Server {
-    let more = "[[users]]\nname = 'clerk'\npassword = 'pencil and paper'\nroles = ['admin']\n\
+/// Starts a server with authentication but effectively no lockout, which the security tests cover.
+fn start_with_authentication() -> Server {
+    let sections = "[[users]]\nname = 'clerk'\npassword = 'pencil and paper'\nroles = ['admin']\n\
         [kafka]\nsasl = ['PLAIN']\nplain_without_tls = true\n[security]\nlogin_attempts = 100000\n";
     let credentials = tollgate_client::Credentials {
         user: "clerk".into(),
         password: "pencil and paper".into(),
         ..Default::default()
     };
-    Server::with(&Settings { more, credentials, ..Settings::default() })
+    Server::with(&Settings { sections, credentials, ..Settings::default() })
 }
 
 #[test]
-fn kafka_requests_before_a_login() {
-    let server = with_logins();
+fn requests_before_authentication_close_connection() {
+    let server = start_with_authentication();
     line::load(&server);
     line::new_card(&mut server.connect(), 1, 0);
     let frames = [
@@ -292,39 +298,40 @@ fn kafka_requests_before_a_login() {
         kafka_client::frame(PRODUCE_VERSION, &produce_request(&[("RECHARGE", 0, vec![0; 80].into())])),
     ];
     for frame in frames {
-        closes(&server, &frame, "a request before the login");
+        assert_closes(&server, &frame, "a request before the login");
     }
-    closes(&server, &((64 << 10) + 1i32).to_be_bytes(), "a long frame before the login");
+    assert_closes(&server, &((64 << 10) + 1i32).to_be_bytes(), "a long frame before the login");
     let handshake = Request::SaslHandshake(SaslHandshakeRequest { mechanism: "PLAIN".to_string() });
     let log_in = |client: &mut KafkaClient, token: &'static [u8]| {
         let request = SaslAuthenticateRequest { auth_bytes: Secret(token.into()) };
-        let Response::SaslAuthenticate(answer) = client.ask(2, &Request::SaslAuthenticate(request)) else {
-            panic!("another answer")
+        let Response::SaslAuthenticate(response) = client.request(2, &Request::SaslAuthenticate(request))
+        else {
+            panic!("unexpected response type")
         };
-        answer.error
+        response.error
     };
     for token in [&b"\0clerk\0wrong"[..], b"", b"\0\0", b"\0clerk\0pencil and paper\0", &[0xff; 5000]] {
         let mut client = KafkaClient::connect(&server);
-        client.ask(1, &handshake);
+        client.request(1, &handshake);
         assert_eq!(log_in(&mut client, token), ErrorCode::SaslAuthenticationFailed);
-        assert!(client.is_closed_by_server(), "one try");
+        assert!(client.is_closed_by_server(), "a connection gets only one attempt");
     }
     let mut client = KafkaClient::connect(&server);
-    client.ask(3, &versions());
-    client.ask(1, &handshake);
+    client.request(3, &versions());
+    client.request(1, &handshake);
     assert_eq!(log_in(&mut client, b"\0clerk\0pencil and paper"), ErrorCode::None);
     recharge(&mut client, 1, 7);
     assert_eq!(balance(&server, 1), Some(Value::Integer(7)));
 }
 
-/// How long a refusal holds up its connection, and the next login from its address.
-const REFUSED_FOR: Duration = Duration::from_millis(200);
+/// The time by which a failed login delays the disconnect and the next login from the same address.
+const REJECTION_DELAY: Duration = Duration::from_millis(200);
 
-/// A client that has chosen a mechanism.
+/// Returns a client that has completed the SASL handshake.
 fn before_login(server: &Server) -> KafkaClient {
     let mut client = KafkaClient::connect(server);
     let handshake = SaslHandshakeRequest { mechanism: "PLAIN".to_string() };
-    client.ask(1, &Request::SaslHandshake(handshake));
+    client.request(1, &Request::SaslHandshake(handshake));
     client
 }
 
@@ -337,40 +344,40 @@ const WRONG: &[u8] = b"\0clerk\0wrong";
 const RIGHT: &[u8] = b"\0clerk\0pencil and paper";
 
 #[test]
-fn kafka_refusals_are_told_before_the_connection_ends() {
-    let server = with_logins();
-    let told_at_once = wait::until(|| {
+fn login_failure_is_reported_before_delayed_disconnect() {
+    let server = start_with_authentication();
+    let fast_rejection = wait::until(|| {
         let mut client = before_login(&server);
         let sent = wait::now();
-        // What comes behind it is not looked at, not even if it is right.
+        // A pipelined second attempt is ignored, even with the correct password.
         client.socket.write_all(&[login(WRONG), login(RIGHT)].concat()).unwrap();
-        let Response::SaslAuthenticate(told) = client.answer(ApiKey::SaslAuthenticate, 2).unwrap() else {
-            panic!("another answer")
+        let Response::SaslAuthenticate(reply) = client.receive(ApiKey::SaslAuthenticate, 2).unwrap() else {
+            panic!("unexpected response type")
         };
-        let told_after = sent.elapsed();
-        assert_eq!(told.error, ErrorCode::SaslAuthenticationFailed);
-        assert!(told.error_message.is_some_and(|text| text.contains("password")));
-        assert!(client.frame().is_err(), "nothing comes after it");
-        assert!(sent.elapsed() >= REFUSED_FOR, "hung up after {:?}", sent.elapsed());
-        // On a machine that is busy it may come late for once.
-        (told_after < REFUSED_FOR).then_some(())
+        let reply_delay = sent.elapsed();
+        assert_eq!(reply.error, ErrorCode::SaslAuthenticationFailed);
+        assert!(reply.error_message.is_some_and(|text| text.contains("password")));
+        assert!(client.frame().is_err(), "no further response is sent");
+        assert!(sent.elapsed() >= REJECTION_DELAY, "disconnected after {:?}", sent.elapsed());
+        // Retry if a busy machine delayed the response.
+        (reply_delay < REJECTION_DELAY).then_some(())
     });
-    assert!(told_at_once.is_some(), "the refusal waits for something");
+    assert!(fast_rejection.is_some(), "the rejection was always delayed");
 }
 
 #[test]
-fn kafka_guessing_on_many_connections() {
+fn password_guessing_is_throttled_across_connections() {
     const GUESSES: usize = 40;
-    let _turn = super::Turn::take();
-    let server = with_logins();
-    // One after another, each on a connection that is there already.
+    let _permit = super::Permit::acquire();
+    let server = start_with_authentication();
+    // Guess sequentially, on connections that were opened in advance.
     let mut clients: Vec<KafkaClient> = (0..5).map(|_| before_login(&server)).collect();
-    let begun = wait::now();
+    let start = wait::now();
     for client in &mut clients {
         client.socket.write_all(&login(WRONG)).unwrap();
-        client.answer(ApiKey::SaslAuthenticate, 2).unwrap();
+        client.receive(ApiKey::SaslAuthenticate, 2).unwrap();
     }
-    assert!(begun.elapsed() >= REFUSED_FOR * 4, "five guesses took {:?}", begun.elapsed());
+    assert!(start.elapsed() >= REJECTION_DELAY * 4, "five guesses took {:?}", start.elapsed());
     // A valid login from the same address does not queue behind all guesses. A busy machine can delay any
     // attempt, so one fast attempt is enough.
     let fast_login = wait::until(|| {
@@ -378,12 +385,12 @@ fn kafka_guessing_on_many_connections() {
         guessing.iter_mut().for_each(|client| client.socket.write_all(&login(WRONG)).unwrap());
         let mut client = before_login(&server);
         client.socket.write_all(&login(RIGHT)).unwrap();
-        let begun = wait::now();
-        let Response::SaslAuthenticate(told) = client.answer(ApiKey::SaslAuthenticate, 2).unwrap() else {
-            panic!("another answer")
+        let start = wait::now();
+        let Response::SaslAuthenticate(reply) = client.receive(ApiKey::SaslAuthenticate, 2).unwrap() else {
+            panic!("unexpected response type")
         };
-        assert_eq!(told.error, ErrorCode::None);
-        (begun.elapsed() < REFUSED_FOR * (GUESSES as u32 / 2)).then_some(())
+        assert_eq!(reply.error, ErrorCode::None);
+        (start.elapsed() < REJECTION_DELAY * (GUESSES as u32 / 2)).then_some(())
     });
     assert!(fast_login.is_some(), "valid logins wait for all guesses");
 }

@@ -1,64 +1,64 @@
-//! Callers that mean harm, or are broken: none of them may hurt anyone else. While each of them does its
-//! worst, an ordinary caller keeps tapping ([`honest`]); afterwards the server is well. [`raw`] speaks the
-//! protocol, or not.
+//! Checks that malicious or broken clients cannot affect other clients. During each attack, a well-behaved
+//! client keeps sending taps, and the server must be healthy afterward.
 
 mod connections;
 mod frames;
 mod honest;
 mod kafka;
-mod kafka_crowds;
+mod kafka_overload;
 mod raw;
 mod request_memory;
 
 use crate::support::{Server, Settings, http};
-use honest::Honest;
+use honest::HonestClient;
 use parking_lot::{Condvar, Mutex};
 
-/// A flood takes what processors it can get, and some tests here look at the clock. So only two of them run
-/// at a time, however many tests do.
-struct Turn;
+/// A permit that limits the attacks to two at a time. Floods use all available CPUs, and some of these tests
+/// measure time.
+struct Permit;
 
-static TURNS_LEFT: Mutex<usize> = Mutex::new(2);
-static TURN_IS_OVER: Condvar = Condvar::new();
+static FREE_PERMITS: Mutex<usize> = Mutex::new(2);
+static PERMIT_RELEASED: Condvar = Condvar::new();
 
-impl Turn {
-    fn take() -> Turn {
-        let mut left = TURNS_LEFT.lock();
-        TURN_IS_OVER.wait_while(&mut left, |left| *left == 0);
+impl Permit {
+    fn acquire() -> Permit {
+        let mut left = FREE_PERMITS.lock();
+        PERMIT_RELEASED.wait_while(&mut left, |left| *left == 0);
         *left -= 1;
-        Turn
+        Permit
     }
 }
 
-impl Drop for Turn {
+impl Drop for Permit {
     fn drop(&mut self) {
-        *TURNS_LEFT.lock() += 1;
-        TURN_IS_OVER.notify_one();
+        *FREE_PERMITS.lock() += 1;
+        PERMIT_RELEASED.notify_one();
     }
 }
 
-/// A server, and an ordinary caller that is at work during `attack`.
+/// Runs `attack` against a new server while a well-behaved client sends taps.
 fn under_attack(attack: impl FnOnce(&Server)) {
     under_attack_with("", attack);
 }
 
 /// Like [`under_attack`], with more sections in the configuration.
 fn under_attack_with(sections: &str, attack: impl FnOnce(&Server)) {
-    let _turn = Turn::take();
-    let server = Server::with(&Settings { made: sections.to_string(), ..Settings::default() });
+    let _permit = Permit::acquire();
+    let server = Server::with(&Settings { dynamic_sections: sections.to_string(), ..Settings::default() });
     crate::support::line::load(&server);
-    let honest = Honest::start(&server);
+    let honest = HonestClient::start(&server);
     attack(&server);
-    // Answers that were asked for after the attack began to bite, not before it.
-    honest.wait_for_answers(50);
-    let answered = honest.finish();
-    assert!(answered > 0, "the ordinary caller got answers");
+    // Require responses to calls that were sent after the attack took effect.
+    honest.wait_for_responses(50);
+    let completed = honest.finish();
+    assert!(completed > 0, "the honest client received no responses");
     assert_eq!(http::get(server.http, "/api/v1/health").unwrap().status, 200);
 }
 
-/// Resident memory of the server, in bytes.
+/// Returns the server's resident memory in bytes.
 fn resident_bytes(server: &Server) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{}/status", server.process_id())).unwrap();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("Linux says so");
+    let line =
+        status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("the status has a VmRSS line");
     line.trim().trim_end_matches(" kB").parse::<u64>().expect("a number of KiB") * 1024
 }

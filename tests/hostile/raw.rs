@@ -1,5 +1,5 @@
-//! A socket and bytes: the protocol as research found it, written down here once more so that a fault in the
-//! product's own codec isn't hidden by using it on both sides.
+//! A minimal implementation of the VoltDB wire protocol. It is independent of the server's codec, so that a
+//! codec bug cannot cancel itself out.
 
 use crate::support::{Server, wait};
 use std::{
@@ -9,25 +9,25 @@ use std::{
 
 pub(super) fn connect(server: &Server) -> TcpStream {
     let socket = TcpStream::connect(server.volt).expect("the server listens");
-    socket.set_read_timeout(Some(wait::PATIENCE)).expect("a time that isn't zero");
-    socket.set_nodelay(true).expect("a socket of TCP");
+    socket.set_read_timeout(Some(wait::TIMEOUT)).expect("the timeout is nonzero");
+    socket.set_nodelay(true).expect("cannot set TCP_NODELAY");
     socket
 }
 
-/// A connection that is logged in.
+/// Connects and logs in.
 pub(super) fn log_in(server: &Server) -> TcpStream {
     let mut socket = connect(server);
-    socket.write_all(&framed(&login())).expect("the server reads");
-    let reply = read_frame(&mut socket).expect("a reply to a login").expect("the server does not hang up");
-    assert_eq!(reply[..2], [0, 0], "logged in");
+    socket.write_all(&framed(&login())).expect("cannot send the request");
+    let reply = read_frame(&mut socket).expect("a reply to a login").expect("the connection stays open");
+    assert_eq!(reply[..2], [0, 0], "the login succeeds");
     socket
 }
 
-/// Version 1, SHA-256 of no password, service `database`, no user.
+/// Encodes a version 1 login to the service `database`, with no user and the SHA-256 of an empty password.
 pub(super) fn login() -> Vec<u8> {
     let mut body = vec![1, 1];
-    text(&mut body, "database");
-    text(&mut body, "");
+    put_string(&mut body, "database");
+    put_string(&mut body, "");
     body.extend([
         0xe3, 0xb0, 0xc4, 0x42, 0x98, 0xfc, 0x1c, 0x14, 0x9a, 0xfb, 0xf4, 0xc8, 0x99, 0x6f, 0xb9, 0x24, 0x27,
         0xae, 0x41, 0xe4, 0x64, 0x9b, 0x93, 0x4c, 0xa4, 0x95, 0x99, 0x1b, 0x78, 0x52, 0xb8, 0x55,
@@ -35,33 +35,33 @@ pub(super) fn login() -> Vec<u8> {
     body
 }
 
-/// A call with its parameters as bytes: their count, and each with its type in front.
+/// Encodes a call. `parameters` holds the parameter count, followed by each value prefixed with its type.
 pub(super) fn call(name: &str, handle: i64, parameters: &[u8]) -> Vec<u8> {
     let mut body = vec![0];
-    text(&mut body, name);
+    put_string(&mut body, name);
     body.extend(handle.to_be_bytes());
     body.extend(parameters);
     body
 }
 
-/// One parameter: a STRING.
-pub(super) fn one_text(value: &str) -> Vec<u8> {
+/// Encodes a parameter list that consists of one STRING.
+pub(super) fn string_parameter(value: &str) -> Vec<u8> {
     let mut parameters = vec![0, 1, 9];
-    text(&mut parameters, value);
+    put_string(&mut parameters, value);
     parameters
 }
 
-fn text(out: &mut Vec<u8>, text: &str) {
-    out.extend(i32::try_from(text.len()).expect("a short text").to_be_bytes());
+fn put_string(out: &mut Vec<u8>, text: &str) {
+    out.extend(i32::try_from(text.len()).expect("the length fits in an i32").to_be_bytes());
     out.extend(text.as_bytes());
 }
 
 pub(super) fn framed(body: &[u8]) -> Vec<u8> {
-    let length = i32::try_from(body.len()).expect("a short body");
+    let length = i32::try_from(body.len()).expect("the length fits in an i32");
     [&length.to_be_bytes(), body].concat()
 }
 
-/// The next frame; `None` when the server has closed the connection.
+/// Reads the next frame, or returns `None` if the server has closed the connection.
 pub(super) fn read_frame(socket: &mut TcpStream) -> io::Result<Option<Vec<u8>>> {
     let mut length = [0; 4];
     match socket.read_exact(&mut length) {
@@ -82,7 +82,7 @@ fn closed(error: &io::Error) -> bool {
     )
 }
 
-/// Handle, status and text of a response that has no tables.
+/// Decodes the handle, status and status text of a response.
 pub(super) fn response(body: &[u8]) -> (i64, i8, String) {
     let handle = i64::from_be_bytes(body[1..9].try_into().expect("eight bytes"));
     let (fields, status) = (body[9], body[10] as i8);
@@ -94,7 +94,7 @@ pub(super) fn response(body: &[u8]) -> (i64, i8, String) {
     (handle, status, String::from_utf8_lossy(&body[15..end]).into_owned())
 }
 
-/// Whether the server closes the connection, whatever it says before that.
+/// Discards incoming frames and returns whether the server closes the connection before the read timeout.
 pub(super) fn is_closed_by_server(socket: &mut TcpStream) -> bool {
     loop {
         match read_frame(socket) {

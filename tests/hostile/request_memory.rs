@@ -31,7 +31,7 @@ const OUT_OF_MEMORY: &str = "request memory";
 const ENDLESS: &str = "SELECT COUNT(*) FROM generate_series(1, 99999) a, generate_series(1, 99999) b";
 
 fn small_node() -> Server {
-    Server::with(&Settings { more: SMALL_NODE, ..Settings::default() })
+    Server::with(&Settings { sections: SMALL_NODE, ..Settings::default() })
 }
 
 fn admin() -> Credentials {
@@ -63,8 +63,8 @@ fn send(server: &Server, path: &str, body: &str, missing: usize) -> TcpStream {
 
 #[test]
 fn unauthenticated_bodies_share_a_small_allowance() {
-    let more = "[[users]]\nname = 'clerk'\npassword = 'pencil and paper'\nroles = ['admin']\n";
-    let server = Server::with(&Settings { more, credentials: admin(), ..Settings::default() });
+    let sections = "[[users]]\nname = 'clerk'\npassword = 'pencil and paper'\nroles = ['admin']\n";
+    let server = Server::with(&Settings { sections, credentials: admin(), ..Settings::default() });
     let padding = " ".repeat(1 << 20);
     let _unfinished: Vec<_> = (0..40).map(|_| send(&server, "/api/v1/session", &padding, 1)).collect();
     wait::until(|| (metric(&server, "tollgate_request_memory_rejections_total") >= 30).then_some(()))
@@ -106,7 +106,7 @@ fn cursors_of_all_connections_share_the_pool() {
     let declare = "DECLARE c CURSOR WITH HOLD FOR SELECT repeat('x', 1000000) FROM generate_series(1, 20)";
     let rejection = (0..10).find_map(|_| {
         clients.push(PostgresClient::connect(server.postgres));
-        Some(clients.last_mut().unwrap().ask(declare)).filter(|reply| reply.starts_with('E'))
+        Some(clients.last_mut().unwrap().query(declare)).filter(|reply| reply.starts_with('E'))
     });
     assert!(clients.len() > 1 && rejection.unwrap().contains(OUT_OF_MEMORY));
     assert_eq!(sql(&server, "DELETE FROM cards").status, 200);
@@ -123,7 +123,9 @@ fn pipelined_volt_calls_cannot_buffer_unlimited_replies() {
         assert_eq!(sql(&server, text).status, 200);
     }
     let mut socket = raw::log_in(&server);
-    socket.write_all(&raw::framed(&raw::call("BLOBS.select", 1, &raw::one_text("a"))).repeat(500)).unwrap();
+    socket
+        .write_all(&raw::framed(&raw::call("BLOBS.select", 1, &raw::string_parameter("a"))).repeat(500))
+        .unwrap();
     wait::until(|| (metric(&server, "tollgate_request_memory_rejections_total") > 300).then_some(()))
         .unwrap();
     for _ in 0..500 {
@@ -153,7 +155,7 @@ fn unfinished_frames_are_charged_on_every_port() {
 fn client_with_topic(server: &Server) -> KafkaClient {
     let mut client = KafkaClient::connect(server);
     let topics = vec![CreatableTopic { name: "plain".into(), num_partitions: 1, ..Default::default() }];
-    client.ask(5, &Request::CreateTopics(CreateTopicsRequest { topics, ..Default::default() }));
+    client.request(5, &Request::CreateTopics(CreateTopicsRequest { topics, ..Default::default() }));
     client
 }
 
@@ -162,7 +164,7 @@ fn a_produce_request_decompresses_to_a_bounded_size() {
     let server = Server::start();
     let bomb = Bytes::from(batch(&vec!["x".repeat(1 << 20); 8], Compression::Zstd, None));
     let request = produce_request(&vec![("plain", 0, bomb); 20]);
-    let Response::Produce(response) = client_with_topic(&server).ask(PRODUCE_VERSION, &request) else {
+    let Response::Produce(response) = client_with_topic(&server).request(PRODUCE_VERSION, &request) else {
         panic!()
     };
     let errors =
@@ -183,13 +185,13 @@ fn repeated_kafka_elements_do_not_multiply_the_response() {
     let partitions = vec![FetchPartition { partition_max_bytes: 1, ..Default::default() }; 100];
     let topics = vec![FetchTopic { topic: "plain".into(), partitions, ..Default::default() }];
     let fetch = Request::Fetch(FetchRequest { max_bytes: 1 << 20, topics, ..Default::default() });
-    let Response::Fetch(response) = client.ask(11, &fetch) else { panic!() };
+    let Response::Fetch(response) = client.request(11, &fetch) else { panic!() };
     let bytes = response.responses[0].partitions.iter().flat_map(|part| &part.records.0).map(Bytes::len);
     assert!((900_000..2 << 20).contains(&bytes.sum::<usize>()));
 
     let topics = Some(vec![MetadataRequestTopic { name: Some("plain".into()), ..Default::default() }; 1000]);
     let metadata = Request::Metadata(MetadataRequest { topics, ..Default::default() });
-    let Response::Metadata(response) = client.ask(9, &metadata) else { panic!() };
+    let Response::Metadata(response) = client.request(9, &metadata) else { panic!() };
     assert_eq!(response.topics.len(), 1);
 }
 
@@ -213,6 +215,6 @@ fn queries_stop_when_their_client_leaves() {
         let mut response = Vec::new();
         socket.read_to_end(&mut response).unwrap();
         let response = String::from_utf8_lossy(&response);
-        assert!(response.contains("has hung up"), "{response}");
+        assert!(response.contains("the client requested it or disconnected"), "{response}");
     }
 }

@@ -1,6 +1,5 @@
-//! Exports of a whole server in this process to a cluster that the library pretends to be: brokers that go
-//! and come back, requests that fail. It knows no transactions and makes no topics on request; a real cluster
-//! is in tests/compat/export.
+//! Kafka export to librdkafka's mock cluster, with broker outages and failing requests. The mock supports
+//! neither transactions nor topic creation; tests/compat/export uses a real cluster.
 
 #![allow(clippy::disallowed_methods, reason = "tests wait with a deadline")]
 
@@ -36,9 +35,9 @@ const DDL: &str = "
         (id INTEGER NOT NULL, n BIGINT NOT NULL, note VARCHAR(1048576 BYTES));
 ";
 const PARTITIONS: u16 = 3;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn tell(tx: &mut Tx<'_>, id: i32, n: i64, note_bytes: i32) -> Result<i64, Abort> {
+fn publish(tx: &mut Tx<'_>, id: i32, n: i64, note_bytes: i32) -> Result<i64, Abort> {
     let stream = tx.tables()[1];
     let note = Value::Varchar("x".repeat(note_bytes.max(0) as usize));
     let now_us = tx.now_us();
@@ -47,14 +46,14 @@ fn tell(tx: &mut Tx<'_>, id: i32, n: i64, note_bytes: i32) -> Result<i64, Abort>
 }
 
 fn registry() -> Arc<Registry> {
-    let procedures = [Procedure::single("Tell", ["id", "n", "note_bytes"], tell)];
+    let procedures = [Procedure::single("Tell", ["id", "n", "note_bytes"], publish)];
     Arc::new(Registry::new().schema("test", DDL, procedures).unwrap())
 }
 
 struct Server {
     node: Node,
     connection: Connection,
-    told: i64,
+    published: i64,
 }
 
 impl Server {
@@ -66,22 +65,22 @@ impl Server {
             directory.join("data")
         );
         let mut config = Config::parse(&text).unwrap();
-        // A real broker refuses a batch behind one that failed. The mock looks at no sequence number outside
-        // transactions, so it gets one request at a time.
+        // A real broker rejects a batch that follows a failed one. The mock ignores sequence numbers outside
+        // transactions, so allow only one request in flight.
         config.export[0].properties.insert("max.in.flight".to_string(), "1".to_string());
         let node = Node::start(config, registry()).unwrap();
         let connection = Connection::open(&node.volt_address.into()).unwrap();
-        Server { node, connection, told: 0 }
+        Server { node, connection, published: 0 }
     }
 
     /// Adds rows to the stream, in all partitions.
-    fn tell(&mut self, rows: i64, note_bytes: i32) {
+    fn publish(&mut self, rows: i64, note_bytes: i32) {
         for _ in 0..rows {
-            let id = Value::Integer((self.told % 97) as i32);
-            let parameters = [id, Value::BigInt(self.told), Value::Integer(note_bytes)];
-            let answer = self.connection.call("Tell", &parameters).unwrap();
-            assert!(answer.is_success(), "{}", answer.status_text);
-            self.told += 1;
+            let id = Value::Integer((self.published % 97) as i32);
+            let parameters = [id, Value::BigInt(self.published), Value::Integer(note_bytes)];
+            let response = self.connection.call("Tell", &parameters).unwrap();
+            assert!(response.is_success(), "{}", response.status_text);
+            self.published += 1;
         }
     }
 
@@ -89,36 +88,42 @@ impl Server {
         self.node.status().exports
     }
 
-    fn wait(&self, what: &str, is_so: impl Fn(&PartitionExportStatus) -> bool) {
+    fn wait(&self, description: &str, condition: impl Fn(&PartitionExportStatus) -> bool) {
         let start = Instant::now();
-        while !self.status().iter().all(&is_so) {
-            assert!(start.elapsed() < PATIENCE, "{what}: {:#?}", self.status());
+        while !self.status().iter().all(&condition) {
+            assert!(start.elapsed() < TIMEOUT, "{description}: {:#?}", self.status());
             std::thread::sleep(Duration::from_millis(5));
         }
     }
 
-    /// Waits until every row has left.
-    fn wait_until_even(&self) {
-        let told = self.told as u64;
+    /// Waits until the target has acknowledged every row.
+    fn wait_until_exported(&self) {
+        let published = self.published as u64;
         let start = Instant::now();
-        while self.status().iter().map(|partition_export| partition_export.acknowledged).sum::<u64>() < told {
-            assert!(start.elapsed() < PATIENCE, "rows stay: {:#?}", self.status());
+        while self.status().iter().map(|partition_export| partition_export.acknowledged).sum::<u64>()
+            < published
+        {
+            assert!(start.elapsed() < TIMEOUT, "rows were not exported: {:#?}", self.status());
             std::thread::sleep(Duration::from_millis(5));
         }
-        self.wait("it lags", |partition_export| partition_export.lag_rows == 0);
+        self.wait("the lag is zero", |partition_export| partition_export.lag_rows == 0);
     }
 }
 
-/// A message as it arrived.
-struct Arrived {
+/// A record read back from the target.
+struct ExportedRecord {
     partition: i32,
     offset: u64,
     key: String,
     value: String,
 }
 
-/// All messages of a topic of so many partitions.
-fn read(cluster: &MockCluster<'_, DefaultProducerContext>, topic: &str, partitions: i32) -> Vec<Arrived> {
+/// Reads all records from all partitions of a topic.
+fn read(
+    cluster: &MockCluster<'_, DefaultProducerContext>,
+    topic: &str,
+    partitions: i32,
+) -> Vec<ExportedRecord> {
     let consumer: BaseConsumer = ClientConfig::new()
         .set("bootstrap.servers", cluster.bootstrap_servers())
         .set("group.id", "reader")
@@ -130,9 +135,9 @@ fn read(cluster: &MockCluster<'_, DefaultProducerContext>, topic: &str, partitio
         assignment.add_partition_offset(topic, partition, Offset::Beginning).unwrap();
     }
     consumer.assign(&assignment).unwrap();
-    let (mut arrived, mut ended) = (Vec::new(), 0);
+    let (mut records, mut ended) = (Vec::new(), 0);
     while ended < partitions {
-        match consumer.poll(Duration::from_secs(20)).expect("something comes") {
+        match consumer.poll(Duration::from_secs(20)).expect("a record or EOF arrives") {
             Err(KafkaError::PartitionEOF(_)) => ended += 1,
             Err(error) => panic!("{error}"),
             Ok(message) => {
@@ -145,7 +150,7 @@ fn read(cluster: &MockCluster<'_, DefaultProducerContext>, topic: &str, partitio
                 assert_eq!(header("tollgate-cluster").len(), 16);
                 let source: i32 = std::str::from_utf8(header("tollgate-partition")).unwrap().parse().unwrap();
                 assert_eq!(source % partitions, message.partition());
-                arrived.push(Arrived {
+                records.push(ExportedRecord {
                     partition: source,
                     offset: u64::from_be_bytes(header("tollgate-offset").try_into().unwrap()),
                     key: String::from_utf8(message.key().unwrap().to_vec()).unwrap(),
@@ -154,18 +159,18 @@ fn read(cluster: &MockCluster<'_, DefaultProducerContext>, topic: &str, partitio
             }
         }
     }
-    arrived
+    records
 }
 
-/// What a consumer has that drops what it has seen: the offsets of each partition, which have no gap but for
-/// rows that are expected to be missing. How many came again.
-fn check(arrived: &[Arrived], rows: u64, missing: u64) -> u64 {
+/// Asserts that the deduplicated records span `rows` offsets, of which exactly `missing` are absent. Returns
+/// the number of duplicates.
+fn check(records: &[ExportedRecord], rows: u64, missing: u64) -> u64 {
     let mut next: BTreeMap<i32, u64> = BTreeMap::new();
-    let (mut repeats, mut gaps) = (0, 0);
-    for message in arrived {
+    let (mut duplicates, mut gaps) = (0, 0);
+    for message in records {
         let next = next.entry(message.partition).or_default();
         if message.offset < *next {
-            repeats += 1;
+            duplicates += 1;
             continue;
         }
         gaps += message.offset - *next;
@@ -174,7 +179,7 @@ fn check(arrived: &[Arrived], rows: u64, missing: u64) -> u64 {
     }
     assert_eq!(gaps, missing);
     assert_eq!(next.values().sum::<u64>(), rows, "every row arrived");
-    repeats
+    duplicates
 }
 
 fn mock(partitions: i32) -> MockCluster<'static, DefaultProducerContext> {
@@ -188,15 +193,15 @@ fn export(cluster: &MockCluster<'_, DefaultProducerContext>) -> String {
 }
 
 #[test]
-fn rows_arrive_in_order_and_go_on_after_a_restart() {
+fn export_preserves_order_and_resumes_after_restart() {
     let (cluster, directory) = (mock(2), tempfile::tempdir().unwrap());
     let mut server = Server::start(directory.path(), &export(&cluster));
-    server.tell(1_000, 3);
-    server.wait_until_even();
+    server.publish(1_000, 3);
+    server.wait_until_exported();
     server.node.stop();
-    let mut server = Server { told: 1_000, ..Server::start(directory.path(), &export(&cluster)) };
-    server.tell(500, 3);
-    server.wait_until_even();
+    let mut server = Server { published: 1_000, ..Server::start(directory.path(), &export(&cluster)) };
+    server.publish(500, 3);
+    server.wait_until_exported();
     let status = server.status();
     assert!(
         status
@@ -208,37 +213,37 @@ fn rows_arrive_in_order_and_go_on_after_a_restart() {
     assert_eq!(
         status.iter().map(|partition_export| partition_export.rows).sum::<u64>(),
         500,
-        "the others had left before"
+        "earlier rows are not exported again"
     );
     server.node.stop();
-    let arrived = read(&cluster, "told", 2);
-    assert_eq!(check(&arrived, 1_500, 0), 0, "nothing went wrong, so nothing came twice");
-    assert_eq!(arrived[0].value.split(',').nth(2), Some("xxx"));
+    let records = read(&cluster, "told", 2);
+    assert_eq!(check(&records, 1_500, 0), 0, "there are no duplicates without failures");
+    assert_eq!(records[0].value.split(',').nth(2), Some("xxx"));
 }
 
 #[test]
-fn a_target_that_is_down_is_waited_for_and_its_rows_are_not_trimmed() {
+fn rows_are_retained_while_target_is_down() {
     let (cluster, directory) = (mock(3), tempfile::tempdir().unwrap());
     let mut server = Server::start(directory.path(), &export(&cluster));
-    server.tell(300, 1);
-    server.wait_until_even();
+    server.publish(300, 1);
+    server.wait_until_exported();
     cluster.broker_down(1).unwrap();
     cluster.broker_down(2).unwrap();
-    // More than limits.stream_rows keeps.
-    server.tell(1_500, 1);
-    server.wait("it is noticed", |partition_export| {
+    // Publish more rows than limits.stream_rows retains.
+    server.publish(1_500, 1);
+    server.wait("the outage is detected", |partition_export| {
         partition_export.state == ExportState::Waiting && partition_export.last_error.is_some()
     });
     assert!(server.status().iter().map(|partition_export| partition_export.lag_rows).sum::<u64>() > 1_000);
-    // And over a restart of the node.
+    // The backlog also survives a restart.
     server.node.stop();
-    let mut server = Server { told: 1_800, ..Server::start(directory.path(), &export(&cluster)) };
-    server.tell(100, 1);
+    let mut server = Server { published: 1_800, ..Server::start(directory.path(), &export(&cluster)) };
+    server.publish(100, 1);
     cluster.broker_up(1).unwrap();
     cluster.broker_up(2).unwrap();
-    server.wait_until_even();
+    server.wait_until_exported();
     assert!(server.status().iter().all(|partition_export| partition_export.lost_rows == 0));
-    server.wait("what has left is trimmed", |partition_export| {
+    server.wait("exported rows are trimmed", |partition_export| {
         let bounds =
             server.node.status().storage.partitions[usize::from(partition_export.partition)].streams.clone();
         bounds.iter().all(|stream| stream.next_offset - stream.first_offset <= 100)
@@ -248,20 +253,20 @@ fn a_target_that_is_down_is_waited_for_and_its_rows_are_not_trimmed() {
 }
 
 #[test]
-fn beyond_the_backlog_rows_are_lost_and_counted() {
+fn rows_beyond_backlog_limit_are_counted_as_lost() {
     let (cluster, directory) = (mock(3), tempfile::tempdir().unwrap());
     let mut server =
         Server::start(directory.path(), &format!("{}backlog_rows_max = 200\n", export(&cluster)));
-    server.tell(90, 1);
-    server.wait_until_even();
+    server.publish(90, 1);
+    server.wait_until_exported();
     server.node.stop();
     cluster.broker_down(1).unwrap();
     cluster.broker_down(2).unwrap();
     let mut server = Server {
-        told: 90,
+        published: 90,
         ..Server::start(directory.path(), &format!("{}backlog_rows_max = 200\n", export(&cluster)))
     };
-    server.tell(1_800, 1);
+    server.publish(1_800, 1);
     server.wait("rows are trimmed", |partition_export| {
         let bounds =
             server.node.status().storage.partitions[usize::from(partition_export.partition)].streams.clone();
@@ -269,7 +274,7 @@ fn beyond_the_backlog_rows_are_lost_and_counted() {
     });
     cluster.broker_up(1).unwrap();
     cluster.broker_up(2).unwrap();
-    server.wait_until_even();
+    server.wait_until_exported();
     let lost = server.status().iter().map(|partition_export| partition_export.lost_rows).sum::<u64>();
     assert!(lost > 900, "{lost}");
     server.node.stop();
@@ -277,10 +282,10 @@ fn beyond_the_backlog_rows_are_lost_and_counted() {
 }
 
 #[test]
-fn requests_that_fail_leave_no_gap() {
+fn failed_requests_leave_no_gap() {
     let (cluster, directory) = (mock(3), tempfile::tempdir().unwrap());
     let mut server = Server::start(directory.path(), &export(&cluster));
-    server.tell(50, 1);
+    server.publish(50, 1);
     use RDKafkaRespErr as Error;
     for error in [
         Error::RD_KAFKA_RESP_ERR__TRANSPORT,
@@ -293,37 +298,37 @@ fn requests_that_fail_leave_no_gap() {
         Error::RD_KAFKA_RESP_ERR_CLUSTER_AUTHORIZATION_FAILED,
     ] {
         cluster.request_errors(RDKafkaApiKey::Produce, &[error; 3]);
-        server.tell(200, 1);
-        server.wait_until_even();
+        server.publish(200, 1);
+        server.wait_until_exported();
     }
     let errors = server.status().iter().map(|partition_export| partition_export.errors).sum::<u64>();
     server.node.stop();
-    let repeats = check(&read(&cluster, "told", 3), 1_650, 0);
-    println!("{errors} errors, {repeats} rows came again");
+    let duplicates = check(&read(&cluster, "told", 3), 1_650, 0);
+    println!("{errors} errors, {duplicates} duplicates");
 }
 
 #[test]
-fn what_is_refused_is_kept_among_the_dead_letters() {
+fn rejected_rows_become_dead_letters() {
     let (cluster, directory) = (mock(3), tempfile::tempdir().unwrap());
     let mut server = Server::start(directory.path(), &export(&cluster));
-    server.tell(60, 1);
-    // The library itself refuses it.
-    server.tell(1, 1_040_000);
-    server.tell(60, 1);
-    server.wait_until_even();
+    server.publish(60, 1);
+    // librdkafka rejects this oversized row before sending it.
+    server.publish(1, 1_040_000);
+    server.publish(60, 1);
+    server.wait_until_exported();
     let dead = server.status().iter().map(|partition_export| partition_export.dead_letters).sum::<u64>();
     assert_eq!(dead, 1);
-    // The cluster refuses whatever comes next, and once more when it comes alone.
+    // The cluster rejects the next row twice: in its batch, and when it is retried alone.
     cluster.broker_down(1).unwrap();
     cluster.broker_down(2).unwrap();
-    server.tell(1, 1);
-    let refused = [RDKafkaRespErr::RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE; 2];
-    cluster.request_errors(RDKafkaApiKey::Produce, &refused);
+    server.publish(1, 1);
+    let rejected = [RDKafkaRespErr::RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE; 2];
+    cluster.request_errors(RDKafkaApiKey::Produce, &rejected);
     cluster.broker_up(1).unwrap();
     cluster.broker_up(2).unwrap();
-    server.wait_until_even();
-    server.tell(60, 1);
-    server.wait_until_even();
+    server.wait_until_exported();
+    server.publish(60, 1);
+    server.wait_until_exported();
     let dead = server.status().iter().map(|partition_export| partition_export.dead_letters).sum::<u64>();
     assert_eq!(dead, 2);
     let letters: usize = (0..PARTITIONS)
@@ -339,12 +344,12 @@ fn what_is_refused_is_kept_among_the_dead_letters() {
 }
 
 #[test]
-fn a_stream_that_is_not_there_is_refused() {
+fn unknown_stream_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let text = format!(
         "data_dir = {:?}\ncreate_data_dir = true\n[[export]]\nname = \"e\"\nbrokers = \"b\"\nstreams = [\"moon\"]\n",
         directory.path()
     );
-    let error = Node::start(Config::parse(&text).unwrap(), registry()).err().expect("it is refused");
-    assert_eq!(error.to_string(), "export e: streams: there is no stream moon");
+    let error = Node::start(Config::parse(&text).unwrap(), registry()).err().expect("startup fails");
+    assert_eq!(error.to_string(), "export e: streams: unknown stream moon");
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use tollgate::server::Node;
 use tollgate_config::Config;
 use tollgate_node::calls::system;
-use tollgate_procedures::builtin::registry::SchemaKeep;
+use tollgate_procedures::builtin::registry::SchemaAppend;
 use tollgate_services::schema_registry::{Schemas, SchemasError};
 
 fn node(directory: &std::path::Path) -> Node {
@@ -31,17 +31,17 @@ fn schema(name: &str) -> String {
 }
 
 #[test]
-fn a_change_of_somebody_else_comes_first() {
+fn registry_instances_see_each_others_changes() {
     let directory = tempfile::tempdir().expect("a directory");
     let node = node(directory.path());
     runtime().block_on(async {
         let (ours, theirs) =
             (Schemas::new(&Default::default(), node.router().clone()).unwrap(), node.schemas());
         assert_eq!(ours.register("s", &schema("A")).await, Ok(1));
-        // Each knows what the other did, although nobody told it.
+        // Each instance sees the other's changes without being notified.
         assert_eq!(theirs.register("s", &schema("B")).await.map_err(drop), Err(()), "incompatible");
         assert_eq!(theirs.register("t", &schema("B")).await, Ok(2));
-        assert_eq!(ours.register("t", &schema("B")).await, Ok(2), "it was registered before");
+        assert_eq!(ours.register("t", &schema("B")).await, Ok(2), "the schema is already registered");
         assert_eq!(ours.register("u", &schema("C")).await, Ok(3));
         assert_eq!(theirs.text(1).await, Ok(Some(schema("A"))));
         assert_eq!(ours.text(99).await, Ok(None));
@@ -50,25 +50,25 @@ fn a_change_of_somebody_else_comes_first() {
 }
 
 #[test]
-fn many_register_at_once() {
+fn concurrent_registrations_get_consistent_ids() {
     const CALLERS: u32 = 40;
     let directory = tempfile::tempdir().expect("a directory");
     let running = node(directory.path());
     let ids = runtime().block_on(async {
         let callers = (0..CALLERS).map(|number| {
             let schemas = running.schemas().clone();
-            // Each schema is registered by two of them.
+            // Two callers register each schema.
             let (subject, text) = (format!("s{number}"), schema(&format!("R{}", number / 2)));
             tokio::spawn(async move { schemas.register(&subject, &text).await })
         });
         let mut ids = Vec::new();
         for caller in callers.collect::<Vec<_>>() {
-            ids.push(caller.await.expect("it does not panic").expect("it is registered"));
+            ids.push(caller.await.expect("the task panicked").expect("registration failed"));
         }
         ids
     });
     for (number, pair) in ids.chunks(2).enumerate() {
-        assert_eq!(pair[0], pair[1], "R{number} has one number");
+        assert_eq!(pair[0], pair[1], "R{number} has a single ID");
     }
     let mut distinct = ids.clone();
     distinct.sort_unstable();
@@ -87,14 +87,14 @@ fn many_register_at_once() {
 }
 
 #[test]
-fn changes_come_in_pages_and_nonsense_is_told() {
+fn changes_load_in_pages_and_corruption_is_reported() {
     let directory = tempfile::tempdir().expect("a directory");
     let node = node(directory.path());
-    let keep = |number: i64, change: Vec<u8>| {
-        system::call(node.router(), Some(0), SchemaKeep { number, change: change.into() })
+    let store = |number: i64, change: Vec<u8>| {
+        system::call(node.router(), Some(0), SchemaAppend { number, change: change.into() })
     };
     runtime().block_on(async {
-        // More than one page of them.
+        // Store more than one page of changes.
         let doc = "x".repeat(250_000);
         for number in 0..40 {
             let schema = format!(r#"{{"type":"record","name":"R{number}","doc":"{doc}","fields":[]}}"#);
@@ -102,14 +102,14 @@ fn changes_come_in_pages_and_nonsense_is_told() {
             let change = serde_json::json!({
                 "change": "register", "subject": subject, "version": 1, "id": id, "schema": schema,
             });
-            keep(number, change.to_string().into_bytes()).await.expect("it is kept");
+            store(number, change.to_string().into_bytes()).await.expect("the change is stored");
         }
-        let text = node.schemas().text(40).await.expect("an answer").expect("it is there");
+        let text = node.schemas().text(40).await.expect("a response").expect("the schema exists");
         assert!(text.contains("\"R39\""));
-        keep(40, b"nonsense".to_vec()).await.expect("it is kept");
+        store(40, b"nonsense".to_vec()).await.expect("the change is stored");
         let fresh = Schemas::new(&Default::default(), node.router().clone()).unwrap();
-        let error = fresh.text(1).await.expect_err("a change can't be read");
-        assert!(matches!(error, SchemasError::Damaged(_)), "{error}");
+        let error = fresh.text(1).await.expect_err("the corrupt change is detected");
+        assert!(matches!(error, SchemasError::Corrupt(_)), "{error}");
     });
     node.stop();
 }

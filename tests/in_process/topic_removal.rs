@@ -6,7 +6,7 @@ use tollgate::server::Node;
 use tollgate_config::Config;
 use tollgate_procedures::builtin::{
     groups::{CommittedOffset, GroupCommit, GroupOffsets},
-    topics::{TopicList, TopicMake, TopicRemove},
+    topics::{TopicCreate, TopicList, TopicRemove},
 };
 use tollgate_registry::Registry;
 
@@ -19,25 +19,25 @@ fn start(directory: &Path) -> Node {
     );
     let registry = Registry::new().schema("test", "CREATE TABLE t (a INTEGER);", []).expect("a schema");
     let node = Node::start(Config::parse(&text).expect("a configuration"), Arc::new(registry));
-    node.expect("it starts")
+    node.expect("the node starts")
 }
 
 #[test]
-fn a_restart_goes_on_with_what_is_left_of_a_topic() {
+fn restart_completes_interrupted_topic_deletion() {
     let directory = tempfile::tempdir().expect("a directory");
     let id = [7; 16];
     // The name of the row that marks an unfinished deletion.
     let marker = format!("/{:032x}", u128::from_be_bytes(id));
     let node = start(directory.path());
     let (name, group) = ("gone".to_string(), "g".to_string());
-    let make = TopicMake { name: name.clone(), id, partitions: 1, configs: "{}".to_string() };
+    let make = TopicCreate { name: name.clone(), id, partitions: 1, configs: "{}".to_string() };
     call_system(&node, Some(0), make);
     for topic in ["gone", "stays"].map(str::to_string) {
         let read = CommittedOffset { topic, part: 0, offset: 5, leader_epoch: 0, metadata: String::new() };
-        call_system(&node, None, GroupCommit { group: group.clone(), read });
+        call_system(&node, None, GroupCommit { group: group.clone(), committed: read });
     }
-    // The server ends right after this.
-    call_system(&node, Some(0), TopicRemove { name, remains: Some(marker) });
+    // Stop the server after the first step of the deletion.
+    call_system(&node, Some(0), TopicRemove { name, tombstone: Some(marker) });
     node.stop();
 
     let node = start(directory.path());

@@ -1,6 +1,8 @@
-//! The server is killed while a producer that numbers its batches sends recharges, and records to a plain
-//! log, several requests at once, and sends again whatever was not acknowledged. Afterwards each recharge was
-//! done exactly once, and the log has each record once, in order, without a gap. A group is as it was.
+//! Crash recovery under an idempotent Kafka producer.
+//!
+//! The producer pipelines recharges and plain records, and retries unacknowledged requests while the server
+//! is repeatedly killed. Every recharge must be applied exactly once, the plain topic must contain every
+//! record once and in order, and consumer group state must survive.
 
 use crate::support::{
     Server, Settings,
@@ -36,23 +38,23 @@ use tollgate_schema::value::Value;
 
 const ROUNDS: u32 = 20;
 const CARDS: i32 = 24;
-/// Requests that are on their way at once: as many as an idempotent producer may have.
+/// Number of requests in flight, which is the maximum for an idempotent producer.
 const WINDOW: usize = 5;
-const LOG: &str = "plain";
+const PLAIN_TOPIC: &str = "plain";
 
-/// A request that is not acknowledged yet, the same bytes each time it is sent.
-struct Sent {
+/// An unacknowledged request. Retries resend the same bytes.
+struct PendingRequest {
     frame: Vec<u8>,
     records: i32,
     log_base_offset: i64,
 }
 
-/// What a producer has done when it ends; everything is acknowledged.
+/// A summary of everything the producer sent. All of it has been acknowledged when the producer exits.
 #[derive(Default)]
-struct Done {
+struct Totals {
     cents: Vec<i64>,
     log_records: Vec<String>,
-    sent_again: usize,
+    retries: usize,
 }
 
 struct Load {
@@ -62,72 +64,72 @@ struct Load {
     acknowledged: Arc<AtomicUsize>,
     random: SmallRng,
     sequence: i32,
-    done: Done,
+    totals: Totals,
 }
 
 impl Load {
-    /// Sends until it is told to stop, and then on until all is acknowledged.
-    fn run(mut self) -> Done {
-        let mut window: VecDeque<Sent> = VecDeque::new();
-        let mut lost = None;
+    /// Produces until `stop` is set, then waits for the remaining acknowledgments.
+    fn run(mut self) -> Totals {
+        let mut window: VecDeque<PendingRequest> = VecDeque::new();
+        let mut last_error = None;
         while !(self.stop.load(Ordering::Relaxed) && window.is_empty()) {
             if let Err(error) = self.on_one_connection(&mut window) {
-                // The server is down, or what it answered calls for sending again.
-                lost = Some(error);
+                // The server is down or returned a retriable error.
+                last_error = Some(error);
                 wait::pause(Duration::from_millis(5));
             }
         }
-        assert!(lost.is_some(), "the server went away meanwhile");
-        self.done
+        assert!(last_error.is_some(), "the producer never lost its connection");
+        self.totals
     }
 
-    fn on_one_connection(&mut self, window: &mut VecDeque<Sent>) -> io::Result<()> {
+    fn on_one_connection(&mut self, window: &mut VecDeque<PendingRequest>) -> io::Result<()> {
         let mut client = KafkaClient::open(self.address)?;
         for sent in window.iter() {
             client.socket.write_all(&sent.frame)?;
-            self.done.sent_again += 1;
+            self.totals.retries += 1;
         }
         loop {
             while window.len() < WINDOW && !self.stop.load(Ordering::Relaxed) {
                 let next = self.next();
-                // It counts as sent even if that fails: some of it may have got there.
+                // Track the request before writing it, because a failed write may still reach the server.
                 window.push_back(next);
                 let next = window.back().expect("just pushed");
                 client.socket.write_all(&next.frame)?;
             }
             let Some(first) = window.front() else { return Ok(()) };
-            check(client.answer(ApiKey::Produce, PRODUCE_VERSION)?, first)?;
+            check(client.receive(ApiKey::Produce, PRODUCE_VERSION)?, first)?;
             self.acknowledged.fetch_add(1, Ordering::Relaxed);
             window.pop_front();
         }
     }
 
-    /// Recharges of some cards, and as many records for the log.
-    fn next(&mut self) -> Sent {
+    /// Builds a request with random recharges and the same number of plain records.
+    fn next(&mut self) -> PendingRequest {
         let records = self.random.random_range(1..8);
         let producer = Producer { id: self.producer_id, epoch: 0, base_sequence: self.sequence };
         let (mut recharges, mut plain) = (Vec::new(), Vec::new());
         for _ in 0..records {
             let (card, cents) = (self.random.random_range(1..=CARDS), self.random.random_range(1..100));
             recharges.push(format!("{card},{cents},1"));
-            self.done.cents[card as usize] += i64::from(cents);
-            plain.push(format!("record {}", self.done.log_records.len()));
-            self.done.log_records.push(plain.last().expect("just pushed").clone());
+            self.totals.cents[card as usize] += i64::from(cents);
+            plain.push(format!("record {}", self.totals.log_records.len()));
+            self.totals.log_records.push(plain.last().expect("just pushed").clone());
         }
         let batches = [
             ("RECHARGE", 1, batch(&recharges, Compression::Lz4, Some(producer)).into()),
-            (LOG, 0, batch(&plain, Compression::Gzip, Some(producer)).into()),
+            (PLAIN_TOPIC, 0, batch(&plain, Compression::Gzip, Some(producer)).into()),
         ];
         let frame = kafka_client::frame(PRODUCE_VERSION, &produce_request(&batches));
         let log_base_offset = i64::from(self.sequence);
         self.sequence += records;
-        Sent { frame, records, log_base_offset }
+        PendingRequest { frame, records, log_base_offset }
     }
 }
 
-/// An error if it has to be sent again.
-fn check(response: Response, sent: &Sent) -> io::Result<()> {
-    let Response::Produce(response) = response else { panic!("an answer to another request") };
+/// Validates a response. Returns an error if the request must be retried.
+fn check(response: Response, sent: &PendingRequest) -> io::Result<()> {
+    let Response::Produce(response) = response else { panic!("unexpected response type") };
     let parts: Vec<_> = response.responses.iter().flat_map(|topic| &topic.partition_responses).collect();
     assert_eq!(parts.len(), 2);
     for part in &parts {
@@ -139,26 +141,26 @@ fn check(response: Response, sent: &Sent) -> io::Result<()> {
             other => panic!("{other:?} for {} records: {part:?}", sent.records),
         }
     }
-    // The offset is the same however often it was sent; this producer is the only one.
-    assert_eq!(parts[0].base_offset, sent.log_base_offset, "of the calls");
-    assert_eq!(parts[1].base_offset, sent.log_base_offset, "of the log");
+    // With a single producer, the offset equals the sequence number regardless of retries.
+    assert_eq!(parts[0].base_offset, sent.log_base_offset, "wrong offset in the recharge topic");
+    assert_eq!(parts[1].base_offset, sent.log_base_offset, "wrong offset in the plain topic");
     Ok(())
 }
 
 #[test]
-fn kafka_under_an_idempotent_producer() {
+fn idempotent_producer_survives_repeated_kills() {
     let mut random = SmallRng::seed_from_u64(10);
-    let mut server = Server::with(&Settings { more: super::SMALL_FILES, ..Settings::default() });
+    let mut server = Server::with(&Settings { sections: super::SMALL_FILES, ..Settings::default() });
     line::load(&server);
     for card in 1..=CARDS {
         line::new_card(&mut server.connect(), card, 0);
     }
     let mut client = KafkaClient::connect(&server);
-    make_log(&mut client);
+    create_plain_topic(&mut client);
     let member = join(&mut client);
     let init = InitProducerIdRequest { transaction_timeout_ms: 1000, ..InitProducerIdRequest::default() };
-    let Response::InitProducerId(init) = client.ask(4, &Request::InitProducerId(init)) else {
-        panic!("another answer")
+    let Response::InitProducerId(init) = client.request(4, &Request::InitProducerId(init)) else {
+        panic!("unexpected response type")
     };
     let (stop, acknowledged) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
     let load = Load {
@@ -168,20 +170,23 @@ fn kafka_under_an_idempotent_producer() {
         acknowledged: acknowledged.clone(),
         random: SmallRng::seed_from_u64(11),
         sequence: 0,
-        done: Done { cents: vec![0; CARDS as usize + 1], ..Done::default() },
+        totals: Totals { cents: vec![0; CARDS as usize + 1], ..Totals::default() },
     };
     let load = std::thread::spawn(|| load.run());
     for round in 0..ROUNDS {
         commit(&mut KafkaClient::connect(&server), &member, i64::from(round) * 7);
-        let enough = acknowledged.load(Ordering::Relaxed) + random.random_range(3..60);
+        let threshold = acknowledged.load(Ordering::Relaxed) + random.random_range(3..60);
         let reached = wait::until(|| {
-            (acknowledged.load(Ordering::Relaxed) >= enough || load.is_finished()).then_some(())
+            (acknowledged.load(Ordering::Relaxed) >= threshold || load.is_finished()).then_some(())
         });
-        assert!(reached.is_some() && !load.is_finished(), "round {round}: the producer goes on");
+        assert!(
+            reached.is_some() && !load.is_finished(),
+            "round {round}: the producer stopped making progress"
+        );
         server.kill();
         if round % 4 == 3 {
-            // Again, while it reads its log.
-            server.start_unwatched();
+            // Kill the server again during recovery.
+            server.spawn();
             wait::pause(Duration::from_millis(random.random_range(0..60)));
             server.kill();
         }
@@ -189,37 +194,37 @@ fn kafka_under_an_idempotent_producer() {
         check_group(&mut KafkaClient::connect(&server), &member, i64::from(round) * 7);
     }
     stop.store(true, Ordering::Relaxed);
-    let done = load.join().expect("the producer got right answers");
-    assert!(done.sent_again > 0, "the server was killed while it worked");
+    let totals = load.join().expect("the producer thread panicked");
+    assert!(totals.retries > 0, "no kill interrupted a request");
     let mut connection = server.connect();
     for card in 1..=CARDS {
         let sql = format!("SELECT balance FROM cards WHERE card_id = {card}");
         let balance = line::succeed(&mut connection, "@AdHoc", &[Value::Varchar(sql)]);
-        let expected = done.cents[card as usize];
+        let expected = totals.cents[card as usize];
         assert_eq!(balance, Some(Value::Integer(expected as i32)), "card {card}");
     }
-    assert_eq!(log_records(&mut KafkaClient::connect(&server)), done.log_records);
+    assert_eq!(log_records(&mut KafkaClient::connect(&server)), totals.log_records);
     assert!(server.stop().success(), "{}", server.log());
 }
 
-fn make_log(client: &mut KafkaClient) {
-    // The records say that they are old.
-    let kept = CreatableTopicConfig { name: "retention.ms".to_string(), value: Some("-1".to_string()) };
+fn create_plain_topic(client: &mut KafkaClient) {
+    // The records have old timestamps, so disable time-based retention.
+    let retention = CreatableTopicConfig { name: "retention.ms".to_string(), value: Some("-1".to_string()) };
     let topic = CreatableTopic {
-        name: LOG.to_string(),
+        name: PLAIN_TOPIC.to_string(),
         num_partitions: 1,
         replication_factor: -1,
-        configs: vec![kept],
+        configs: vec![retention],
         ..CreatableTopic::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
-    let Response::CreateTopics(made) = client.ask(5, &Request::CreateTopics(request)) else {
-        panic!("another answer")
+    let Response::CreateTopics(created) = client.request(5, &Request::CreateTopics(request)) else {
+        panic!("unexpected response type")
     };
-    assert_eq!(made.topics[0].error, ErrorCode::None, "{made:?}");
+    assert_eq!(created.topics[0].error, ErrorCode::None, "{created:?}");
 }
 
-/// All records of the log, whose offsets have no gap.
+/// Reads all records of the plain topic and asserts that their offsets are consecutive.
 fn log_records(client: &mut KafkaClient) -> Vec<String> {
     let mut records = Vec::new();
     loop {
@@ -229,25 +234,28 @@ fn log_records(client: &mut KafkaClient) -> Vec<String> {
             partition_max_bytes: 1 << 20,
             ..FetchPartition::default()
         };
-        let topic =
-            FetchTopic { topic: LOG.to_string(), partitions: vec![partition], ..FetchTopic::default() };
-        let request = FetchRequest { topics: vec![topic], max_wait_ms: 0, ..FetchRequest::default() };
-        let Response::Fetch(answer) = client.ask(11, &Request::Fetch(request)) else {
-            panic!("another answer")
+        let topic = FetchTopic {
+            topic: PLAIN_TOPIC.to_string(),
+            partitions: vec![partition],
+            ..FetchTopic::default()
         };
-        let answer = &answer.responses[0].partitions[0];
-        assert_eq!(answer.error, ErrorCode::None, "{answer:?}");
-        let bytes = answer.records.0.concat();
+        let request = FetchRequest { topics: vec![topic], max_wait_ms: 0, ..FetchRequest::default() };
+        let Response::Fetch(response) = client.request(11, &Request::Fetch(request)) else {
+            panic!("unexpected response type")
+        };
+        let response = &response.responses[0].partitions[0];
+        assert_eq!(response.error, ErrorCode::None, "{response:?}");
+        let bytes = response.records.0.concat();
         if bytes.is_empty() {
-            assert_eq!(answer.high_watermark, records.len() as i64);
+            assert_eq!(response.high_watermark, records.len() as i64);
             return records;
         }
         for batch in Batches::new(bytes.into()) {
-            let batch = batch.expect("a whole batch");
-            assert_eq!(batch.head.base_offset, records.len() as i64, "no gap");
-            for record in batch.records(1 << 20).expect("they decompress") {
-                let value = record.expect("a whole record").value.expect("a value");
-                records.push(String::from_utf8(value.to_vec()).expect("a text"));
+            let batch = batch.expect("valid batch");
+            assert_eq!(batch.head.base_offset, records.len() as i64, "gap in the offsets");
+            for record in batch.records(1 << 20).expect("the batch decompresses") {
+                let value = record.expect("valid record").value.expect("the record has a value");
+                records.push(String::from_utf8(value.to_vec()).expect("valid UTF-8"));
             }
         }
     }
@@ -260,7 +268,7 @@ struct Member {
 
 const GROUP: &str = "readers";
 
-/// A group of one.
+/// Joins the consumer group as its only member.
 fn join(client: &mut KafkaClient) -> Member {
     let mut request = JoinGroupRequest {
         group_id: GROUP.to_string(),
@@ -271,8 +279,8 @@ fn join(client: &mut KafkaClient) -> Member {
         ..JoinGroupRequest::default()
     };
     let joined = loop {
-        let Response::JoinGroup(joined) = client.ask(5, &Request::JoinGroup(request.clone())) else {
-            panic!("another answer")
+        let Response::JoinGroup(joined) = client.request(5, &Request::JoinGroup(request.clone())) else {
+            panic!("unexpected response type")
         };
         match joined.error {
             ErrorCode::None => break joined,
@@ -289,8 +297,8 @@ fn join(client: &mut KafkaClient) -> Member {
         assignments: vec![assignment],
         ..SyncGroupRequest::default()
     };
-    let Response::SyncGroup(synced) = client.ask(3, &Request::SyncGroup(request)) else {
-        panic!("another answer")
+    let Response::SyncGroup(synced) = client.request(3, &Request::SyncGroup(request)) else {
+        panic!("unexpected response type")
     };
     assert_eq!((synced.error, &synced.assignment[..]), (ErrorCode::None, &b"all"[..]));
     Member { id: joined.member_id, generation: joined.generation_id }
@@ -298,7 +306,7 @@ fn join(client: &mut KafkaClient) -> Member {
 
 fn commit(client: &mut KafkaClient, member: &Member, offset: i64) {
     let partition = OffsetCommitRequestPartition { committed_offset: offset, ..Default::default() };
-    let topic = OffsetCommitRequestTopic { name: LOG.to_string(), partitions: vec![partition] };
+    let topic = OffsetCommitRequestTopic { name: PLAIN_TOPIC.to_string(), partitions: vec![partition] };
     let request = OffsetCommitRequest {
         group_id: GROUP.to_string(),
         generation_id_or_member_epoch: member.generation,
@@ -306,34 +314,35 @@ fn commit(client: &mut KafkaClient, member: &Member, offset: i64) {
         topics: vec![topic],
         ..OffsetCommitRequest::default()
     };
-    let Response::OffsetCommit(answer) = client.ask(7, &Request::OffsetCommit(request)) else {
-        panic!("another answer")
+    let Response::OffsetCommit(response) = client.request(7, &Request::OffsetCommit(request)) else {
+        panic!("unexpected response type")
     };
-    assert_eq!(answer.topics[0].partitions[0].error, ErrorCode::None, "{answer:?}");
+    assert_eq!(response.topics[0].partitions[0].error, ErrorCode::None, "{response:?}");
 }
 
-/// The member is in the group and its assignment the same; what it committed is there.
+/// Asserts that the member's session, assignment and committed offset are intact.
 fn check_group(client: &mut KafkaClient, member: &Member, offset: i64) {
     let (group_id, generation_id, member_id) = (GROUP.to_string(), member.generation, member.id.clone());
     let request = HeartbeatRequest { group_id, generation_id, member_id, ..HeartbeatRequest::default() };
-    let Response::Heartbeat(answer) = client.ask(3, &Request::Heartbeat(request)) else {
-        panic!("another answer")
+    let Response::Heartbeat(response) = client.request(3, &Request::Heartbeat(request)) else {
+        panic!("unexpected response type")
     };
-    assert_eq!(answer.error, ErrorCode::None, "the member's session goes on");
+    assert_eq!(response.error, ErrorCode::None, "the session must survive a restart");
     let request = SyncGroupRequest {
         group_id: GROUP.to_string(),
         generation_id: member.generation,
         member_id: member.id.clone(),
         ..SyncGroupRequest::default()
     };
-    let Response::SyncGroup(synced) = client.ask(3, &Request::SyncGroup(request)) else {
-        panic!("another answer")
+    let Response::SyncGroup(synced) = client.request(3, &Request::SyncGroup(request)) else {
+        panic!("unexpected response type")
     };
     assert_eq!((synced.error, &synced.assignment[..]), (ErrorCode::None, &b"all"[..]));
-    let topics = Some(vec![OffsetFetchRequestTopic { name: LOG.to_string(), partition_indexes: vec![0] }]);
+    let topics =
+        Some(vec![OffsetFetchRequestTopic { name: PLAIN_TOPIC.to_string(), partition_indexes: vec![0] }]);
     let request = OffsetFetchRequest { group_id: GROUP.to_string(), topics, ..OffsetFetchRequest::default() };
-    let Response::OffsetFetch(answer) = client.ask(5, &Request::OffsetFetch(request)) else {
-        panic!("another answer")
+    let Response::OffsetFetch(response) = client.request(5, &Request::OffsetFetch(request)) else {
+        panic!("unexpected response type")
     };
-    assert_eq!(answer.topics[0].partitions[0].committed_offset, offset, "{answer:?}");
+    assert_eq!(response.topics[0].partitions[0].committed_offset, offset, "{response:?}");
 }

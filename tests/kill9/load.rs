@@ -1,5 +1,5 @@
-//! One connection's load: calls for its cards, pipelined, until the server dies. Which calls were
-//! acknowledged is noted the moment their reply is read.
+//! Load generator that pipelines calls on one connection until the server dies, and records which calls were
+//! acknowledged.
 
 use super::cards::{Card, Operation};
 use crate::support::{Server, wait};
@@ -15,7 +15,7 @@ use tollgate_schema::value::Value;
 
 const WINDOW: u32 = 64;
 
-/// A call: the card's place among those of this load, and its place in what was sent for that card.
+/// A call identifier: the card's index in this load, and the call's index in `Card::sent`.
 type Tag = (usize, usize);
 
 pub(super) struct Counts {
@@ -23,85 +23,85 @@ pub(super) struct Counts {
     pub(super) in_doubt: usize,
 }
 
-/// What the reading thread notes.
+/// Results recorded by the reader thread.
 #[derive(Default)]
-struct Noted {
+struct Results {
     acknowledged: Vec<Tag>,
-    wrong: Vec<String>,
+    errors: Vec<String>,
 }
 
 pub(super) struct Load<'a> {
     cards: &'a mut [Card],
     acknowledged: Arc<AtomicUsize>,
-    noted: Arc<Mutex<Noted>>,
-    /// Gives back what it sent for each card.
+    results: Arc<Mutex<Results>>,
+    /// The sender thread, which returns the cards with their sent operations.
     sender: JoinHandle<Vec<Card>>,
 }
 
 impl<'a> Load<'a> {
     pub(super) fn start(server: &Server, cards: &'a mut [Card]) -> Load<'a> {
         let acknowledged = Arc::new(AtomicUsize::new(0));
-        let noted = Arc::new(Mutex::new(Noted::default()));
+        let results = Arc::new(Mutex::new(Results::default()));
         let on_reply = {
-            let (acknowledged, noted) = (acknowledged.clone(), noted.clone());
+            let (acknowledged, results) = (acknowledged.clone(), results.clone());
             move |tag: Tag, reply: Reply<'_>| {
                 let Some(response) = reply.response else { return };
-                let mut noted = noted.lock().unwrap_or_else(PoisonError::into_inner);
-                let answer = CallResponse::of(&response).expect("a reply that can be read");
-                if let Some(wrong) = wrong(&answer) {
-                    noted.wrong.push(wrong);
+                let mut results = results.lock().unwrap_or_else(PoisonError::into_inner);
+                let decoded = CallResponse::decode(&response).expect("valid response");
+                if let Some(error) = wrong(&decoded) {
+                    results.errors.push(error);
                 }
-                noted.acknowledged.push(tag);
+                results.acknowledged.push(tag);
                 acknowledged.fetch_add(1, Ordering::Relaxed);
             }
         };
-        let own: Vec<Card> =
+        let owned: Vec<Card> =
             cards.iter_mut().map(|card| std::mem::replace(card, Card::new(card.id))).collect();
-        // Before the others are so far that the server is killed.
+        // Connect before spawning the thread. Otherwise the other loads could trigger the kill first.
         let pipeline = Pipeline::open(&server.volt.into(), WINDOW, on_reply);
-        let pipeline = pipeline.expect("the server is there when a round begins");
-        let sender = std::thread::spawn(move || send(pipeline, own));
-        Load { cards, acknowledged, noted, sender }
+        let pipeline = pipeline.expect("the server is running at the start of a round");
+        let sender = std::thread::spawn(move || send(pipeline, owned));
+        Load { cards, acknowledged, results, sender }
     }
 
     pub(super) fn acknowledged(&self) -> usize {
         self.acknowledged.load(Ordering::Relaxed)
     }
 
-    /// Waits until the connection is lost, and notes with the cards what was acknowledged.
+    /// Waits until the connection is lost, then marks the acknowledged operations on each card.
     pub(super) fn finish(self) -> Counts {
-        let sent = self.sender.join().expect("the sender ends when the server does");
-        for (place, card) in self.cards.iter_mut().zip(sent) {
-            *place = card;
+        let sent = self.sender.join().expect("the sender thread panicked");
+        for (slot, card) in self.cards.iter_mut().zip(sent) {
+            *slot = card;
         }
-        let noted = self.noted.lock().unwrap_or_else(PoisonError::into_inner);
-        assert!(noted.wrong.is_empty(), "wrong answers: {:?}", noted.wrong);
-        for &(card, call) in &noted.acknowledged {
+        let results = self.results.lock().unwrap_or_else(PoisonError::into_inner);
+        assert!(results.errors.is_empty(), "unexpected responses: {:?}", results.errors);
+        for &(card, call) in &results.acknowledged {
             self.cards[card].sent[call].acknowledged = true;
         }
         let sent: usize = self.cards.iter().map(|card| card.sent.len()).sum();
-        let acknowledged = noted.acknowledged.len();
+        let acknowledged = results.acknowledged.len();
         Counts { acknowledged, in_doubt: sent - acknowledged }
     }
 }
 
-/// Sends until the connection is lost; then every reply that came has been noted.
+/// Sends calls until the connection is lost. All received replies are recorded before this returns.
 fn send(mut pipeline: Pipeline<Tag>, mut cards: Vec<Card>) -> Vec<Card> {
     loop {
-        for place in 0..cards.len() {
-            let card = &mut cards[place];
+        for index in 0..cards.len() {
+            let card = &mut cards[index];
             let operation = card.next();
-            let tag = (place, card.sent.len() - 1);
-            if make(&mut pipeline, card, operation, tag).is_err() {
-                // Tells every call under way that it is lost, and ends the reading thread.
-                let _ = pipeline.finish(wait::PATIENCE);
+            let tag = (index, card.sent.len() - 1);
+            if send_call(&mut pipeline, card, operation, tag).is_err() {
+                // Fail the in-flight calls and stop the reader thread.
+                let _ = pipeline.finish(wait::TIMEOUT);
                 return cards;
             }
         }
     }
 }
 
-fn make(
+fn send_call(
     pipeline: &mut Pipeline<Tag>,
     card: &Card,
     operation: Operation,
@@ -121,12 +121,12 @@ fn make(
     })
 }
 
-/// What is wrong with an answer: every tap here is to be accepted, every recharge to be done.
-fn wrong(answer: &CallResponse) -> Option<String> {
-    let table = answer.tables.first();
+/// Returns a description of the response unless it is an accepted tap or a successful recharge.
+fn wrong(decoded: &CallResponse) -> Option<String> {
+    let table = decoded.tables.first();
     let first = table.and_then(|table| table.rows.first()).and_then(|row| row.first());
     match first {
-        Some(Value::TinyInt(1) | Value::BigInt(0)) if answer.is_success() => None,
-        _ => Some(format!("{answer:?}")),
+        Some(Value::TinyInt(1) | Value::BigInt(0)) if decoded.is_success() => None,
+        _ => Some(format!("{decoded:?}")),
     }
 }

@@ -1,4 +1,4 @@
-"""Python's drivers for PostgreSQL, unmodified, and what is built on them. The argument is a server's URL."""
+"""Tests unmodified Python PostgreSQL drivers, SQLAlchemy and pandas. The argument is the server URL."""
 
 import io
 import sys
@@ -18,11 +18,11 @@ BOB = (2, 'B\to,"b"', None, None, None, None, None)
 ALL = "SELECT * FROM accounts ORDER BY id"
 
 
-def same(found, expected):
-    assert found == expected, f"{found!r} instead of {expected!r}"
+def equal(found, expected):
+    assert found == expected, f"expected {expected!r}, found {found!r}"
 
 
-def refusal(kind, action):
+def raises(kind, action):
     try:
         action()
     except kind as error:
@@ -34,30 +34,30 @@ def psycopg_3():
     with psycopg.connect(URL, autocommit=True) as connection:
         for binary, mark in [(False, "%t"), (True, "%b")]:
             cursor = connection.cursor(binary=binary)
-            same(cursor.execute(ALL).fetchall(), [ANN, BOB])
+            equal(cursor.execute(ALL).fetchall(), [ANN, BOB])
             names = [column.name for column in cursor.description]
-            same((cursor.description[3].precision, cursor.description[3].scale), (38, 12))
+            equal((cursor.description[3].precision, cursor.description[3].scale), (38, 12))
             matches = " AND ".join(f"{name} = {mark}" for name in names)
-            same(cursor.execute(f"SELECT id FROM accounts WHERE {matches}", ANN).fetchall(), [(1,)])
+            equal(cursor.execute(f"SELECT id FROM accounts WHERE {matches}", ANN).fetchall(), [(1,)])
             values = (True, date(1999, 12, 31), timedelta(days=3, seconds=5), [1, None, 3], ["a b", 'c"'])
             types = ["boolean", "date", "interval", "bigint[]", "text[]"]
             casts = ", ".join(f"{mark}::{name}" for name in types)
-            same(cursor.execute(f"SELECT {casts}", values, prepare=True).fetchone(), values)
+            equal(cursor.execute(f"SELECT {casts}", values, prepare=True).fetchone(), values)
         cursor = connection.cursor()
         cursor.executemany("INSERT INTO notes (id, words) VALUES (%s, %s)", [(1, "a"), (2, "b")])
-        same(cursor.execute("UPDATE notes SET written = %s", [OPENED]).rowcount, 2)
-        refusal(psycopg.IntegrityError, lambda: cursor.execute("INSERT INTO notes (id) VALUES (1)"))
-        same(cursor.execute("DELETE FROM notes WHERE written = %s", [OPENED]).rowcount, 2)
+        equal(cursor.execute("UPDATE notes SET written = %s", [OPENED]).rowcount, 2)
+        raises(psycopg.IntegrityError, lambda: cursor.execute("INSERT INTO notes (id) VALUES (1)"))
+        equal(cursor.execute("DELETE FROM notes WHERE written = %s", [OPENED]).rowcount, 2)
         with cursor.copy("COPY accounts TO STDOUT (FORMAT binary)") as copy:
             copy.set_types(["int8", "text", "int2", "numeric", "float8", "timestamptz", "bytea"])
-            same(sorted(copy.rows()), [ANN, BOB])
+            equal(sorted(copy.rows()), [ANN, BOB])
     with psycopg.connect(URL) as connection:
         with connection.cursor(name="numbers") as cursor:
             cursor.itersize = 7
-            same(list(cursor.execute("SELECT * FROM generate_series(1, 20)")), [(n + 1,) for n in range(20)])
+            equal(list(cursor.execute("SELECT * FROM generate_series(1, 20)")), [(n + 1,) for n in range(20)])
         with connection.transaction():
-            refusal(psycopg.errors.UndefinedTable, lambda: nested_failure(connection))
-            same(connection.execute("SELECT COUNT(*) FROM accounts").fetchone(), (2,))
+            raises(psycopg.errors.UndefinedTable, lambda: nested_failure(connection))
+            equal(connection.execute("SELECT COUNT(*) FROM accounts").fetchone(), (2,))
 
 
 def nested_failure(connection):
@@ -70,10 +70,10 @@ def psycopg_2():
     cursor = connection.cursor()
     matches = "name = %s AND tier IN %s AND balance = %s AND score = %s AND opened = %s AND photo = %s"
     cursor.execute(f"SELECT * FROM accounts WHERE {matches}", ("Ann", (1, 2), *ANN[3:]))
-    same([(*row[:-1], bytes(row[-1])) for row in cursor], [ANN])
+    equal([(*row[:-1], bytes(row[-1])) for row in cursor], [ANN])
     file = io.StringIO()
     cursor.copy_expert("COPY (SELECT id, name, tier FROM accounts ORDER BY id) TO STDOUT CSV HEADER", file)
-    same(file.getvalue(), 'id,name,tier\n1,Ann,2\n2,"B\to,""b""",\n')
+    equal(file.getvalue(), 'id,name,tier\n1,Ann,2\n2,"B\to,""b""",\n')
     connection.close()
 
 
@@ -86,26 +86,26 @@ def reflection(driver):
     assert inspector.has_table("accounts") and not inspector.has_table("nowhere")
     accounts = sqlalchemy.Table("accounts", sqlalchemy.MetaData(), autoload_with=engine)
     types = ["BIGINT", "VARCHAR(40)", "SMALLINT", "NUMERIC(38, 12)", "DOUBLE PRECISION", "TIMESTAMP", "BYTEA"]
-    same([str(column.type) for column in accounts.columns], types)
-    same([column.nullable for column in accounts.columns], [False] * 2 + [True] * 5)
+    equal([str(column.type) for column in accounts.columns], types)
+    equal([column.nullable for column in accounts.columns], [False] * 2 + [True] * 5)
     assert "'nobody'" in accounts.c.name.server_default.arg.text
-    same((accounts.primary_key.name, accounts.primary_key.columns.keys()), ("accounts_key", ["id"]))
+    equal((accounts.primary_key.name, accounts.primary_key.columns.keys()), ("accounts_key", ["id"]))
     indexes = [(index.name, index.columns.keys()) for index in accounts.indexes]
-    same(indexes, [("accounts_by_tier", ["tier", "opened"])])
-    same([key["column_names"] for key in inspector.get_unique_constraints("accounts")], [["id", "name"]])
+    equal(indexes, [("accounts_by_tier", ["tier", "opened"])])
+    equal([key["column_names"] for key in inspector.get_unique_constraints("accounts")], [["id", "name"]])
     with engine.connect() as connection:
-        same(connection.execute(accounts.select().where(accounts.c.name == "Ann")).all(), [ANN])
+        equal(connection.execute(accounts.select().where(accounts.c.name == "Ann")).all(), [ANN])
     frame = pandas.read_sql_table("accounts", engine).sort_values("id")
-    same((list(frame["name"]), frame["opened"].iloc[0]), ([ANN[1], BOB[1]], OPENED))
-    same(list(pandas.read_sql("SELECT SUM(members) AS n FROM tiers", engine)["n"]), [2])
+    equal((list(frame["name"]), frame["opened"].iloc[0]), ([ANN[1], BOB[1]], OPENED))
+    equal(list(pandas.read_sql("SELECT SUM(members) AS n FROM tiers", engine)["n"]), [2])
 
 
 def arrow():
     with adbc.connect(URL) as connection, connection.cursor() as cursor:
         cursor.execute(ALL)
         ann, bob = [tuple(row.values()) for row in cursor.fetch_arrow_table().to_pylist()]
-        same(((*ann[:3], Decimal(ann[3]), *ann[4:]), bob), (ANN, BOB))
-        same(connection.adbc_get_table_schema("notes").names, ["id", "words", "written"])
+        equal(((*ann[:3], Decimal(ann[3]), *ann[4:]), bob), (ANN, BOB))
+        equal(connection.adbc_get_table_schema("notes").names, ["id", "words", "written"])
 
 
 psycopg_3()

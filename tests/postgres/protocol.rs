@@ -1,44 +1,47 @@
-//! What the server answers to each message, and to those that no client should send.
+//! Responses to valid and invalid PostgreSQL protocol messages.
 
 use super::*;
 use crate::support::wait;
 use std::net::TcpListener;
 
 #[track_caller]
-fn play(client: &mut PostgresClient, script: &[(&str, &str)]) {
+fn run_script(client: &mut PostgresClient, script: &[(&str, &str)]) {
     for (text, pattern) in script {
-        assert_like(&format!("{text} -> {}", client.ask(text)), &format!("{text} -> {pattern}"));
+        assert_like(&format!("{text} -> {}", client.query(text)), &format!("{text} -> {pattern}"));
     }
 }
 
 #[test]
-fn no_rollback_seems_to_undo_a_write_that_stays() {
+fn rollback_never_appears_to_undo_committed_write() {
     let (_server, mut client) = start();
     let count = "SELECT COUNT(*) FROM notes";
-    play(
+    run_script(
         &mut client,
         &[
             ("INSERT INTO notes (id) VALUES (NULL)", "E 23502…; Z I"),
             ("BEGIN", "C BEGIN; Z T"),
-            ("INSERT INTO notes (id) VALUES (1)", "E 25006: nothing was written…autocommit…; Z E"),
+            (
+                "INSERT INTO notes (id) VALUES (1)",
+                "E 25006: cannot write inside…nothing was written…autocommit…; Z E",
+            ),
             (count, "E 25P02…; Z E"),
             ("COMMIT", "C ROLLBACK; Z I"),
-            ("BEGIN; DROP TABLE notes", "E 0A000: nothing was run…; Z I"),
-            ("BEGIN; INSERT INTO notes (id) VALUES (1); ROLLBACK", "E 0A000: nothing was run…; Z I"),
+            ("BEGIN; DROP TABLE notes", "E 0A000: no statements were run…; Z I"),
+            ("BEGIN; INSERT INTO notes (id) VALUES (1); ROLLBACK", "E 0A000: no statements were run…; Z I"),
             ("BEGIN READ ONLY; INSERT INTO notes (id) VALUES (1); COMMIT", "E 0A000…; Z I"),
             ("INSERT INTO notes (id) VALUES (1); INSERT INTO notes (id) VALUES (1)", "E 23505…; Z I"),
-            ("INSERT INTO notes (id) VALUES (1); SELECT 1 / 0", "E 0A000: nothing was run…; Z I"),
+            ("INSERT INTO notes (id) VALUES (1); SELECT 1 / 0", "E 0A000: no statements were run…; Z I"),
             ("COPY (DELETE FROM accounts) TO STDOUT", "E 0A000…; Z I"),
             ("SET default_transaction_read_only = on", "C SET; S default_transaction_read_only on; Z I"),
             ("INSERT INTO notes (id) VALUES (1)", "E 25006…; Z I"),
             ("RESET ALL", "C RESET; S default_transaction_read_only off; Z I"),
             (count, "T; D 0; C SELECT 1; Z I"),
-            ("BEGIN ISOLATION LEVEL SERIALIZABLE", "E 0A000: each statement sees a moment of its own…; Z I"),
+            ("BEGIN ISOLATION LEVEL SERIALIZABLE", "E 0A000: only the READ COMMITTED isolation level…; Z I"),
             (
                 "BEGIN; INSERT INTO notes (id) VALUES (1); UPDATE notes SET words = 'a'; COMMIT",
                 "C BEGIN; C INSERT 0 1; C UPDATE 1; C COMMIT; Z I",
             ),
-            ("ROLLBACK", "N 25P01: no transaction block is open…; C ROLLBACK; Z I"),
+            ("ROLLBACK", "N 25P01: there is no transaction in progress…; C ROLLBACK; Z I"),
             (count, "T; D 1; C SELECT 1; Z I"),
         ],
     );
@@ -47,19 +50,19 @@ fn no_rollback_seems_to_undo_a_write_that_stays() {
         client.execute("", 0);
     }
     assert_like(&client.sync(), "1; 2; C INSERT 0 1; 1; 2; E 23505…NOT ROLLED BACK: 1 earlier…; Z I");
-    play(&mut client, &[("SELECT id FROM notes ORDER BY id", "T; D 1; D 2; C SELECT 2; Z I")]);
+    run_script(&mut client, &[("SELECT id FROM notes ORDER BY id", "T; D 1; D 2; C SELECT 2; Z I")]);
 }
 
 #[test]
-fn a_session_has_settings_savepoints_cursors_and_portals() {
+fn session_supports_settings_savepoints_cursors_and_portals() {
     let (_server, mut client) = start();
-    play(
+    run_script(
         &mut client,
         &[
             (" ; -- nothing", "I; Z I"),
             ("SELECT 'ä';\nSELECT 'ö',\n  nothing FROM notes", "T; D ä; C SELECT 1; E 42703 at 27:…; Z I"),
             ("SHOW nothing", "E 42704…; Z I"),
-            ("SET TIME ZONE 'Europe/Vienna'", "N 01000: TimeZone stays UTC…; C SET; Z I"),
+            ("SET TIME ZONE 'Europe/Vienna'", "N 01000: TimeZone remains UTC…; C SET; Z I"),
             ("SET client_encoding TO latin1", "E 0A000…; Z I"),
             ("BEGIN; SET statement_timeout = '9s'; SAVEPOINT a; SET statement_timeout = 8000", "…; Z T"),
             ("SELECT 1 / 0", "E 22012…; Z E"),
@@ -90,70 +93,71 @@ fn a_session_has_settings_savepoints_cursors_and_portals() {
     assert_eq!(client.sync(), "1; 2; D 1; D 2; s; D 3; C SELECT 1; Z I");
     client.execute("p", 0);
     client.bind("", "SELECT 1");
-    assert_like(&client.sync(), "E 34000: there is no cursor or portal \"p\"; Z I");
+    assert_like(&client.sync(), "E 34000: cursor or portal \"p\" does not exist; Z I");
 
     client.send("P", "kept\0SELECT * FROM notes\0\0\0");
     assert_eq!(client.sync(), "1; Z I");
-    play(&mut client, &[("ALTER TABLE notes ADD COLUMN extra BIGINT", "C ALTER TABLE; Z I")]);
+    run_script(&mut client, &[("ALTER TABLE notes ADD COLUMN extra BIGINT", "C ALTER TABLE; Z I")]);
     client.send("B", "\0kept\0\0\0\0\0\0\0");
     client.execute("", 0);
-    assert_like(&client.sync(), "2; E 0A000: the columns of this statement have changed…; Z I");
-    play(&mut client, &[("DEALLOCATE kept; DEALLOCATE kept", "C DEALLOCATE; E 26000…; Z I")]);
+    assert_like(&client.sync(), "2; E 0A000: the result columns have changed…; Z I");
+    run_script(&mut client, &[("DEALLOCATE kept; DEALLOCATE kept", "C DEALLOCATE; E 26000…; Z I")]);
 }
 
 #[test]
-fn a_query_ends_when_it_is_cancelled_or_out_of_time() {
+fn query_stops_on_cancel_or_timeout() {
     const ENDLESS: &str = "SELECT COUNT(*) FROM generate_series(1, 9000000000000000000)";
     let (server, mut client) = start();
     let mut watcher = PostgresClient::connect(server.postgres);
-    let mut active = || watcher.ask("SELECT COUNT(*) FROM pg_stat_activity WHERE state = 'active'");
+    let mut active = || watcher.query("SELECT COUNT(*) FROM pg_stat_activity WHERE state = 'active'");
     client.send("Q", format!("{ENDLESS}\0"));
     wait::until(|| active().contains("D 2").then_some(())).expect("the query runs");
     let mut wrong_key = client.key.clone();
     wrong_key[7] ^= 1;
-    client.canceller(&wrong_key)();
+    client.canceler(&wrong_key)();
     assert_like(&active(), "T; D 2; …");
-    client.canceller(&client.key)();
-    assert_like(&client.replies().join("; "), "E 57014…its caller asked…; Z I");
-    // It does not wait for the next statement.
-    client.canceller(&client.key)();
-    play(
+    client.canceler(&client.key)();
+    assert_like(&client.replies().join("; "), "E 57014…the client requested it…; Z I");
+    // Canceling an idle session does not affect its next statement.
+    client.canceler(&client.key)();
+    run_script(
         &mut client,
         &[("SELECT 1", "T; D 1; …"), ("SET statement_timeout = 20", "…"), (ENDLESS, "E 57014…; Z I")],
     );
 }
 
 #[test]
-fn a_server_that_stops_says_so() {
+fn shutdown_notifies_clients() {
     let (mut server, _) = start();
-    // A machine that stands still while the node stops costs the last answers, so one attempt has to succeed.
-    let are_all_told = |_| {
+    // If the machine stalls during shutdown, the last responses are lost, so one successful attempt is
+    // enough.
+    let are_all_notified = |_| {
         let [mut idle, mut busy] = [(); 2].map(|()| PostgresClient::connect(server.postgres));
-        let refusal = std::thread::scope(|scope| {
+        let rejection = std::thread::scope(|scope| {
             scope.spawn(|| assert!(server.stop().success()));
-            let mut answers =
-                std::iter::repeat_with(|| busy.ask("UPDATE accounts SET name = 'A' WHERE id = 1"));
-            answers.find(|answer| !answer.starts_with("C UPDATE 1")).expect("there is no end")
+            let mut responses =
+                std::iter::repeat_with(|| busy.query("UPDATE accounts SET name = 'A' WHERE id = 1"));
+            responses.find(|response| !response.starts_with("C UPDATE 1")).expect("the iterator is infinite")
         });
         server.restart();
-        refusal.starts_with("E 57P01")
-            && idle.replies().concat().starts_with("E 57P01: the server is stopping")
+        rejection.starts_with("E 57P01")
+            && idle.replies().concat().starts_with("E 57P01: the server is shutting down")
     };
-    assert!((0..3).any(are_all_told));
+    assert!((0..3).any(are_all_notified));
 }
 
 #[test]
-fn what_is_no_message_or_too_much_is_refused() {
+fn malformed_or_oversized_messages_are_rejected() {
     let (server, mut client) = start();
     for (bytes, pattern) in [
-        (&b"GET / HTTP/1.1\r\n\r\n"[..], "E 08P01: a message of 1195725856 bytes…"),
-        (b"\0\0\0\x08\0\x02\0\0", "E 0A000: version 2…"),
+        (&b"GET / HTTP/1.1\r\n\r\n"[..], "E 08P01: invalid message length 1195725856;…"),
+        (b"\0\0\0\x08\0\x02\0\0", "E 0A000: unsupported frontend protocol version 2…"),
         (b"\0\0\0\x0c\0\x03\0\0user", "E 08P01…"),
         (b"\0\0\0\x09\0\x03\0\x02\0", "v; R; K; …; Z I"),
     ] {
-        let mut stranger = PostgresClient::open(server.postgres);
-        stranger.send_bytes(&bytes[..if bytes[0] == 0 { bytes.len() } else { 4 }]);
-        assert_like(&stranger.replies().join("; "), pattern);
+        let mut new_client = PostgresClient::open(server.postgres);
+        new_client.send_bytes(&bytes[..if bytes[0] == 0 { bytes.len() } else { 4 }]);
+        assert_like(&new_client.replies().join("; "), pattern);
     }
     client.send("Q", b"SELECT '\xff'\0");
     assert_like(&client.replies().join("; "), "E 22021…; Z I");
@@ -161,26 +165,26 @@ fn what_is_no_message_or_too_much_is_refused() {
     assert_like(&client.sync(), "E 08P01…; Z I");
     (0..=tollgate_config::limits::POSTGRES_PORTALS_MAX)
         .for_each(|number| client.bind(&number.to_string(), ""));
-    assert_like(&client.sync(), "…; E 54000: a connection keeps at most 64 cursors…; Z I");
+    assert_like(&client.sync(), "…; E 54000: limit of 64 cursors…; Z I");
     client.send_bytes(b"Q\x7f\0\0\0");
-    assert_like(&client.replies().join("; "), "E 08P01: a message of 2130706432 bytes…are taken");
+    assert_like(&client.replies().join("; "), "E 08P01: invalid message length 2130706432;…bytes");
     let metrics = server.request(&server.credentials, "GET", "/metrics", "").unwrap().body;
     assert!(metrics.contains("refused_total{protocol=\"postgres\",reason=\"unreadable\"} 4"), "{metrics}");
 }
 
 #[test]
-fn a_taken_port_stops_a_server_only_if_it_is_named() {
-    // If it can't be had, somebody else has it.
-    let _usual = TcpListener::bind("127.0.0.1:5432");
+fn port_in_use_fails_startup_only_if_configured() {
+    // If this fails, the port is already in use, which is all the test needs.
+    let _default_port = TcpListener::bind("127.0.0.1:5432");
     let (directory, named) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
     let start = |postgres| {
         let mut config = crate::support::node::config(directory.path(), 1);
         config.listen.postgres = postgres;
         tollgate::server::Node::start(config, tollgate::product_registry().into())
     };
-    let refusal = start(Some(named.local_addr().unwrap())).err().unwrap();
-    assert!(refusal.to_string().contains("set listen.postgres"), "{refusal}");
+    let rejection = start(Some(named.local_addr().unwrap())).err().unwrap();
+    assert!(rejection.to_string().contains("set listen.postgres"), "{rejection}");
     let node = start(None).unwrap();
-    assert_like(&PostgresClient::connect(node.postgres_address).ask("SELECT 1"), "T; D 1; …");
+    assert_like(&PostgresClient::connect(node.postgres_address).query("SELECT 1"), "T; D 1; …");
     node.stop();
 }

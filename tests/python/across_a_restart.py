@@ -1,6 +1,6 @@
-"""VoltClient while its server dies and comes back: calls fail while it is away, and go on by themselves afterwards, with
-what was answered before still there. It says "ready" and waits for a line each time the server's state is to change.
-usage: across_a_restart.py PORT"""
+"""Tests that VoltClient reconnects after a server crash and that acknowledged writes survive.
+
+Usage: across_a_restart.py PORT"""
 
 import sys
 import time
@@ -13,9 +13,9 @@ client = VoltClient(hosts=["127.0.0.1"], port=int(sys.argv[1]), reconnect_interv
                     max_backoff=0.5)
 
 
-def turn(word):
-    """Tells the test that it is its turn, and waits until it has done it."""
-    print(word, flush=True)
+def request_action(action):
+    """Asks the Rust test to kill or start the server, and waits for its confirmation on stdin."""
+    print(action, flush=True)
     sys.stdin.readline()
 
 
@@ -29,22 +29,22 @@ def trains():
 
 for number in range(1, 101):
     equal(insert(number).status, SUCCESS, "insert")
-turn("kill it")
+request_action("kill it")
 try:
     insert(101)
-    true(False, "a call fails while the server is away")
+    true(False, "calls must fail while the server is down")
 except VoltClientError:
     pass
-turn("start it")
+request_action("start it")
 deadline = time.monotonic() + 60
 while True:
     try:
         found = trains()
         break
     except VoltClientError:
-        true(time.monotonic() < deadline, "the client finds its way back")
+        true(time.monotonic() < deadline, "the client did not reconnect")
         time.sleep(0.05)
-equal(found, 100, "every acknowledged insert is there")
+equal(found, 100, "rows after the restart")
 equal(insert(101).status, SUCCESS, "insert")
 equal(len(client.topology.partitions) > 1, True, "the topology is known again")
 client.close()

@@ -1,4 +1,4 @@
-"""What the Python callers share: checks that run in the order they stand in, the metro's line, and plain comparison."""
+"""Assertions, metro test data and a minimal test runner for the VoltDB Python programs."""
 
 import sys
 import traceback
@@ -14,28 +14,28 @@ STATIONS = [
     "Fields Corner", "Shawmut", "Ashmont",
 ]
 
-# A day on which nothing else happens: event times are the caller's, so the checks bring their own.
+# A fixed base time in milliseconds. Callers supply event times, so the checks do not depend on the clock.
 MORNING_MS = 1_700_000_000_000
 
 
-def equal(actual, wanted, what=""):
-    if actual != wanted:
-        raise AssertionError(f"{what}: {actual!r} instead of {wanted!r}")
+def equal(actual, expected, label=""):
+    if actual != expected:
+        raise AssertionError(f"{label}: got {actual!r}, expected {expected!r}")
 
 
-def true(condition, what):
+def true(condition, label):
     if not condition:
-        raise AssertionError(what)
+        raise AssertionError(label)
 
 
 def succeeded(response):
-    """The response, if it is a success."""
+    """Asserts that the call succeeded and returns the response."""
     true(response.status == SUCCESS, f"status {response.status}: {response.statusString}")
     return response
 
 
-def refused(response, status, *words):
-    """A refusal with that status, whose text has these words and which brings no tables."""
+def expect_error(response, status, *words):
+    """Asserts that the response has `status` and that its message contains all `words`, ignoring case."""
     equal(response.status, status, response.statusString)
     for word in words:
         true(word.lower() in (response.statusString or "").lower(), f"{word!r} in {response.statusString!r}")
@@ -46,12 +46,12 @@ def names(table):
 
 
 def rows(table):
-    """A table's rows as dictionaries."""
+    """Returns a table's rows as dictionaries."""
     return [dict(zip(names(table), row)) for row in table.tuples]
 
 
 def scalar(response):
-    """The one value of a response that has one table of one row and one column."""
+    """Returns the value of a response that has one table with one row and one column."""
     succeeded(response)
     equal(len(response.tables), 1, "tables")
     (row,) = response.tables[0].tuples
@@ -60,7 +60,7 @@ def scalar(response):
 
 
 def run(checks):
-    """Runs every function whose name begins with check_, in the order of the file; says which failed."""
+    """Runs the `check_*` functions in definition order and reports the failures."""
     failed = []
     for name, check in checks.items():
         if name.startswith("check_"):

@@ -1,5 +1,6 @@
-"""VoltDB's older Python module, as it comes from PyPI, against the metro: FastSerializer and VoltProcedure, one
-connection, one call at a time. usage: one_call_at_a_time.py PORT"""
+"""Tests VoltDB's synchronous Python module (FastSerializer and VoltProcedure) against the metro schema.
+
+Usage: one_call_at_a_time.py PORT"""
 
 import sys
 
@@ -7,7 +8,7 @@ from voltdbclient import FastSerializer, VoltProcedure
 
 import checks
 from checks import GRACEFUL_FAILURE, MORNING_MS, UNEXPECTED_FAILURE, USER_ABORT
-from checks import equal, names, refused, rows, scalar, succeeded, true
+from checks import equal, names, expect_error, rows, scalar, succeeded, true
 
 TINYINT = FastSerializer.VOLTTYPE_TINYINT
 SMALLINT = FastSerializer.VOLTTYPE_SMALLINT
@@ -56,7 +57,7 @@ def check_login_with_any_name_while_security_is_off():
     other.close()
 
 
-def check_the_line_is_written_to_every_partition():
+def check_replicated_table_inserts():
     for number, name in enumerate(checks.STATIONS, start=1):
         types = [SMALLINT, STRING, SMALLINT, INTEGER]
         equal(scalar(call("STATIONS.insert", types, [number, name, 250, 1000])), 1, name)
@@ -64,7 +65,7 @@ def check_the_line_is_written_to_every_partition():
     equal(table.tuples, [[17]], "stations")
 
 
-def check_a_ride_from_card_to_trip():
+def check_entry_exit_and_recharge():
     new_card(1, 1000)
     equal(tap(1, MORNING_MS, 4), (1, "Remaining Balance: 7.50"))
     equal(tap(1, MORNING_MS + 60_000, 9, EXIT), (1, ""))
@@ -73,7 +74,7 @@ def check_a_ride_from_card_to_trip():
     equal(balance(1), 2750, "balance")
 
 
-def check_every_refusal_of_a_tap():
+def check_tap_rejections():
     new_card(2, 249, notify=1)
     equal(tap(2, MORNING_MS, 1), (0, "Card has insufficient balance: 2.49"))
     equal(tap(404, MORNING_MS, 1), (0, "Card Invalid"))
@@ -88,7 +89,7 @@ def check_every_refusal_of_a_tap():
 
 def check_an_unlimited_card():
     new_card(6, 0, card_type=1)
-    equal(tap(6, MORNING_MS, 1), (0, "Card Expired"), "no end is an end in the past")
+    equal(tap(6, MORNING_MS, 1), (0, "Card Expired"), "a null expiry date counts as expired")
     insert = "INSERT INTO cards (card_id, card_type, expires) VALUES (7, 1, '2030-01-01 00:00:00')"
     equal(scalar(sql(insert)), 1, "modified_tuples")
     accepted, message = tap(7, MORNING_MS, 1)
@@ -96,25 +97,25 @@ def check_an_unlimited_card():
     true(message.startswith("Card Expires: 2030-01-01 00:00:00"), message)
 
 
-def check_an_abort_names_its_reason_and_changes_nothing():
+def check_abort_reports_reason_and_rolls_back():
     before = succeeded(sql("SELECT COUNT(*) FROM card_events")).tables[0].tuples
-    refused(call("ValidateEntry", TAP, [1, MORNING_MS, 99, 1, 0]), USER_ABORT, "99")
-    refused(call("ProcessExit", TAP, [1, MORNING_MS, 99, -1, 0]), USER_ABORT, "99")
+    expect_error(call("ValidateEntry", TAP, [1, MORNING_MS, 99, 1, 0]), USER_ABORT, "99")
+    expect_error(call("ProcessExit", TAP, [1, MORNING_MS, 99, -1, 0]), USER_ABORT, "99")
     equal(succeeded(sql("SELECT COUNT(*) FROM card_events")).tables[0].tuples, before, "card_events")
 
 
-def check_refusals_of_the_server_itself():
-    refused(call("NoSuchProcedure"), UNEXPECTED_FAILURE, "Procedure NoSuchProcedure was not found")
-    refused(call("ValidateEntry", [INTEGER], [1]), GRACEFUL_FAILURE, "5", "1")
-    refused(call("RechargeCard", [INTEGER, STRING, INTEGER], [1, "much", 1]), GRACEFUL_FAILURE, "amount")
-    refused(call("RechargeCard", [INTEGER, BIGINT, INTEGER], [1, 2 ** 40, 1]), GRACEFUL_FAILURE, "amount")
-    refused(call("STATIONS.insert", [SMALLINT, STRING, SMALLINT, INTEGER], [1, "Alewife", 250, 1]),
+def check_invalid_calls():
+    expect_error(call("NoSuchProcedure"), UNEXPECTED_FAILURE, "Procedure NoSuchProcedure was not found")
+    expect_error(call("ValidateEntry", [INTEGER], [1]), GRACEFUL_FAILURE, "5", "1")
+    expect_error(call("RechargeCard", [INTEGER, STRING, INTEGER], [1, "much", 1]), GRACEFUL_FAILURE, "amount")
+    expect_error(call("RechargeCard", [INTEGER, BIGINT, INTEGER], [1, 2 ** 40, 1]), GRACEFUL_FAILURE, "amount")
+    expect_error(call("STATIONS.insert", [SMALLINT, STRING, SMALLINT, INTEGER], [1, "Alewife", 250, 1]),
             GRACEFUL_FAILURE, "CONSTRAINT VIOLATION")
-    refused(call("RechargeCard", [INTEGER] * 3, [1, [1, 2], 1]), GRACEFUL_FAILURE, "amount")
+    expect_error(call("RechargeCard", [INTEGER] * 3, [1, [1, 2], 1]), GRACEFUL_FAILURE, "amount")
 
 
 def check_values_of_other_types_are_converted():
-    """An integer of any width that fits, and text that reads as a number."""
+    """Integer parameters accept in-range integers of any width, and numeric strings."""
     equal(scalar(call("RechargeCard", [BIGINT, TINYINT, STRING], [1, 100, "4"])), 0, "RechargeCard")
     equal(balance(1), 2850, "balance")
 
@@ -136,27 +137,27 @@ def check_sql():
     (table,) = succeeded(sql("SELECT accept, COUNT(*) FROM card_events GROUP BY accept ORDER BY accept")).tables
     true([row[0] for row in table.tuples] == [-1, 0, 1], f"{table.tuples}")
     equal(scalar(sql("INSERT INTO trains VALUES (8, 'Iverson')")), 1, "modified_tuples")
-    refused(sql("SELEKT 1"), GRACEFUL_FAILURE)
-    refused(sql("SELECT * FROM nowhere"), GRACEFUL_FAILURE, "nowhere")
+    expect_error(sql("SELEKT 1"), GRACEFUL_FAILURE)
+    expect_error(sql("SELECT * FROM nowhere"), GRACEFUL_FAILURE, "nowhere")
 
 
-def check_the_catalogue():
-    def catalogue(kind):
+def check_system_catalog():
+    def catalog(kind):
         return rows(succeeded(call("@SystemCatalog", [STRING], [kind])).tables[0])
 
-    tables = {row["TABLE_NAME"]: row for row in catalogue("TABLES")}
+    tables = {row["TABLE_NAME"]: row for row in catalog("TABLES")}
     true({"CARDS", "STATIONS", "CARD_EVENTS", "TRIPS"} <= tables.keys(), f"{sorted(tables)}")
-    columns = [row["COLUMN_NAME"] for row in catalogue("COLUMNS") if row["TABLE_NAME"] == "STATIONS"]
+    columns = [row["COLUMN_NAME"] for row in catalog("COLUMNS") if row["TABLE_NAME"] == "STATIONS"]
     equal(sorted(columns), ["FARE", "NAME", "STATION_ID", "WEIGHT"], "columns of stations")
-    procedures = {row["PROCEDURE_NAME"] for row in catalogue("PROCEDURES")}
+    procedures = {row["PROCEDURE_NAME"] for row in catalog("PROCEDURES")}
     true({"ValidateEntry", "ProcessExit", "RechargeCard", "CARDS.insert"} <= procedures, f"{sorted(procedures)}")
-    parameters = [row for row in catalogue("PROCEDURECOLUMNS") if row["PROCEDURE_NAME"] == "ValidateEntry"]
+    parameters = [row for row in catalog("PROCEDURECOLUMNS") if row["PROCEDURE_NAME"] == "ValidateEntry"]
     equal(len(parameters), 5, "parameters of ValidateEntry")
-    keys = [row["COLUMN_NAME"] for row in catalogue("PRIMARYKEYS") if row["TABLE_NAME"] == "CARDS"]
+    keys = [row["COLUMN_NAME"] for row in catalog("PRIMARYKEYS") if row["TABLE_NAME"] == "CARDS"]
     equal(keys, ["CARD_ID"], "primary key of cards")
     for kind in ["INDEXINFO", "TYPEINFO"]:
-        true(catalogue(kind), kind)
-    refused(call("@SystemCatalog", [STRING], ["NOTHING"]), GRACEFUL_FAILURE)
+        true(catalog(kind), kind)
+    expect_error(call("@SystemCatalog", [STRING], ["NOTHING"]), GRACEFUL_FAILURE)
 
 
 def check_statistics():
@@ -167,24 +168,24 @@ def check_statistics():
     true(any(row["Partition"] == 16383 for row in rows(topology)), "the multi-partition initiator has a row")
     equal(rows(ring)[0]["HASHTYPE"], "ELASTIC", "HASHTYPE")
     (procedures,) = statistics("PROCEDURE")
-    judged = [row for row in rows(procedures) if row["PROCEDURE"].endswith("ValidateEntry")]
-    true(sum(row["INVOCATIONS"] for row in judged) > 0, "ValidateEntry was called")
+    entry_stats = [row for row in rows(procedures) if row["PROCEDURE"].endswith("ValidateEntry")]
+    true(sum(row["INVOCATIONS"] for row in entry_stats) > 0, "ValidateEntry was called")
     (tables,) = statistics("TABLE")
     cards = [row["TUPLE_COUNT"] for row in rows(tables) if row["TABLE_NAME"] == "CARDS"]
     true(sum(cards) >= 5, f"{cards} cards")
     (clients,) = statistics("LIVECLIENTS")[:1]
-    true(len(clients.tuples) >= 1, "this client is there")
+    true(len(clients.tuples) >= 1, "this client is listed")
     equal(rows(statistics("PARTITIONCOUNT")[0])[0]["PARTITION_COUNT"], len(topology.tuples) - 1, "PARTITION_COUNT")
     for selector in ["INDEX", "MEMORY", "LATENCY", "COMMANDLOG"]:
         true(statistics(selector), selector)
-    refused(call("@Statistics", [STRING, TINYINT], ["NOTHING", 0]), GRACEFUL_FAILURE)
+    expect_error(call("@Statistics", [STRING, TINYINT], ["NOTHING", 0]), GRACEFUL_FAILURE)
 
 
-def check_what_the_server_says_of_itself():
+def check_system_information():
     overview = succeeded(call("@SystemInformation", [STRING], ["OVERVIEW"])).tables[0]
-    facts = {row["KEY"]: row["VALUE"] for row in rows(overview)}
-    equal(facts["CLIENTPORT"], str(PORT), "CLIENTPORT")
-    true("VERSION" in facts, f"{sorted(facts)}")
+    properties = {row["KEY"]: row["VALUE"] for row in rows(overview)}
+    equal(properties["CLIENTPORT"], str(PORT), "CLIENTPORT")
+    true("VERSION" in properties, f"{sorted(properties)}")
     true(succeeded(call("@SystemInformation", [STRING], ["DEPLOYMENT"])).tables[0].tuples, "DEPLOYMENT")
     for key_type in ["INTEGER", "STRING", "VARBINARY"]:
         (keys,) = succeeded(call("@GetPartitionKeys", [STRING], [key_type])).tables

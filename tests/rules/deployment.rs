@@ -1,10 +1,10 @@
-//! Rules are changed while the server works: no call fails, each is judged by the rules before or by those
-//! after, and what is in force outlives a kill, whatever the configuration says.
+//! Tests of deployment under load. No call may fail, each call must use either the old or the new rules, and
+//! the active rules must survive a crash regardless of the configuration.
 
-use super::{deploy, succeed_to_deploy, text, write_pack};
+use super::{deploy, deploy_ok, text, write_pack};
 use crate::support::{
     Server, Settings,
-    http::{self, KeptConnection},
+    http::{self, PersistentConnection},
     line, wait,
 };
 use serde_json::{Value as Json, json};
@@ -30,7 +30,7 @@ PARTITION TABLE payments ON COLUMN user_id;
 CREATE INDEX payments_of_user ON payments (user_id, at);
 ";
 
-/// Payments above so much are refused.
+/// Returns a policy that declines payments above `limit`.
 fn policy(limit: i64) -> String {
     format!(
         r#"
@@ -66,43 +66,43 @@ action = "PASS"
 /// The first limit; each deployment raises it by one.
 const LIMIT: i64 = 100;
 
-struct World {
+struct Fixture {
     server: Server,
-    /// With the pack as the configuration names it.
+    /// The directory that holds the pack listed in the configuration.
     _directory: tempfile::TempDir,
 }
 
-fn start() -> World {
+fn start() -> Fixture {
     let directory = tempfile::tempdir().expect("a directory");
     let files = [("schema.sql", SCHEMA), ("limit.toml", &policy(LIMIT))];
     let packs = vec![write_pack(directory.path(), "limits", &files)];
-    World { server: Server::with(&Settings { packs, ..Settings::default() }), _directory: directory }
+    Fixture { server: Server::with(&Settings { packs, ..Settings::default() }), _directory: directory }
 }
 
 fn pay(server: &Server, payment: i64, amount: i64) -> Json {
     let body = json!({ "user_id": format!("u{}", payment % 7), "payment_id": payment, "amount": amount });
-    let reply = http::post(server.http, "/pay", "application/json", &body.to_string()).expect("an answer");
+    let reply = http::post(server.http, "/pay", "application/json", &body.to_string()).expect("a response");
     assert_eq!(reply.status, 200, "{}", reply.body);
     reply.json()
 }
 
-/// Ruleset and files of the pack, if it is in force.
-fn pack_in_force(server: &Server) -> Option<Json> {
-    let mut packs = http::get(server.http, "/api/v1/packs").expect("an answer").json();
-    let packs = packs["packs"].as_array_mut().expect("a list").drain(..);
+/// Returns the ruleset and files of the `limits` pack, if it is active.
+fn active_pack(server: &Server) -> Option<Json> {
+    let mut packs = http::get(server.http, "/api/v1/packs").expect("a response").json();
+    let packs = packs["packs"].as_array_mut().expect("an array").drain(..);
     packs.into_iter().find(|pack| pack["pack"] == "limits")
 }
 
 fn ruleset(server: &Server) -> String {
-    text(&pack_in_force(server).expect("it is in force"), "ruleset")
+    text(&active_pack(server).expect("the pack is active"), "ruleset")
 }
 
-/// Callers that pay without a pause.
+/// Shared state of clients that send payments continuously.
 struct Load {
     next_payment: AtomicI64,
-    answered: AtomicUsize,
+    completed: AtomicUsize,
     stop: AtomicBool,
-    /// The rulesets in the order in which they were deployed, as far as that was answered.
+    /// The rulesets of the acknowledged deployments, in order.
     rulesets: Mutex<Vec<String>>,
 }
 
@@ -110,7 +110,7 @@ impl Load {
     fn new(ruleset: String) -> Load {
         Load {
             next_payment: AtomicI64::new(1_000_000),
-            answered: AtomicUsize::new(0),
+            completed: AtomicUsize::new(0),
             stop: AtomicBool::new(false),
             rulesets: Mutex::new(vec![ruleset]),
         }
@@ -124,42 +124,42 @@ impl Load {
         self.rulesets.lock().unwrap_or_else(PoisonError::into_inner).push(ruleset);
     }
 
-    /// Payments of every amount that some limit is about, several under way. What each was answered, and how
-    /// many deployments had been answered before it was sent.
+    /// Sends pipelined payments with amounts around the limits until stopped. For each payment, returns the
+    /// number of deployments acknowledged before it was sent, its amount and the response.
     fn pay(&self, server: &Server) -> Vec<(usize, i64, Json)> {
-        const UNDER_WAY: usize = 4;
-        let mut connection = KeptConnection::open(server.http).expect("the server is there");
-        let mut answers = Vec::new();
+        const IN_FLIGHT: usize = 4;
+        let mut connection = PersistentConnection::open(server.http).expect("a connection");
+        let mut responses = Vec::new();
         while !self.stop.load(Ordering::Relaxed) {
             let deployed = self.rulesets().len();
-            let first = self.next_payment.fetch_add(UNDER_WAY as i64, Ordering::Relaxed);
-            let payments = first..first + UNDER_WAY as i64;
+            let first = self.next_payment.fetch_add(IN_FLIGHT as i64, Ordering::Relaxed);
+            let payments = first..first + IN_FLIGHT as i64;
             let amount = |payment: i64| LIMIT + payment % 30;
             for payment in payments.clone() {
                 let user = format!("u{}", payment % 100);
                 let body = json!({ "user_id": user, "payment_id": payment, "amount": amount(payment) });
-                connection.send("/pay", &body.to_string()).expect("the server reads");
+                connection.send("/pay", &body.to_string()).expect("the request is sent");
             }
             for payment in payments {
-                let reply = connection.receive().expect("an answer");
+                let reply = connection.receive().expect("a response");
                 assert_eq!(reply.status, 200, "{}", reply.body);
-                answers.push((deployed, amount(payment), reply.json()));
-                self.answered.fetch_add(1, Ordering::Relaxed);
+                responses.push((deployed, amount(payment), reply.json()));
+                self.completed.fetch_add(1, Ordering::Relaxed);
             }
         }
-        answers
+        responses
     }
 
-    /// Until the callers have got so many more answers.
+    /// Waits until the clients have received `more` additional responses.
     fn wait(&self, more: usize) {
-        let enough = self.answered.load(Ordering::Relaxed) + more;
-        let reached = wait::until(|| (self.answered.load(Ordering::Relaxed) >= enough).then_some(()));
-        assert!(reached.is_some(), "the callers get answers");
+        let enough = self.completed.load(Ordering::Relaxed) + more;
+        let reached = wait::until(|| (self.completed.load(Ordering::Relaxed) >= enough).then_some(()));
+        assert!(reached.is_some(), "timed out waiting for responses");
     }
 
-    /// Pays over some connections while `change` does its work.
+    /// Sends payments over several connections while `change` runs.
     fn during(&self, server: &Server, change: impl FnOnce()) -> Vec<(usize, i64, Json)> {
-        /// Stops the callers, also when the change failed.
+        /// A guard that stops the clients even if `change` panics.
         struct Stop<'a>(&'a AtomicBool);
         impl Drop for Stop<'_> {
             fn drop(&mut self) {
@@ -178,59 +178,63 @@ impl Load {
 }
 
 #[test]
-fn each_payment_is_judged_by_the_rules_before_or_by_those_after() {
+fn each_payment_uses_either_the_old_or_the_new_rules() {
     const DEPLOYMENTS: i64 = 20;
-    let World { server, _directory } = start();
+    let Fixture { server, _directory } = start();
     let load = Load::new(ruleset(&server));
-    let answers = load.during(&server, || {
+    let responses = load.during(&server, || {
         for deployment in 1..=DEPLOYMENTS {
             load.wait(20);
-            let before = load.rulesets().pop().expect("there is always one");
+            let before = load.rulesets().pop().expect("at least one ruleset");
             let policy = policy(LIMIT + deployment);
             let files = [("schema.sql", SCHEMA), ("limit.toml", &policy)];
-            load.add(succeed_to_deploy(&server, "limits", &files, Some(&before)));
+            load.add(deploy_ok(&server, "limits", &files, Some(&before)));
         }
         load.wait(20);
     });
     let rulesets = load.rulesets();
     let mut seen = vec![0; rulesets.len()];
-    for (deployed, amount, answer) in answers {
-        let ruleset = text(&answer, "ruleset");
-        let ruleset = rulesets.iter().position(|known| *known == ruleset).expect("one that was deployed");
-        // What had been answered when the payment was sent is in force.
-        assert!(ruleset + 1 >= deployed, "{answer} by ruleset {ruleset}, after {deployed} of them");
+    for (deployed, amount, response) in responses {
+        let ruleset = text(&response, "ruleset");
+        let ruleset = rulesets.iter().position(|known| *known == ruleset).expect("a deployed ruleset");
+        // A payment must see every deployment that was acknowledged before it was sent.
+        assert!(ruleset + 1 >= deployed, "{response} used ruleset {ruleset} after {deployed} deployments");
         let limit = LIMIT + ruleset as i64;
-        assert_eq!(answer["action"], if amount > limit { "REFUSE" } else { "PASS" }, "{answer}");
+        assert_eq!(response["action"], if amount > limit { "REFUSE" } else { "PASS" }, "{response}");
         if amount > limit {
-            assert_eq!(answer["reasons"], json!([format!("{amount} is more than {limit}")]));
+            assert_eq!(response["reasons"], json!([format!("{amount} is more than {limit}")]));
         }
         seen[ruleset] += 1;
     }
-    assert!(seen.iter().all(|count| *count > 0), "payments came between all deployments: {seen:?}");
+    assert!(seen.iter().all(|count| *count > 0), "every ruleset must decide a payment: {seen:?}");
 }
 
 #[test]
-fn an_outdated_or_wrong_pack_changes_nothing() {
-    let World { server, _directory } = start();
-    let (before, seen) = (pack_in_force(&server), ruleset(&server));
-    let wrong = policy(5).replace("amount > 5", "amont > 5");
-    let files = [("schema.sql", SCHEMA), ("limit.toml", wrong.as_str())];
-    let refused = deploy(&server, "limits", &files, Some(&seen));
-    let line = 1 + wrong.lines().position(|line| line.contains("amont")).expect("it is there");
-    let place = format!("limit.toml:{line}:9: error");
-    assert_eq!((refused.status, refused.json()["error"]["code"].as_str()), (422, Some("invalid_rules")));
-    assert!(refused.body.contains(&place) && refused.body.contains("amount"), "{place}: {}", refused.body);
-    let wrong = SCHEMA.replace("BIGINT  ", "BIGGINT ");
-    let refused = deploy(&server, "limits", &[("schema.sql", &wrong), ("limit.toml", &policy(5))], None);
-    assert_eq!(refused.status, 422, "{}", refused.body);
+fn stale_or_invalid_deployment_changes_nothing() {
+    let Fixture { server, _directory } = start();
+    let (before, seen) = (active_pack(&server), ruleset(&server));
+    let invalid = policy(5).replace("amount > 5", "amont > 5");
+    let files = [("schema.sql", SCHEMA), ("limit.toml", invalid.as_str())];
+    let rejected = deploy(&server, "limits", &files, Some(&seen));
+    let line = 1 + invalid.lines().position(|line| line.contains("amont")).expect("the misspelled name");
+    let location = format!("limit.toml:{line}:9: error");
+    assert_eq!((rejected.status, rejected.json()["error"]["code"].as_str()), (422, Some("invalid_rules")));
     assert!(
-        refused.body.contains("schema.sql:5:19: error") && refused.body.contains("BIGGINT"),
-        "{}",
-        refused.body
+        rejected.body.contains(&location) && rejected.body.contains("amount"),
+        "{location}: {}",
+        rejected.body
     );
-    assert_eq!(pack_in_force(&server), before);
+    let invalid = SCHEMA.replace("BIGINT  ", "BIGGINT ");
+    let rejected = deploy(&server, "limits", &[("schema.sql", &invalid), ("limit.toml", &policy(5))], None);
+    assert_eq!(rejected.status, 422, "{}", rejected.body);
+    assert!(
+        rejected.body.contains("schema.sql:5:19: error") && rejected.body.contains("BIGGINT"),
+        "{}",
+        rejected.body
+    );
+    assert_eq!(active_pack(&server), before);
 
-    // Of several who saw the same rules, one may change them.
+    // Exactly one of several concurrent deployments with the same `If-Match` value may succeed.
     let changes = thread::scope(|scope| {
         let change = |limit| {
             let (server, seen) = (&server, &seen);
@@ -240,30 +244,31 @@ fn an_outdated_or_wrong_pack_changes_nothing() {
             })
         };
         let changes: Vec<_> = (1..=4).map(change).collect();
-        changes.into_iter().map(|change| change.join().expect("an answer")).collect::<Vec<_>>()
+        changes.into_iter().map(|change| change.join().expect("a response")).collect::<Vec<_>>()
     });
-    let (done, refused): (Vec<_>, Vec<_>) = changes.iter().partition(|reply| reply.status == 200);
+    let (done, rejected): (Vec<_>, Vec<_>) = changes.iter().partition(|reply| reply.status == 200);
     assert_eq!(done.len(), 1, "{:?}", changes.iter().map(|reply| &reply.body).collect::<Vec<_>>());
-    assert!(refused.iter().all(|reply| reply.status == 412), "{}", refused[0].body);
+    assert!(rejected.iter().all(|reply| reply.status == 412), "{}", rejected[0].body);
     assert_eq!(ruleset(&server), text(&done[0].json(), "ruleset"));
 }
 
 #[test]
-fn a_path_stays_with_the_pack_that_has_it() {
-    let World { server, _directory } = start();
+fn pack_cannot_take_over_a_path_or_table() {
+    let Fixture { server, _directory } = start();
     let other = policy(LIMIT).replace("\"Pay\"", "\"PayElsewhere\"");
-    let refused = deploy(&server, "elsewhere", &[("schema.sql", SCHEMA), ("limit.toml", &other)], None);
-    let told =
-        "policy limit of pack limits has the path /pay already: give policy limit of pack elsewhere another";
-    assert!(refused.status == 422 && refused.body.contains(told), "{}", refused.body);
+    let rejected = deploy(&server, "elsewhere", &[("schema.sql", SCHEMA), ("limit.toml", &other)], None);
+    let expected = "policy limit of pack limits already uses path /pay; choose a different path for policy limit of \
+         pack elsewhere";
+    assert!(rejected.status == 422 && rejected.body.contains(expected), "{}", rejected.body);
     assert_eq!(pay(&server, 1, 1)["ruleset"], ruleset(&server));
     let other = other.replace("\"/pay\"", "\"/pay/elsewhere\"");
-    let refused = deploy(&server, "elsewhere", &[("schema.sql", SCHEMA), ("limit.toml", &other)], None);
-    assert!(refused.body.contains("pack limits declares the table PAYMENTS"), "{}", refused.body);
-    succeed_to_deploy(&server, "elsewhere", &[("limit.toml", &other)], None);
+    let rejected = deploy(&server, "elsewhere", &[("schema.sql", SCHEMA), ("limit.toml", &other)], None);
+    assert!(rejected.body.contains("table PAYMENTS is already declared by pack limits"), "{}", rejected.body);
+    deploy_ok(&server, "elsewhere", &[("limit.toml", &other)], None);
 }
 
-/// The payments table gets a column in its middle, callers may give it, and the answer tells it first.
+/// Returns the pack files with an optional `channel` column, which is added in the middle of the table and as
+/// the first response field.
 fn extended() -> [(&'static str, String); 2] {
     let column = "  amount          BIGINT             NOT NULL,\n";
     let schema =
@@ -275,27 +280,27 @@ fn extended() -> [(&'static str, String); 2] {
 }
 
 #[test]
-fn a_pack_gets_a_column_while_payments_come() {
-    let World { server, _directory } = start();
+fn deployment_adds_a_column_under_load() {
+    let Fixture { server, _directory } = start();
     let old = pay(&server, 1, LIMIT + 1);
     let load = Load::new(text(&old, "ruleset"));
     let [(schema, schema_text), (limit, limit_text)] = extended();
-    let answers = load.during(&server, || {
+    let responses = load.during(&server, || {
         load.wait(50);
-        load.add(succeed_to_deploy(&server, "limits", &[(schema, &schema_text), (limit, &limit_text)], None));
+        load.add(deploy_ok(&server, "limits", &[(schema, &schema_text), (limit, &limit_text)], None));
         load.wait(50);
     });
     let rulesets = load.rulesets();
-    for (deployed, _, answer) in answers {
-        let is_new = text(&answer, "ruleset") == rulesets[1];
-        assert!(is_new || deployed == 1, "{answer}");
-        assert_eq!(answer.get("channel"), is_new.then(|| json!("web")).as_ref(), "{answer}");
+    for (deployed, _, response) in responses {
+        let is_new = text(&response, "ruleset") == rulesets[1];
+        assert!(is_new || deployed == 1, "{response}");
+        assert_eq!(response.get("channel"), is_new.then(|| json!("web")).as_ref(), "{response}");
     }
     let body = json!({ "user_id": "u2", "payment_id": 2, "amount": 1, "channel": "shop" }).to_string();
-    let reply = http::post(server.http, "/pay", "application/json", &body).expect("an answer");
+    let reply = http::post(server.http, "/pay", "application/json", &body).expect("a response");
     assert_eq!(reply.json()["channel"], "shop");
 
-    // What was decided before is known as it was, and can still be labelled.
+    // An earlier decision is still returned on retry, and can still be labeled.
     let again = pay(&server, 1, LIMIT + 1);
     assert_eq!((&again["id"], &again["action"]), (&old["id"], &old["action"]));
     assert_eq!((&again["ruleset"], &again["channel"]), (&old["ruleset"], &json!("web")));
@@ -304,20 +309,20 @@ fn a_pack_gets_a_column_while_payments_come() {
         let label = [Value::from(payment), Value::from("fraud")];
         assert_eq!(line::succeed(&mut connection, "Pay.label", &label), Some(Value::BigInt(1)));
     }
-    let labelled = "SELECT COUNT(*) FROM payments WHERE label = 'fraud' AND payment_id < 3";
-    let labelled = [Value::from(labelled)];
-    assert_eq!(line::succeed(&mut connection, "@AdHoc", &labelled), Some(Value::BigInt(2)));
+    let labeled = "SELECT COUNT(*) FROM payments WHERE label = 'fraud' AND payment_id < 3";
+    let labeled = [Value::from(labeled)];
+    assert_eq!(line::succeed(&mut connection, "@AdHoc", &labeled), Some(Value::BigInt(2)));
 }
 
 #[test]
-fn what_is_in_force_outlives_a_kill() {
-    let World { mut server, _directory } = start();
+fn active_rules_survive_a_crash() {
+    let Fixture { mut server, _directory } = start();
     let deployed = policy(LIMIT + 50);
     let files = [("schema.sql", SCHEMA), ("limit.toml", deployed.as_str())];
-    let ruleset = succeed_to_deploy(&server, "limits", &files, None);
+    let ruleset = deploy_ok(&server, "limits", &files, None);
     let check = |server: &Server, payment: i64| {
-        let answer = pay(server, payment, LIMIT + 50);
-        assert_eq!((&answer["action"], &answer["ruleset"]), (&json!("PASS"), &json!(ruleset)));
+        let response = pay(server, payment, LIMIT + 50);
+        assert_eq!((&response["action"], &response["ruleset"]), (&json!("PASS"), &json!(ruleset)));
     };
     check(&server, 1);
     server.kill();
@@ -327,8 +332,8 @@ fn what_is_in_force_outlives_a_kill() {
     let drop_pack = [Value::from("DROP PACK limits")];
     line::succeed(&mut server.connect(), "@AdHoc", &drop_pack);
     let is_gone = |server: &Server| {
-        let reply = http::post(server.http, "/pay", "application/json", "{}").expect("an answer");
-        assert_eq!((reply.status, pack_in_force(server)), (404, None), "{}", reply.body);
+        let reply = http::post(server.http, "/pay", "application/json", "{}").expect("a response");
+        assert_eq!((reply.status, active_pack(server)), (404, None), "{}", reply.body);
     };
     is_gone(&server);
     server.kill();
@@ -337,10 +342,10 @@ fn what_is_in_force_outlives_a_kill() {
     let count = [Value::from("SELECT COUNT(*) FROM payments")];
     assert_eq!(line::succeed(&mut server.connect(), "@AdHoc", &count), Some(Value::BigInt(2)));
 
-    assert_eq!(succeed_to_deploy(&server, "limits", &files, None), ruleset);
+    assert_eq!(deploy_ok(&server, "limits", &files, None), ruleset);
     check(&server, 3);
     check(&server, 1);
-    // The configuration does not name it any more.
+    // The pack stays active after it is removed from the configuration.
     let named = format!("packs = {:?}", [_directory.path().join("limits")]);
     server.change_config(&named, "packs = []");
     server.kill();
@@ -353,38 +358,39 @@ fn what_is_in_force_outlives_a_kill() {
 
 #[test]
 fn a_decision_is_explained_after_its_pack_is_dropped() {
-    let World { server, _directory } = start();
+    let Fixture { server, _directory } = start();
     pay(&server, 77, LIMIT + 1);
-    assert!(server.connect().call("@AdHoc", &["DROP PACK limits".into()]).expect("an answer").is_success());
-    let explained = http::get(server.http, "/api/v1/decisions/77").expect("an answer");
+    assert!(server.connect().call("@AdHoc", &["DROP PACK limits".into()]).expect("a response").is_success());
+    let explained = http::get(server.http, "/api/v1/decisions/77").expect("a response");
     assert_eq!(explained.json()["rules"][0]["hit"], true, "{}", explained.body);
 }
 
 #[test]
-fn a_ttl_that_a_table_gets_later_takes_its_earlier_decisions_too() {
-    let World { server, .. } = &start();
+fn added_ttl_expires_earlier_decisions() {
+    let Fixture { server, .. } = &start();
     pay(server, 1, 10);
-    let status = || http::get(server.http, "/api/v1/decisions/1").expect("an answer").status;
+    let status = || http::get(server.http, "/api/v1/decisions/1").expect("a response").status;
     assert_eq!(status(), 200);
     let ddl = [Value::from("ALTER TABLE payments ADD USING TTL 1 SECONDS ON COLUMN at")];
     line::succeed(&mut server.connect(), "@AdHoc", &ddl);
-    wait::until(|| (status() == 404).then_some(())).expect("the decision goes with the row");
+    wait::until(|| (status() == 404).then_some(())).expect("the decision expires with its row");
 }
 
 #[test]
-fn an_idempotency_key_outlasts_rules_that_begin_or_cease_to_need_all_partitions() {
-    let World { server, .. } = &start();
+fn idempotency_key_survives_switching_between_single_and_multi_partition_rules() {
+    let Fixture { server, .. } = &start();
     let local = policy(LIMIT).replace("id = \"payment_id\"\nlabel = \"label\"", "");
     let wide =
         local.replace("reason = ", "list = { large = \"1d\" }\nreason = ") + "[lists]\nlarge = \"user_id\"";
     let mut payments = 0;
     for rules in [&local, &wide, &local] {
-        succeed_to_deploy(server, "limits", &[("schema.sql", SCHEMA), ("limit.toml", rules)], None);
+        deploy_ok(server, "limits", &[("schema.sql", SCHEMA), ("limit.toml", rules)], None);
         payments += 8;
         for payment in 0..payments {
             let body = json!({ "user_id": format!("u{payment}"), "payment_id": payment, "amount": 1 });
             let headers = format!("Content-Type: application/json\r\nIdempotency-Key: key-{payment}");
-            let reply = http::post_with(server.http, "/pay", &headers, &body.to_string()).expect("an answer");
+            let reply =
+                http::post_with(server.http, "/pay", &headers, &body.to_string()).expect("a response");
             assert_eq!(reply.status, 200, "{}", reply.body);
         }
         let count = [Value::from("SELECT COUNT(*) FROM payments")];

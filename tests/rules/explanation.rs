@@ -1,12 +1,12 @@
-//! Why a decision was made is told in the same words for ever, whatever has become of the rules, the lists
-//! and the tags that it saw.
+//! Tests of listing and explaining decisions. An explanation must stay the same after the rules, lists and
+//! tags that the decision used have changed.
 
-use super::{deploy, folder, payments, text};
-use crate::support::{Server, Settings, cluster::ask, http, line};
+use super::{deploy, pack_directory, payments, text};
+use crate::support::{Server, Settings, cluster::run_cli, http, line};
 use serde_json::{Value as Json, json};
 use tollgate_schema::value::Value;
 
-/// Everything about a decision but what happened to its customer since.
+/// Returns the explanation of a decision without its `history` field, which can change.
 fn explain(server: &Server, id: &str) -> String {
     let mut explained = explanation(server, id);
     let history = explained.as_object_mut().expect("an object").remove("history");
@@ -15,13 +15,13 @@ fn explain(server: &Server, id: &str) -> String {
 }
 
 fn explanation(server: &Server, id: &str) -> Json {
-    let reply = http::get(server.http, &format!("/api/v1/decisions/{id}")).expect("an answer");
+    let reply = http::get(server.http, &format!("/api/v1/decisions/{id}")).expect("a response");
     assert_eq!(reply.status, 200, "{id}: {}", reply.body);
     reply.json()
 }
 
 fn post(server: &Server, path: &str, body: &Json) -> Json {
-    let reply = http::post(server.http, path, "application/json", &body.to_string()).expect("an answer");
+    let reply = http::post(server.http, path, "application/json", &body.to_string()).expect("a response");
     assert_eq!(reply.status, 200, "{path}: {}", reply.body);
     reply.json()
 }
@@ -35,18 +35,18 @@ fn assess(server: &Server, id: &str, user: &str) -> Json {
 }
 
 fn now_s(server: &Server) -> i64 {
-    let health = http::get(server.http, "/api/v1/health").expect("an answer").json();
-    health["timestamp_us"].as_i64().expect("a time") / 1_000_000
+    let health = http::get(server.http, "/api/v1/health").expect("a response").json();
+    health["timestamp_us"].as_i64().expect("a timestamp") / 1_000_000
 }
 
 fn sql(server: &Server, text: &str) {
     line::succeed(&mut server.connect(), "@AdHoc", &[Value::from(text)]);
 }
 
-/// Puts the pack in force with one text in the place of another.
+/// Deploys the `payments` pack with `from` replaced by `to` in `file`.
 fn change_rules(server: &Server, file: &str, from: &str, to: &str) {
     let mut files = payments().files;
-    let (_, changed) = files.iter_mut().find(|(name, _)| name == file).expect("the file is there");
+    let (_, changed) = files.iter_mut().find(|(name, _)| name == file).expect("the file exists");
     assert!(changed.contains(from), "{from} is not in {file}");
     *changed = changed.replace(from, to);
     let files: Vec<(&str, &str)> = files.iter().map(|(name, text)| (name.as_str(), text.as_str())).collect();
@@ -55,8 +55,9 @@ fn change_rules(server: &Server, file: &str, from: &str, to: &str) {
 }
 
 #[test]
-fn a_decision_is_explained_by_the_rules_and_facts_of_its_time() {
-    let mut server = Server::with(&Settings { packs: vec![folder("payments")], ..Settings::default() });
+fn explanation_uses_the_rules_and_inputs_at_decision_time() {
+    let mut server =
+        Server::with(&Settings { packs: vec![pack_directory("payments")], ..Settings::default() });
     let now_s = now_s(&server);
     sql(&server, "INSERT INTO risk_tags VALUES ('account123', 2)");
     post(&server, "/api/v1/lists/blocked_users", &json!({ "put": [{ "entry": "u1" }] }));
@@ -72,9 +73,9 @@ fn a_decision_is_explained_by_the_rules_and_facts_of_its_time() {
         assert!(before[0].contains(seen), "{seen} is not in {}", before[0]);
     }
     assert!(before[2].contains("The account has risk level 2, the amount is 12000"), "{}", before[2]);
-    let check = |server: &Server, what: &str| {
+    let check = |server: &Server, step: &str| {
         for (id, before) in ids.iter().zip(&before) {
-            assert_eq!(explain(server, id), *before, "after {what}, by {id}");
+            assert_eq!(explain(server, id), *before, "after {step}, by {id}");
         }
     };
 
@@ -92,66 +93,69 @@ fn a_decision_is_explained_by_the_rules_and_facts_of_its_time() {
         "DecideTransaction.label",
         &[Value::from("tx1"), Value::from("fraud")],
     );
-    check(&server, "a table got a column, and the payment a label");
+    check(&server, "a column and a label were added");
     server.kill();
     server.restart();
-    check(&server, "a kill");
+    check(&server, "a crash");
     sql(&server, "DROP PACK payments");
-    for place in [1, 3] {
-        let explained = explanation(&server, &ids[place]).to_string();
-        assert_eq!(explained, before[place], "the pack is gone, and with it the history");
+    for index in [1, 3] {
+        let explained = explanation(&server, &ids[index]).to_string();
+        assert_eq!(explained, before[index], "a dropped pack has no history");
     }
 }
 
 #[test]
-fn of_several_decisions_by_one_id_the_strictest_is_explained_and_all_are_named() {
-    let server = Server::with(&Settings { packs: vec![folder("payments")], ..Settings::default() });
+fn shared_id_explains_the_strictest_decision_and_lists_all() {
+    let server = Server::with(&Settings { packs: vec![pack_directory("payments")], ..Settings::default() });
     let payment =
         json!({ "transaction_id": "x", "account_id": "a", "amount": 5, "timestamp": now_s(&server) });
     post(&server, "/api/v1/transactions", &payment);
     assert!(!explain(&server, "x").contains("same_id"));
-    let refusal = text(&assess(&server, "x", "u1"), "decision");
+    let action = text(&assess(&server, "x", "u1"), "decision");
     let [strictest, first, second] = [&[][..], &["--number", "1"], &["--number", "2"]]
-        .map(|number| ask(&server, &[&["explain", "x"], number].concat()));
-    assert!(strictest.starts_with(&refusal) && strictest == second, "{strictest}");
+        .map(|number| run_cli(&server, &[&["explain", "x"], number].concat()));
+    assert!(strictest.starts_with(&action) && strictest == second, "{strictest}");
     assert!(first.starts_with("PASS"), "{first}");
-    let list = format!("  2  {refusal}  user u1, ");
-    for line in ["2 decisions have this id", "  1  PASS  account a, happened ", &list] {
+    let list = format!("  2  {action}  user u1, ");
+    for line in ["2 decisions share this ID", "  1  PASS  account a, happened ", &list] {
         assert!(first.contains(line), "{line} is not in {first}");
     }
-    let reply = http::get(server.http, "/api/v1/decisions/x?number=3").expect("an answer");
-    assert!(reply.status == 404 && reply.body.contains("from 1 to 2"), "{}", reply.body);
+    let reply = http::get(server.http, "/api/v1/decisions/x?number=3").expect("a response");
+    assert!(reply.status == 404 && reply.body.contains("expected 1 to 2"), "{}", reply.body);
 
-    let nowhere = json!({
+    let without_country = json!({
         "transaction_id": "summary", "user_id": "u2", "merchant_id": "m1", "payment_method": "card",
         "transaction_amount": 5, "location_info": { "city": "Wien" },
     });
-    post(&server, "/api/v1/risk/assess", &nowhere);
-    // Its id is also the last word of another path.
-    let unjudged = ask(&server, &["explain", "summary"]);
-    assert!(unjudged.contains("  risky_country\n") && unjudged.contains("country is missing"), "{unjudged}");
+    post(&server, "/api/v1/risk/assess", &without_country);
+    // This event ID collides with the endpoint `/api/v1/decisions/summary`.
+    let unevaluated = run_cli(&server, &["explain", "summary"]);
+    assert!(
+        unevaluated.contains("  risky_country\n") && unevaluated.contains("country is missing"),
+        "{unevaluated}"
+    );
 }
 
-/// The newest decisions that a query asks for: their events, the newest first.
+/// Returns the event IDs of the decisions that match `query`, newest first.
 fn listed(server: &Server, query: &str) -> Vec<String> {
-    let reply = http::get(server.http, &format!("/api/v1/decisions?{query}")).expect("an answer");
+    let reply = http::get(server.http, &format!("/api/v1/decisions?{query}")).expect("a response");
     assert_eq!(reply.status, 200, "{query}: {}", reply.body);
-    let answer = reply.json();
-    let decisions = answer["decisions"].as_array().expect("a list");
+    let response = reply.json();
+    let decisions = response["decisions"].as_array().expect("an array");
     decisions.iter().map(|decision| text(decision, "event")).collect()
 }
 
 #[test]
-fn an_integer_is_an_entry_of_a_list_with_or_without_quotes() {
-    let server = Server::with(&Settings { packs: vec![folder("payments")], ..Settings::default() });
+fn integer_list_entries_may_be_quoted_or_unquoted() {
+    let server = Server::with(&Settings { packs: vec![pack_directory("payments")], ..Settings::default() });
     let change = |change: Json| post(&server, "/api/v1/lists/blocked_users", &change);
     change(json!({ "put": [{ "entry": 55 }, { "entry": "-7" }, { "entry": u64::MAX }] }));
     assert_eq!(change(json!({ "remove": ["55", -7, u64::MAX.to_string(), 56] }))["removed"], 3);
 }
 
 #[test]
-fn decisions_are_found_by_what_became_of_their_events() {
-    let server = Server::with(&Settings { packs: vec![folder("payments")], ..Settings::default() });
+fn decisions_can_be_filtered_by_outcome() {
+    let server = Server::with(&Settings { packs: vec![pack_directory("payments")], ..Settings::default() });
     post(&server, "/api/v1/lists/blocked_users", &json!({ "put": [{ "entry": "bad" }] }));
     let payment = |id: &str, user: &str| {
         let payment = json!({
@@ -167,15 +171,15 @@ fn decisions_are_found_by_what_became_of_their_events() {
     assert_eq!(listed(&server, "outcome=reject,block"), ["second"]);
     assert_eq!(listed(&server, "outcome=accept&about=good"), ["third", "first"]);
     assert_eq!(listed(&server, "outcome=accept,reject,block&limit=2"), ["third", "second"]);
-    let reply = http::get(server.http, "/api/v1/decisions?outcome=refused").expect("an answer");
+    let reply = http::get(server.http, "/api/v1/decisions?outcome=refused").expect("a response");
     assert_eq!(reply.status, 400, "{}", reply.body);
     assert!(reply.body.contains("accept, review, reject, block"), "{}", reply.body);
 }
 
-/// A table without a column for the action, and with an id as its key.
+/// A table that has no action column, and whose primary key includes the event ID.
 const USES: &str = "CREATE TABLE uses (who BIGINT NOT NULL, at TIMESTAMP NOT NULL, id VARCHAR(8) NOT NULL,
         size INTEGER, PRIMARY KEY (who, id));
-    PARTITION TABLE uses ON COLUMN who; CREATE INDEX uses_of_whom ON uses (who, at);";
+    PARTITION TABLE uses ON COLUMN who; CREATE INDEX uses_by_user ON uses (who, at);";
 
 fn deploy_uses(server: &Server, when: &str) {
     let policy = format!(
@@ -188,14 +192,14 @@ fn deploy_uses(server: &Server, when: &str) {
 }
 
 #[test]
-fn a_history_ends_at_its_decision_and_a_list_is_of_one_rule_and_has_its_grounds() {
+fn history_ends_at_the_decision_and_rule_filter_returns_grounds() {
     let server = Server::with(&Settings::default());
     deploy_uses(&server, "size > 5");
     for (id, size) in [("a", 1), ("b", 9), ("c", 1)] {
         post(&server, "/uses", &json!({ "who": 7, "id": id, "size": size }));
     }
     let get =
-        |path: &str| http::get(server.http, &format!("/api/v1/decisions{path}")).expect("an answer").json();
+        |path: &str| http::get(server.http, &format!("/api/v1/decisions{path}")).expect("a response").json();
     let history = &get("/b")["history"];
     assert_eq!(
         json!([history[0]["action"], history[1]["action"], history[2]]),
@@ -206,16 +210,20 @@ fn a_history_ends_at_its_decision_and_a_list_is_of_one_rule_and_has_its_grounds(
         json!([listed[0]["reasons"], listed[0]["grounds"], listed[1]]),
         json!([["Large", "Known"], ["Large"], null])
     );
-    // Some of these lie in the partition of the decision.
+    // Some of these rows are in the same partition as the decision with this ID.
     for who in 8..24 {
         sql(&server, &format!("INSERT INTO uses VALUES ({who}, NOW, 'b', 1)"));
         let event = &get(&format!("/about/{who}"))["histories"][0]["events"][0];
-        assert_eq!(json!([event["values"]["id"], event["action"]]), json!(["b", null]), "it was only loaded");
+        assert_eq!(
+            json!([event["values"]["id"], event["action"]]),
+            json!(["b", null]),
+            "an inserted row has no decision"
+        );
     }
 }
 
 #[test]
-fn decisions_before_and_after_a_column_got_another_type_are_explained() {
+fn explanations_survive_a_column_type_change() {
     let server = Server::with(&Settings::default());
     deploy_uses(&server, "user.uses.sum(u, u.size) > 5");
     let mut explained = Vec::new();
@@ -234,20 +242,20 @@ fn decisions_before_and_after_a_column_got_another_type_are_explained() {
 }
 
 #[test]
-fn a_loaded_row_of_the_same_customer_and_time_is_not_taken_for_an_event() {
+fn inserted_row_with_the_same_key_and_time_is_not_mistaken_for_the_event() {
     let server = Server::with(&Settings::default());
     deploy_uses(&server, "size > 5 && user.uses.size() > 0");
     let at = "2026-03-02 10:00:00";
-    // Whichever way the rows are read, one of them comes before the event's.
+    // Insert a row on each side of the event, so that one precedes it in either scan direction.
     sql(&server, &format!("INSERT INTO uses VALUES (7, '{at}', 'a', 1)"));
     post(&server, "/uses", &json!({ "who": 7, "at": at, "id": "b", "size": 9 }));
     sql(&server, &format!("INSERT INTO uses VALUES (7, '{at}', 'c', 1)"));
-    let verified = ask(&server, &["rules", "verify", "uses"]);
+    let verified = run_cli(&server, &["rules", "verify", "uses"]);
     assert!(verified.contains("1 decisions, 0 differ"), "{verified}");
 }
 
 #[test]
-fn whoever_follows_the_cursor_misses_no_decision_while_all_partitions_decide() {
+fn cursor_misses_no_decision_under_concurrent_load() {
     const CALLERS: usize = 6;
     const EVENTS: usize = 100;
     let server = Server::with(&Settings::default());
@@ -256,16 +264,16 @@ fn whoever_follows_the_cursor_misses_no_decision_while_all_partitions_decide() {
     let address = server.http;
     let mut poll = || {
         let page = http::get(address, &format!("/api/v1/decisions?limit=1000&after={cursor}"))
-            .expect("an answer")
+            .expect("a response")
             .json();
-        listed.extend(page["decisions"].as_array().expect("a list").iter().map(|one| text(one, "event")));
+        listed.extend(page["decisions"].as_array().expect("an array").iter().map(|one| text(one, "event")));
         cursor = text(&page, "cursor");
     };
     let send = move |caller: usize| {
         for who in caller * EVENTS..(caller + 1) * EVENTS {
             let event = json!({ "who": who, "id": who.to_string() }).to_string();
             assert_eq!(
-                http::post(address, "/uses", "application/json", &event).expect("an answer").status,
+                http::post(address, "/uses", "application/json", &event).expect("a response").status,
                 200
             );
         }
@@ -274,13 +282,13 @@ fn whoever_follows_the_cursor_misses_no_decision_while_all_partitions_decide() {
     while !callers.iter().all(|caller| caller.is_finished()) {
         poll();
     }
-    callers.into_iter().for_each(|caller| caller.join().expect("all are answered"));
+    callers.into_iter().for_each(|caller| caller.join().expect("all requests succeed"));
     poll();
     assert_eq!(listed.len(), CALLERS * EVENTS);
 }
 
 #[test]
-fn an_event_that_came_after_a_decision_is_no_part_of_its_history() {
+fn decision_history_excludes_events_that_arrived_later() {
     let server = Server::with(&Settings::default());
     deploy_uses(&server, "size > 5 && user.uses.size() > 0");
     for (id, hours_ago) in [("c1", 2), ("c2", 1), ("late", 3)] {
@@ -288,6 +296,6 @@ fn an_event_that_came_after_a_decision_is_no_part_of_its_history() {
         post(&server, "/uses", &json!({ "who": 7, "id": id, "at": at_us }));
     }
     let history = explanation(&server, "c2")["history"].clone();
-    let ids = history.as_array().expect("a list").iter().map(|event| text(&event["values"], "id"));
+    let ids = history.as_array().expect("an array").iter().map(|event| text(&event["values"], "id"));
     assert_eq!(Vec::from_iter(ids), ["c2", "c1"]);
 }

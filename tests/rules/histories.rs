@@ -1,7 +1,7 @@
-//! All that happened to one card or account is read a page at a time, and the metro's taps, which keep no
-//! decision, are listed and explained like those that do.
+//! Tests of paginated entity histories. Metro taps have no stored decisions, but must be listed and explained
+//! like events that do.
 
-use super::{succeed_to_deploy, text};
+use super::{deploy_ok, text};
 use crate::support::{
     Server, http,
     line::{self, MORNING_MS},
@@ -13,14 +13,14 @@ use tollgate_rules::bundled::TRANSIT;
 const MINUTE_MS: i64 = 60_000;
 
 fn get(server: &Server, path: &str) -> Json {
-    let reply = http::get(server.http, &format!("/api/v1/{path}")).expect("an answer");
+    let reply = http::get(server.http, &format!("/api/v1/{path}")).expect("a response");
     assert_eq!(reply.status, 200, "{path}: {}", reply.body);
     reply.json()
 }
 
 fn call(server: &Server, procedure: &str, parameters: Json) {
     let (path, body) = (format!("/api/v1/procedures/{procedure}"), json!({ "parameters": parameters }));
-    let reply = http::post(server.http, &path, "application/json", &body.to_string()).expect("an answer");
+    let reply = http::post(server.http, &path, "application/json", &body.to_string()).expect("a response");
     assert_eq!(reply.status, 200, "{procedure}: {}", reply.body);
 }
 
@@ -28,8 +28,8 @@ fn tap(server: &Server, card: i32, minute: i64, station: i64) {
     call(server, "ValidateEntry", json!([card, MORNING_MS + minute * MINUTE_MS, station, 1, 0]));
 }
 
-fn all(list: &Json, member: &str) -> Vec<Json> {
-    list.as_array().expect("a list").iter().map(|one| one[member].clone()).collect()
+fn pluck(list: &Json, field: &str) -> Vec<Json> {
+    list.as_array().expect("an array").iter().map(|one| one[field].clone()).collect()
 }
 
 fn metro() -> Server {
@@ -48,40 +48,40 @@ fn a_tap_is_explained_by_the_taps_before_it() {
     assert_eq!((&history["kind"], &history["row"]["balance"]), (&json!("card"), &json!(750)));
     assert_eq!(history["description"], "pay per ride, 7.50 left, enabled");
     let actions = json!(["FRAUD", "FRAUD", "ACCEPT", "ACCEPT", "ACCEPT", "ACCEPT", null, "ACCEPT"]);
-    assert_eq!(json!(all(&history["events"], "action")), actions);
+    assert_eq!(json!(pluck(&history["events"], "action")), actions);
 
-    // Neither the tap itself nor the one after it counts.
+    // The explanation must not count the tap itself or the one after it.
     let sixth = format!("decisions/{}", text(&history["events"][1], "id"));
     let explained = get(&server, &sixth);
     assert_eq!(explained["sentence"], "FRAUD: Entries at 5 stations in an hour.");
     assert_eq!(explained["what"], "entry at Kendall Square");
-    assert_eq!(all(&explained["rules"], "hit"), [false, true, false]);
-    assert_eq!(all(&explained["history"], "id")[0], explained["id"]);
+    assert_eq!(pluck(&explained["rules"], "hit"), [false, true, false]);
+    assert_eq!(pluck(&explained["history"], "id")[0], explained["id"]);
 
     let totals = wait::until(|| {
         Some(get(&server, "decisions/summary")).filter(|totals| totals["decisions_total"] == 7)
     });
     let policy = &totals.expect("taps are counted")["policies"][0];
     assert_eq!(policy["outcomes"], json!({ "accept": 5, "review": 0, "reject": 0, "block": 2 }));
-    assert_eq!(all(&policy["rules"], "hits_total"), [0, 2, 0]);
+    assert_eq!(pluck(&policy["rules"], "hits_total"), [0, 2, 0]);
 
-    succeed_to_deploy(&server, "transit", &[("entry.toml", &TRANSIT[0].1.replace(">= 5", ">= 9"))], None);
+    deploy_ok(&server, "transit", &[("entry.toml", &TRANSIT[0].1.replace(">= 5", ">= 9"))], None);
     let explained = get(&server, &sixth);
     assert_eq!((&explained["action"], &explained["judged_otherwise"]), (&json!("FRAUD"), &json!(true)));
 }
 
 #[test]
-fn taps_of_one_moment_are_told_apart_and_stay_on_one_page() {
+fn simultaneous_taps_have_distinct_ids_and_share_a_page() {
     let server = metro();
     [0, 1, 1, 1].into_iter().for_each(|minute| tap(&server, 4242, minute, 4));
     let history = &get(&server, "decisions/about/4242?limit=1")["histories"][0];
-    assert_eq!(all(&history["events"], "rules"), [json!(["double_tap"]), json!(["double_tap"]), json!([])]);
-    for id in all(&history["events"], "id") {
-        let explained = get(&server, &format!("decisions/{}", id.as_str().expect("an id")));
+    assert_eq!(pluck(&history["events"], "rules"), [json!(["double_tap"]), json!(["double_tap"]), json!([])]);
+    for id in pluck(&history["events"], "id") {
+        let explained = get(&server, &format!("decisions/{}", id.as_str().expect("an ID")));
         assert_eq!((&explained["id"], &explained["judged_otherwise"]), (&id, &json!(false)));
     }
     let rest = get(&server, &format!("decisions/about/4242?before={}", text(history, "before")));
-    assert_eq!(all(&rest["histories"][0]["events"], "action"), ["ACCEPT"]);
+    assert_eq!(pluck(&rest["histories"][0]["events"], "action"), ["ACCEPT"]);
     assert_eq!(rest["histories"][0]["before"], Json::Null);
 }
 
@@ -93,18 +93,18 @@ fn the_newest_taps_are_listed_with_the_check_that_they_failed() {
     call(&server, "CARDS.insert", json!({ "card_id": 4, "card_type": 1, "expires": 0 }));
     (1..=4).for_each(|card| tap(&server, card, card.into(), card.into()));
     tap(&server, 4242, 5, 1);
-    let refused = get(&server, "decisions?outcome=reject,block");
+    let declined = get(&server, "decisions?outcome=reject,block");
     let reasons = [
         "The card had expired",
         "The balance was less than the fare",
         "The card was disabled",
-        "The card was not known",
+        "The card was unknown",
     ];
-    assert_eq!(all(&refused["decisions"], "reasons"), reasons.map(|reason| json!([reason])));
-    let explained = get(&server, &format!("decisions/{}", text(&refused["decisions"][1], "id")));
-    assert_eq!(explained["passed"], json!(["The card was known", "It was enabled"]));
-    let cards = |query: &str| all(&json!(all(&get(&server, query)["decisions"], "about")), "card");
-    assert_eq!(cards(&format!("decisions?after={}", text(&refused, "cursor"))), [4242]);
+    assert_eq!(pluck(&declined["decisions"], "reasons"), reasons.map(|reason| json!([reason])));
+    let explained = get(&server, &format!("decisions/{}", text(&declined["decisions"][1], "id")));
+    assert_eq!(explained["passed"], json!(["The card was known", "The card was enabled"]));
+    let cards = |query: &str| pluck(&json!(pluck(&get(&server, query)["decisions"], "about")), "card");
+    assert_eq!(cards(&format!("decisions?after={}", text(&declined, "cursor"))), [4242]);
     assert_eq!(cards("decisions?limit=2"), [4242, 4]);
     assert_eq!(cards("decisions?about=3"), [3]);
     assert_eq!(cards("decisions?action=ACCEPT"), [4242]);
@@ -126,7 +126,7 @@ fn the_events_of_a_device_are_gathered_from_all_partitions() {
         entities = { guest = "who", device = "device_id" }
         rule = [{ name = "shared", when = 'device.visits.within("1h").size() >= 18', action = "REJECT", reason = "Shared" }]
         otherwise = { action = "ACCEPT" }"#;
-    succeed_to_deploy(&server, "visits", &[("schema.sql", schema), ("visit.toml", policy)], None);
+    deploy_ok(&server, "visits", &[("schema.sql", schema), ("visit.toml", policy)], None);
     (0..20).for_each(|who| {
         call(&server, "Visit", json!([who, MORNING_MS * 1000 + who, format!("v{who}"), "d1"]))
     });
@@ -135,19 +135,19 @@ fn the_events_of_a_device_are_gathered_from_all_partitions() {
     for length in [3, 3, 3, 3, 3, 3, 2] {
         let history =
             &get(&server, &format!("decisions/about/d1?kind=device&limit=3{query}"))["histories"][0];
-        let page = all(&json!(all(&history["events"], "values")), "who");
+        let page = pluck(&json!(pluck(&history["events"], "values")), "who");
         assert_eq!((page.len(), history["before"].is_null()), (length, length < 3), "{history}");
         guests.extend(page);
         query = format!("&before={}", history["before"].as_str().unwrap_or_default());
     }
     assert_eq!(guests, (0..20).rev().collect::<Vec<_>>());
-    let refused = &get(&server, "decisions/about/d1?outcome=reject")["histories"][0]["events"];
-    assert_eq!(all(refused, "reasons"), [json!(["Shared"]), json!(["Shared"])]);
-    assert_eq!(get(&server, &format!("decisions/{}", text(&refused[0], "id")))["event"], "v19");
+    let declined = &get(&server, "decisions/about/d1?outcome=reject")["histories"][0]["events"];
+    assert_eq!(pluck(declined, "reasons"), [json!(["Shared"]), json!(["Shared"])]);
+    assert_eq!(get(&server, &format!("decisions/{}", text(&declined[0], "id")))["event"], "v19");
 }
 
 #[test]
-fn an_event_without_an_id_has_its_outcome_and_with_the_server_s_time_its_decision() {
+fn event_without_an_id_links_to_its_decision_only_with_server_time() {
     let server = Server::start();
     let schema =
         "CREATE TABLE visits (who INTEGER NOT NULL, at TIMESTAMP DEFAULT NOW NOT NULL, action VARCHAR(8));
@@ -160,12 +160,12 @@ fn an_event_without_an_id_has_its_outcome_and_with_the_server_s_time_its_decisio
         http = { path = "/visits", body = { who = "who", at = "at" } }
         rule = [{ name = "seven", when = "who == 7", action = "REJECT", reason = "Seven" }]
         otherwise = { action = "ACCEPT" }"#;
-    succeed_to_deploy(&server, "visits", &[("schema.sql", schema), ("visit.toml", policy)], None);
+    deploy_ok(&server, "visits", &[("schema.sql", schema), ("visit.toml", policy)], None);
     call(&server, "Visit", json!([7, MORNING_MS * 1000]));
     call(&server, "Visit", json!([7, null]));
     let events = &get(&server, "decisions/about/7")["histories"][0]["events"];
-    assert_eq!(all(events, "outcome"), ["reject", "reject"]);
-    assert_eq!(all(events, "reasons"), [json!(["Seven"]), Json::Null]);
+    assert_eq!(pluck(events, "outcome"), ["reject", "reject"]);
+    assert_eq!(pluck(events, "reasons"), [json!(["Seven"]), Json::Null]);
     let explained = get(&server, &format!("decisions/{}", text(&events[0], "id")));
     assert_eq!((&explained["sentence"], &events[1]["id"]), (&json!("REJECT: Seven."), &Json::Null));
 }

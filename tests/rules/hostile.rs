@@ -1,66 +1,66 @@
-//! Events and packs that are enormous, deep, ill-typed or absurd are refused with a message that says what is
-//! wrong, and the server goes on.
+//! Tests that oversized, deeply nested, mistyped or malformed events and packs are rejected with a clear
+//! error, and that the server keeps running.
 
-use super::{deploy, folder};
+use super::{deploy, pack_directory};
 use crate::support::{Server, Settings, http, wait};
 use serde_json::{Value as Json, json};
 
 const PATH: &str = "/api/v1/risk/assess";
 
 fn start() -> Server {
-    Server::with(&Settings { packs: vec![folder("payments")], ..Settings::default() })
+    Server::with(&Settings { packs: vec![pack_directory("payments")], ..Settings::default() })
 }
 
-/// A payment with one member more, or another value of one.
-fn payment(member: &str, value: &Json) -> String {
+/// Returns a valid payment body with `field` added or overwritten.
+fn payment(field: &str, value: &Json) -> String {
     let mut payment =
         json!({ "user_id": "u1", "transaction_amount": 5, "merchant_id": "m1", "payment_method": "card" });
-    payment[member] = value.clone();
+    payment[field] = value.clone();
     payment.to_string()
 }
 
-fn is_well(server: &Server) {
+fn assert_healthy(server: &Server) {
     let reply = http::post(server.http, PATH, "application/json", &payment("user_id", &json!("u1")));
-    assert_eq!(reply.expect("an answer").status, 200);
+    assert_eq!(reply.expect("a response").status, 200);
 }
 
 #[test]
-fn events_that_are_none() {
+fn invalid_events_are_rejected() {
     let server = start();
-    let check = |body: &str, status: u16, member: &str, message: &str| {
-        let reply = http::post(server.http, PATH, "application/json", body).expect("an answer");
+    let check = |body: &str, status: u16, field: &str, message: &str| {
+        let reply = http::post(server.http, PATH, "application/json", body).expect("a response");
         let error = &reply.json()["error"];
-        let shown = &body[..body.floor_char_boundary(200)];
+        let excerpt = &body[..body.floor_char_boundary(200)];
         assert_eq!(
             (reply.status, error["parameter"].as_str().unwrap_or("")),
-            (status, member),
-            "{shown}: {error}"
+            (status, field),
+            "{excerpt}: {error}"
         );
-        assert!(error["message"].as_str().is_some_and(|text| text.contains(message)), "{shown}: {error}");
+        assert!(error["message"].as_str().is_some_and(|text| text.contains(message)), "{excerpt}: {error}");
     };
-    let malformed = "not the JSON object";
+    let malformed = "invalid JSON object";
     for body in ["", "null", "[]", "5", "{", "{\"user_id\": }", "\u{1}"] {
         check(body, 400, "", malformed);
     }
     check("{\"user_id\": \"\\ud800\"}", 422, "user_id", "hex escape");
-    check(&payment("other", &json!("x".repeat(3 << 20))), 413, "", "at most");
+    check(&payment("other", &json!("x".repeat(3 << 20))), 413, "", "exceeds the limit");
     let deep = |open: &str, close: &str| format!("{}1{}", open.repeat(100_000), close.repeat(100_000));
     check(&format!("{{\"other\": {}}}", deep("[", "]")), 422, "user_id", "is missing");
-    check(&format!("{{\"user_id\": {}}}", deep("[", "]")), 422, "user_id", "not VARCHAR");
+    check(&format!("{{\"user_id\": {}}}", deep("[", "]")), 422, "user_id", "expected VARCHAR");
     check(&payment("user_id", &json!("u".repeat(65))), 422, "user_id", "64");
-    check(&payment("user_id", &json!(7)), 422, "user_id", "not VARCHAR");
+    check(&payment("user_id", &json!(7)), 422, "user_id", "expected VARCHAR");
     check(&payment("user_id", &Json::Null), 422, "user_id", "must not be null");
     check(&payment("transaction_amount", &json!("much")), 422, "transaction_amount", "much");
     check(&payment("transaction_amount", &json!(0)), 422, "transaction_amount", "greater than 0");
     check(&payment("transaction_amount", &json!(1e300)), 422, "transaction_amount", "range");
-    check(&payment("device_info", &json!(5)), 422, "device_info", "is no object");
+    check(&payment("device_info", &json!(5)), 422, "device_info", "is not an object");
     check(&payment("device_info", &json!({ "is_rooted": 2.5 })), 422, "device_info.is_rooted", "2.5");
     check(&payment("location_info", &json!({ "country": "GER" })), 422, "location_info.country", "2");
     let twice = payment("user_id", &json!("u1")).replacen('{', "{\"user_id\":\"u2\",", 1);
-    check(&twice, 422, "user_id", "given twice");
+    check(&twice, 422, "user_id", "specified more than once");
     let twice = payment("device_info", &json!({})).replace("{}", "{\"device_id\":\"a\",\"device_id\":\"b\"}");
-    check(&twice, 422, "device_info.device_id", "given twice");
-    is_well(&server);
+    check(&twice, 422, "device_info.device_id", "specified more than once");
+    assert_healthy(&server);
 }
 
 const SCHEMA: &str = "
@@ -69,10 +69,10 @@ PARTITION TABLE things ON COLUMN owner;
 CREATE INDEX things_of_owner ON things (owner, at);
 ";
 
-/// A policy with more text behind it.
+/// Returns a minimal policy with `more` appended.
 fn policy(more: &str) -> String {
     format!(
-        "policy = \"things\"\nprocedure = \"JudgeThing\"\nevent = {{ table = \"things\", time = \"at\" }}\n\
+        "policy = \"things\"\nprocedure = \"CheckThing\"\nevent = {{ table = \"things\", time = \"at\" }}\n\
          entities = {{ owner = \"owner\" }}\notherwise = {{ action = \"PASS\" }}\n{more}"
     )
 }
@@ -82,18 +82,18 @@ fn rule(name: &str, when: &str) -> String {
 }
 
 #[test]
-fn packs_that_are_none() {
+fn invalid_packs_are_rejected() {
     let server = start();
     let check = |schema: &str, policy: &str, message: &str| {
         let reply = deploy(&server, "things", &[("schema.sql", schema), ("things.toml", policy)], None);
-        let shown = &policy[..policy.floor_char_boundary(400)];
-        assert!((400..500).contains(&reply.status), "{}: {shown}", reply.status);
+        let excerpt = &policy[..policy.floor_char_boundary(400)];
+        assert!((400..500).contains(&reply.status), "{}: {excerpt}", reply.status);
         let error = reply.json()["error"]["message"].as_str().unwrap_or_default().to_string();
-        assert!(error.contains(message), "{shown}: {}", &error[..error.floor_char_boundary(500)]);
+        assert!(error.contains(message), "{excerpt}: {}", &error[..error.floor_char_boundary(500)]);
     };
     let with = |more: &str, message: &str| check(SCHEMA, &policy(more), message);
     let rules = |count: u32| (0..count).map(|n| rule(&format!("r{n}"), "size > 1")).collect::<String>();
-    with(&rules(10_001), "10000 are allowed");
+    with(&rules(10_001), "(the limit is 10000)");
     with(&rules(20_000), "bytes");
     with("[let]\na = 'b + 1'\nb = 'a + 1'\n", "things.toml:7:6: error");
     with("[let]\na = 'a + 1'\n", "things.toml:7:6: error");
@@ -105,57 +105,58 @@ fn packs_that_are_none() {
     with("lots = 99999999999999999999999999", "things.toml:6:");
     let score = "[score]\n[[level]]\nfrom = 0\nlevel = \"LOW\"\naction = \"PASS\"\n";
     with(&format!("{}points = {}\n{score}", rule("r", "true"), i64::MAX), "more than 100000 points");
-    with(&(rule("r", "true") + &rule("r", "false")), "there are two rules r");
+    with(&(rule("r", "true") + &rule("r", "false")), "duplicate rule name r");
     with("\u{0}", "things.toml:6:");
-    with("[http]\npath = \"no path\"", "'no path' is no path");
+    with("[http]\npath = \"no path\"", "invalid path 'no path'");
     check(
         SCHEMA,
-        &policy("").replace("JudgeThing", "ValidateEntry"),
-        "two procedures are called ValidateEntry",
+        &policy("").replace("CheckThing", "ValidateEntry"),
+        "duplicate procedure name ValidateEntry",
     );
+    check(SCHEMA, &policy("").replace("\"things\", time", "\"TOLLGATE_DECISIONS\", time"), "unknown table");
     check(
         SCHEMA,
-        &policy("").replace("\"things\", time", "\"TOLLGATE_DECISIONS\", time"),
-        "there is no table",
+        &policy("").replace("CheckThing", "@Ping"),
+        "things.toml:2:13: error: invalid procedure name '@Ping'",
     );
-    check(SCHEMA, &policy("").replace("JudgeThing", "@Ping"), "things.toml:2:13: error: '@Ping' is no name");
     let topic = "[kafka]\ntopic = \"things; DROP TABLE cards\"";
-    with(topic, "things.toml:7:9: error: 'things; DROP TABLE cards' is no name for a topic");
+    with(topic, "things.toml:7:9: error: invalid topic name 'things; DROP TABLE cards'");
     check("CREATE TABLE things (owner BIGGINT);", &policy(""), "schema.sql:1:28: error");
-    check("DROP TABLE cards;", &policy(""), "schema.sql:1:12: error: there is no table CARDS");
-    check("CREATE TABLE tollgate_decisions (id INTEGER);", &policy(""), "the server's own");
+    check("DROP TABLE cards;", &policy(""), "schema.sql:1:12: error: table CARDS does not exist");
+    check("CREATE TABLE tollgate_decisions (id INTEGER);", &policy(""), "reserved for system tables");
     check(&format!("{SCHEMA}{}", "-- much to say\n".repeat(100_000)), &policy(""), "bytes");
     check("", "", "things.toml");
     let reply = deploy(&server, "things;", &[("things.toml", &policy(""))], None);
-    assert!(reply.status == 422 && reply.body.contains("no name for a pack"), "{}", reply.body);
+    assert!(reply.status == 422 && reply.body.contains("invalid pack name"), "{}", reply.body);
     for body in ["", "{}", "{\"files\": {\"a.toml\": 5}}", "{\"files\": {}}"] {
         let reply = http::post(server.http, "/api/v1/packs/things", "application/json", body);
-        assert!((400..500).contains(&reply.expect("an answer").status), "{body}");
+        assert!((400..500).contains(&reply.expect("a response").status), "{body}");
     }
-    is_well(&server);
+    assert_healthy(&server);
 
-    // A thousand rules are none too many.
+    // A thousand rules are within the limit.
     let many = policy(&rules(1000));
     let reply = deploy(&server, "things", &[("schema.sql", SCHEMA), ("things.toml", &many)], None);
     assert_eq!(reply.status, 200, "{}", reply.body);
     let thing = json!({ "parameters": { "owner": 1, "size": 2 } }).to_string();
-    let reply = http::post(server.http, "/api/v1/procedures/JudgeThing", "application/json", &thing);
-    let reply = reply.expect("an answer");
+    let reply = http::post(server.http, "/api/v1/procedures/CheckThing", "application/json", &thing);
+    let reply = reply.expect("a response");
     assert!(reply.status == 200 && reply.body.contains("STOP"), "{}", reply.body);
-    is_well(&server);
+    assert_healthy(&server);
 }
 
 /// Asserts that a short call succeeds. On a busy machine it can reach the time limit, which rolls it back,
 /// so that error is retried.
 #[track_caller]
 fn assert_succeeds(call: impl Fn() -> http::Reply) {
-    let reply = wait::until(|| Some(call()).filter(|reply| !reply.body.contains("was ended")));
+    let timed_out = |body: &str| body.contains("exceeded its time limit") || body.contains("query timeout");
+    let reply = wait::until(|| Some(call()).filter(|reply| !timed_out(&reply.body)));
     let reply = reply.expect("the call finishes within the time limit");
     assert_eq!(reply.status, 200, "{}", reply.body);
 }
 
 #[test]
-fn rules_that_would_take_hours_are_ended_at_the_limit_of_a_call() {
+fn slow_rules_are_aborted_at_the_call_time_limit() {
     let server = Server::with(&Settings { keys: "procedures.time_limit_ms = 1500", ..Settings::default() });
     let schema = "CREATE TABLE e (k BIGINT NOT NULL, at TIMESTAMP NOT NULL, n INTEGER);
         PARTITION TABLE e ON COLUMN k; CREATE INDEX e_of_k ON e (k, at);";
@@ -174,12 +175,16 @@ fn rules_that_would_take_hours_are_ended_at_the_limit_of_a_call() {
     {
         assert_succeeds(|| post("/api/v1/sql", &format!(r#"{{ "sql": "{text}" }}"#)));
     }
-    let ended = post("/p", r#"{ "k": 1 }"#);
-    assert!(ended.status != 200 && ended.body.contains("was ended"), "{}", ended.body);
+    let timed_out = post("/p", r#"{ "k": 1 }"#);
+    assert!(
+        timed_out.status != 200 && timed_out.body.contains("exceeded its time limit"),
+        "{}",
+        timed_out.body
+    );
     assert_succeeds(|| post("/p", r#"{ "k": 2 }"#));
 
     assert_succeeds(|| deploy(&server, "p", &[("p.toml", &later), ("schema.sql", schema)], None));
     assert_succeeds(|| post("/p", r#"{ "k": 1 }"#));
-    wait::until(|| server.log().contains("r took longer than a call may").then_some(()))
-        .expect("it is given up");
+    wait::until(|| server.log().contains("rule r exceeded the call time limit").then_some(()))
+        .expect("the delayed rule times out");
 }

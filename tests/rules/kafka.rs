@@ -1,9 +1,8 @@
-//! Payments that come as records of a topic: blocked or passed by their account's risk level, told on a topic
-//! of decisions, and the same payments whichever port they come to. Also records whose rules need all
-//! partitions.
+//! Tests of events that arrive over Kafka: published decisions, dead letters, deduplication across protocols
+//! and multi-partition rules.
 
-use super::{deploy, folder};
-use crate::support::{Server, Settings, cluster::ask, http, line, stream, wait};
+use super::{deploy, pack_directory};
+use crate::support::{Server, Settings, cluster::run_cli, http, line, stream, wait};
 use rdkafka::{
     ClientConfig, Message as _, Offset, TopicPartitionList,
     consumer::{BaseConsumer, Consumer as _},
@@ -15,23 +14,23 @@ use std::time::Duration;
 use tollgate_schema::value::Value;
 
 fn start() -> Server {
-    let server = Server::with(&Settings { packs: vec![folder("payments")], ..Settings::default() });
+    let server = Server::with(&Settings { packs: vec![pack_directory("payments")], ..Settings::default() });
     let tag = [Value::from("account123"), Value::TinyInt(2)];
     line::succeed(&mut server.connect(), "RISK_TAGS.insert", &tag);
     server
 }
 
-/// Seconds since 1970 with a fraction, as the server's clock has them; the payment's row must not be too old.
+/// Returns the server's time in fractional Unix seconds, so that payments are not rejected as too old.
 fn seconds(server: &Server) -> f64 {
-    let health = http::get(server.http, "/api/v1/health").expect("an answer").json();
-    (health["timestamp_us"].as_i64().expect("a time") / 1_000_000) as f64 + 0.25
+    let health = http::get(server.http, "/api/v1/health").expect("a response").json();
+    (health["timestamp_us"].as_i64().expect("a timestamp") / 1_000_000) as f64 + 0.25
 }
 
 fn produce(server: &Server, records: &[Json]) {
     produce_to(server, "transaction_topic", records, false);
 }
 
-/// `in_order`: by an idempotent producer into one partition; else by a plain one into any.
+/// Produces `records` to `topic`. With `in_order`, uses an idempotent producer and a single partition.
 fn produce_to(server: &Server, topic: &str, records: &[Json], in_order: bool) {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", server.kafka.to_string()).set("enable.idempotence", in_order.to_string());
@@ -40,12 +39,12 @@ fn produce_to(server: &Server, topic: &str, records: &[Json], in_order: bool) {
         let value = record.to_string();
         let mut record = BaseRecord::<(), str>::to(topic).payload(&value);
         record.partition = in_order.then_some(0);
-        producer.send(record).map_err(|(error, _)| error).expect("there is room");
+        producer.send(record).map_err(|(error, _)| error).expect("the producer queue has capacity");
     }
-    producer.flush(wait::PATIENCE).expect("all records are acknowledged");
+    producer.flush(wait::TIMEOUT).expect("all records are acknowledged");
 }
 
-/// The first records of a topic.
+/// Reads `count` records from the start of a topic, and asserts that no more are pending.
 pub(super) fn read(server: &Server, topic: &str, count: usize) -> Vec<OwnedMessage> {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", server.kafka.to_string()).set("group.id", "rules");
@@ -54,21 +53,22 @@ pub(super) fn read(server: &Server, topic: &str, count: usize) -> Vec<OwnedMessa
     for partition in 0..i32::from(server.partitions) {
         all.add_partition_offset(topic, partition, Offset::Beginning).expect("a partition");
     }
-    consumer.assign(&all).expect("it takes partitions");
+    consumer.assign(&all).expect("assignment succeeds");
     let mut messages = Vec::new();
     while messages.len() < count {
-        let message = consumer.poll(wait::PATIENCE);
-        let message = message.unwrap_or_else(|| panic!("{count} records of {topic}, not {messages:?}"));
+        let message = consumer.poll(wait::TIMEOUT);
+        let message =
+            message.unwrap_or_else(|| panic!("expected {count} records in {topic}, got {messages:?}"));
         messages.push(message.expect("a record").detach());
     }
     assert!(consumer.poll(Duration::ZERO).is_none(), "{topic} has more than {count} records");
     messages
 }
 
-/// Why a dead letter was not carried out.
+/// Returns the error message of a dead letter.
 fn reason(letter: &OwnedMessage) -> String {
     let error = letter.headers().expect("headers").iter().find(|header| header.key == "tollgate.error");
-    String::from_utf8_lossy(error.expect("the reason").value.expect("a text")).into_owned()
+    String::from_utf8_lossy(error.expect("an error header").value.expect("a string")).into_owned()
 }
 
 fn payment(id: &str, account: &str, amount: impl Into<Json>, timestamp: f64) -> Json {
@@ -76,7 +76,7 @@ fn payment(id: &str, account: &str, amount: impl Into<Json>, timestamp: f64) -> 
 }
 
 #[test]
-fn records_are_decided_by_their_account_s_risk_level() {
+fn records_are_decided_by_account_risk_level() {
     let server = start();
     let at = seconds(&server);
     let records = [
@@ -93,7 +93,7 @@ fn records_are_decided_by_their_account_s_risk_level() {
     let mut decided: Vec<(String, Json)> = decided
         .iter()
         .map(|record| {
-            let key = String::from_utf8(record.key().expect("a key").to_vec()).expect("a text");
+            let key = String::from_utf8(record.key().expect("a key").to_vec()).expect("a string");
             (key, serde_json::from_slice(record.payload().expect("a value")).expect("JSON"))
         })
         .collect();
@@ -105,9 +105,10 @@ fn records_are_decided_by_their_account_s_risk_level() {
         ("tx1004", "PASS", Json::Null),
     ];
     for ((key, record), (id, decision, severity)) in decided.iter().zip(expected) {
-        let (named, told) = (&record["TRANSACTION_ID"], (&record["DECISION"], &record["SEVERITY"]));
-        assert_eq!((key.as_str(), named), (id, &json!(id)));
-        assert_eq!(told, (&json!(decision), &severity), "{record}");
+        let (transaction_id, actual) =
+            (&record["TRANSACTION_ID"], (&record["DECISION"], &record["SEVERITY"]));
+        assert_eq!((key.as_str(), transaction_id), (id, &json!(id)));
+        assert_eq!(actual, (&json!(decision), &severity), "{record}");
     }
 
     let mut dead: Vec<(String, String)> = read(&server, "transaction_topic.errors", 2)
@@ -117,24 +118,24 @@ fn records_are_decided_by_their_account_s_risk_level() {
         })
         .collect();
     dead.sort();
-    let [(of_much, no_number), (without_account, missing)] = &dead[..] else {
-        panic!("two of them: {dead:?}")
+    let [(with_bad_amount, not_a_number), (without_account, missing)] = &dead[..] else {
+        panic!("expected two dead letters: {dead:?}")
     };
-    assert_eq!((without_account, of_much), (&records[5].to_string(), &records[4].to_string()));
+    assert_eq!((without_account, with_bad_amount), (&records[5].to_string(), &records[4].to_string()));
     assert!(missing.starts_with("account_id: ") && missing.contains("is missing"), "{missing}");
-    assert!(no_number.starts_with("amount: "), "{no_number}");
-    // They count as calls, like the one that tagged the account.
-    let metrics = http::get(server.http, "/metrics").expect("an answer").body;
+    assert!(not_a_number.starts_with("amount: "), "{not_a_number}");
+    // The six records count as calls, as does the insert that tagged the account.
+    let metrics = http::get(server.http, "/metrics").expect("a response").body;
     assert!(metrics.contains("tollgate_call_duration_seconds_count 7\n"), "{metrics}");
 }
 
 #[test]
-fn a_payment_over_http_and_again_over_kafka_is_one() {
+fn payment_is_deduplicated_across_http_and_kafka() {
     let mut server = start();
     let at = seconds(&server);
     let post = |server: &Server, payment: &Json| {
         let reply = http::post(server.http, "/api/v1/transactions", "application/json", &payment.to_string());
-        let reply = reply.expect("an answer");
+        let reply = reply.expect("a response");
         assert_eq!(reply.status, 200, "{}", reply.body);
         reply.body
     };
@@ -146,19 +147,19 @@ fn a_payment_over_http_and_again_over_kafka_is_one() {
     assert_eq!(post(&server, &payments[0]), first);
     assert!(first.contains("\"BLOCK\"") && first.contains("\"high\""), "{first}");
     assert!(second.contains("\"BLOCK\"") && second.contains("\"medium\""), "{second}");
-    // One decision each, though three and two times they came.
+    // Each payment has one decision, although both were sent more than once.
     assert_eq!(stream::rows(&server, "DECISIONS").len(), 2);
     let count = [Value::from("SELECT COUNT(*) FROM transactions")];
     assert_eq!(line::succeed(&mut server.connect(), "@AdHoc", &count), Some(Value::BigInt(2)));
 
-    // Another one under the same id is none of them, and is told so at both.
+    // A different payment with the same ID is rejected over both protocols.
     let other = payment("tx1", "account123", 1, at);
     let reply = http::post(server.http, "/api/v1/transactions", "application/json", &other.to_string());
-    let reply = reply.expect("an answer");
-    assert!(reply.status == 409 && reply.body.contains("another amount"), "{}", reply.body);
+    let reply = reply.expect("a response");
+    assert!(reply.status == 409 && reply.body.contains("a different amount"), "{}", reply.body);
     produce(&server, &[other]);
-    let told = reason(&read(&server, "transaction_topic.errors", 1)[0]);
-    assert!(told.starts_with("transaction_id tx1 was decided before, with another amount"), "{told}");
+    let actual = reason(&read(&server, "transaction_topic.errors", 1)[0]);
+    assert!(actual.starts_with("transaction_id tx1 was already decided with a different amount"), "{actual}");
     server.kill();
     server.restart();
     assert_eq!(post(&server, &payments[0]), first);
@@ -194,9 +195,10 @@ const SECOND_VISIT: &str = r#"
     list = { shared = "1h" }
 "#;
 
-/// Guests of all partitions use one device. Each record sees what those before it in its batch have written.
+/// Guests in all partitions share one device. Each record must see the writes of earlier records in its
+/// batch.
 #[test]
-fn records_are_judged_over_all_partitions_once_their_rules_need_that() {
+fn topic_switches_to_multi_partition_evaluation_when_rules_require_it() {
     let mut server = Server::start();
     let deploy = |server: &Server, policy: &str| {
         let reply = deploy(server, "visits", &[("schema.sql", VISITS), ("visit.toml", policy)], None);
@@ -212,11 +214,12 @@ fn records_are_judged_over_all_partitions_once_their_rules_need_that() {
     deploy(&server, VISIT);
     produce_visits(&server, &[visit(100, "d0"), visit(101, "d0")]);
     let receipt = deploy(&server, &format!("{VISIT}{SECOND_VISIT}"));
-    assert!(receipt.contains("now judges one event at a time"), "{receipt}");
-    let wrong = [json!({ "who": "nobody" }), json!({ "id": "no key" }), visit(100, "another")];
-    let records = (0..20).map(|who| visit(who, "d1")).chain(wrong).chain([visit(0, "d1"), visit(102, "d0")]);
+    assert!(receipt.contains("now evaluates one event at a time"), "{receipt}");
+    let invalid = [json!({ "who": "nobody" }), json!({ "id": "no key" }), visit(100, "another")];
+    let records =
+        (0..20).map(|who| visit(who, "d1")).chain(invalid).chain([visit(0, "d1"), visit(102, "d0")]);
     produce_visits(&server, &Vec::from_iter(records));
-    let metrics = || http::get(server.http, "/metrics").expect("an answer").body;
+    let metrics = || http::get(server.http, "/metrics").expect("a response").body;
     let is_counted = || metrics().contains("tollgate_decisions_total{outcome=\"fraud\"} 18\n");
     assert!(wait::until(|| is_counted().then_some(())).is_some(), "{}", metrics());
     server.kill();
@@ -228,21 +231,21 @@ fn records_are_judged_over_all_partitions_once_their_rules_need_that() {
     assert_eq!(count(&server, "who >= 0"), Some(23));
     let reasons = Vec::from_iter(read(&server, "visits.errors", 3).iter().map(reason));
     let count_of = |text: &str| reasons.iter().filter(|reason| reason.contains(text)).count();
-    assert_eq!((count_of("who: "), count_of("another device_id")), (2, 1), "{reasons:?}");
+    assert_eq!((count_of("who: "), count_of("a different device_id")), (2, 1), "{reasons:?}");
 
     deploy(&server, VISIT);
     produce_visits(&server, &[visit(103, "d1"), visit(104, "d0"), visit(105, "d2"), visit(106, "d2")]);
     assert_eq!(count(&server, "who > 102 AND action = 'BLOCK'"), Some(2));
     assert_eq!(count(&server, "who > 102 AND action = 'ACCEPT'"), Some(2));
 
-    // No list has the empty text, so no explanation may say that it was put there.
+    // An empty string is never added to a list, so the explanation must not claim that it was.
     deploy(&server, &format!("{VISIT}{SECOND_VISIT}"));
     produce_visits(&server, &[visit(107, ""), visit(108, "")]);
     let explanation =
-        |id: &str| http::get(server.http, &format!("/api/v1/decisions/{id}")).expect("an answer").body;
+        |id: &str| http::get(server.http, &format!("/api/v1/decisions/{id}")).expect("a response").body;
     let (listed, empty) = (explanation("v1"), explanation("v108"));
-    assert!(listed.contains("second puts this device_id on the list shared"), "{listed}");
-    assert!(empty.contains("REVIEW: second.") && !empty.contains("on the list"), "{empty}");
+    assert!(listed.contains("second adds this device_id to list shared"), "{listed}");
+    assert!(empty.contains("REVIEW: second.") && !empty.contains("to list"), "{empty}");
 }
 
 const COUNTED_VISIT: &str = r#"
@@ -259,11 +262,11 @@ const COUNTED_VISIT: &str = r#"
     action = "REVIEW"
 "#;
 
-/// `more_of_kafka` comes behind the name of the topic.
-fn deploy_counted_visits(server: &Server, more_of_schema: &str, more_of_kafka: &str) {
-    let schema = format!("{VISITS}\n{more_of_schema}");
+/// Deploys `COUNTED_VISIT` with additional DDL and `[kafka]` settings.
+fn deploy_counted_visits(server: &Server, extra_ddl: &str, kafka_settings: &str) {
+    let schema = format!("{VISITS}\n{extra_ddl}");
     let policy =
-        COUNTED_VISIT.replace(r#"topic = "visits","#, &format!(r#"topic = "visits", {more_of_kafka}"#));
+        COUNTED_VISIT.replace(r#"topic = "visits","#, &format!(r#"topic = "visits", {kafka_settings}"#));
     let reply = deploy(server, "visits", &[("schema.sql", &schema), ("visit.toml", &policy)], None);
     assert_eq!(reply.status, 200, "{}", reply.body);
 }
@@ -272,9 +275,9 @@ fn counted_visit(who: i32, id: i32) -> Json {
     json!({ "guest": { "number": who }, "id": format!("{id:04}") })
 }
 
-/// Such a batch is read in several turns, and judged by the executors' own threads.
+/// A batch this large is decoded in several steps and evaluated on the executor threads.
 #[test]
-fn the_records_of_a_large_batch_are_judged_in_their_order() {
+fn large_batch_is_evaluated_in_order() {
     let server = Server::start();
     deploy_counted_visits(&server, "CREATE TOPIC visits\nEXECUTE PROCEDURE Visit;", "");
     let records = Vec::from_iter((0..900).map(|id| counted_visit(1 + id % 6, id)));
@@ -287,14 +290,14 @@ fn the_records_of_a_large_batch_are_judged_in_their_order() {
 }
 
 #[test]
-fn what_becomes_of_wrong_records_goes_with_the_rules() {
+fn on_error_setting_follows_deployment_and_rollback() {
     let server = Server::start();
     let comment = "/* CREATE TOPIC visits is done by the server */";
     deploy_counted_visits(&server, comment, "");
     produce_to(&server, "visits", &[counted_visit(0, 1)], true);
     deploy_counted_visits(&server, comment, "on_error = 'skip',");
     produce_to(&server, "visits", &[counted_visit(0, 2)], true);
-    ask(&server, &["rules", "rollback", "visits"]);
+    run_cli(&server, &["rules", "rollback", "visits"]);
     produce_to(&server, "visits", &[counted_visit(0, 3)], true);
 
     let dead = read(&server, "visits.errors", 2);
@@ -303,9 +306,9 @@ fn what_becomes_of_wrong_records_goes_with_the_rules() {
     assert_eq!(reason(&dead[0]), "guest.number: must be greater than 0");
 }
 
-/// The partitions run the records of a batch at the same times.
+/// Different partitions can execute records of one batch with identical timestamps.
 #[test]
-fn events_without_ids_get_decisions_of_their_own_in_all_partitions() {
+fn events_without_ids_get_unique_decision_ids_across_partitions() {
     const EVENTS: usize = 400;
     let schema = "CREATE TABLE uses (who BIGINT NOT NULL, at TIMESTAMP NOT NULL, id VARCHAR(32));
         PARTITION TABLE uses ON COLUMN who;";
@@ -314,10 +317,11 @@ fn events_without_ids_get_decisions_of_their_own_in_all_partitions() {
     let server = Server::with(&Settings::default());
     let pack = json!({ "files": { "schema.sql": schema, "uses.toml": policy } }).to_string();
     let deployed =
-        http::post(server.http, "/api/v1/packs/uses", "application/json", &pack).expect("an answer");
+        http::post(server.http, "/api/v1/packs/uses", "application/json", &pack).expect("a response");
     assert_eq!(deployed.status, 200, "{}", deployed.body);
     produce_to(&server, "used", &Vec::from_iter((0..EVENTS).map(|who| json!({ "who": who }))), true);
     let query = json!({ "sql": "SELECT COUNT(DISTINCT id) FROM uses" }).to_string();
-    let counted = http::post(server.http, "/api/v1/sql", "application/json", &query).expect("an answer").body;
+    let counted =
+        http::post(server.http, "/api/v1/sql", "application/json", &query).expect("a response").body;
     assert!(counted.contains(&format!("[[{EVENTS}]]")), "{counted}");
 }

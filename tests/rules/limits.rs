@@ -1,8 +1,8 @@
-//! A limit holds however many payments come at once, over whichever port: the decision and what it counts are
-//! one transaction, also where it counts payments of other partitions.
+//! Tests that limits hold under concurrent payments over HTTP and the VoltDB protocol. Reading the history
+//! and recording the decision form one transaction, even across partitions.
 
 use super::write_pack;
-use crate::support::{Server, Settings, http::KeptConnection, wait};
+use crate::support::{Server, Settings, http::PersistentConnection, wait};
 use serde_json::json;
 use std::{
     sync::{Barrier, mpsc},
@@ -23,7 +23,7 @@ CREATE INDEX payments_of_user ON payments (user_id, at);
 CREATE INDEX payments_of_device ON payments (device_id, at);
 ";
 
-/// A policy of payments: whom they are about, the path, and the one rule with its action.
+/// Returns a payment policy with a single rule.
 fn policy(procedure: &str, entities: &str, path: &str, [when, action, otherwise]: [&str; 3]) -> String {
     format!(
         r#"
@@ -45,7 +45,7 @@ action = "{action}"
     )
 }
 
-/// A server with the one policy.
+/// Starts a server with `policy`.
 fn start(policy: &str) -> Server {
     let directory = tempfile::tempdir().expect("a directory");
     let packs =
@@ -53,7 +53,6 @@ fn start(policy: &str) -> Server {
     Server::with(&Settings { packs, ..Settings::default() })
 }
 
-/// A payment, as both ports take it.
 #[derive(Clone)]
 struct Payment {
     user: String,
@@ -61,8 +60,7 @@ struct Payment {
     device: String,
 }
 
-/// Half of the payments go over HTTP, the others over the Volt port, each kind over so many connections, all
-/// of them at once: the actions.
+/// Sends the payments concurrently, half over HTTP and half over the VoltDB protocol. Returns the actions.
 fn pay(server: &Server, path: &str, procedure: &str, payments: &[Payment]) -> Vec<String> {
     const CONNECTIONS: usize = 20;
     let barrier = Barrier::new(2 * CONNECTIONS);
@@ -77,45 +75,45 @@ fn pay(server: &Server, path: &str, procedure: &str, payments: &[Payment]) -> Ve
             })
         });
         let callers: Vec<_> = callers.collect();
-        callers.into_iter().flat_map(|caller| caller.join().expect("answers")).collect()
+        callers.into_iter().flat_map(|caller| caller.join().expect("all requests succeed")).collect()
     })
 }
 
 fn pay_over_http(server: &Server, path: &str, payments: &[Payment], barrier: &Barrier) -> Vec<String> {
-    let mut connection = KeptConnection::open(server.http).expect("the server is there");
+    let mut connection = PersistentConnection::open(server.http).expect("a connection");
     barrier.wait();
     for Payment { user, id, device } in payments {
         let body = json!({ "user_id": user, "payment_id": id, "device_id": device });
-        connection.send(path, &body.to_string()).expect("the server reads");
+        connection.send(path, &body.to_string()).expect("the request is sent");
     }
-    let answers = payments.iter().map(|_| {
-        let reply = connection.receive().expect("an answer");
+    let responses = payments.iter().map(|_| {
+        let reply = connection.receive().expect("a response");
         assert_eq!(reply.status, 200, "{}", reply.body);
         reply.json()["action"].as_str().expect("an action").to_string()
     });
-    answers.collect()
+    responses.collect()
 }
 
 fn pay_over_volt(server: &Server, procedure: &str, payments: &[Payment], barrier: &Barrier) -> Vec<String> {
-    let (sender, answers) = mpsc::channel();
+    let (sender, responses) = mpsc::channel();
     let on_reply = move |(), reply: Reply<'_>| {
-        let answer =
-            reply.response.map(|response| CallResponse::of(&response).expect("a reply that can be read"));
-        sender.send(answer).expect("the test waits for it");
+        let response =
+            reply.response.map(|response| CallResponse::decode(&response).expect("a valid response"));
+        sender.send(response).expect("the receiver is alive");
     };
-    let mut pipeline = Pipeline::open(&server.volt.into(), 1000, on_reply).expect("the server is there");
+    let mut pipeline = Pipeline::open(&server.volt.into(), 1000, on_reply).expect("a connection");
     barrier.wait();
     for Payment { user, id, device } in payments {
         let called = pipeline.call(procedure, (), wait::now(), |parameters| {
             parameters.put_str(user).put_i64(*id).put_str(device);
         });
-        called.expect("the server reads");
+        called.expect("the request is sent");
     }
-    pipeline.finish(wait::PATIENCE).expect("all answers");
-    let actions = answers.iter().map(|answer| {
-        let answer = answer.expect("an answer");
-        assert!(answer.is_success(), "{}", answer.status_text);
-        let table = answer.into_first_table();
+    pipeline.finish(wait::TIMEOUT).expect("all calls complete");
+    let actions = responses.iter().map(|response| {
+        let response = response.expect("a response");
+        assert!(response.is_success(), "{}", response.status_text);
+        let table = response.into_first_table();
         table.text(&table.rows[0], "action").expect("an action").to_string()
     });
     actions.collect()
@@ -126,7 +124,7 @@ fn count(actions: &[String], wanted: &str) -> usize {
 }
 
 #[test]
-fn of_a_thousand_payments_at_once_ten_pass() {
+fn exactly_ten_of_a_thousand_concurrent_payments_pass() {
     let ten_an_hour = r#"user.payments.within("1h").filter(p, p.action == "PASS").size() >= 10"#;
     let server = start(&policy("Pay", r#"user = "user_id""#, "/pay", [ten_an_hour, "REFUSE", "PASS"]));
     for user in 0..3_i64 {
@@ -139,7 +137,7 @@ fn of_a_thousand_payments_at_once_ten_pass() {
 }
 
 #[test]
-fn a_device_is_new_to_one_of_two_hundred_users() {
+fn shared_device_is_new_for_exactly_one_concurrent_user() {
     let entities = r#"user = "user_id", device = { column = "device_id", read = "strict" }"#;
     let is_known = r#"device.payments.within("1d").size() > 0"#;
     let policy = policy("PayByDevice", entities, "/pay-by-device", [is_known, "KNOWN", "FIRST"]);

@@ -1,6 +1,7 @@
-//! The messages of banks at a real server, and their numbers, which must be nowhere afterwards.
+//! End-to-end tests of ISO 8583, ISO 20022 and tokenization. Plaintext card and account numbers must never
+//! reach the data directory or the server log.
 
-use super::{deploy, folder, kafka::read, succeed_to_deploy};
+use super::{deploy, deploy_ok, kafka::read, pack_directory};
 use crate::support::{Server, Settings, files, http, line, stream, wait};
 use rdkafka::{
     ClientConfig, Message as _,
@@ -16,37 +17,39 @@ const JSON: &str = "application/json";
 const KEY_LINE: &str = "token_key_file = 'key'";
 
 fn start(packs: &[&str]) -> Server {
-    let (packs, shell) =
-        (packs.iter().copied().map(folder).collect(), "echo a-key-that-is-long-enough-for-tokens >key");
+    let (packs, shell) = (
+        packs.iter().copied().map(pack_directory).collect(),
+        "echo a-key-that-is-long-enough-for-tokens >key",
+    );
     Server::with(&Settings { packs, keys: KEY_LINE, shell, ..Settings::default() })
 }
 
 fn fixture(name: &str) -> String {
-    fs::read_to_string(folder("../../crates/registry/tests/messages").join(name)).expect("a message")
+    fs::read_to_string(pack_directory("../../crates/registry/tests/messages").join(name)).expect("a message")
 }
 
-/// A 0100 with the card's number, an amount, a time and a trace number.
+/// Returns an ISO 8583 0100 message with the card number, an amount, a time and a trace number.
 fn authorization(trace: u32, cents: u32) -> String {
     format!("0100522000000000000016{PAN}{cents:012}0302100000{trace:06}")
 }
 
 fn post(server: &Server, path: &str, media_type: &str, body: &str, status: u16) -> http::Reply {
-    let reply = http::post(server.http, path, media_type, body).expect("an answer");
+    let reply = http::post(server.http, path, media_type, body).expect("a response");
     assert_eq!(reply.status, status, "{}", reply.body);
     assert!(status == 200 || !reply.body.contains(PAN), "{}", reply.body);
     reply
 }
 
-/// The card's number is also in the key and in a header of each record.
+/// Produces `values` to `topic`, with the card number also in each record's key and in a header.
 fn produce(server: &Server, topic: &str, values: &[String]) {
     let producer = ClientConfig::new().set("bootstrap.servers", server.kafka.to_string()).create();
     let producer: BaseProducer = producer.expect("a producer");
     for value in values {
         let headers = OwnedHeaders::new().insert(Header { key: "card", value: Some(PAN) });
         let record = BaseRecord::to(topic).key(PAN).payload(value).headers(headers);
-        producer.send(record).map_err(|(error, _)| error).expect("there is room");
+        producer.send(record).map_err(|(error, _)| error).expect("the producer queue has capacity");
     }
-    producer.flush(wait::PATIENCE).expect("all records are acknowledged");
+    producer.flush(wait::TIMEOUT).expect("all records are acknowledged");
 }
 
 fn token(server: &Server, number: &str) -> String {
@@ -54,19 +57,20 @@ fn token(server: &Server, number: &str) -> String {
     reply.json()["tokens"][0].as_str().expect("a token").to_string()
 }
 
-/// Ends the server. Finding the tokens shows that the numbers would be found, too.
-fn check_only_tokens_are_kept(server: &mut Server, numbers: &[&str]) {
+/// Kills the server and checks that its files contain the tokens but not the numbers. Finding the tokens
+/// proves that the search works.
+fn assert_only_tokens_are_stored(server: &mut Server, numbers: &[&str]) {
     let tokens: Vec<String> = numbers.iter().map(|number| token(server, number)).collect();
     server.kill();
-    let kept = files::contents(&server.data_directory()) + &server.log();
+    let stored = files::contents(&server.data_directory()) + &server.log();
     for (number, token) in numbers.iter().zip(tokens) {
-        assert_eq!((kept.contains(&token), kept.contains(&number[2..])), (true, false), "{number}");
+        assert_eq!((stored.contains(&token), stored.contains(&number[2..])), (true, false), "{number}");
     }
-    assert!(!kept.contains("long-enough"), "the key is kept");
+    assert!(!stored.contains("long-enough"), "the token key must not be stored");
 }
 
 #[test]
-fn a_card_is_one_card_at_every_door_and_its_number_is_nowhere() {
+fn card_has_one_token_on_every_protocol_and_is_never_stored() {
     let mut server = start(&["bank"]);
     let authorize = |message: &str, status| {
         post(&server, "/bank/authorizations", "application/octet-stream", message, status).body
@@ -83,119 +87,127 @@ fn a_card_is_one_card_at_every_door_and_its_number_is_nowhere() {
     post(&server, "/api/v1/procedures/Authorize", JSON, &call(PAN.to_string()), 422);
     produce(&server, "card_messages", &[authorization(2, 1), authorization(2, 2), authorization(3, 1) + "0"]);
     let dead = read(&server, "card_messages.errors", 2);
-    assert_eq!(dead.iter().filter(|letter| letter.payload().is_some()).count(), 1, "one could be read");
-    assert!(authorize(&authorization(4, 5000), 200).ends_with("05"), "three tiny payments, one at each door");
+    assert_eq!(
+        dead.iter().filter(|letter| letter.payload().is_some()).count(),
+        1,
+        "only one record was parsable"
+    );
+    assert!(
+        authorize(&authorization(4, 5000), 200).ends_with("05"),
+        "three small payments, one per protocol"
+    );
 
     let stolen = json!({ "put": [{ "entry": PAN }] }).to_string();
     post(&server, "/api/v1/lists/stolen_cards", JSON, &stolen, 200);
     assert!(authorize(&authorization(5, 5000), 200).ends_with("43"));
     let about = |key: &str| http::get(server.http, &format!("/api/v1/decisions/about/{key}")).unwrap();
-    assert!(about(PAN).body.contains("is known by its token"));
+    assert!(about(PAN).body.contains("keys are tokenized"));
     let suppressions = format!("/api/v1/packs/bank/policies/authorizations/suppressions?holder={PAN}");
-    assert!(http::get(server.http, &suppressions).unwrap().body.contains("is known by its token"));
+    assert!(http::get(server.http, &suppressions).unwrap().body.contains("keys are tokenized"));
     assert_eq!(about(&token(&server, PAN)).json()["histories"][0]["kind"], "card");
-    check_only_tokens_are_kept(&mut server, &[PAN]);
+    assert_only_tokens_are_stored(&mut server, &[PAN]);
 }
 
 #[test]
-fn transfers_are_judged_in_their_order_and_once() {
+fn transfers_are_evaluated_in_order_and_once() {
     let mut server = start(&["bank"]);
     let send = |xml: &str, status| post(&server, "/bank/transfers", "application/xml", xml, status).body;
     let transfers = fixture("pacs.008.001.08.xml");
     send(&transfers.replace(">4000<", ">0<"), 422);
-    assert_eq!(stream::rows(&server, "TRANSFER_DECISIONS").len(), 0, "nothing of a wrong message is judged");
+    assert_eq!(stream::rows(&server, "TRANSFER_DECISIONS").len(), 0, "an invalid message has no decisions");
     let statuses = |xml: String| xml.split_once("</GrpHdr>").expect("a report").1.to_string();
     assert_eq!(statuses(send(&transfers, 200)), statuses(fixture("pacs.008.001.08.answer.xml")));
     produce(&server, "transfer_messages", &[transfers, fixture("pain.001.001.09.xml")]);
     assert_eq!(stream::rows(&server, "TRANSFER_DECISIONS").len(), 4);
     post(&server, "/bank/statuses", "text/xml", &fixture("pacs.002.001.10.xml"), 204);
-    check_only_tokens_are_kept(
+    assert_only_tokens_are_stored(
         &mut server,
         &["DE89370400440532013000", "NL91ABNA0417164300", "447700900123"],
     );
 }
 
 #[test]
-fn json_and_csv_have_tokens_too_and_nothing_runs_without_the_key() {
+fn json_and_csv_are_tokenized_and_require_the_key() {
     let schema = "CREATE TABLE uses (pan VARCHAR(36) NOT NULL, at TIMESTAMP NOT NULL);
         PARTITION TABLE uses ON COLUMN pan; CREATE TOPIC lines EXECUTE PROCEDURE Uses;
         CREATE TOPIC past_lines EXECUTE PROCEDURE uses.insert;
-        CREATE STREAM told PARTITION ON COLUMN pan (pan VARCHAR(36) NOT NULL);";
+        CREATE STREAM outbox PARTITION ON COLUMN pan (pan VARCHAR(36) NOT NULL);";
     let policy = "policy = 'Uses'\nevent = { table = 'uses', time = 'at', tokens = ['pan'] }\n\
-        publish.stream = 'told'\n\
+        publish.stream = 'outbox'\n\
         entities.card = 'pan'\notherwise.action = 'PASS'\nhttp = { path = '/uses', body = { pan = 'pan' } }";
     let pack = [("schema.sql", schema), ("uses.toml", policy)];
-    let refused = deploy(&Server::start(), "uses", &pack, None);
-    assert!(refused.status >= 400 && refused.body.contains("token_key_file"), "{}", refused.body);
+    let rejected = deploy(&Server::start(), "uses", &pack, None);
+    assert!(rejected.status >= 400 && rejected.body.contains("token_key_file"), "{}", rejected.body);
 
     let mut server = start(&[]);
-    succeed_to_deploy(&server, "uses", &pack, None);
+    deploy_ok(&server, "uses", &pack, None);
     post(&server, "/uses", JSON, &json!({ "pan": PAN }).to_string(), 200);
     post(&server, "/uses", JSON, &format!(r#"{{"pan": {PAN}}}"#), 422);
     post(&server, "/uses", JSON, PAN, 400);
     produce(&server, "lines", &[PAN.to_string(), PAN.repeat(3)]);
     let query = format!("SELECT COUNT(*) FROM uses WHERE pan = '{}'", token(&server, PAN));
     assert_eq!(line::succeed(&mut server.connect(), "@AdHoc", &[query.into()]), Some(Value::BigInt(2)));
-    // Who goes round the policy has to bring the token.
+    // Writes that bypass the policy must supply a token.
     let mut connection = server.connect();
-    for (number, is_taken) in [(PAN.to_string(), false), (token(&server, PAN), true)] {
+    for (number, is_accepted) in [(PAN.to_string(), false), (token(&server, PAN), true)] {
         let writes = [
             ("USES.insert", vec![Value::from(&*number), Value::Timestamp(1)]),
             ("@AdHoc", vec![format!("INSERT INTO uses VALUES ('{number}', NOW)").into()]),
-            ("@AdHoc", vec![format!("INSERT INTO told VALUES ('{number}')").into()]),
+            ("@AdHoc", vec![format!("INSERT INTO outbox VALUES ('{number}')").into()]),
         ];
         for (procedure, parameters) in writes {
-            let answer = format!("{:?}", connection.call(procedure, &parameters).unwrap());
-            assert_eq!(answer.contains(".PAN is kept as a token"), !is_taken, "{answer}");
+            let response = format!("{:?}", connection.call(procedure, &parameters).unwrap());
+            assert_eq!(response.contains(".PAN is tokenized"), !is_accepted, "{response}");
         }
     }
     produce(&server, "past_lines", &[format!("{PAN},2026-01-01 00:00:00")]);
     assert!(read(&server, "past_lines.errors", 1)[0].payload().is_none());
-    check_only_tokens_are_kept(&mut server, &[PAN]);
+    assert_only_tokens_are_stored(&mut server, &[PAN]);
 
-    // The packs in its data need the key, too, if the directory has forgotten it.
+    // Stored packs require the key even if the data directory has lost the key fingerprint.
     fs::remove_file(server.data_directory().join("token-key-fingerprint")).unwrap();
     server.change_config(KEY_LINE, "");
-    server.start_unwatched();
-    assert!(!server.end().success() && server.log().contains("token_key_file"), "{}", server.log());
+    server.spawn();
+    assert!(!server.wait_for_exit().success() && server.log().contains("token_key_file"), "{}", server.log());
 }
 
 #[test]
-fn a_rollback_does_not_bring_numbers_in_clear_back() {
+fn rollback_cannot_disable_tokenization() {
     let schema = "CREATE TABLE uses (pan VARCHAR(36) NOT NULL, at TIMESTAMP NOT NULL);
         PARTITION TABLE uses ON COLUMN pan;";
-    let in_clear = "policy = 'Uses'\nevent = { table = 'uses', time = 'at' }\n\
+    let plaintext = "policy = 'Uses'\nevent = { table = 'uses', time = 'at' }\n\
         entities.card = 'pan'\notherwise.action = 'PASS'\nhttp = { path = '/uses', body = { pan = 'pan' } }";
-    let with_tokens = in_clear.replace("time = 'at'", "time = 'at', tokens = ['pan']");
+    let with_tokens = plaintext.replace("time = 'at'", "time = 'at', tokens = ['pan']");
     let mut server = start(&[]);
-    for policy in [in_clear, &with_tokens] {
-        succeed_to_deploy(&server, "uses", &[("schema.sql", schema), ("uses.toml", policy)], None);
+    for policy in [plaintext, &with_tokens] {
+        deploy_ok(&server, "uses", &[("schema.sql", schema), ("uses.toml", policy)], None);
     }
-    let refused = http::post(server.http, "/api/v1/packs/uses/rollback", JSON, "{}").expect("an answer");
+    let rejected = http::post(server.http, "/api/v1/packs/uses/rollback", JSON, "{}").expect("a response");
     assert!(
-        refused.status >= 400 && refused.body.contains("would keep USES.pan in clear"),
+        rejected.status >= 400
+            && rejected.body.contains("would store the tokenized column USES.pan in plaintext"),
         "{}",
-        refused.body
+        rejected.body
     );
     post(&server, "/uses", JSON, &json!({ "pan": PAN }).to_string(), 200);
-    check_only_tokens_are_kept(&mut server, &[PAN]);
+    assert_only_tokens_are_stored(&mut server, &[PAN]);
 }
 
 #[test]
-fn a_node_starts_only_with_the_key_that_it_had() {
-    const REFUSAL: &str = "does not name the key that this data directory was used with";
+fn node_starts_only_with_its_original_token_key() {
+    const KEY_MISMATCH: &str = "does not match the key that this data directory was used with";
     let mut server = start(&[]);
-    let known = token(&server, PAN);
+    let original = token(&server, PAN);
     server.kill();
     fs::write(server.data_directory().with_file_name("other"), "another-key-that-is-long-enough-for-it")
         .unwrap();
-    for (refusals, line) in (1..).zip(["token_key_file = 'other'", "# no key"]) {
+    for (failures, line) in (1..).zip(["token_key_file = 'other'", "# no key"]) {
         server.change_config(KEY_LINE, line);
-        server.start_unwatched();
-        assert!(!server.end().success());
-        assert_eq!(server.log().matches(REFUSAL).count(), refusals, "{}", server.log());
+        server.spawn();
+        assert!(!server.wait_for_exit().success());
+        assert_eq!(server.log().matches(KEY_MISMATCH).count(), failures, "{}", server.log());
         server.change_config(line, KEY_LINE);
     }
     server.restart();
-    assert_eq!(token(&server, PAN), known);
+    assert_eq!(token(&server, PAN), original);
 }

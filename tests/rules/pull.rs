@@ -1,4 +1,4 @@
-//! `rules deploy` and `rules pull` do not overwrite changes that their user has not seen.
+//! Tests that `rules deploy` and `rules pull` do not overwrite changes that the user has not seen.
 
 use super::*;
 
@@ -19,7 +19,7 @@ impl Checkout {
         let copy = Checkout::empty(author);
         fs::create_dir(copy.path("")).unwrap();
         for file in ["schema.sql", "spends.toml", "nightly.toml"] {
-            fs::copy(folder("wallet").join(file), copy.path(file)).unwrap();
+            fs::copy(pack_directory("wallet").join(file), copy.path(file)).unwrap();
         }
         copy
     }
@@ -37,9 +37,9 @@ impl Checkout {
     }
 
     #[track_caller]
-    fn run(&self, server: &Server, words: &str, succeeds: bool) -> String {
+    fn run(&self, server: &Server, arguments: &str, succeeds: bool) -> String {
         let mut command = server.command(&["rules"]);
-        command.args(words.split(' ')).arg(self.path("")).env("USER", self.author);
+        command.args(arguments.split(' ')).arg(self.path("")).env("USER", self.author);
         let output = command.args(["--http", &server.http.to_string()]).output().unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert_eq!(output.status.success(), succeeds, "{text}");
@@ -59,14 +59,14 @@ fn stale_checkout() -> (Server, Checkout) {
 }
 
 #[test]
-fn a_stale_deployment_names_the_loss_and_needs_force() {
+fn stale_deployment_lists_lost_changes_and_requires_force() {
     let (server, engineer) = stale_checkout();
     let untracked = Checkout::new("engineer");
-    for (copy, words, succeeds) in
+    for (copy, arguments, succeeds) in
         [(&untracked, "deploy", false), (&engineer, "deploy", false), (&engineer, "deploy --force", true)]
     {
         copy.edit("spends.toml", |text| text.replace("50000", "40000"));
-        let report = copy.run(&server, words, succeeds);
+        let report = copy.run(&server, arguments, succeeds);
         assert!(report.contains("stop_the_ring") && report.contains("by analyst"), "{report}");
         assert_eq!(
             http::get(server.http, "/api/v1/packs").unwrap().body.contains("stop_the_ring"),
@@ -85,7 +85,7 @@ fn a_manual_merge_resolves_a_conflict_and_a_rollback_causes_one() {
 }
 
 #[test]
-fn one_folder_deploys_to_several_servers() {
+fn one_directory_deploys_to_several_servers() {
     let (servers, copy) = ([Server::start(), Server::start()], Checkout::new("engineer"));
     for limit in ["500001", "500002", "500003"] {
         copy.edit("spends.toml", |text| text.replace("50000", limit));

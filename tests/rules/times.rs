@@ -1,4 +1,5 @@
-//! Times of events as programs write them: with an offset, without seconds, to the nanosecond.
+//! Tests of the event timestamp formats that common libraries produce, including UTC offsets, omitted seconds
+//! and nanoseconds.
 
 use super::write_pack;
 use crate::support::{Server, Settings, http, line, wait};
@@ -40,7 +41,7 @@ action = "REFUSE"
 "#;
 
 #[test]
-fn an_event_has_the_time_that_its_program_wrote() {
+fn common_timestamp_formats_are_parsed_over_http_and_kafka() {
     let directory = tempfile::tempdir().expect("a directory");
     let packs = vec![write_pack(directory.path(), "pay", &[("schema.sql", SCHEMA), ("pay.toml", POLICY)])];
     let server = Server::with(&Settings { packs, ..Settings::default() });
@@ -64,16 +65,16 @@ fn an_event_has_the_time_that_its_program_wrote() {
             ("/api/v1/procedures/PAYMENTS.insert", format!(r#"{{"parameters": {}}}"#, event(number + 1, at))),
         ];
         for (path, body) in calls {
-            let reply = http::post(server.http, path, "application/json", &body).expect("an answer");
+            let reply = http::post(server.http, path, "application/json", &body).expect("a response");
             assert_eq!(reply.status, 200, "{path} {at}: {}", reply.body);
         }
         for (id, topic) in [(number + 2, "events"), (number + 3, "rows")] {
             let event = event(id, at);
             let record = BaseRecord::<(), str>::to(topic).payload(&event);
-            producer.send(record).map_err(|(error, _)| error).expect("there is room");
+            producer.send(record).map_err(|(error, _)| error).expect("the producer queue has capacity");
         }
     }
-    producer.flush(wait::PATIENCE).expect("all records are acknowledged");
+    producer.flush(wait::TIMEOUT).expect("all records are acknowledged");
 
     let mut connection = server.connect();
     for (number, (at, expected)) in times.iter().enumerate() {
@@ -84,15 +85,15 @@ fn an_event_has_the_time_that_its_program_wrote() {
         }
     }
 
-    // Half an offset says nothing.
+    // An incomplete UTC offset is rejected.
     let body = json!({ "user_id": "u", "payment_id": 99, "at": "2026-03-02T10:00:00+1" }).to_string();
-    let reply = http::post(server.http, "/pay", "application/json", &body).expect("an answer");
+    let reply = http::post(server.http, "/pay", "application/json", &body).expect("a response");
     assert!(reply.status == 422 && reply.body.contains("YYYY-MM-DD"), "{}", reply.body);
 }
 
 #[test]
 fn an_epoch_value_in_the_wrong_unit_gets_a_422_that_names_the_field() {
-    let packs = vec![super::folder("payments")];
+    let packs = vec![super::pack_directory("payments")];
     let server = Server::with(&Settings { packs, ..Settings::default() });
     for timestamp in [1_772_445_i64, 1_772_445_600_000] {
         let body = json!({ "transaction_id": "t", "account_id": "a", "amount": 1, "timestamp": timestamp });

@@ -1,4 +1,4 @@
-//! The audit trail has what was acknowledged, shows what was changed in it, and leaves for other systems.
+//! The audit log: durability, tamper detection, coverage and export.
 
 use super::*;
 use crate::support::kafka_client;
@@ -6,30 +6,30 @@ use std::fs;
 use tollgate_protocol::kafka::records::Compression;
 
 #[test]
-fn a_change_that_was_acknowledged_is_in_the_trail_after_a_kill() {
+fn acknowledged_changes_stay_in_audit_log_after_kill() {
     let mut server = Server::with(&secured());
     add_user(&server, "ann", &["operator"]);
     run_sql(&server, "CREATE TABLE notes (id INTEGER)");
     run_sql(&server, "DELETE FROM cards WHERE name = 'Ann Smith'");
     assert!(!sql(&mut server.connect(), "CREATE TABLE notes (other FLOAT)").is_success());
-    // The trail goes on, and people log in, while writes are paused.
+    // Auditing and logins keep working while writes are paused.
     assert!(volt(&server, "ann").call("@Pause", &[]).unwrap().is_success());
     begin_session(&server, "ann");
     server.kill();
     server.restart();
-    let rows = trail(&server);
+    let rows = audit_log(&server);
     for expected in [
-        "change|admin|http 127.0.0.1|user ann: made, a new password, roles [operator]",
+        "change|admin|http 127.0.0.1|user ann: created, password set, roles [operator]",
         "change|admin|volt 127.0.0.1|done: CREATE TABLE NOTES (ID INTEGER)",
         "change|admin|volt 127.0.0.1|done: UPDATE or DELETE in CARDS",
-        "change|admin|volt 127.0.0.1|failed: DDL: there is a table NOTES already",
+        "change|admin|volt 127.0.0.1|failed: DDL: table NOTES already exists",
         "change|ann|volt 127.0.0.1|done: @Pause",
-        "login|ann|http 127.0.0.1|a browser's session begins",
+        "login|ann|http 127.0.0.1|browser session started",
         "personal_read|admin|http 127.0.0.1|TOLLGATE_AUDIT",
     ] {
         assert!(rows.iter().any(|row| row == expected), "no {expected} in {rows:#?}");
     }
-    assert_eq!(rows.iter().filter(|row| row.starts_with("node|") && row.ends_with("starts")).count(), 2);
+    assert_eq!(rows.iter().filter(|row| row.starts_with("node|") && row.ends_with("started")).count(), 2);
     assert!(!rows.concat().contains("Ann Smith"));
     for attempt in [
         "DELETE FROM tollgate_audit",
@@ -41,12 +41,12 @@ fn a_change_that_was_acknowledged_is_in_the_trail_after_a_kill() {
 }
 
 #[test]
-fn a_row_that_is_changed_taken_out_or_cut_off_is_found() {
+fn verify_detects_modified_removed_and_truncated_rows() {
     let server = Server::with(&secured());
     ["ann", "bob", "eve"].iter().for_each(|name| add_user(&server, name, &["auditor"]));
-    let whole = printed(&command(&server, &["audit", "verify"], ""), true);
-    let anchor = whole.trim().rsplit(' ').next().unwrap();
-    assert!(printed(&command(&server, &["audit", "show"], ""), true).contains("user bob: made"));
+    let verified = printed(&command(&server, &["audit", "verify"], ""), true);
+    let anchor = verified.trim().rsplit(' ').next().unwrap();
+    assert!(printed(&command(&server, &["audit", "show"], ""), true).contains("user bob: created"));
     let export = printed(&command(&server, &["audit", "export"], ""), true);
     let file = server.data_directory().with_file_name("audit.jsonl");
     let verify = |text: &str, succeeds| {
@@ -62,21 +62,21 @@ fn a_row_that_is_changed_taken_out_or_cut_off_is_found() {
         export.lines().enumerate().filter(|(at, _)| keeps(*at)).map(|(_, line)| format!("{line}\n")).collect()
     };
     assert!(verify(&lines(&|at| at != 2), false).contains("row 3 follows row 1"));
-    assert!(verify(&lines(&|at| at < 3), false).contains("cut short"));
+    assert!(verify(&lines(&|at| at < 3), false).contains("the audit log was truncated"));
 }
 
 #[test]
-fn the_trail_is_exported_like_a_stream_and_verified_there() {
+fn exported_audit_log_can_be_verified() {
     use tollgate_protocol::kafka::records::Batches;
     let target = Server::with(&Settings {
-        more: "[[kafka.topics]]\nname = 'TOLLGATE_AUDIT'\npartitions = 1\n",
+        sections: "[[kafka.topics]]\nname = 'TOLLGATE_AUDIT'\npartitions = 1\n",
         ..Settings::default()
     });
-    let made = format!(
+    let dynamic_sections = format!(
         "[[export]]\nname = 'siem'\nbrokers = '{}'\nstreams = ['TOLLGATE_AUDIT']\nformat = 'json'\n",
         target.kafka
     );
-    let server = Server::with(&Settings { made, partitions: 2, ..secured() });
+    let server = Server::with(&Settings { dynamic_sections, partitions: 2, ..secured() });
     add_user(&server, "ann", &["auditor"]);
     let arrived = wait::until(|| {
         let (records, mut lines) =
@@ -87,18 +87,18 @@ fn the_trail_is_exported_like_a_stream_and_verified_there() {
                 lines += &format!("{}\n", str::from_utf8(&record.unwrap().value.unwrap()).unwrap())
             });
         }
-        lines.contains("user ann: made").then_some(lines)
+        lines.contains("user ann: created").then_some(lines)
     });
     let file = server.data_directory().with_file_name("audit.jsonl");
     fs::write(&file, arrived.expect("the rows arrive")).unwrap();
     assert!(
         printed(&command(&server, &["audit", "verify", "--file", file.to_str().unwrap()], ""), true)
-            .contains("are whole")
+            .starts_with("verified ")
     );
 }
 
 #[test]
-fn writes_are_audited_whichever_way_they_arrive() {
+fn writes_are_audited_on_every_interface() {
     let server = Server::with(&secured());
     run_sql(
         &server,
@@ -126,13 +126,13 @@ fn writes_are_audited_whichever_way_they_arrive() {
     ] {
         assert_recorded(&server, &format!("change|{row}"));
     }
-    assert!(trail(&server).iter().any(|row| row.ends_with("monitor, admin]")));
+    assert!(audit_log(&server).iter().any(|row| row.ends_with("monitor, admin]")));
 }
 
 #[test]
-fn a_topic_over_the_trail_requires_the_audit_permission() {
-    let made = "[[kafka.topics]]\nname = 'trail'\nstream = 'TOLLGATE_AUDIT'\n".to_string();
-    let server = Server::with(&Settings { made, ..secured() });
+fn audit_log_topic_requires_audit_permission() {
+    let dynamic_sections = "[[kafka.topics]]\nname = 'trail'\nstream = 'TOLLGATE_AUDIT'\n".to_string();
+    let server = Server::with(&Settings { dynamic_sections, ..secured() });
     run_sql(&server, "CREATE TOPIC USING STREAM TOLLGATE_AUDIT");
     add_user_with(&server, "program", &["STREAMREAD", "read:trail"]);
     add_user(&server, "ann", &["auditor"]);

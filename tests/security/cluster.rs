@@ -1,4 +1,4 @@
-//! Users, sessions and the audit trail are the cluster's, at whichever node somebody comes in.
+//! Users, sessions and the audit log are shared by all nodes of a cluster.
 
 use super::*;
 use crate::support::{
@@ -8,7 +8,7 @@ use crate::support::{
 };
 
 #[test]
-fn any_node_lets_in_the_same_users_before_and_after_a_failover() {
+fn all_nodes_accept_same_users_across_failover() {
     let mut cluster = Cluster::start(&secured());
     let leader = cluster.leader();
     let (near, far) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -16,17 +16,17 @@ fn any_node_lets_in_the_same_users_before_and_after_a_failover() {
     let cookie = begin_session(&cluster.nodes[near], "gate");
     let follower = &cluster.nodes[far];
     assert_eq!(
-        Exchange::make(follower, 1, "GET /api/v1/session", &[&cookie], "").reply.json()["user"],
+        Exchange::send(follower, 1, "GET /api/v1/session", &[&cookie], "").reply.json()["user"],
         "gate"
     );
-    // The leader is told where the client is, and does not take the follower for it.
+    // The leader checks the session against the client's address, not the follower's.
     assert_eq!([1, 2].map(|host| status_with(follower, host, &[&cookie])), [200, 401]);
     let mut connection = volt(follower, "gate");
     assert!(sql(&mut connection, "SELECT * FROM stations").is_success());
     assert!(sql(&mut connection, "DELETE FROM stations").status_text.contains("user gate may not"));
     assert_eq!(fetch(&mut kafka(follower, "gate"), "FRAUD").error, ErrorCode::TopicAuthorizationFailed);
     assert!(Connection::open_as(&follower.volt.into(), &user("eve")).is_err());
-    assert_eq!(Exchange::make(follower, 1, "POST /api/v1/admin/backup", &[], "{}").reply.status, 401);
+    assert_eq!(Exchange::send(follower, 1, "POST /api/v1/admin/backup", &[], "{}").reply.status, 401);
     let at_follower = format!("login_refused||volt 127.0.0.1 at {far}|unknown user");
     assert_recorded(follower, &at_follower);
 
@@ -40,23 +40,23 @@ fn any_node_lets_in_the_same_users_before_and_after_a_failover() {
 }
 
 #[test]
-fn clients_with_certificates_are_passed_on_over_the_nodes_own_tls() {
+fn client_certificate_identity_is_forwarded_over_cluster_tls() {
     let (clients, nodes) = (Authority::new(), Authority::new());
     let (certificate, key) = nodes.issue("node");
-    let made = format!(
+    let dynamic_sections = format!(
         "[cluster.tls]\ncertificate = {certificate:?}\nkey = {key:?}\nca = {:?}\n{}client_ca = {:?}\nclient_certificates = 'optional'\n",
         nodes.file(),
         clients.section(),
         clients.file()
     );
-    let credentials = Credentials { authorities: Some(clients.file()), ..user("admin") };
-    let mut cluster = Cluster::start(&Settings { made, credentials, ..secured() });
+    let credentials = Credentials { ca_file: Some(clients.file()), ..user("admin") };
+    let mut cluster = Cluster::start(&Settings { dynamic_sections, credentials, ..secured() });
     let follower = (cluster.leader() + 1) % 3;
     let follower = &cluster.nodes[follower];
     line::load(follower);
     administer(follower, "POST", "/api/v1/users/gate-7", &json!({ "roles": ["application"] }));
     let gate = Credentials {
-        authorities: Some(clients.file()),
+        ca_file: Some(clients.file()),
         certificate: Some(clients.issue("gate-7")),
         ..Credentials::default()
     };
@@ -70,12 +70,12 @@ fn clients_with_certificates_are_passed_on_over_the_nodes_own_tls() {
 }
 
 #[test]
-fn users_and_topics_change_when_the_files_of_all_running_nodes_agree() {
-    let made = format!(
+fn users_and_topics_change_once_running_nodes_agree() {
+    let dynamic_sections = format!(
         "[[users]]\nname = 'former'\npassword = '{PASSWORD}'\nroles = ['admin']\n\
          [[kafka.topics]]\nname = 'former'\n"
     );
-    let mut cluster = Cluster::start(&Settings { made, ..secured() });
+    let mut cluster = Cluster::start(&Settings { dynamic_sections, ..secured() });
     let restart_with = |node: &mut Server, from, to| {
         assert!(node.stop().success());
         node.change_config(from, to);
@@ -90,30 +90,36 @@ fn users_and_topics_change_when_the_files_of_all_running_nodes_agree() {
         (["former", "latter"].map(has_topic), ["former", "latter"].map(status))
     };
     restart_with(&mut cluster.nodes[1], "'former'", "'latter'");
-    // One file changes nothing, but it lacks the password of the former user.
+    // Editing one node's file does not change the cluster, but that node no longer has the password of
+    // `former`.
     assert_eq!(lead(&mut cluster, 1), ([true, false], [401, 401]));
     assert_eq!(lead(&mut cluster, 2), ([true, false], [200, 401]));
 
-    let told = |node: &Server| node.log().matches("the cluster's configuration now").count();
-    let changes = |cluster: &Cluster| cluster.nodes.iter().map(told).sum::<usize>();
+    let count_updates = |node: &Server| node.log().matches("updated the cluster configuration").count();
+    let changes = |cluster: &Cluster| cluster.nodes.iter().map(count_updates).sum::<usize>();
     let before = changes(&cluster);
     lead(&mut cluster, 1);
     restart_with(&mut cluster.nodes[0], "'former'", "'latter'");
     cluster.leader();
     cluster.nodes[2].kill();
-    let ask = || cluster.nodes[0].request(&user("latter"), "GET", "/api/v1/users", "").unwrap();
+    let request = || cluster.nodes[0].request(&user("latter"), "GET", "/api/v1/users", "").unwrap();
     let is_stored = || changes(&cluster) > before;
-    wait::until(|| (is_stored() && ask().status == 200).then_some(())).expect("all that run agree");
+    wait::until(|| (is_stored() && request().status == 200).then_some(()))
+        .expect("the running nodes agree on the configuration");
     cluster.nodes[2].restart();
     assert_eq!(lead(&mut cluster, 1), ([false, true], [401, 200]));
 
     cluster.nodes.iter_mut().for_each(Server::kill);
-    cluster.nodes.iter_mut().for_each(Server::start_unwatched);
-    assert_eq!(lead(&mut cluster, 2), ([false, true], [401, 401]), "the old file brings nothing back");
+    cluster.nodes.iter_mut().for_each(Server::spawn);
+    assert_eq!(
+        lead(&mut cluster, 2),
+        ([false, true], [401, 401]),
+        "the outdated file does not revert the change"
+    );
 }
 
 #[test]
-fn a_connection_to_a_follower_does_not_become_a_new_user_of_the_same_name() {
+fn follower_connection_does_not_inherit_recreated_user() {
     let mut cluster = Cluster::start(&secured());
     let leader = cluster.leader();
     let (leader, follower) = (&cluster.nodes[leader], &cluster.nodes[(leader + 1) % 3]);
@@ -126,15 +132,15 @@ fn a_connection_to_a_follower_does_not_become_a_new_user_of_the_same_name() {
 }
 
 #[test]
-fn a_login_address_is_exempt_from_lockouts_on_other_nodes_and_after_a_restart() {
-    let made = "[security]\nlogin_attempts = 1\n".to_string();
-    let mut cluster = Cluster::start(&Settings { made, ..secured() });
+fn known_address_lockout_exemption_survives_failover() {
+    let dynamic_sections = "[security]\nlogin_attempts = 1\n".to_string();
+    let mut cluster = Cluster::start(&Settings { dynamic_sections, ..secured() });
     let leader = cluster.leader();
     let follower = &cluster.nodes[(leader + 1) % 3];
     add_user(follower, "switch", &["monitor"]);
     // This waits until the follower knows the user, without a failed login.
     let cookie = begin_session(follower, "admin");
-    Exchange::make(follower, 1, "GET /api/v1/session", &[&cookie], "");
+    Exchange::send(follower, 1, "GET /api/v1/session", &[&cookie], "");
     volt(follower, "switch");
     assert_recorded(follower, "login|switch|volt");
     cluster.fail_over();
@@ -143,7 +149,7 @@ fn a_login_address_is_exempt_from_lockouts_on_other_nodes_and_after_a_restart() 
     transfer(node, &leader.to_string());
     let log_in = |host, password: &str| {
         let body = json!({ "user": "switch", "password": password }).to_string();
-        Exchange::make(node, host, "POST /api/v1/session", &[], &body).reply.status
+        Exchange::send(node, host, "POST /api/v1/session", &[], &body).reply.status
     };
     assert_eq!([log_in(9, "a guess"), log_in(8, PASSWORD), log_in(1, PASSWORD)], [401, 429, 200]);
 }

@@ -1,30 +1,30 @@
-//! From an open node to one with users; passwords, lockouts and browsers' sessions.
+//! Enabling authentication, passwords, lockouts and browser sessions.
 
 use super::*;
 use std::fs;
 
 #[test]
-fn a_node_that_strangers_reach_does_not_start_without_a_user() {
+fn remotely_reachable_node_requires_user() {
     let mut server = Server::prepare(&Settings::default());
     server.change_config("http = \"127.0.0.1", "http = \"0.0.0.0");
-    let refusal = |server: &mut Server| {
+    let startup_error = |server: &mut Server| {
         let before = server.log().len();
-        server.start_unwatched();
-        assert_eq!(server.end().code(), Some(1));
+        server.spawn();
+        assert_eq!(server.wait_for_exit().code(), Some(1));
         server.log().split_off(before)
     };
-    let told = refusal(&mut server);
+    let error = startup_error(&mut server);
     assert!(
-        told.contains("add [[users]]") && told.contains("[tls]") && told.contains("insecure = true"),
-        "{told}"
+        error.contains("add [[users]]") && error.contains("[tls]") && error.contains("insecure = true"),
+        "{error}"
     );
-    // Data without a user does not help; data with one does.
+    // An existing database satisfies the check only if it contains a user.
     server.change_config("[listen]", "insecure = true\n[security]\nbehind_tls_proxy = true\n[listen]");
     server.restart();
-    server.wait_for_log("everyone who reaches it, without a login");
+    server.wait_for_log("remote access allowed, authentication disabled");
     server.stop();
     server.change_config("insecure = true", "insecure = false");
-    assert!(refusal(&mut server).contains("add [[users]]"));
+    assert!(startup_error(&mut server).contains("add [[users]]"));
     server.change_config("insecure = false", "insecure = true");
     server.restart();
     add_user(&server, "ann", &["admin"]);
@@ -35,9 +35,9 @@ fn a_node_that_strangers_reach_does_not_start_without_a_user() {
 }
 
 #[test]
-fn the_first_user_closes_every_port_and_no_password_is_kept() {
+fn first_user_enables_authentication_and_passwords_are_not_stored() {
     let mut server =
-        Server::with(&Settings { more: "[kafka]\nplain_without_tls = true\n", ..Settings::default() });
+        Server::with(&Settings { sections: "[kafka]\nplain_without_tls = true\n", ..Settings::default() });
     let mut before = server.connect();
     let add = |server: &Server, name, role, password: &str| {
         command(server, &["user", "add", name, "--roles", role], &format!("{password}\n"))
@@ -45,15 +45,14 @@ fn the_first_user_closes_every_port_and_no_password_is_kept() {
     assert!(printed(&add(&server, "ann", "analyst", PASSWORD), false).contains("the role admin"));
     assert!(printed(&add(&server, "ann", "admin", "short"), false).contains("at least 12 characters"));
     assert!(printed(&add(&server, "ann", "admin", PASSWORD), true).contains("TOLLGATE_USER=ann"));
-    assert!(sql(&mut before, "SELECT * FROM cards").status_text.contains("connect again and log in"));
+    assert!(sql(&mut before, "SELECT * FROM cards").status_text.contains("reconnect and log in"));
     assert!(printed(&command(&server, &["user", "list"], ""), false).contains("TOLLGATE_USER"));
 
     server.credentials = user("ann");
     printed(&command(&server, &["role", "set", "gate", "call:ValidateEntry", "read:FRAUD"], ""), true);
     printed(&add(&server, "gate-1", "gate", PASSWORD), true);
     assert!(
-        printed(&command(&server, &["user", "disable", "gate1"], ""), false)
-            .contains("there is no user gate1")
+        printed(&command(&server, &["user", "disable", "gate1"], ""), false).contains("unknown user gate1")
     );
     assert!(printed(&command(&server, &["user", "remove", "ann"], ""), false).contains("would be left"));
     let logged = server.log();
@@ -65,7 +64,7 @@ fn the_first_user_closes_every_port_and_no_password_is_kept() {
     let hash: String =
         <sha2::Sha256 as sha2::Digest>::digest(PASSWORD).iter().map(|byte| format!("{byte:02x}")).collect();
     for field in [format!("Password={}", PASSWORD.replace(' ', "+")), format!("Hashedpassword={hash}")] {
-        let reply = Exchange::make(
+        let reply = Exchange::send(
             &server,
             1,
             "POST /api/1.0/",
@@ -96,18 +95,19 @@ fn the_first_user_closes_every_port_and_no_password_is_kept() {
 
 #[test]
 fn wrong_passwords_lock_a_user_out_of_every_port() {
-    let server = Server::with(&Settings { made: "[security]\nlogin_attempts = 3\n".into(), ..secured() });
+    let server =
+        Server::with(&Settings { dynamic_sections: "[security]\nlogin_attempts = 3\n".into(), ..secured() });
     add_user(&server, "ann", &["monitor"]);
     let login = |host, name: &str, password: &str| {
         let body = json!({ "user": name, "password": password }).to_string();
-        Exchange::make(&server, host, "POST /api/v1/session", &[], &body)
+        Exchange::send(&server, host, "POST /api/v1/session", &[], &body)
     };
     assert_eq!(login(2, "ann", PASSWORD).reply.status, 200);
     let unknown = login(1, "my secret password", "wrong").reply;
     assert_eq!(
         (unknown.status, unknown.body),
         (401, login(1, "ann", "wrong").reply.body),
-        "nobody learns who is a user"
+        "the response does not reveal whether a user exists"
     );
     assert!(
         Connection::open_as(&server.volt.into(), &Credentials { password: "wrong".into(), ..user("ann") })
@@ -119,35 +119,39 @@ fn wrong_passwords_lock_a_user_out_of_every_port() {
     assert_eq!(locked.reply.status, 429);
     assert!(locked.header("retry-after: ").parse::<u32>().unwrap() > 1700);
     assert!(Connection::open_as(&server.volt.into(), &user("ann")).is_err());
-    assert!(kafka_login(&server, "ann", PASSWORD).err().unwrap().contains("too many wrong passwords"));
-    assert_eq!(login(2, "ann", PASSWORD).reply.status, 200, "her own machine is not locked out");
+    assert!(kafka_login(&server, "ann", PASSWORD).err().unwrap().contains("too many failed login attempts"));
+    assert_eq!(
+        login(2, "ann", PASSWORD).reply.status,
+        200,
+        "an address with an earlier login is not locked out"
+    );
     printed(&command(&server, &["user", "unlock", "ann"], ""), true);
     volt(&server, "ann");
     assert_recorded(&server, "login_refused|ann|volt 127.0.0.1|wrong password");
     assert_recorded(&server, "login_refused|ann|http 127.0.0.3|locked out");
-    assert!(!trail(&server).concat().contains("my secret password"));
+    assert!(!audit_log(&server).concat().contains("my secret password"));
 }
 
 #[test]
-fn a_stolen_or_ended_cookie_is_refused_and_recorded() {
+fn stolen_or_revoked_cookie_is_rejected_and_audited() {
     let mut server = Server::with(&secured());
     add_user(&server, "ann", &["monitor"]);
     let body = json!({ "user": "ann", "password": PASSWORD }).to_string();
-    let login = Exchange::make(&server, 1, "POST /api/v1/session", &[], &body);
+    let login = Exchange::send(&server, 1, "POST /api/v1/session", &[], &body);
     assert!(login.header("set-cookie: ").contains("; HttpOnly; SameSite=Strict"));
     assert_eq!(login.header("x-frame-options: "), "DENY");
     let cookie = login.cookie("tollgate_session");
     server.kill();
     server.restart();
-    assert_eq!(status_with(&server, 1, &[&cookie]), 200, "a session outlasts a restart");
+    assert_eq!(status_with(&server, 1, &[&cookie]), 200, "a session survives a restart");
     assert_eq!(status_with(&server, 2, &[&cookie]), 401);
     assert_eq!(status_with(&server, 2, &[&cookie, "X-Forwarded-For: 127.0.0.1"]), 401);
-    assert_recorded(&server, "login_refused|ann|http 127.0.0.2|the session was begun at another address");
+    assert_recorded(&server, "login_refused|ann|http 127.0.0.2|the session was started from another address");
     assert_eq!(status_with(&server, 1, &[&cookie, "Sec-Fetch-Site: cross-site"]), 403);
     assert_eq!(status_with(&server, 1, &[&format!("{cookie}x")]), 401);
 
     assert_eq!(
-        Exchange::make(&server, 1, "DELETE /api/v1/session", &[&cookie], "").reply.json()["user"],
+        Exchange::send(&server, 1, "DELETE /api/v1/session", &[&cookie], "").reply.json()["user"],
         Json::Null
     );
     assert_eq!(status_with(&server, 1, &[&cookie]), 401);
@@ -155,19 +159,21 @@ fn a_stolen_or_ended_cookie_is_refused_and_recorded() {
 
     let [first, second] = [(); 2].map(|()| begin_session(&server, "ann"));
     let body = json!({ "old": PASSWORD, "new": "another long password" }).to_string();
-    let renewed = Exchange::make(&server, 1, "POST /api/v1/session/password", &[&first], &body)
+    let renewed = Exchange::send(&server, 1, "POST /api/v1/session/password", &[&first], &body)
         .cookie("tollgate_session");
     assert_eq!([&first, &second, &renewed].map(|cookie| status_with(&server, 1, &[cookie])), [401, 401, 200]);
 }
 
 #[test]
-fn a_session_ends_when_it_is_idle_and_when_it_is_old() {
-    let with = |keys: &str| Server::with(&Settings { made: format!("[security]\n{keys}\n"), ..secured() });
+fn session_expires_by_age_and_idle_time() {
+    let with = |keys: &str| {
+        Server::with(&Settings { dynamic_sections: format!("[security]\n{keys}\n"), ..secured() })
+    };
     let server = with("session_ms = '1s'");
     let cookie = begin_session(&server, "admin");
     assert!(
         wait::until(|| (status_with(&server, 1, &[&cookie]) == 401).then_some(())).is_some(),
-        "use does not prolong it"
+        "activity does not extend the maximum lifetime"
     );
     let server = with("session_idle_ms = '1s'");
     let cookie = begin_session(&server, "admin");
@@ -175,23 +181,26 @@ fn a_session_ends_when_it_is_idle_and_when_it_is_old() {
     assert_eq!(status_with(&server, 1, &[&cookie]), 401);
 }
 
-/// What somebody who has listened to a login of SCRAM can say again.
+/// Replays the messages that an eavesdropper could capture from a SCRAM login.
 #[test]
-fn a_replayed_login_is_refused_and_recorded() {
+fn replayed_login_is_rejected_and_audited() {
     use base64::{Engine, engine::general_purpose::STANDARD};
     use ring::{digest, hmac, pbkdf2};
     let server = Server::with(&secured());
     let step = |client: &mut KafkaClient, text: &str| {
         let request = SaslAuthenticateRequest { auth_bytes: Secret(text.to_string().into()) };
-        let Response::SaslAuthenticate(answer) = client.ask(2, &Request::SaslAuthenticate(request)) else {
+        let Response::SaslAuthenticate(response) = client.request(2, &Request::SaslAuthenticate(request))
+        else {
             panic!()
         };
-        (answer.error, String::from_utf8_lossy(&answer.auth_bytes).into_owned())
+        (response.error, String::from_utf8_lossy(&response.auth_bytes).into_owned())
     };
     let begin = || {
         let mut client = KafkaClient::connect(&server);
-        client
-            .ask(1, &Request::SaslHandshake(SaslHandshakeRequest { mechanism: "SCRAM-SHA-256".to_string() }));
+        client.request(
+            1,
+            &Request::SaslHandshake(SaslHandshakeRequest { mechanism: "SCRAM-SHA-256".to_string() }),
+        );
         let (_, challenge) = step(&mut client, "n,,n=admin,r=abc");
         (client, challenge)
     };
@@ -216,5 +225,5 @@ fn a_replayed_login_is_refused_and_recorded() {
     let last = format!("{unsigned},p={}", STANDARD.encode(proof));
     assert_eq!(step(&mut honest, &last).0, ErrorCode::None);
     assert_eq!(step(&mut begin().0, &last).0, ErrorCode::SaslAuthenticationFailed);
-    assert_recorded(&server, "login_refused||kafka 127.0.0.1|a malformed or replayed message");
+    assert_recorded(&server, "login_refused||kafka 127.0.0.1|malformed or replayed SASL message");
 }

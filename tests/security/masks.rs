@@ -1,4 +1,4 @@
-//! Personal columns are masked in SQL, in streams and in what the console shows.
+//! Masking of personal columns in SQL, streams and the console's API.
 
 use super::*;
 use crate::support::line;
@@ -34,14 +34,15 @@ const POLICY: &str = r#"
 const EMAIL: &str = "ann@trash.example";
 const PAN: &str = "4111111111111111";
 
-/// With one order and one letter. The clerk and the officer differ in PERSONAL.
+/// Starts a server with one order and one letter. The users `clerk` and `officer` have the same permissions,
+/// except that only `officer` has PERSONAL.
 fn shop() -> Server {
     let server = Server::with(&secured());
     let pack = json!({ "files": { "schema.sql": SCHEMA, "orders.toml": POLICY } });
     administer(&server, "POST", "/api/v1/packs/shop", &pack);
     let order = json!({ "customer": 7, "at": "2026-03-02 10:00:00", "id": "o1", "email": EMAIL, "pan": PAN, "cents": 777 });
     let checked = administer(&server, "POST", "/api/v1/packs/shop/check", &pack);
-    assert!(checked["findings"].to_string().contains("ORDERS.REASONS keeps it unmasked"), "{checked}");
+    assert!(checked["findings"].to_string().contains("ORDERS.REASONS stores it unmasked"), "{checked}");
     administer(&server, "POST", "/api/v1/orders", &order);
     run_sql(&server, &format!("INSERT INTO letters VALUES ('{EMAIL}', 777)"));
     let grants = ["SQL", "STREAMREAD", "REVIEW", "PERSONAL"];
@@ -55,15 +56,15 @@ fn check_sql_over_http(server: &Server) {
     let call = json!({ "name": "query", "arguments": query });
     let call = json!({ "jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": call });
     for (path, body) in [("/api/v1/sql", query), ("/mcp", call)] {
-        let answer = server.request(&user("clerk"), "POST", path, &body.to_string()).unwrap().body;
-        assert!(answer.contains("****") && !answer.contains(EMAIL), "{path}: {answer}");
+        let response = server.request(&user("clerk"), "POST", path, &body.to_string()).unwrap().body;
+        assert!(response.contains("****") && !response.contains(EMAIL), "{path}: {response}");
     }
 }
 
 #[test]
 fn personal_columns_are_masked_wherever_they_are_read() {
     let server = shop();
-    let all_that_is_seen_by = |name: &str| {
+    let read_everything_as = |name: &str| {
         let mut connection = volt(&server, name);
         let queries = [
             "SELECT email, pan FROM orders",
@@ -92,9 +93,9 @@ fn personal_columns_are_masked_wherever_they_are_read() {
         );
         seen
     };
-    // Each comes after the other: nobody gets what was kept for somebody else.
+    // Alternate between the users to check that cached responses do not leak from one to the other.
     for name in ["clerk", "officer", "clerk"] {
-        for seen in all_that_is_seen_by(name) {
+        for seen in read_everything_as(name) {
             let is_plain = name == "officer";
             assert_eq!(
                 (seen.contains(EMAIL), seen.contains("****")),
@@ -104,17 +105,21 @@ fn personal_columns_are_masked_wherever_they_are_read() {
             assert!(is_plain || !seen.contains(PAN) && !seen.contains("ann@"), "{seen}");
         }
     }
-    let seen = all_that_is_seen_by("clerk");
+    let seen = read_everything_as("clerk");
     assert!(seen[0].contains("****1111") && seen[6].contains(r#"["cents","777"]"#), "{seen:#?}");
 
     let mut clerk = volt(&server, "clerk");
     assert!(
         sql(&mut clerk, "SELECT id FROM orders WHERE email LIKE 'ann%'").into_first_table().rows.is_empty(),
-        "no condition tells it"
+        "a filter must not reveal a masked value"
     );
     check_sql_over_http(&server);
     assert!(sql(&mut clerk, "UPDATE orders SET id = pan").status_text.contains("PERSONAL"));
-    assert!(sql(&mut clerk, "SELECT * FROM tollgate_accounts").status_text.contains("there is no table"));
+    assert!(
+        sql(&mut clerk, "SELECT * FROM tollgate_accounts")
+            .status_text
+            .contains("table tollgate_accounts does not exist")
+    );
     for path in [format!("/about/{EMAIL}"), format!("?about={EMAIL}")] {
         let finds = |name| {
             server
@@ -130,20 +135,19 @@ fn personal_columns_are_masked_wherever_they_are_read() {
         ["clerk", "officer"].map(|name| server.request(&user(name), "GET", links, "").unwrap().status),
         [403, 200]
     );
-    ask_with_a_key_in_the_path(&server);
+    check_audited_paths_are_masked(&server);
     for source in ["volt 127.0.0.1|ORDERS", "kafka 127.0.0.1|LETTERS"] {
         assert_recorded(&server, &format!("personal_read|officer|{source}"));
     }
     for key in ["7", "****"] {
         assert_recorded(&server, &format!("personal_read|officer|http 127.0.0.1|the history of {key}"));
     }
-    assert!(
-        !trail(&server).iter().any(|line| line.starts_with("personal_read|clerk") || line.contains(EMAIL))
-    );
+    let log = audit_log(&server);
+    assert!(!log.iter().any(|line| line.starts_with("personal_read|clerk") || line.contains(EMAIL)));
 }
 
-/// Refusals and changes are recorded with their paths.
-fn ask_with_a_key_in_the_path(server: &Server) {
+/// Checks that keys are masked in the request paths that the audit log records for denials and changes.
+fn check_audited_paths_are_masked(server: &Server) {
     add_user(server, "watcher", &["monitor"]);
     for (name, method, path, kind) in [
         ("watcher", "GET", "decisions/about/KEY", "refusal"),
@@ -157,9 +161,9 @@ fn ask_with_a_key_in_the_path(server: &Server) {
     }
 }
 
-/// The ids of a compiled procedure's decisions are made of a key.
+/// The decision IDs of a compiled procedure contain the entity key.
 #[test]
-fn a_personal_key_is_in_no_id_of_a_decision() {
+fn decision_ids_do_not_reveal_personal_keys() {
     let server = Server::with(&secured());
     line::load(&server);
     line::new_card(&mut server.connect(), 987_654, 1000);
@@ -172,18 +176,18 @@ fn a_personal_key_is_in_no_id_of_a_decision() {
     let get = |path: &str| server.request(&user("clerk"), "GET", path, "").unwrap();
     let seen = get("/api/v1/decisions").body;
     assert!(seen.contains(r#""id":"****""#) && !seen.contains("987654"), "{seen}");
-    // Nor can he try whether a card is the one.
+    // The clerk cannot confirm a guessed card number either.
     assert_eq!(get(path).status, 404);
     let seen = get("/api/v1/decisions?about=987654&after=1").body;
     assert!(seen.contains(r#""cursor":"1""#), "{seen}");
     assert!(get("/api/v1/decisions").body.contains("entry at"));
     run_sql(&server, "ALTER TABLE card_events ALTER COLUMN station_id SET PERSONAL");
-    assert!(get("/api/v1/decisions").body.contains(r#""what":"****""#), "where he was is personal now");
+    assert!(get("/api/v1/decisions").body.contains(r#""what":"****""#), "the station is now masked");
     assert_recorded(&server, "personal_read|admin|http 127.0.0.1|decision ****");
 }
 
 #[test]
-fn what_a_rule_has_said_stays_masked_in_ledgers_and_lists_and_after_the_rule_has_changed() {
+fn reasons_stay_masked_in_ledgers_and_lists_after_rule_change() {
     let server = shop();
     let deploy = |policy: &str| {
         let pack = json!({ "files": { "schema.sql": SCHEMA, "orders.toml": policy } });
@@ -205,17 +209,17 @@ fn what_a_rule_has_said_stays_masked_in_ledgers_and_lists_and_after_the_rule_has
     order("o3");
     deploy(&format!("{plain}{declarations}").replace("500", "600").replace("buyers =", "#"));
 
-    let of_decisions =
+    let decision_paths =
         ["decisions", "decisions/o2", "decisions/about/7", "packs/shop/policies/orders/reviews"];
-    for path in of_decisions.into_iter().chain(["packs/shop/ledgers/heat/7", "lists/buyers"]) {
-        let (masked, whole) = (get("clerk", path), get("officer", path));
+    for path in decision_paths.into_iter().chain(["packs/shop/ledgers/heat/7", "lists/buyers"]) {
+        let (masked, unmasked) = (get("clerk", path), get("officer", path));
         assert!(
-            whole.contains(&format!("{EMAIL}! is")) && !masked.contains("ann@"),
-            "{path}: {masked}\n{whole}"
+            unmasked.contains(&format!("{EMAIL}! is")) && !masked.contains("ann@"),
+            "{path}: {masked}\n{unmasked}"
         );
     }
     assert!(get("clerk", "decisions/o2").contains("REVIEW: ****"));
-    // An explanation knows the rules of its time, and those showed nothing personal.
+    // An explanation uses the rules that were active at the time, whose reason had no personal data.
     let harmless = get("clerk", "decisions/o3");
     assert!(
         harmless.contains("REVIEW: It is a throwaway address.") && !harmless.contains("ann@"),
@@ -224,11 +228,14 @@ fn what_a_rule_has_said_stays_masked_in_ledgers_and_lists_and_after_the_rule_has
     let by_key = format!("packs/shop/ledgers/spam/{EMAIL}");
     assert!(get("clerk", &by_key).contains("PERSONAL") && get("officer", &by_key).contains("balance"));
     assert_recorded(&server, "personal_read|officer|http 127.0.0.1|a holder of shop.spam");
-    assert!(get("clerk", "decisions").contains("It is a throwaway address"), "and so does a list");
+    assert!(
+        get("clerk", "decisions").contains("It is a throwaway address"),
+        "the decision list also shows the unmasked reason"
+    );
 }
 
 #[test]
-fn a_decision_stays_masked_when_its_column_is_read_no_more_or_is_dropped() {
+fn decision_stays_masked_after_column_is_unused_or_dropped() {
     let server = shop();
     let schema = format!(
         "{SCHEMA} CREATE TABLE people (customer BIGINT NOT NULL PRIMARY KEY, name VARCHAR(20) PERSONAL, note VARCHAR(20));
@@ -258,17 +265,21 @@ fn a_decision_stays_masked_when_its_column_is_read_no_more_or_is_dropped() {
     ] {
         run_sql(&server, change);
         for path in ["decisions", "decisions/o2", "decisions/about/7", "packs/shop/policies/orders/reviews"] {
-            let [masked, whole] = ["clerk", "officer"]
+            let [masked, unmasked] = ["clerk", "officer"]
                 .map(|name| server.request(&user(name), "GET", &format!("/api/v1/{path}"), "").unwrap().body);
-            assert!(whole.contains("Elm Street has"), "{change}, {path}: {whole}");
-            assert_eq!(whole.contains("Annabel"), path == "decisions/o2", "only a rule has seen it");
+            assert!(unmasked.contains("Elm Street has"), "{change}, {path}: {unmasked}");
+            assert_eq!(
+                unmasked.contains("Annabel"),
+                path == "decisions/o2",
+                "only the explanation shows rule inputs"
+            );
             assert!(!masked.contains("Annabel") && !masked.contains("Elm"), "{change}, {path}: {masked}");
         }
     }
 }
 
 #[test]
-fn a_personal_key_is_not_tried_by_a_suppression_and_a_report_is_a_personal_read() {
+fn suppressing_personal_key_needs_permission_and_reports_are_audited() {
     let server = shop();
     let suppress = |name| {
         let body = json!({ "holder": "7", "lasts": "1h" }).to_string();
@@ -285,7 +296,7 @@ fn a_personal_key_is_not_tried_by_a_suppression_and_a_report_is_a_personal_read(
 }
 
 #[test]
-fn a_history_masks_each_decision_by_its_own_policy_and_no_table_that_nobody_reads_counts() {
+fn history_masks_per_policy_and_ignores_unused_tables() {
     let server = shop();
     let plain = POLICY.replace("{address} is", "It is");
     let other = plain
@@ -316,7 +327,7 @@ fn a_history_masks_each_decision_by_its_own_policy_and_no_table_that_nobody_read
 }
 
 #[test]
-fn tokenizing_a_number_through_a_list_requires_the_personal_permission() {
+fn tokenizing_through_list_requires_personal_permission() {
     let shell = "echo 0123456789abcdef0123456789abcdef0123456789abcdef > token.key";
     let server = Server::with(&Settings { shell, keys: "token_key_file = 'token.key'", ..secured() });
     let schema = "CREATE TABLE pays (card VARCHAR(36 BYTES) NOT NULL, at TIMESTAMP NOT NULL);

@@ -1,5 +1,5 @@
-//! Who comes in and what he may do, on every port of real servers. docs/operations/security.md names these tests beside
-//! what they prove.
+//! Authentication and authorization on every port, tested against server processes.
+//! docs/operations/security.md cites these tests as evidence for its guarantees.
 
 mod audit;
 mod cluster;
@@ -36,8 +36,8 @@ fn sql(connection: &mut Connection, text: &str) -> CallResponse {
 }
 
 fn run_sql(server: &Server, text: &str) {
-    let answer = sql(&mut server.connect(), text);
-    assert!(answer.is_success(), "{text}: {}", answer.status_text);
+    let response = sql(&mut server.connect(), text);
+    assert!(response.is_success(), "{text}: {}", response.status_text);
 }
 
 fn volt(server: &Server, name: &str) -> Connection {
@@ -50,10 +50,10 @@ fn postgres(server: &Server, name: &str) -> PostgresClient {
 
 fn kafka_login(server: &Server, name: &str, password: &str) -> Result<KafkaClient, String> {
     let mut client = KafkaClient::connect(server);
-    client.ask(1, &Request::SaslHandshake(SaslHandshakeRequest { mechanism: "PLAIN".to_string() }));
+    client.request(1, &Request::SaslHandshake(SaslHandshakeRequest { mechanism: "PLAIN".to_string() }));
     let request = SaslAuthenticateRequest { auth_bytes: Secret(format!("\0{name}\0{password}").into()) };
-    match client.ask(2, &Request::SaslAuthenticate(request)) {
-        Response::SaslAuthenticate(answer) if answer.error == ErrorCode::None => Ok(client),
+    match client.request(2, &Request::SaslAuthenticate(request)) {
+        Response::SaslAuthenticate(response) if response.error == ErrorCode::None => Ok(client),
         other => Err(format!("{other:?}")),
     }
 }
@@ -69,23 +69,25 @@ fn fetch_request(topic: &str) -> Request {
 }
 
 fn fetch(client: &mut KafkaClient, topic: &str) -> PartitionData {
-    let Response::Fetch(mut answer) = client.ask(11, &fetch_request(topic)) else { panic!("another answer") };
-    answer.responses.remove(0).partitions.remove(0)
+    let Response::Fetch(mut response) = client.request(11, &fetch_request(topic)) else {
+        panic!("unexpected response type")
+    };
+    response.responses.remove(0).partitions.remove(0)
 }
 
-/// Runs the command line against a server, with that input.
+/// Runs a CLI command against a server, with `input` on standard input.
 fn command(server: &Server, arguments: &[&str], input: &str) -> Output {
     let mut command = server.command(arguments);
     command.args(["--http", &server.http.to_string()]);
     let mut child =
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    // A command that needs no input may have ended.
+    // A command that reads no input may have exited already.
     let _ = child.stdin.take().unwrap().write_all(input.as_bytes());
     child.wait_with_output().unwrap()
 }
 
-/// Logs a browser in, and returns its header `Cookie`.
+/// Starts a browser session and returns its `Cookie` header.
 fn begin_session(server: &Server, name: &str) -> String {
     let body = json!({ "user": name, "password": PASSWORD }).to_string();
-    Exchange::make(server, 1, "POST /api/v1/session", &[], &body).cookie("tollgate_session")
+    Exchange::send(server, 1, "POST /api/v1/session", &[], &body).cookie("tollgate_session")
 }

@@ -1,4 +1,4 @@
-//! Each permission against each port, allowed and refused, from one table.
+//! Authorization tests, based on a table that checks every permission on every port.
 
 use super::*;
 use crate::support::kafka_client::{batch, produce_request};
@@ -20,8 +20,9 @@ use tollgate_protocol::kafka::{
 };
 use tollgate_registry::privileges::Permission;
 
-/// Users beside those who have one permission and its name in lower case. `vip` is a role of `ALLOW`.
-const OTHERS: [(&str, &[&str]); 5] = [
+/// Additional users and their grants. The test also creates one user per permission, named after it in lower
+/// case. The role `vip` is used in `ALLOW` clauses.
+const EXTRA_USERS: [(&str, &[&str]); 5] = [
     ("nobody", &[]),
     ("vip", &[]),
     ("caller", &["call:RechargeCard"]),
@@ -31,8 +32,8 @@ const OTHERS: [(&str, &[&str]); 5] = [
 
 const EVERYBODY: &str = "*";
 
-/// The way in, what is asked, and who beside the administrator may. `call` and `sql` are tried over the Volt
-/// port and over each interface of HTTP that has them.
+/// The interface, the action, and the users other than `admin` who may perform it. `call` and `sql` actions
+/// are tried on every port and endpoint that supports them.
 const TABLE: &[(&str, &str, &str)] = &[
     ("call", "RechargeCard", "allproc caller"),
     ("call", "ValidateEntry", "allproc"),
@@ -107,7 +108,7 @@ const TABLE: &[(&str, &str, &str)] = &[
     ("kafka", "AlterConfigs none", ""),
 ];
 
-/// A request of that kind about one topic or group, with a version in which its fields are as they are set.
+/// Builds a request for one topic or group, and returns it with an API version that supports its fields.
 fn kafka_request(api: &str, name: String) -> (i16, Request) {
     macro_rules! one {
         ($kind:ident { $($fields:tt)* }) => { vec![$kind { $($fields)*, ..Default::default() }] };
@@ -166,8 +167,8 @@ fn kafka_request(api: &str, name: String) -> (i16, Request) {
     }
 }
 
-/// One user at all ports.
-struct Visitor<'a> {
+/// One user's connections to all ports.
+struct UserClients<'a> {
     server: &'a Server,
     credentials: Credentials,
     volt: Connection,
@@ -175,27 +176,28 @@ struct Visitor<'a> {
     postgres: PostgresClient,
 }
 
-impl Visitor<'_> {
-    /// Whether each interface lets him ask. It may then find the request wrong, which changes nothing.
-    fn may(&mut self, way: &str, what: &str) -> Vec<bool> {
-        let is_let_in = |text: &str| !text.contains(" may not ");
+impl UserClients<'_> {
+    /// Returns whether each interface authorizes the action. A request that is authorized but then fails as
+    /// invalid counts as allowed.
+    fn is_allowed(&mut self, interface: &str, action: &str) -> Vec<bool> {
+        let is_authorized = |text: &str| !text.contains(" may not ");
         let http = |method, path: &str, body: &str| {
             let reply = self.server.request(&self.credentials, method, path, body).unwrap();
             assert_ne!(reply.status, 401, "{path}: {}", reply.body);
-            assert!(reply.status != 403 || !is_let_in(&reply.body), "{path}: {}", reply.body);
-            is_let_in(&reply.body)
+            assert!(reply.status != 403 || !is_authorized(&reply.body), "{path}: {}", reply.body);
+            is_authorized(&reply.body)
         };
-        let (first, second) = what.split_once(' ').unwrap_or_default();
-        let (procedure, parameters) = match way {
+        let (first, second) = action.split_once(' ').unwrap_or_default();
+        let (procedure, parameters) = match interface {
             "http" => return vec![http(first, second, if first == "GET" { "" } else { "[" })],
             "kafka" => {
                 let (version, request) = kafka_request(first, second.to_string());
                 return vec![
-                    !format!("{:?}", self.kafka.ask(version, &request)).contains("AuthorizationFailed"),
+                    !format!("{:?}", self.kafka.request(version, &request)).contains("AuthorizationFailed"),
                 ];
             }
-            "sql" => ("@AdHoc", vec![what]),
-            _ => (what, Vec::new()),
+            "sql" => ("@AdHoc", vec![action]),
+            _ => (action, Vec::new()),
         };
         let values: Vec<_> = parameters.iter().map(|text| Value::Varchar(text.to_string())).collect();
         let mut form = form_urlencoded::Serializer::new(String::new());
@@ -203,27 +205,27 @@ impl Visitor<'_> {
             .append_pair("Procedure", procedure)
             .append_pair("Parameters", &json!(parameters).to_string())
             .finish();
-        let mut answers = vec![
-            is_let_in(&self.volt.call(procedure, &values).unwrap().status_text),
+        let mut results = vec![
+            is_authorized(&self.volt.call(procedure, &values).unwrap().status_text),
             http("POST", "/api/2.0/", &form),
         ];
-        let statements = json!({ "sql": what }).to_string();
-        if way == "sql" {
-            answers.push(http("POST", "/api/v1/sql", &statements));
-            answers.push(is_let_in(&self.postgres.ask(what)));
+        let statements = json!({ "sql": action }).to_string();
+        if interface == "sql" {
+            results.push(http("POST", "/api/v1/sql", &statements));
+            results.push(is_authorized(&self.postgres.query(action)));
         }
         if !procedure.starts_with('@') {
-            answers.push(http("POST", &format!("/api/v1/procedures/{procedure}"), "["));
+            results.push(http("POST", &format!("/api/v1/procedures/{procedure}"), "["));
         }
-        answers
+        results
     }
 }
 
 #[test]
-fn each_permission_allows_the_same_on_every_port_and_nothing_else() {
+fn permissions_are_enforced_identically_on_every_port() {
     let packs = vec![concat!(env!("CARGO_MANIFEST_DIR"), "/procedures/packs/bonus").into()];
-    let made = "[[kafka.topics]]\nname = 'plain'\n".to_string();
-    let server = Server::with(&Settings { packs, made, ..secured() });
+    let dynamic_sections = "[[kafka.topics]]\nname = 'plain'\n".to_string();
+    let server = Server::with(&Settings { packs, dynamic_sections, ..secured() });
     run_sql(
         &server,
         "CREATE STREAM news (text VARCHAR(9)); CREATE TOPIC USING STREAM news ALLOW vip;
@@ -232,38 +234,39 @@ fn each_permission_allows_the_same_on_every_port_and_nothing_else() {
     );
     let mut names = vec!["admin".to_string()];
     for permission in Permission::ALL.into_iter().filter(|permission| *permission != Permission::Admin) {
-        // Some permissions have the name of a role that is built in.
+        // The prefix is needed because some permissions share their name with a built-in role.
         let name = permission.to_string().to_lowercase();
         administer(&server, "POST", &format!("/api/v1/roles/only_{name}"), &json!({ "grants": [name] }));
         add_user(&server, &name, &[&format!("only_{name}")]);
         assert!(
             TABLE.iter().any(|(.., allowed)| allowed.split(' ').any(|user| user == name)),
-            "{name} is tried"
+            "permission {name} is missing from TABLE"
         );
         names.push(name);
     }
-    for (name, grants) in OTHERS {
+    for (name, grants) in EXTRA_USERS {
         add_user_with(&server, name, grants);
         names.push(name.to_string());
     }
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     for name in &names {
-        let mut visitor = Visitor {
+        let mut clients = UserClients {
             server: &server,
             credentials: user(name),
             volt: volt(&server, name),
             kafka: kafka(&server, name),
             postgres: postgres(&server, name),
         };
-        for (way, what, allowed) in TABLE {
-            let may = name == "admin" || *allowed == EVERYBODY || allowed.split(' ').any(|user| user == name);
-            let found = visitor.may(way, what);
-            if found.contains(&!may) {
-                wrong.push(format!("{name}, {way} {what}: {found:?}"));
+        for (interface, action, allowed) in TABLE {
+            let is_allowed =
+                name == "admin" || *allowed == EVERYBODY || allowed.split(' ').any(|user| user == name);
+            let found = clients.is_allowed(interface, action);
+            if found.contains(&!is_allowed) {
+                mismatches.push(format!("{name}, {interface} {action}: {found:?}"));
             }
         }
     }
-    assert!(wrong.is_empty(), "{wrong:#?}");
+    assert!(mismatches.is_empty(), "{mismatches:#?}");
     for row in
         ["volt 127.0.0.1|call RechargeCard", "http 127.0.0.1|GET /metrics", "kafka 127.0.0.1|write RECHARGE"]
     {
@@ -272,16 +275,18 @@ fn each_permission_allows_the_same_on_every_port_and_nothing_else() {
 }
 
 #[test]
-fn a_stranger_gets_nothing_but_the_health_and_the_console_s_files() {
+fn anonymous_clients_get_only_health_and_console_files() {
     let server = Server::with(&secured());
-    for (_, what, _) in TABLE.iter().filter(|(way, what, _)| *way == "http" && !what.contains("health")) {
-        let answer = Exchange::make(&server, 1, what, &[], "");
-        assert_eq!(answer.reply.status, 401, "{what}");
-        answer.header("www-authenticate: Basic");
+    for (_, action, _) in
+        TABLE.iter().filter(|(interface, action, _)| *interface == "http" && !action.contains("health"))
+    {
+        let response = Exchange::send(&server, 1, action, &[], "");
+        assert_eq!(response.reply.status, 401, "{action}");
+        response.header("www-authenticate: Basic");
     }
-    let status = |line, headers| Exchange::make(&server, 1, line, headers, "").reply.status;
+    let status = |line, headers| Exchange::send(&server, 1, line, headers, "").reply.status;
     assert_eq!(status("GET /api/1.0/?Procedure=@Ping", &[]), 401);
-    // {"address":"127.0.0.1:1","user":"admin"}, as a follower would say it.
+    // Forge the client identity that a follower would forward: {"address":"127.0.0.1:1","user":"admin"}.
     assert_eq!(
         status(
             "GET /metrics",
@@ -291,7 +296,7 @@ fn a_stranger_gets_nothing_but_the_health_and_the_console_s_files() {
     );
     assert_eq!([status("GET /api/v1/health", &[]), status("GET /console/", &[])], [200; 2]);
     assert!(Connection::open_as(&server.volt.into(), &Credentials::default()).is_err());
-    assert!(KafkaClient::connect(&server).try_ask(11, &fetch_request("FRAUD")).is_err());
+    assert!(KafkaClient::connect(&server).try_request(11, &fetch_request("FRAUD")).is_err());
     assert!(PostgresClient::log_in(server.postgres, "", "").is_err());
     for port in ["http", "volt", "kafka", "postgres"] {
         assert_recorded(&server, &format!("login_refused||{port} 127.0.0.1"));
@@ -299,18 +304,18 @@ fn a_stranger_gets_nothing_but_the_health_and_the_console_s_files() {
 }
 
 #[test]
-fn connections_follow_a_change_of_their_user_at_once() {
+fn user_changes_apply_to_open_connections() {
     let server = Server::with(&secured());
     add_user_with(&server, "gate", &["SQLREAD", "STREAMREAD"]);
     let (mut volt, mut kafka) = (volt(&server, "gate"), kafka(&server, "gate"));
     assert!(sql(&mut volt, "SELECT * FROM stations").is_success());
     assert_eq!(fetch(&mut kafka, "FRAUD").error, ErrorCode::None);
     administer(&server, "POST", "/api/v1/roles/gate", &json!({ "grants": [] }));
-    assert!(sql(&mut volt, "SELECT * FROM stations").status_text.contains("that takes a role with SQLREAD"));
+    assert!(sql(&mut volt, "SELECT * FROM stations").status_text.contains("requires a role with SQLREAD"));
     assert_eq!(fetch(&mut kafka, "FRAUD").error, ErrorCode::TopicAuthorizationFailed);
     administer(&server, "POST", "/api/v1/users/gate", &json!({ "disabled": true }));
     assert!(volt.call("@Ping", &[]).unwrap().status_text.contains("disabled"));
-    assert!(kafka.try_ask(11, &fetch_request("FRAUD")).is_err());
+    assert!(kafka.try_request(11, &fetch_request("FRAUD")).is_err());
 }
 
 fn bonus_files(server: &Server) -> Json {
@@ -319,7 +324,7 @@ fn bonus_files(server: &Server) -> Json {
 }
 
 #[test]
-fn four_eyes_are_two_users_whatever_their_requests_say() {
+fn four_eyes_requires_two_authenticated_users() {
     let packs = vec![concat!(env!("CARGO_MANIFEST_DIR"), "/procedures/packs/bonus").into()];
     let server = Server::with(&Settings { packs, keys: "four_eyes = true", ..secured() });
     ["ann", "bob"].iter().for_each(|name| add_user(&server, name, &["analyst"]));
@@ -341,7 +346,7 @@ fn four_eyes_are_two_users_whatever_their_requests_say() {
 }
 
 #[test]
-fn a_pack_gives_its_author_nothing_that_he_may_not_have() {
+fn pack_cannot_escalate_author_privileges() {
     let packs = vec![concat!(env!("CARGO_MANIFEST_DIR"), "/procedures/packs/bonus").into()];
     let server = Server::with(&Settings { packs, ..secured() });
     add_user(&server, "ann", &["analyst"]);
@@ -361,24 +366,24 @@ fn a_pack_gives_its_author_nothing_that_he_may_not_have() {
             .into();
     let body = json!({ "files": files }).to_string();
     assert_eq!(server.request(&user("ann"), "POST", "/api/v1/packs/bonus", &body).unwrap().status, 403);
-    assert_eq!(deploy("ann", "schema.sql", "-- A third", "-- Another").status, 200);
+    assert_eq!(deploy("ann", "schema.sql", "-- An example", "-- Another").status, 200);
     assert_eq!(deploy("admin", "schema.sql", "(32 BYTES)", "(40 BYTES)").status, 200);
     let accounts = "[entities]\nuser = { column = \"bonus\", row = \"tollgate_accounts\" }";
-    let refusal = deploy("admin", "claims.toml", "[entities]", accounts);
-    assert!(refusal.body.contains("there is no table tollgate_accounts"), "{}", refusal.body);
+    let rejection = deploy("admin", "claims.toml", "[entities]", accounts);
+    assert!(rejection.body.contains("unknown table tollgate_accounts"), "{}", rejection.body);
 }
 
-/// A procedure of the server's own that is not marked as internal would be open to DEFAULTPROC.
+/// A system procedure that is not marked as internal would be callable with DEFAULTPROC.
 #[test]
-fn clients_can_call_no_other_procedures_of_the_server_s_own_than_these() {
+fn only_listed_system_procedures_are_callable() {
     let registry = tollgate::product_registry();
-    let own =
+    let callable =
         registry.named().filter(|found| found.procedure.name.starts_with('@') && !found.procedure.internal);
-    let mut own: Vec<_> =
-        own.map(|found| format!("{} {}", found.procedure.name, found.permission())).collect();
-    own.sort();
+    let mut callable: Vec<_> =
+        callable.map(|found| format!("{} {}", found.procedure.name, found.permission())).collect();
+    callable.sort();
     assert_eq!(
-        own,
+        callable,
         [
             "@LoadMultipartitionTable DEFAULTPROC",
             "@LoadSinglepartitionTable DEFAULTPROC",

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_user_sees_what_he_may_in_rows_and_in_the_catalogue() {
+fn permissions_filter_rows_and_catalog() {
     let server = Server::with(&secured());
     let schema = "CREATE TABLE people (email VARCHAR(40) PERSONAL);
         CREATE STREAM news (text VARCHAR(9)); CREATE TOPIC USING STREAM news ALLOW vip";
@@ -11,15 +11,15 @@ fn a_user_sees_what_he_may_in_rows_and_in_the_catalogue() {
     run_sql(&server, "INSERT INTO people VALUES ('ann@mail.example')");
     add_user_with(&server, "clerk", &["SQLREAD"]);
     for (name, password) in [("clerk", "a wrong password"), ("eve", PASSWORD)] {
-        let refusal = PostgresClient::log_in(server.postgres, name, password).err();
-        assert_eq!(refusal.as_deref(), Some("E 28P01: the user or the password is wrong"));
+        let rejection = PostgresClient::log_in(server.postgres, name, password).err();
+        assert_eq!(rejection.as_deref(), Some("E 28P01: invalid user name or password"));
     }
     assert_recorded(&server, "login_refused|clerk|postgres 127.0.0.1|wrong password");
     let (mut admin, mut clerk) = (postgres(&server, "admin"), postgres(&server, "clerk"));
-    // The sizes of tables are published from time to time, so a new table is not among them at once.
+    // Table sizes are published periodically, so a new table does not appear immediately.
     let is_measured =
-        || admin.ask("SELECT table_name FROM tollgate.partitions").contains("D people").then_some(());
-    wait::until(is_measured).expect("the table gets its figures");
+        || admin.query("SELECT table_name FROM tollgate.partitions").contains("D people").then_some(());
+    wait::until(is_measured).expect("the table's statistics are published");
     for (text, secret) in [
         ("SELECT * FROM people", "ann@mail"),
         ("COPY people TO STDOUT", "ann@mail"),
@@ -30,12 +30,12 @@ fn a_user_sees_what_he_may_in_rows_and_in_the_catalogue() {
         ("SELECT proname FROM pg_proc", "D rechargecard"),
         ("SELECT table_name FROM tollgate.partitions", "D people"),
     ] {
-        let [for_admin, for_clerk] = [&mut admin, &mut clerk].map(|client| client.ask(text));
+        let [for_admin, for_clerk] = [&mut admin, &mut clerk].map(|client| client.query(text));
         assert!(for_admin.contains(secret), "{text}: {for_admin}");
         assert!(!for_clerk.contains(secret) && !for_clerk.starts_with('E'), "{text}: {for_clerk}");
     }
-    // Rows that are kept for a cursor are not for somebody who is disabled meanwhile.
-    assert_eq!(clerk.ask("DECLARE c CURSOR WITH HOLD FOR SELECT * FROM people"), "C DECLARE CURSOR; Z I");
+    // A disabled user cannot fetch the rows buffered in an open cursor.
+    assert_eq!(clerk.query("DECLARE c CURSOR WITH HOLD FOR SELECT * FROM people"), "C DECLARE CURSOR; Z I");
     administer(&server, "POST", "/api/v1/users/clerk", &json!({ "disabled": true }));
-    assert_eq!(clerk.ask("FETCH c"), "E 28000: user clerk is disabled or removed");
+    assert_eq!(clerk.query("FETCH c"), "E 28000: user clerk is disabled or removed");
 }

@@ -39,26 +39,26 @@ fn expect(socket: &mut TcpStream, text: &str) {
 }
 
 #[test]
-fn connections_of_a_removed_user_do_not_pass_to_a_new_user_of_the_same_name() {
+fn connections_do_not_inherit_recreated_user() {
     let server = start(&["SQLREAD"]);
     let (mut volt, mut postgres, mut kafka) =
         (volt(&server, "sam"), postgres(&server, "sam"), kafka(&server, "sam"));
     administer(&server, "DELETE", "/api/v1/users/sam", &json!({}));
     add_user(&server, "sam", &["admin"]);
     assert!(sql(&mut volt, "SELECT 1").status_text.contains("removed"));
-    assert!(postgres.ask("SELECT 1").starts_with("E 28000"));
-    assert!(kafka.try_ask(11, &fetch_request("FRAUD")).is_err());
+    assert!(postgres.query("SELECT 1").starts_with("E 28000"));
+    assert!(kafka.try_request(11, &fetch_request("FRAUD")).is_err());
 }
 
 #[test]
-fn revocation_ends_a_long_poll_and_the_requests_queued_behind_it() {
+fn revocation_ends_long_poll_and_queued_requests() {
     let server = start(&["STREAMREAD"]);
     let mut client = kafka(&server, "sam");
     let Request::Fetch(fetch) = fetch_request("FRAUD") else { unreachable!() };
     let poll = Request::Fetch(FetchRequest { min_bytes: 1, max_wait_ms: i32::MAX, ..fetch });
     let requests = [fetch_request("FRAUD"), poll, fetch_request("FRAUD")];
     client.socket.write_all(&requests.map(|request| kafka_client::frame(11, &request)).concat()).unwrap();
-    let mut next = || match client.answer(ApiKey::Fetch, 11).unwrap() {
+    let mut next = || match client.receive(ApiKey::Fetch, 11).unwrap() {
         Response::Fetch(response) => response.responses[0].partitions[0].error,
         other => panic!("{other:?}"),
     };
@@ -68,23 +68,23 @@ fn revocation_ends_a_long_poll_and_the_requests_queued_behind_it() {
 }
 
 #[test]
-fn revocation_ends_cursors_and_running_queries_but_a_new_grant_does_not() {
+fn revocation_ends_cursors_and_queries_but_grant_does_not() {
     let server = start(&["SQLREAD", "PERSONAL"]);
     let [mut reader, mut runner, mut admin] = ["sam", "sam", "admin"].map(|name| postgres(&server, name));
-    reader.ask("DECLARE c CURSOR WITH HOLD FOR SELECT * FROM generate_series(1, 9)");
+    reader.query("DECLARE c CURSOR WITH HOLD FOR SELECT * FROM generate_series(1, 9)");
     grant(&server, &["SQLREAD", "PERSONAL", "MONITOR"]);
-    assert!(reader.ask("FETCH 1 FROM c").contains("D 1"));
+    assert!(reader.query("FETCH 1 FROM c").contains("D 1"));
     runner.send("Q", "SELECT COUNT(*) FROM generate_series(1, 9000000000000000000)\0");
     let active = "SELECT COUNT(*) FROM pg_stat_activity WHERE state = 'active'";
-    wait::until(|| admin.ask(active).contains("D 2").then_some(())).expect("the query runs");
+    wait::until(|| admin.query(active).contains("D 2").then_some(())).expect("the query runs");
     grant(&server, &["SQLREAD", "MONITOR"]);
     assert!(runner.replies()[0].starts_with("E 42501"));
-    assert!(reader.ask("FETCH 1 FROM c").starts_with("E 42501"));
-    assert!(reader.ask("SELECT 7").contains("D 7"));
+    assert!(reader.query("FETCH 1 FROM c").starts_with("E 42501"));
+    assert!(reader.query("SELECT 7").contains("D 7"));
 }
 
 #[test]
-fn a_request_whose_body_arrives_after_the_revocation_is_denied() {
+fn request_completed_after_revocation_is_denied() {
     let (server, body) = (start(&["REVIEW"]), r#"{"put": [{"entry": "7"}]}"#);
     let mut socket = begin_post(&server, "/api/v1/lists/blocked", body);
     grant(&server, &[]);

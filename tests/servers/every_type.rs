@@ -1,4 +1,4 @@
-//! A server for tests: a table with a column of every type, a replicated table, and a procedure of each kind.
+//! A test server with a column of every type, a replicated table, and a procedure of each kind.
 
 use tollgate::prelude::*;
 
@@ -37,7 +37,7 @@ fn insert_and_panic(tx: &mut Tx<'_>, id: i32) -> Result<i64, Abort> {
     panic!("on purpose");
 }
 
-/// Once it runs alone it asks for no table and no time, so it can't be ended.
+/// Waits until it runs on a long-call thread, then blocks without using `tx`, so that it cannot be canceled.
 fn hang_alone(tx: &mut Tx<'_>, _id: i32) -> Result<i64, Abort> {
     while std::thread::current().name() != Some("long call") {
         std::hint::black_box(tx.now_us());
@@ -47,7 +47,7 @@ fn hang_alone(tx: &mut Tx<'_>, _id: i32) -> Result<i64, Abort> {
     }
 }
 
-/// It runs until it is ended, and leaves the processors to others.
+/// Runs until it is canceled, using almost no CPU.
 fn linger(tx: &mut Tx<'_>, _id: i32) -> Result<i64, Abort> {
     loop {
         std::hint::black_box(tx.now_us());
@@ -91,7 +91,6 @@ fn main() -> std::process::ExitCode {
         Procedure::directed("PlacesHere", [], places_here).read_only(),
         Procedure::multi("CountEverywhere", [], count_everywhere).read_only(),
     ];
-    let registry =
-        Registry::new().schema("every_type", every_type::DDL, procedures).expect("the schema is right");
+    let registry = Registry::new().schema("every_type", every_type::DDL, procedures).expect("valid schema");
     tollgate::main(registry)
 }

@@ -1,6 +1,6 @@
-"""A collector of traces that decodes by OpenTelemetry's own definitions, and refuses what they do not have.
+"""A mock trace collector that validates requests against the official OTLP definitions.
 
-It prints its port and serves until its input ends. GET / gives the spans that it has taken, flattened.
+It prints its port and serves until stdin closes. GET / returns the received spans as a flat list.
 """
 
 import base64
@@ -16,13 +16,13 @@ spans = []
 
 
 def ids_in_base64(members):
-    """OTLP has ids in hexadecimal, where Protobuf's JSON has base64."""
+    """Converts IDs from OTLP's hexadecimal encoding to the base64 that Protobuf's JSON parser expects."""
     for key in {"traceId", "spanId", "parentSpanId"} & members.keys():
         members[key] = base64.b64encode(bytes.fromhex(members[key])).decode()
     return members
 
 
-def plain(attributes):
+def to_dict(attributes):
     return {pair.key: getattr(pair.value, pair.value.WhichOneof("value")) for pair in attributes}
 
 
@@ -41,15 +41,15 @@ class Collector(BaseHTTPRequestHandler):
                     "name": span.name,
                     "kind": span.SpanKind.Name(span.kind),
                     "status": span.status.StatusCode.Name(span.status.code),
-                    "service": plain(resource.resource.attributes)["service.name"],
-                    "attributes": plain(span.attributes),
+                    "service": to_dict(resource.resource.attributes)["service.name"],
+                    "attributes": to_dict(span.attributes),
                 })
-        self.answer({})
+        self.respond({})
 
     def do_GET(self):
-        self.answer(spans)
+        self.respond(spans)
 
-    def answer(self, value):
+    def respond(self, value):
         self.send_response(200)
         self.end_headers()
         self.wfile.write(json.dumps(value).encode())

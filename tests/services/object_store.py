@@ -1,8 +1,11 @@
-"""S3 as moto has it, with a bucket `copies`, behind a gate that a test can close.
+"""A mock S3 server (moto) with a `copies` bucket, signature verification and fault injection.
 
-It prints its port and a user's keys, which it checks signatures by, and serves until its input ends.
-GET /_gate/open, /_gate/away (all is answered with 503) and /_gate/hold/N (the Nth change from now is carried
-out, but neither it nor any later request is answered) set the gate; /_gate/holds says whether that has come.
+It prints its port, access key ID and secret key, and serves until stdin closes. Control endpoints:
+
+GET /_gate/open    Serves requests normally.
+GET /_gate/away    Responds to every request with 503.
+GET /_gate/hold/N  Applies the Nth write from now, but withholds its response and blocks later requests.
+GET /_gate/holds   Returns whether that write has arrived.
 """
 
 import hashlib
@@ -13,7 +16,7 @@ import os
 import sys
 import threading
 
-# Listings have several pages, and all but the first four requests have to be signed.
+# Force paginated listings, and require signatures after the four setup requests.
 os.environ.update(MOTO_S3_DEFAULT_MAX_KEYS="7", INITIAL_NO_AUTH_ACTION_COUNT="4", MOTO_EC2_LOAD_DEFAULT_AMIS="false")
 
 import boto3
@@ -21,47 +24,47 @@ from moto.moto_server.werkzeug_app import DomainDispatcherApplication, create_ba
 from werkzeug.serving import make_server
 
 moto = DomainDispatcherApplication(create_backend_app)
-# moto's objects are not made to be read and removed at once.
-one_at_a_time = threading.Lock()
-is_away, changes_left, opened = False, None, threading.Event()
+# moto does not support reading and deleting an object concurrently.
+lock = threading.Lock()
+is_unavailable, writes_left, opened = False, None, threading.Event()
 
 
-def answer(start_response, status, text=""):
+def respond(start_response, status, text=""):
     start_response(status, [("Content-Length", str(len(text)))])
     return [text.encode()]
 
 
-def control(words):
-    global is_away, changes_left, opened
-    if words[0] != "holds":
-        is_away, changes_left = words[0] == "away", int(words[1]) if words[0] == "hold" else None
+def control(segments):
+    global is_unavailable, writes_left, opened
+    if segments[0] != "holds":
+        is_unavailable, writes_left = segments[0] == "away", int(segments[1]) if segments[0] == "hold" else None
         opened.set()
         opened = threading.Event()
-    return json.dumps(changes_left == 0)
+    return json.dumps(writes_left == 0)
 
 
 def gate(environ, start_response):
-    global changes_left
+    global writes_left
     body = environ["wsgi.input"].read(int(environ.get("CONTENT_LENGTH") or 0))
     environ["wsgi.input"] = io.BytesIO(body)
-    with one_at_a_time:
+    with lock:
         if environ["PATH_INFO"].startswith("/_gate/"):
-            return answer(start_response, "200 OK", control(environ["PATH_INFO"].split("/")[2:]))
-        if is_away:
-            return answer(start_response, "503 Away", "<Error><Code>ServiceUnavailable</Code></Error>")
-        # S3 compares them, moto does not.
+            return respond(start_response, "200 OK", control(environ["PATH_INFO"].split("/")[2:]))
+        if is_unavailable:
+            return respond(start_response, "503 Away", "<Error><Code>ServiceUnavailable</Code></Error>")
+        # S3 verifies the payload hash, but moto does not.
         if environ.get("HTTP_X_AMZ_CONTENT_SHA256") not in (None, hashlib.sha256(body).hexdigest()):
-            return answer(start_response, "400 Bad", "<Error><Code>XAmzContentSHA256Mismatch</Code></Error>")
+            return respond(start_response, "400 Bad", "<Error><Code>XAmzContentSHA256Mismatch</Code></Error>")
         head, until = [], opened
-        if changes_left != 0:
+        if writes_left != 0:
             content = list(moto(environ, lambda *arguments: head.extend(arguments)))
-            if changes_left and environ["REQUEST_METHOD"] != "GET":
-                changes_left -= 1
-        if changes_left != 0:
+            if writes_left and environ["REQUEST_METHOD"] != "GET":
+                writes_left -= 1
+        if writes_left != 0:
             start_response(*head)
             return content
     until.wait()
-    return answer(start_response, "503 Away")
+    return respond(start_response, "503 Away")
 
 
 logging.getLogger("werkzeug").setLevel(logging.ERROR)

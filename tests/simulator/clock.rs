@@ -1,4 +1,4 @@
-//! A member's system clock, which jumps, behind the same guard that the server uses.
+//! A simulated system clock with skew and jumps, protected by the server's `ClockGuard`.
 
 use rand::{Rng, rngs::SmallRng};
 use tollgate_cluster::consensus::Consensus;
@@ -8,15 +8,15 @@ use tollgate_sys::clock_guard::{ClockGuard, Reading};
 const SKEW_MAX_US: i64 = 5_000_000;
 const DAY_US: i64 = 86_400_000_000;
 
-/// The guard survives crashes, as it does in the server's data directory.
+/// A member's clock. The guard survives crashes because the server persists it in the data directory.
 pub(super) struct Clock {
-    /// The error of the system clock.
+    /// Offset of the system clock from true time.
     error_us: i64,
     guard: ClockGuard,
 }
 
 impl Clock {
-    /// Creates a clock that is off by `error_us` and trusted all the same.
+    /// Creates a clock that is off by `error_us` but trusted by the guard.
     pub(super) fn skewed(error_us: i64) -> Clock {
         Clock { error_us, guard: ClockGuard::trusting(Reading { monotonic_us: 0, system_us: error_us }) }
     }

@@ -1,27 +1,29 @@
-//! Which faults a run has, and how often: drawn from its seed, so that some runs are calm and some are wild.
+//! Fault rates for one simulation run. They are derived from the seed, so that runs range from mild to
+//! severe.
 
 use rand::{Rng, rngs::SmallRng};
 
-/// Chances are in thousandths, times in microseconds.
+/// Fault parameters. Probabilities are in thousandths, and times in microseconds.
 pub(super) struct Faults {
     pub(super) loss: u32,
     pub(super) duplication: u32,
     pub(super) delay_us: i64,
-    /// A message now and then takes this many times longer.
+    /// Factor by which the delay of an occasional slow message is multiplied.
     pub(super) delay_tail: i64,
     pub(super) crash_every_us: i64,
-    pub(super) cut_every_us: i64,
+    pub(super) net_split_every_us: i64,
     pub(super) clock_jump_every_us: i64,
     pub(super) snapshot_every_us: i64,
-    /// A pause, a disk that stands still, a handover, a member that is removed or loses its disk.
+    /// Interval between incidents: process pauses, disk stalls, leadership transfers, member removals and
+    /// disk losses.
     pub(super) incident_every_us: i64,
-    /// Of a step, that the executor has not heard the log's news yet.
+    /// Probability that the executor runs a step without receiving pending log events.
     pub(super) executor_lag: u32,
     pub(super) disk_us: i64,
-    /// Of a log write, that its sync or write fails or that the power goes in the middle of it.
+    /// Probability that a log write hits an I/O error or a power failure.
     pub(super) disk_failure: u32,
-    /// Of a restart, that a snapshot was damaged before.
-    pub(super) damage: u32,
+    /// Probability that a snapshot is corrupted before a restart.
+    pub(super) snapshot_corruption: u32,
 }
 
 impl Faults {
@@ -32,14 +34,14 @@ impl Faults {
             delay_us: pick(rng, [200, 1_000, 10_000]),
             delay_tail: pick(rng, [1, 10, 60]),
             crash_every_us: pick(rng, [1_500_000, 4_000_000, 12_000_000]),
-            cut_every_us: pick(rng, [2_000_000, 6_000_000, 60_000_000]),
+            net_split_every_us: pick(rng, [2_000_000, 6_000_000, 60_000_000]),
             clock_jump_every_us: pick(rng, [1_000_000, 10_000_000, 60_000_000]),
             snapshot_every_us: pick(rng, [100_000, 700_000, 5_000_000]),
             incident_every_us: pick(rng, [700_000, 2_000_000, 5_000_000]),
             executor_lag: pick(rng, [0, 100, 600]),
             disk_us: pick(rng, [100, 1_000, 20_000]),
             disk_failure: pick(rng, [0, 1, 5]),
-            damage: pick(rng, [0, 100, 500]),
+            snapshot_corruption: pick(rng, [0, 100, 500]),
         }
     }
 }

@@ -1,7 +1,7 @@
-//! One node of the simulation: the server's engine, consensus, log and recovery, with the threads' work done
-//! step by step.
+//! A simulated node. It runs the server's engine, consensus, log and recovery code, with explicit steps in
+//! place of threads.
 
-use super::{clock::Clock, damage};
+use super::{clock::Clock, snapshot_corruption};
 use bytes::Bytes;
 use rand::{Rng as _, rngs::SmallRng};
 use std::{
@@ -43,92 +43,98 @@ pub(super) const PARTITIONS: u16 = 2;
 pub(super) const LOG: &str = "/data/log";
 pub(super) const SNAPSHOTS: &str = "/data/snapshots";
 
-/// A reply as a client gets it: the operation's number, its VoltDB status, the scalar answer.
+/// A reply to a client: the operation number, VoltDB status code and scalar result.
 pub(super) type Reply = (i64, i8, Option<i64>);
 
-/// Collects replies of one life of a member.
+/// A sink for the replies of one incarnation of a member.
 #[derive(Default)]
 pub(super) struct Inbox {
     replies: Mutex<Vec<Reply>>,
-    /// Calls that were answered from what is stored.
+    /// Number of retries that received a stored response.
     pub(super) repeated: AtomicU64,
 }
 
 impl ReplySink for Inbox {
     fn send(&self, frames: Vec<u8>, failed: Vec<FailedCall>, arrivals: &[Arrival]) {
         let calls: u32 = arrivals.iter().map(|arrival| arrival.calls).sum();
-        let mut replies = self.replies.lock().expect("one thread");
+        let mut replies = self.replies.lock().expect("the lock is not poisoned");
         let mut rest = &frames[..];
         let before = replies.len();
         let status_of = |failure| SystemError::from(failure).status.code();
         replies.extend(failed.into_iter().map(|(call, failure)| (call, status_of(failure), None)));
         while let Ok(frame::Frame::Whole { body, rest: after }) = frame::split(rest) {
-            let response = Response::read(body).expect("a good response");
-            let table = response.tables.iter().next().map(|t| t.expect("a table").to_values().expect("rows"));
-            let answer = table.map(|rows| match rows[0][0] {
+            let response = Response::read(body).expect("valid response");
+            let table = response
+                .tables
+                .iter()
+                .next()
+                .map(|t| t.expect("valid table").to_values().expect("valid rows"));
+            let result = table.map(|rows| match rows[0][0] {
                 Value::BigInt(v) => v,
-                ref other => panic!("{other:?} is no scalar"),
+                ref other => panic!("expected a BIGINT, got {other:?}"),
             });
-            replies.push((response.handle, response.status.code(), answer));
+            replies.push((response.handle, response.status.code(), result));
             rest = after;
         }
-        assert_eq!(replies.len() - before, calls as usize, "as many replies as calls");
+        assert_eq!(replies.len() - before, calls as usize, "expected one reply per call");
     }
 
-    fn repeated(&self, _handle: i64) {
+    fn on_duplicate(&self, _handle: i64) {
         self.repeated.fetch_add(1, Ordering::Relaxed);
     }
 }
 
-/// A member, up or down.
+/// A cluster member, which may be running or down.
 pub(super) struct Member {
     pub(super) id: u64,
     pub(super) name: String,
     pub(super) disk: FaultyDisk,
     pub(super) clock: Clock,
-    /// Until then its process does not run, and until then its disk does not answer.
+    /// End of the current process pause.
     pub(super) paused_until_us: i64,
+    /// End of the current disk stall.
     pub(super) stalled_until_us: i64,
-    /// Grows with every crash: what was meant for an earlier life is void.
-    pub(super) life: u32,
-    pub(super) up: Option<Up>,
+    /// Crash counter. Events addressed to an earlier incarnation are dropped.
+    pub(super) incarnation: u32,
+    pub(super) up: Option<Running>,
     registry: Arc<Registry>,
     ring: Arc<Ring>,
-    /// Snapshots that recovery can't fall back on.
-    damaged: BTreeSet<PathBuf>,
+    /// Snapshots that recovery cannot fall back on.
+    corrupted: BTreeSet<PathBuf>,
 }
 
-/// Views that wait for a thread that reads them.
+/// Read snapshots waiting to be processed by a simulated background thread.
 #[derive(Default)]
-struct Views(Arc<Mutex<Vec<PositionedSnapshot>>>);
+struct SnapshotQueue(Arc<Mutex<Vec<PositionedSnapshot>>>);
 
-impl Views {
+impl SnapshotQueue {
     fn publish(&self) -> Publish {
-        let views = self.0.clone();
-        Arc::new(move |view| views.lock().expect("one thread").push(view))
+        let queue = self.0.clone();
+        Arc::new(move |view| queue.lock().expect("the lock is not poisoned").push(view))
     }
 
     fn take(&self) -> Vec<PositionedSnapshot> {
-        std::mem::take(&mut *self.0.lock().expect("one thread"))
+        std::mem::take(&mut *self.0.lock().expect("the lock is not poisoned"))
     }
 }
 
-/// What a running member has.
-pub(super) struct Up {
-    pub(super) core: Engine,
+/// The in-memory state of a running member.
+pub(super) struct Running {
+    pub(super) engine: Engine,
     pub(super) consensus: Consensus,
-    /// Its appends wait for the log, its events for the engine, the rest for the world.
+    /// Pending consensus output: appends for the log, events for the engine, and network requests for
+    /// `World`.
     pub(super) actions: Actions,
     writer: LogWriter,
-    /// A log write is under way.
+    /// Whether a log write is in flight.
     pub(super) disk_busy: bool,
     pub(super) inbox: Arc<Inbox>,
     pub(super) high_watermarks: Arc<HighWatermarks>,
-    to_write: Views,
-    to_compare: Views,
+    to_write: SnapshotQueue,
+    to_compare: SnapshotQueue,
     pub(super) snapshots: SnapshotFiles,
-    /// Snapshots that were passed over when it started.
-    pub(super) snapshots_refused: u64,
+    /// Number of corrupt snapshots skipped at startup.
+    pub(super) snapshots_rejected: u64,
 }
 
 impl Member {
@@ -140,30 +146,31 @@ impl Member {
             clock: Clock::skewed(0),
             paused_until_us: 0,
             stalled_until_us: 0,
-            life: 0,
+            incarnation: 0,
             up: None,
             registry,
             ring,
-            damaged: BTreeSet::new(),
+            corrupted: BTreeSet::new(),
         }
     }
 
-    /// While it is down it gets an empty disk, and with it another member id.
+    /// Gives a stopped member an empty disk and a new member ID.
     pub(super) fn wipe(&mut self, id: u64) {
-        (self.id, self.disk, self.damaged) = (id, FaultyDisk::new(id), BTreeSet::new());
+        (self.id, self.disk, self.corrupted) = (id, FaultyDisk::new(id), BTreeSet::new());
     }
 
     /// Recovers from the disk, as the server does.
     ///
     /// # Panics
-    /// If it can't: no fault here may damage what was durable.
+    ///
+    /// Panics if recovery fails. Every injected fault must be recoverable.
     pub(super) fn start(&mut self, seed: u64) {
         assert!(self.up.is_none());
         let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
         let config = LogConfig {
             segment_bytes: 64 << 10,
             spares_at_open: 0,
-            spares_kept: 1,
+            spares_max: 1,
             replicated_group: Some(GROUP),
             ..LogConfig::default()
         };
@@ -183,7 +190,7 @@ impl Member {
         let log = opened.take_group(GROUP);
         let state = recovery.run(&log, log.committed_index());
         let mut state = state.unwrap_or_else(|e| panic!("member {} cannot recover: {e:#}", self.id));
-        // So little that followers are often sent what has to be read back.
+        // A small entry cache often forces the leader to read entries for followers back from disk.
         let config = MemberConfig {
             member: self.id,
             name: self.name.clone(),
@@ -191,84 +198,86 @@ impl Member {
             election_timeout_ms: DEFAULT_ELECTION_TIMEOUT_MS,
             seed,
         };
-        let mut consensus = Consensus::new(config, log).expect("the log is whole");
+        let mut consensus = Consensus::new(config, log).expect("valid log");
         state.snapshots.report(&mut consensus);
-        let (to_compare, high_watermarks) = (Views::default(), Arc::new(HighWatermarks::new(PARTITIONS)));
+        let (to_compare, high_watermarks) =
+            (SnapshotQueue::default(), Arc::new(HighWatermarks::new(PARTITIONS)));
         for partition in &mut state.partitions {
-            partition.comparer = Some(to_compare.publish());
-            partition.tell_high_watermarks(high_watermarks.clone());
+            partition.digest_publisher = Some(to_compare.publish());
+            partition.attach_high_watermarks(high_watermarks.clone());
         }
-        let places = state.partitions.into_iter().map(Some).collect();
-        self.up = Some(Up {
-            core: Engine::new(Arc::new(self.registry.clone().into()), self.ring.clone(), places),
+        let slots = state.partitions.into_iter().map(Some).collect();
+        self.up = Some(Running {
+            engine: Engine::new(Arc::new(self.registry.clone().into()), self.ring.clone(), slots),
             consensus,
             actions: Actions::default(),
             writer: opened.writer,
             disk_busy: false,
             inbox: Arc::default(),
             high_watermarks,
-            to_write: Views::default(),
+            to_write: SnapshotQueue::default(),
             to_compare,
             snapshots: state.snapshots,
-            snapshots_refused: state.report.snapshots_refused,
+            snapshots_rejected: state.report.snapshots_refused,
         });
         self.pump(false);
-        self.write_log().expect("the disk has no fault yet");
+        self.write_log().expect("no disk faults are injected");
     }
 
-    /// The process dies; the disk keeps what `keep` says of what was not synced.
-    pub(super) fn crash(&mut self, keep: CrashRetention, seed: u64) {
+    /// Kills the process. `retention` determines which unsynced writes survive.
+    pub(super) fn crash(&mut self, retention: CrashRetention, seed: u64) {
         self.up = None;
-        self.life += 1;
-        self.disk = self.disk.after_crash(keep, seed);
+        self.incarnation += 1;
+        self.disk = self.disk.after_crash(retention, seed);
     }
 
-    /// While it is down, the newest snapshot of one of its partitions is damaged, if that takes nothing away
-    /// that was promised.
-    pub(super) fn damage(&mut self, rng: &mut SmallRng) {
-        let (partition, kind) = (rng.random_range(0..PARTITIONS), damage::KINDS[rng.random_range(0..4)]);
-        let _ = damage::damage_newest(&self.disk, partition, &mut self.damaged, kind, rng);
+    /// Corrupts the newest snapshot of a random partition, provided that recovery remains possible. The
+    /// member must be down.
+    pub(super) fn corrupt_snapshot(&mut self, rng: &mut SmallRng) {
+        let (partition, kind) =
+            (rng.random_range(0..PARTITIONS), snapshot_corruption::KINDS[rng.random_range(0..4)]);
+        let _ = snapshot_corruption::corrupt_newest(&self.disk, partition, &mut self.corrupted, kind, rng);
     }
 
     pub(super) fn call(&mut self, batch: &Batch, now_us: i64) {
-        let up = self.up.as_mut().expect("it is up");
-        up.core.run(std::slice::from_ref(batch), self.clock.node_us(now_us));
+        let up = self.up.as_mut().expect("the member is running");
+        up.engine.run(std::slice::from_ref(batch), self.clock.node_us(now_us));
     }
 
     /// Checks the clock, and returns whether rows may expire.
     pub(super) fn check_clock(&mut self, now_us: i64) -> bool {
-        self.up.as_mut().is_some_and(|up| self.clock.check(now_us, &mut up.consensus, &up.core))
+        self.up.as_mut().is_some_and(|up| self.clock.check(now_us, &mut up.consensus, &up.engine))
     }
 
-    /// What it has while it runs, with its clocks set.
-    pub(super) fn at(&mut self, now_us: i64) -> Option<&mut Up> {
+    /// Updates the member's clocks and returns its state, or `None` if it is down or paused.
+    pub(super) fn running_at(&mut self, now_us: i64) -> Option<&mut Running> {
         let up = self.up.as_mut().filter(|_| now_us >= self.paused_until_us)?;
-        up.consensus.set_time(Now { steady_us: now_us as u64, wall_us: self.clock.node_us(now_us) });
+        up.consensus.set_time(Now { monotonic_us: now_us as u64, wall_us: self.clock.node_us(now_us) });
         Some(up)
     }
 
-    /// Everything that can be done without the disk; returns what the engine heard. An executor that
-    /// `is_behind` goes on without the log's news.
+    /// Runs all work that needs no disk I/O, and returns the log events delivered to the engine. If
+    /// `is_behind` is set, the events stay queued to simulate a lagging executor.
     pub(super) fn pump(&mut self, is_behind: bool) -> Vec<LogEvent> {
-        let up = self.up.as_mut().expect("it is up");
+        let up = self.up.as_mut().expect("the member is running");
         up.consensus.poll(&mut up.actions);
         let events = if is_behind { Vec::new() } else { std::mem::take(&mut up.actions.events) };
-        events
-            .iter()
-            .for_each(|event| up.core.hear(event).unwrap_or_else(|e| panic!("member {}: {e}", self.id)));
-        // Fewer than a server has on their way, so that blocks often have to stay open.
-        let room = up.core.rounds_in_flight() < 2;
-        up.core.flush(&mut up.consensus, room);
+        events.iter().for_each(|event| {
+            up.engine.handle_event(event).unwrap_or_else(|e| panic!("member {}: {e}", self.id))
+        });
+        // Allow fewer rounds in flight than the server does, so that blocks often have to stay open.
+        let has_capacity = up.engine.rounds_in_flight() < 2;
+        up.engine.flush(&mut up.consensus, has_capacity);
         for view in up.to_compare.take() {
-            up.consensus.publish_digest(view.digest()).expect("copies are equal at equal positions");
+            up.consensus.publish_digest(view.digest()).expect("replicas match at the same log position");
         }
         up.consensus.poll(&mut up.actions);
         events
     }
 
-    /// The log thread's step: everything that waits in one write and one sync.
+    /// Runs one step of the log thread: a group commit of all pending appends.
     pub(super) fn write_log(&mut self) -> Result<(), LogError> {
-        let up = self.up.as_mut().expect("it is up");
+        let up = self.up.as_mut().expect("the member is running");
         up.disk_busy = false;
         let batch = LogBatch { groups: std::mem::take(&mut up.actions.appends) };
         up.writer.append(&batch)?;
@@ -276,16 +285,16 @@ impl Member {
         Ok(())
     }
 
-    /// Freezes partitions for a snapshot; the views come when they are committed.
+    /// Requests read snapshots to write to disk. They are published once their data is committed.
     pub(super) fn freeze(&mut self, target: Target) {
-        let up = self.up.as_mut().expect("it is up");
-        up.core.freeze(&mut up.consensus, target, Freshness::Local, &up.to_write.publish());
+        let up = self.up.as_mut().expect("the member is running");
+        up.engine.freeze(&mut up.consensus, target, Freshness::Local, &up.to_write.publish());
     }
 
-    /// The snapshot thread's step: writes what was frozen and committed, and lets the log go. How many were
-    /// written.
+    /// Runs one step of the snapshot thread: writes the published read snapshots and allows log compaction.
+    /// Returns the number of files written.
     pub(super) fn write_snapshots(&mut self) -> anyhow::Result<u32> {
-        let up = self.up.as_mut().expect("it is up");
+        let up = self.up.as_mut().expect("the member is running");
         let mut written = 0;
         for view in up.to_write.take() {
             let members = up.consensus.members_at(view.position.index).clone();
@@ -297,35 +306,35 @@ impl Member {
         Ok(written)
     }
 
-    /// The file that it sends to a member that is behind.
+    /// Returns the snapshot file to send to a lagging member.
     pub(super) fn newest_snapshot(&self, partition: PartitionId) -> Option<Bytes> {
         let name = self.up.as_ref()?.snapshots.directory.newest_name(partition).ok()?;
         self.disk.read(&Path::new(SNAPSHOTS).join(name)).ok()
     }
 
-    /// Goes on from another member's file. The engine must have heard all events.
+    /// Installs a snapshot fetched from another member. The engine must have processed all log events.
     pub(super) fn adopt(&mut self, partition: PartitionId, index: u64, bytes: &[u8]) -> anyhow::Result<()> {
-        let up = self.up.as_mut().expect("it is up");
+        let up = self.up.as_mut().expect("the member is running");
         let path = Path::new(SNAPSHOTS).join("fetched.part");
         let file = self.disk.create(&path)?;
         file.write_at(0, bytes).and_then(|()| file.sync())?;
         let state = up.snapshots.adopt(partition, index, &path)?;
-        up.core.install(partition, Box::new(state)).expect("nothing is applied");
+        up.engine.install(partition, Box::new(state)).expect("the snapshot installs");
         up.snapshots.report(&mut up.consensus);
-        // The log will not reach back to the snapshots before it.
-        self.damaged.extend(self.disk.files().into_iter().filter(|file| file.starts_with(SNAPSHOTS)));
+        // The log no longer reaches back to the older snapshots, so they cannot serve as fallbacks.
+        self.corrupted.extend(self.disk.files().into_iter().filter(|file| file.starts_with(SNAPSHOTS)));
         Ok(())
     }
 
     pub(super) fn take_replies(&mut self) -> Vec<Reply> {
         self.up
             .as_mut()
-            .map(|up| std::mem::take(&mut *up.inbox.replies.lock().expect("one thread")))
+            .map(|up| std::mem::take(&mut *up.inbox.replies.lock().expect("the lock is not poisoned")))
             .unwrap_or_default()
     }
 
     pub(super) fn serves(&self) -> bool {
-        self.up.as_ref().is_some_and(|up| up.core.serves())
+        self.up.as_ref().is_some_and(|up| up.engine.is_serving())
     }
 
     pub(super) fn registry(&self) -> &Registry {

@@ -1,17 +1,17 @@
-//! The whole node, or three or five of them, from one seed: the same engine, consensus, log and recovery as
-//! the server's, over a simulated network, disks and clocks. A chaos phase, then everything heals and must
-//! converge.
+//! Deterministic simulation of one, three or five nodes.
 //!
-//! A failing seed is run again with `TOLLGATE_SEED=n cargo test simulator`; more seeds with
-//! `TOLLGATE_SEEDS=n`.
+//! The server's engine, consensus, log and recovery code runs on a simulated network, disks and clocks. Each
+//! run injects faults for a while, then heals them and checks that the cluster converges.
+//!
+//! Reproduce a failure with `TOLLGATE_SEED=n cargo test simulator`. Set `TOLLGATE_SEEDS=n` to run more seeds.
 
 mod clock;
-mod damage;
 mod faults;
 mod member;
 mod oracle;
 #[cfg(debug_assertions)]
 mod planted_bugs;
+mod snapshot_corruption;
 mod workload;
 mod world;
 
@@ -19,15 +19,15 @@ use world::{Report, World};
 
 const THREE_NODES_SEEDS: u64 = 120;
 
-fn number(variable: &str) -> Option<u64> {
-    std::env::var(variable).ok().map(|text| text.parse().expect("a number"))
+fn env_number(variable: &str) -> Option<u64> {
+    std::env::var(variable).ok().map(|text| text.parse().expect("valid number"))
 }
 
-/// `usual`: how many, unless `TOLLGATE_SEEDS` says.
-fn seeds(usual: u64) -> std::ops::Range<u64> {
-    match number("TOLLGATE_SEED") {
+/// Returns the seeds to run. `TOLLGATE_SEED` and `TOLLGATE_SEEDS` override `default_count`.
+fn seeds(default_count: u64) -> std::ops::Range<u64> {
+    match env_number("TOLLGATE_SEED") {
         Some(seed) => seed..seed + 1,
-        None => 0..number("TOLLGATE_SEEDS").unwrap_or(usual),
+        None => 0..env_number("TOLLGATE_SEEDS").unwrap_or(default_count),
     }
 }
 
@@ -39,24 +39,24 @@ fn run(members: usize, seed: u64) -> Report {
 }
 
 #[test]
-fn one_node_loses_nothing_it_acknowledged() {
-    let (mut crashes, mut snapshots, mut refused) = (0, 0, 0);
+fn single_node_preserves_acknowledged_writes() {
+    let (mut crashes, mut snapshots, mut rejected) = (0, 0, 0);
     for seed in seeds(60) {
         let report = run(1, seed);
         crashes += report.crashes;
         snapshots += report.snapshots;
-        refused += report.refused;
+        rejected += report.snapshots_rejected;
     }
     assert!(
-        number("TOLLGATE_SEED").is_some() || (crashes > 0 && snapshots > 0 && refused > 0),
-        "the faults were there: {crashes} crashes, {snapshots} snapshots, {refused} of them damaged"
+        env_number("TOLLGATE_SEED").is_some() || (crashes > 0 && snapshots > 0 && rejected > 0),
+        "insufficient fault coverage: {crashes} crashes, {snapshots} snapshots, {rejected} corrupt snapshots"
     );
 }
 
-fn run_cluster(members: usize, usual_seeds: u64) {
-    // This is among the last tests to end, so it takes every processor.
+fn run_cluster(members: usize, default_seeds: u64) {
+    // This is one of the last tests to finish, so it uses every CPU.
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    let share = |first| seeds(usual_seeds).skip(first).step_by(threads).map(|seed| run(members, seed));
+    let share = |first| seeds(default_seeds).skip(first).step_by(threads).map(|seed| run(members, seed));
     let reports: Vec<Report> = std::thread::scope(|scope| {
         let shares = (0..threads).map(|first| scope.spawn(move || share(first).collect::<Vec<_>>()));
         shares.collect::<Vec<_>>().into_iter().flat_map(|share| share.join().unwrap()).collect()
@@ -76,25 +76,32 @@ fn run_cluster(members: usize, usual_seeds: u64) {
         ("snapshots fetched", sum(|report| report.fetched)),
     ];
     println!("{members} members, {} seeds: {counts:?}", reports.len());
-    assert!(reports.len() == 1 || counts.iter().all(|(_, count)| *count > 0), "the faults were there");
+    assert!(
+        reports.len() == 1 || counts.iter().all(|(_, count)| *count > 0),
+        "some kinds of fault never occurred"
+    );
 }
 
 #[test]
-fn three_nodes_are_linearizable_and_end_equal() {
+fn three_nodes_are_linearizable_and_converge() {
     run_cluster(3, THREE_NODES_SEEDS);
 }
 
 #[test]
-fn five_nodes_are_linearizable_and_end_equal() {
+fn five_nodes_are_linearizable_and_converge() {
     run_cluster(5, 20);
 }
 
 #[test]
-fn the_same_seed_gives_the_same_history() {
+fn same_seed_produces_same_history() {
     for members in [1, 3] {
         for seed in [7, 8] {
             assert_eq!(run(members, seed), run(members, seed), "{members} members, seed {seed}");
         }
-        assert_ne!(run(members, 7).history, run(members, 8).history, "the seed decides");
+        assert_ne!(
+            run(members, 7).history,
+            run(members, 8).history,
+            "different seeds must produce different histories"
+        );
     }
 }

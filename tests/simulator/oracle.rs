@@ -1,53 +1,53 @@
-//! What must be true of a history: every acknowledged operation is there once, a refused one never, and the
-//! order of the counters' values agrees with real time (linearizability of each counter).
+//! The history checker. Acknowledged operations must be applied exactly once, rejected operations must not be
+//! applied, and each counter must be linearizable.
 
 use super::workload::{ABORT_EVERY, Operation};
 use std::collections::BTreeMap;
 
 /// One operation as its client saw it.
 #[derive(Clone, Debug)]
-pub(super) struct Seen {
+pub(super) struct Observation {
     pub(super) operation: Operation,
     pub(super) invoked_us: i64,
     pub(super) replied_us: Option<i64>,
     pub(super) outcome: Outcome,
-    /// How often it was asked for, and how many of these came to nothing for certain.
+    /// Number of times the operation was sent.
     pub(super) attempts: u32,
-    pub(super) refused: u32,
+    /// Number of attempts that were definitely not applied.
+    pub(super) rejections: u32,
 }
 
-impl Seen {
-    pub(super) fn new(operation: Operation, now_us: i64) -> Seen {
+impl Observation {
+    pub(super) fn new(operation: Operation, now_us: i64) -> Observation {
         let outcome = Outcome::Unknown;
-        Seen { operation, invoked_us: now_us, replied_us: None, outcome, attempts: 1, refused: 0 }
+        Observation { operation, invoked_us: now_us, replied_us: None, outcome, attempts: 1, rejections: 0 }
     }
 
-    /// It is asked for once more.
-    pub(super) fn again(&mut self) {
+    pub(super) fn record_retry(&mut self) {
         self.attempts += 1;
         if self.outcome == Outcome::NotApplied {
             self.outcome = Outcome::Unknown;
         }
     }
 
-    /// One of the attempts was answered.
-    pub(super) fn answered(&mut self, number: i64, outcome: Outcome, now_us: i64) {
+    /// Records the reply to one attempt, and checks it against earlier replies.
+    pub(super) fn record_reply(&mut self, number: i64, outcome: Outcome, now_us: i64) {
         assert!(
             self.attempts > 1 || self.outcome == Outcome::Unknown,
-            "operation {number} was answered twice: {self:?}, now {outcome:?}"
+            "operation {number} received two replies: {self:?}, now {outcome:?}"
         );
         match (self.outcome, outcome) {
             (Outcome::Done(first), Outcome::Done(now)) => {
-                assert_eq!(first, now, "a repetition of operation {number} gets the first answer");
+                assert_eq!(first, now, "a retry of operation {number} must return the original result");
             }
             (Outcome::Done(_), Outcome::Aborted) | (Outcome::Aborted, Outcome::Done(_)) => {
                 panic!("operation {number}: {self:?}, now {outcome:?}")
             }
             (_, Outcome::Unknown) => {}
-            // Another attempt may still have come to something.
+            // Another attempt may still have been applied.
             (_, Outcome::NotApplied) => {
-                self.refused += 1;
-                let is_certain = self.outcome == Outcome::Unknown && self.refused == self.attempts;
+                self.rejections += 1;
+                let is_certain = self.outcome == Outcome::Unknown && self.rejections == self.attempts;
                 if is_certain {
                     self.outcome = Outcome::NotApplied;
                 }
@@ -62,72 +62,87 @@ impl Seen {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Outcome {
-    /// No reply (yet): it may have happened.
+    /// No definite reply yet. The operation may have been applied.
     Unknown,
-    /// It happened, with this answer.
+    /// Applied, with this result.
     Done(i64),
-    /// It definitely did not happen.
+    /// Definitely not applied.
     NotApplied,
-    /// The procedure refused; rolled back.
+    /// Aborted by the procedure and rolled back.
     Aborted,
 }
 
-/// What the journals of all partitions hold at the end: (key, operation, value), and the operations found in
-/// the tables that every partition has, with the number of partitions they are in.
-pub(super) struct Final {
+/// The database contents at the end of a run.
+pub(super) struct FinalState {
+    /// The journal rows of all partitions, as (key, operation, value).
     pub(super) journal: Vec<(i64, i64, i64)>,
+    /// Number of partitions that contain each multi-partition operation.
     pub(super) everywhere: BTreeMap<i64, usize>,
     pub(super) partitions: usize,
-    /// Rows whose time was over long ago.
+    /// Number of rows that remain although their TTL has passed.
     pub(super) expired: u64,
 }
 
+/// Checks the client history against the final state.
+///
 /// # Panics
-/// If the history breaks a promise; the text says which.
-pub(super) fn check(history: &BTreeMap<i64, Seen>, last: &Final) {
-    assert_eq!(last.expired, 0, "what has a time to live is gone");
+///
+/// Panics with a description of the first violation.
+pub(super) fn check(history: &BTreeMap<i64, Observation>, final_state: &FinalState) {
+    assert_eq!(final_state.expired, 0, "expired rows were not deleted");
     let mut journal: BTreeMap<i64, (i64, i64)> = BTreeMap::new();
     let mut counters: BTreeMap<i64, i64> = BTreeMap::new();
-    for &(key, operation, value) in &last.journal {
+    for &(key, operation, value) in &final_state.journal {
         let earlier = journal.insert(operation, (key, value));
-        assert_eq!(earlier, None, "operation {operation} happened twice");
+        assert_eq!(earlier, None, "operation {operation} was applied twice");
         let counter = counters.entry(key).or_default();
         *counter += 1;
-        assert_eq!(value, *counter, "counter {key} counts one by one in the order of its journal");
+        assert_eq!(value, *counter, "counter {key} must increase by one per journal row");
     }
-    for (number, seen) in history {
-        check_one(*number, seen, &journal, last);
+    for (number, observed) in history {
+        check_one(*number, observed, &journal, final_state);
     }
     for operation in journal.keys() {
-        assert!(history.contains_key(operation), "operation {operation} was never asked for");
+        assert!(history.contains_key(operation), "operation {operation} was applied but never sent");
     }
     check_real_time(history, &journal);
 }
 
-fn check_one(number: i64, seen: &Seen, journal: &BTreeMap<i64, (i64, i64)>, last: &Final) {
+fn check_one(
+    number: i64,
+    observed: &Observation,
+    journal: &BTreeMap<i64, (i64, i64)>,
+    final_state: &FinalState,
+) {
     let found = journal.get(&number);
-    match (seen.operation, seen.outcome) {
+    match (observed.operation, observed.outcome) {
         (Operation::Append { key }, Outcome::Done(value)) => {
             assert_eq!(
                 found,
                 Some(&(key, value)),
-                "acknowledged operation {number} is lost or changed: {seen:?}"
+                "acknowledged operation {number} is lost or changed: {observed:?}"
             );
         }
         (Operation::Append { .. }, Outcome::NotApplied | Outcome::Aborted) => {
-            assert_eq!(found, None, "operation {number} was refused, yet it is there: {seen:?}");
+            assert_eq!(found, None, "operation {number} was rejected but applied: {observed:?}");
         }
         (Operation::Append { .. }, Outcome::Unknown) => {
-            assert!(found.is_none() || number % ABORT_EVERY != 0, "an aborted operation {number} is there");
+            assert!(
+                found.is_none() || number % ABORT_EVERY != 0,
+                "operation {number} was aborted but applied"
+            );
         }
-        (Operation::Read { .. }, _) => assert_eq!(found, None, "a read wrote"),
+        (Operation::Read { .. }, _) => assert_eq!(found, None, "a read wrote to the journal"),
         (Operation::Everywhere, outcome) => {
-            let places = last.everywhere.get(&number).copied().unwrap_or(0);
-            assert!(places == 0 || places == last.partitions, "operation {number} is in {places} partitions");
+            let copies = final_state.everywhere.get(&number).copied().unwrap_or(0);
+            assert!(
+                copies == 0 || copies == final_state.partitions,
+                "operation {number} is in {copies} partitions"
+            );
             match outcome {
-                Outcome::Done(_) => assert_eq!(places, last.partitions, "operation {number} is lost"),
+                Outcome::Done(_) => assert_eq!(copies, final_state.partitions, "operation {number} is lost"),
                 Outcome::NotApplied | Outcome::Aborted => {
-                    assert_eq!(places, 0, "operation {number} was refused")
+                    assert_eq!(copies, 0, "operation {number} was rejected but applied")
                 }
                 Outcome::Unknown => {}
             }
@@ -135,44 +150,51 @@ fn check_one(number: i64, seen: &Seen, journal: &BTreeMap<i64, (i64, i64)>, last
     }
 }
 
-/// If one operation on a counter was answered before another was asked for, the other sees at least as much.
-fn check_real_time(history: &BTreeMap<i64, Seen>, journal: &BTreeMap<i64, (i64, i64)>) {
-    let mut by_key: BTreeMap<i64, Vec<(&Seen, i64, bool)>> = BTreeMap::new();
-    for (number, seen) in history {
-        let (key, value, appends) = match (seen.operation, seen.outcome) {
+/// Checks real-time order: an operation must observe every operation on its counter that completed before it
+/// started.
+fn check_real_time(history: &BTreeMap<i64, Observation>, journal: &BTreeMap<i64, (i64, i64)>) {
+    let mut by_key: BTreeMap<i64, Vec<(&Observation, i64, bool)>> = BTreeMap::new();
+    for (number, observed) in history {
+        let (key, value, appends) = match (observed.operation, observed.outcome) {
             (Operation::Append { key }, Outcome::Done(value)) => (key, value, true),
             (Operation::Read { key }, Outcome::Done(value)) => (key, value, false),
-            // Nobody was told, but it happened: later reads may show it, none before it was asked for.
+            // An unacknowledged append may have been applied. Reads may observe it, but only after it was
+            // sent.
             (Operation::Append { key }, _) => match journal.get(number) {
                 Some(&(_, value)) => (key, value, true),
                 None => continue,
             },
             _ => continue,
         };
-        by_key.entry(key).or_default().push((seen, value, appends));
+        by_key.entry(key).or_default().push((observed, value, appends));
     }
     for (key, mut operations) in by_key {
-        operations.sort_by_key(|(seen, ..)| seen.invoked_us);
-        let mut answered: Vec<(i64, i64)> =
-            operations.iter().filter_map(|(seen, value, _)| Some((seen.replied_us?, *value))).collect();
-        answered.sort_unstable();
-        let (mut next, mut least) = (0, 0);
-        for (seen, value, appends) in &operations {
-            while next < answered.len() && answered[next].0 < seen.invoked_us {
-                least = least.max(answered[next].1);
+        operations.sort_by_key(|(observed, ..)| observed.invoked_us);
+        let mut completed: Vec<(i64, i64)> = operations
+            .iter()
+            .filter_map(|(observed, value, _)| Some((observed.replied_us?, *value)))
+            .collect();
+        completed.sort_unstable();
+        let (mut next, mut highest_acknowledged) = (0, 0);
+        for (observed, value, appends) in &operations {
+            while next < completed.len() && completed[next].0 < observed.invoked_us {
+                highest_acknowledged = highest_acknowledged.max(completed[next].1);
                 next += 1;
             }
-            let floor = if *appends { least + 1 } else { least };
-            assert!(*value >= floor, "counter {key}: {seen:?} saw {value} after {least} had been answered");
+            let floor = if *appends { highest_acknowledged + 1 } else { highest_acknowledged };
+            assert!(
+                *value >= floor,
+                "counter {key}: {observed:?} saw {value} after {highest_acknowledged} was acknowledged"
+            );
         }
-        let asked_by = |value: i64| operations.iter().find(|(_, v, appends)| *appends && *v == value);
-        for (seen, value, appends) in &operations {
+        let writer_of = |value: i64| operations.iter().find(|(_, v, appends)| *appends && *v == value);
+        for (observed, value, appends) in &operations {
             if *appends || *value == 0 {
                 continue;
             }
-            let (writer, ..) = asked_by(*value).expect("a value that was read was written");
-            let replied_us = seen.replied_us.expect("a read that is done was answered");
-            assert!(writer.invoked_us <= replied_us, "counter {key}: {seen:?} read from the future");
+            let (writer, ..) = writer_of(*value).expect("every value read has a writer");
+            let replied_us = observed.replied_us.expect("a completed read has a reply time");
+            assert!(writer.invoked_us <= replied_us, "counter {key}: {observed:?} read from the future");
         }
     }
 }

@@ -1,33 +1,33 @@
-//! The simulator finds each of the planted bugs, among the seeds that every run of the tests has.
+//! Tests of the simulator itself: the default seeds must detect every deliberately planted bug.
 
 use super::{THREE_NODES_SEEDS, world::World};
 use std::panic::catch_unwind;
 use tollgate_cluster::planted_bug::PlantedBug;
 
-fn find(bug: PlantedBug) {
+fn assert_detected(bug: PlantedBug) {
     bug.plant();
     let seed = (0..THREE_NODES_SEEDS).find(|seed| catch_unwind(|| World::new(3, *seed).run()).is_err());
-    println!("seed {} finds {bug:?}", seed.expect("no seed finds it"));
+    println!("seed {} finds {bug:?}", seed.expect("no seed detected the bug"));
 }
 
 macro_rules! planted_bugs {
     ($($test:ident: $bug:ident,)*) => {$(
         #[test]
         fn $test() {
-            find(PlantedBug::$bug);
+            assert_detected(PlantedBug::$bug);
         }
     )*};
 }
 
 planted_bugs! {
-    a_reply_before_its_commit: ReplyBeforeCommit,
-    a_deposed_leader_that_keeps_its_rows: NoRollback,
-    an_append_that_is_not_synced: NoSync,
-    a_wiped_member_that_votes: VoteAfterWipe,
-    a_truncated_member_that_votes_freely: VoteAfterTruncation,
-    a_snapshot_that_claims_too_much: SnapshotBeyondRows,
-    a_log_that_is_cut_too_early: EarlyLogCut,
-    a_read_without_proof_of_leadership: ReadWithoutProof,
-    a_call_that_runs_twice: SecondRun,
-    a_stream_s_end_that_is_not_told: UntoldStreamEnd,
+    detects_reply_before_commit: ReplyBeforeCommit,
+    detects_missing_rollback: NoRollback,
+    detects_missing_sync: NoSync,
+    detects_vote_after_wipe: VoteAfterWipe,
+    detects_vote_after_truncation: VoteAfterTruncation,
+    detects_snapshot_index_ahead_of_data: SnapshotBeyondRows,
+    detects_early_log_compaction: EarlyLogCompaction,
+    detects_read_without_leadership_check: UnconfirmedRead,
+    detects_duplicate_execution: DuplicateExecution,
+    detects_stale_high_watermark: UnpublishedHighWatermark,
 }

@@ -1,4 +1,4 @@
-//! What the clients do: append to counters and read them, in one partition or in all; now and then a schema
+//! The simulated workload: counter increments and reads, multi-partition writes, and occasional schema
 //! changes.
 
 use std::sync::Arc;
@@ -19,14 +19,14 @@ PARTITION TABLE recent ON COLUMN id;
 CREATE VIEW totals AS SELECT id, COUNT(*), MAX(value) FROM journal GROUP BY id;
 ";
 
-/// A counter's key is from 0 to this.
+/// The largest counter key. Keys start at 0.
 pub(super) const KEYS: i64 = 12;
-/// A write whose operation is a multiple of this has an identity, so that its client may ask again.
+/// Every nth operation, if it is a write, has an idempotency key and can be retried.
 pub(super) const KEYED_EVERY: i64 = 2;
-/// An append whose operation is a multiple of this changes rows, then aborts.
+/// Every nth operation, if it is an append, aborts after writing.
 pub(super) const ABORT_EVERY: i64 = 13;
 
-/// An append whose operation is a multiple of this changes the schema of its partition, too.
+/// Every nth operation, if it is an append, also changes its partition's schema.
 const ALTER_EVERY: i64 = 19;
 
 pub(super) fn registry() -> Registry {
@@ -35,7 +35,7 @@ pub(super) fn registry() -> Registry {
         Procedure::single("Read", ["id"], read).read_only(),
         Procedure::multi("Everywhere", ["operation"], everywhere),
     ];
-    Registry::new().schema("counters", DDL, procedures).expect("a good schema")
+    Registry::new().schema("counters", DDL, procedures).expect("valid schema")
 }
 
 fn value_of(tx: &Tx<'_>, id: i64) -> Result<i64, Abort> {
@@ -43,7 +43,7 @@ fn value_of(tx: &Tx<'_>, id: i64) -> Result<i64, Abort> {
     Ok(found.map_or(0, |row| if let Value::BigInt(v) = row[1] { v } else { unreachable!("BIGINT") }))
 }
 
-/// Adds one to the counter and writes who did it; answers the new value.
+/// Increments the counter, records the operation in the journal, and returns the new value.
 fn append(tx: &mut Tx<'_>, id: i64, operation: i64) -> Result<i64, Abort> {
     let value = value_of(tx, id)? + 1;
     if operation % ALTER_EVERY == 0 {
@@ -56,28 +56,29 @@ fn append(tx: &mut Tx<'_>, id: i64, operation: i64) -> Result<i64, Abort> {
     let recent = [Value::BigInt(id), Value::BigInt(operation), Value::Timestamp(now_us)];
     dynamic::insert(tx.store_mut(), table + 3, &recent, now_us)?;
     if operation % ABORT_EVERY == 0 {
-        return Err(Abort::user("every thirteenth is refused after it wrote"));
+        return Err(Abort::user("deliberate abort after writing"));
     }
     Ok(value)
 }
 
-/// Adds a column to the counters or a table with a row, or takes one of those away. Everywhere else a change
-/// of the schema is a transaction over all partitions, as `everywhere` is; here each partition has its own.
+/// Adds or drops a column of `counters` or a one-row table. In the server, schema changes are multi-partition
+/// transactions, but here each partition's schema changes independently.
 fn alter(tx: &mut Tx<'_>, id: i64, operation: i64) -> Result<(), Abort> {
     let now_us = Access::now_us(tx);
     let mut catalog = (**tx.store().catalog()).clone();
-    let counters = catalog.find("counters").expect("it is declared");
+    let counters = catalog.find("counters").expect("the table exists");
     let mut added = catalog.table(counters).columns.iter().filter(|column| column.added > 0);
     let mut extras = catalog.tables.iter().filter(|table| table.name.starts_with("EXTRA"));
     let statement = match (operation / ALTER_EVERY % 4, added.next(), extras.next()) {
         (0, Some(column), _) => format!("ALTER TABLE counters DROP COLUMN {}", column.name),
         (1, _, Some(table)) => format!("DROP TABLE {}", table.name),
         (2, ..) => format!(
-            "CREATE TABLE extra{operation} (id BIGINT NOT NULL); PARTITION TABLE extra{operation} ON COLUMN id"
+            "CREATE TABLE extra{operation} (id BIGINT NOT NULL); PARTITION TABLE extra{operation} ON \
+             COLUMN id"
         ),
         _ => format!("ALTER TABLE counters ADD COLUMN c{operation} BIGINT DEFAULT {operation} NOT NULL"),
     };
-    ddl::change(&mut catalog, &statement).expect("a sound change");
+    ddl::change(&mut catalog, &statement).expect("valid DDL");
     let extra = catalog.find(&format!("extra{operation}"));
     let changed = tx.store_mut().change_catalog(&Arc::new(catalog), now_us);
     changed.expect("every row has a value for every column");
@@ -87,8 +88,7 @@ fn alter(tx: &mut Tx<'_>, id: i64, operation: i64) -> Result<(), Abort> {
     Ok(())
 }
 
-/// Every counter has in each column that was added what the column began with, and every table that was
-/// added its row.
+/// Asserts that every added column still has its default value and every added table has exactly one row.
 pub(super) fn check_schema(store: &Store) {
     let catalog = store.catalog();
     for (table, id) in catalog.tables.iter().zip(0..) {
@@ -119,7 +119,7 @@ fn everywhere(tx: &mut MultiTx<'_>, operation: i64) -> Result<i64, Abort> {
     Ok(operation)
 }
 
-/// What a client asks for.
+/// A client request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Operation {
     Append { key: i64 },
@@ -128,13 +128,13 @@ pub(super) enum Operation {
 }
 
 impl Operation {
-    /// Whether the call with that number has an identity.
+    /// Returns whether the operation with this number has an idempotency key.
     pub(super) fn is_keyed(self, number: i64) -> bool {
         !matches!(self, Operation::Read { .. }) && number % KEYED_EVERY == 0
     }
 }
 
-/// The operation as a batch of one call, with the operation's number as its handle.
+/// Builds a batch with a single call, using the operation number as its handle.
 pub(super) fn batch(
     registry: &Registry,
     operation: Operation,
@@ -160,11 +160,11 @@ pub(super) fn batch(
     });
     let call = Call {
         handle: number,
-        procedure: registry.find(name).expect("registered"),
+        procedure: registry.find(name).expect("the procedure is registered"),
         target,
-        form: PayloadKind::Parameters,
+        payload_kind: PayloadKind::Parameters,
         parameters,
-        identity,
+        idempotency_key: identity,
     };
     Batch { sink, received_us: 0, bytes: bytes.into(), calls: vec![call], shortage: None }
 }

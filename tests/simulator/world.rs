@@ -1,4 +1,4 @@
-//! The simulated world: one queue of events in virtual time, one generator of chance.
+//! The simulation's event loop, driven by one queue in virtual time and one random number generator.
 
 mod corruption;
 mod incidents;
@@ -8,7 +8,7 @@ use super::{
     clock::Clock,
     faults::{Faults, chance},
     member::{Member, PARTITIONS},
-    oracle::{self, Final, Outcome, Seen},
+    oracle::{self, FinalState, Observation, Outcome},
     workload::{self, KEYS, Operation},
 };
 use bytes::Bytes;
@@ -30,13 +30,13 @@ use tollgate_storage::Store;
 const CLIENTS: usize = 8;
 const TICK_US: i64 = TICK_MS as i64 * 1_000;
 const CHAOS_US: i64 = 12_000_000;
-/// After everything has healed, the members must agree and answer within this time.
+/// Time limit for the cluster to converge and serve calls after all faults have healed.
 const LIVENESS_US: i64 = 20_000_000;
-/// A member that runs answers every call within this time, whatever happens to the others.
-const ANSWER_US: i64 = 5_000_000;
-const CLIENT_WAITS_US: i64 = 2_000_000;
+/// Time limit for a running member to reply to a call, regardless of the state of other members.
+const REPLY_DEADLINE_US: i64 = 5_000_000;
+const CLIENT_TIMEOUT_US: i64 = 2_000_000;
 
-/// What a run came to; equal for equal seeds.
+/// Statistics of a run. The same seed always produces the same report.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Report {
     pub(super) history: u64,
@@ -47,11 +47,11 @@ pub(super) struct Report {
     pub(super) stalls: u64,
     pub(super) snapshots: u64,
     pub(super) corruptions: corruption::Corruptions,
-    /// Damaged ones that were passed over.
-    pub(super) refused: u64,
-    /// Calls that were asked for again and got the answer that was stored.
+    /// Number of corrupt snapshots skipped during recovery.
+    pub(super) snapshots_rejected: u64,
+    /// Number of retries that received a stored response.
     pub(super) repeated: u64,
-    /// Snapshots that came from another member.
+    /// Number of snapshots fetched from another member.
     pub(super) fetched: u64,
     pub(super) wiped: u64,
 }
@@ -59,16 +59,16 @@ pub(super) struct Report {
 enum Event {
     Tick(usize),
     CheckProgress,
-    Deliver { to: usize, life: u32, from: u64, frame: Bytes },
-    Fetch { member: usize, life: u32, offer: SnapshotOffer },
+    Deliver { to: usize, incarnation: u32, from: u64, frame: Bytes },
+    Fetch { member: usize, incarnation: u32, offer: SnapshotOffer },
     Incident,
     Wake(usize),
-    Log { member: usize, life: u32 },
+    Log { member: usize, incarnation: u32 },
     Client(usize),
     Crash,
     Corrupt,
     Restart(usize),
-    Cut,
+    NetSplit,
     Heal,
     ClockJump,
     Snapshot,
@@ -77,11 +77,11 @@ enum Event {
 #[derive(Default, Clone)]
 struct Client {
     waits_for: Option<(i64, i64)>,
-    /// The call before, if it may be asked for again.
+    /// The previous operation, if it can be retried.
     last: Option<i64>,
 }
 
-/// The members, the clients, the network between them, and what clients have seen.
+/// The complete simulation state: members, clients, network and client history.
 pub(super) struct World {
     now_us: i64,
     queue: BTreeMap<(i64, u64), Event>,
@@ -90,19 +90,19 @@ pub(super) struct World {
     faults: Faults,
     chaos: bool,
     members: Vec<Member>,
-    /// Id and name of those whose disks are lost.
-    former: Vec<(u64, String)>,
-    /// Whether messages from one member to another pass.
+    /// IDs and names of the members that lost their disks.
+    wiped_members: Vec<(u64, String)>,
+    /// Network reachability, indexed by sender and then receiver.
     connected: Vec<Vec<bool>>,
     clients: Vec<Client>,
     next_operation: i64,
-    history: BTreeMap<i64, Seen>,
-    /// What any member has heard to be committed, by index.
+    history: BTreeMap<i64, Observation>,
+    /// Entries that any member has seen committed, by log index.
     committed: BTreeMap<u64, CommittedEntry>,
-    /// Who led, by term.
+    /// The leader of each term.
     leaders: BTreeMap<u64, u64>,
-    /// Since when each member owes an answer to each call.
-    owed: BTreeMap<(usize, i64), i64>,
+    /// Send time of each call that awaits a reply, by member and operation.
+    pending_replies: BTreeMap<(usize, i64), i64>,
     hasher: rustc_hash::FxHasher,
     report: Report,
     ring: Arc<Ring>,
@@ -115,7 +115,7 @@ impl World {
         let faults = Faults::swarm(&mut rng);
         let registry = Arc::new(workload::registry());
         let ring = Arc::new(Ring::new(PARTITIONS));
-        // The first one founds the cluster, and the others join it amid the chaos.
+        // The first member creates the cluster, and the others join while faults are being injected.
         let new = |id| Member::new(id, seed ^ id, registry.clone(), ring.clone());
         let members: Vec<Member> = (FOUNDER..).take(members).map(new).collect();
         let connected = vec![vec![true; members.len()]; members.len()];
@@ -128,14 +128,14 @@ impl World {
             faults,
             chaos: true,
             members,
-            former: Vec::new(),
+            wiped_members: Vec::new(),
             connected,
             clients: vec![Client::default(); CLIENTS],
             next_operation: 1,
             history: BTreeMap::new(),
             committed: BTreeMap::new(),
             leaders: BTreeMap::new(),
-            owed: BTreeMap::new(),
+            pending_replies: BTreeMap::new(),
             hasher: rustc_hash::FxHasher::default(),
             report: Report::default(),
             ring,
@@ -145,56 +145,57 @@ impl World {
     }
 
     fn prepare(&mut self) {
-        self.at(0, Event::CheckProgress);
+        self.schedule(0, Event::CheckProgress);
         for member in 0..self.members.len() {
             self.restart(member);
-            self.at(member as i64 * 1_000, Event::Tick(member));
+            self.schedule(member as i64 * 1_000, Event::Tick(member));
         }
         for client in 0..CLIENTS {
-            self.at(100_000 + client as i64 * 777, Event::Client(client));
+            self.schedule(100_000 + client as i64 * 777, Event::Client(client));
         }
-        let Faults { crash_every_us, cut_every_us, clock_jump_every_us, snapshot_every_us, .. } = self.faults;
-        self.at(crash_every_us, Event::Crash);
-        self.at(2_500_000, Event::Corrupt);
-        self.at(cut_every_us, Event::Cut);
-        self.at(self.faults.incident_every_us, Event::Incident);
-        self.at(clock_jump_every_us, Event::ClockJump);
-        self.at(snapshot_every_us, Event::Snapshot);
+        let Faults { crash_every_us, net_split_every_us, clock_jump_every_us, snapshot_every_us, .. } =
+            self.faults;
+        self.schedule(crash_every_us, Event::Crash);
+        self.schedule(2_500_000, Event::Corrupt);
+        self.schedule(net_split_every_us, Event::NetSplit);
+        self.schedule(self.faults.incident_every_us, Event::Incident);
+        self.schedule(clock_jump_every_us, Event::ClockJump);
+        self.schedule(snapshot_every_us, Event::Snapshot);
     }
 
-    fn at(&mut self, delay_us: i64, event: Event) {
+    fn schedule(&mut self, delay_us: i64, event: Event) {
         self.scheduled += 1;
         self.queue.insert((self.now_us + delay_us, self.scheduled), event);
     }
 
-    /// Chaos, then healing, then the checks.
+    /// Injects faults, heals them, and checks the result.
     pub(super) fn run(mut self) -> Report {
         self.run_until(CHAOS_US);
         self.heal();
-        // Long enough for what was under way to end.
-        self.run_until(CHAOS_US + CLIENT_WAITS_US);
+        // Let in-flight calls finish or time out.
+        self.run_until(CHAOS_US + CLIENT_TIMEOUT_US);
         let before = self.report.acknowledged;
-        self.run_while("the cluster is whole and answers", |world| {
-            !world.is_whole() || world.report.acknowledged < before + 20
+        self.run_while("the cluster is healthy and serves calls", |world| {
+            !world.is_healthy() || world.report.acknowledged < before + 20
         });
         self.check();
         self.report.history = self.hasher.finish();
         self.report
     }
 
-    fn run_while(&mut self, goal: &str, goes_on: impl Fn(&World) -> bool) {
+    fn run_while(&mut self, goal: &str, condition: impl Fn(&World) -> bool) {
         let end_us = self.now_us + LIVENESS_US;
-        while goes_on(self) {
+        while condition(self) {
             let views = || {
                 self.members.iter().map(|m| m.up.as_ref().map(|up| up.consensus.view())).collect::<Vec<_>>()
             };
-            assert!(self.now_us < end_us, "after everything has healed, {goal}: {:#?}", views());
+            assert!(self.now_us < end_us, "timed out waiting until {goal}: {:#?}", views());
             self.run_until(self.now_us + 4 * TICK_US);
         }
     }
 
-    /// Whether every member is a voter that has caught up, and knows of no other.
-    fn is_whole(&self) -> bool {
+    /// Returns whether every member is a caught-up voter and no former members remain.
+    fn is_healthy(&self) -> bool {
         let mut views =
             self.members.iter().map(|member| member.up.as_ref().map(|up| up.consensus.view().members));
         views.all(|view| view.is_some_and(|nodes| nodes.len() == self.members.len() && nodes[0].is_caught_up))
@@ -212,8 +213,8 @@ impl World {
         self.now_us = self.now_us.max(end_us);
     }
 
-    /// Until when an event has to wait for its member's process, or for that one's disk.
-    fn held_until_us(&self, event: &Event) -> i64 {
+    /// Returns the time until which a process pause or disk stall delays an event.
+    fn delayed_until_us(&self, event: &Event) -> i64 {
         match *event {
             Event::Tick(member) | Event::Deliver { to: member, .. } => self.members[member].paused_until_us,
             Event::Log { member, .. } | Event::Fetch { member, .. } => {
@@ -224,18 +225,18 @@ impl World {
     }
 
     fn handle(&mut self, event: Event) {
-        let wait_us =
-            self.held_until_us(&event).max(self.stalls.held_until_us(&event, self.now_us)) - self.now_us;
+        let wait_us = self.delayed_until_us(&event).max(self.stalls.delayed_until_us(&event, self.now_us))
+            - self.now_us;
         if wait_us > 0 {
-            return self.at(wait_us, event);
+            return self.schedule(wait_us, event);
         }
         match event {
             Event::Tick(member) => self.tick(member),
             Event::CheckProgress => self.check_progress(),
-            Event::Deliver { to: member, life, .. }
-            | Event::Log { member, life }
-            | Event::Fetch { member, life, .. }
-                if self.members[member].up.is_none() || self.members[member].life != life => {}
+            Event::Deliver { to: member, incarnation, .. }
+            | Event::Log { member, incarnation }
+            | Event::Fetch { member, incarnation, .. }
+                if self.members[member].up.is_none() || self.members[member].incarnation != incarnation => {}
             Event::Deliver { to, from, frame, .. } => self.deliver(to, from, &frame),
             Event::Fetch { member, offer, .. } => self.fetch(member, offer),
             Event::Log { member, .. } => self.log(member),
@@ -244,48 +245,51 @@ impl World {
             Event::Wake(member) => self.wake(member),
             Event::Restart(member) => self.restart(member),
             Event::Heal => self.connected.iter_mut().for_each(|row| row.fill(true)),
-            Event::Crash | Event::Cut | Event::ClockJump | Event::Snapshot | Event::Incident
+            Event::Crash | Event::NetSplit | Event::ClockJump | Event::Snapshot | Event::Incident
                 if !self.chaos => {}
             Event::Incident => {
                 self.incident();
-                self.at(self.faults.incident_every_us, Event::Incident);
+                self.schedule(self.faults.incident_every_us, Event::Incident);
             }
             Event::Crash => {
                 let member = self.rng.random_range(0..self.members.len());
                 self.crash(member);
-                self.at(self.faults.crash_every_us, Event::Crash);
+                self.schedule(self.faults.crash_every_us, Event::Crash);
             }
-            Event::Cut => self.cut(),
+            Event::NetSplit => self.split_network(),
             Event::ClockJump => {
                 Clock::disturb(
                     self.members.iter_mut().map(|member| &mut member.clock).collect(),
                     &mut self.rng,
                 );
-                self.at(self.faults.clock_jump_every_us, Event::ClockJump);
+                self.schedule(self.faults.clock_jump_every_us, Event::ClockJump);
             }
             Event::Snapshot => {
                 self.snapshot();
-                self.at(self.faults.snapshot_every_us, Event::Snapshot);
+                self.schedule(self.faults.snapshot_every_us, Event::Snapshot);
             }
         }
     }
 
     fn tick(&mut self, member: usize) {
-        self.at(TICK_US, Event::Tick(member));
+        self.schedule(TICK_US, Event::Tick(member));
         let may_expire = self.members[member].check_clock(self.now_us);
         let member_us = self.members[member].clock.node_us(self.now_us);
-        let Some(up) = self.members[member].at(self.now_us) else { return };
+        let Some(up) = self.members[member].running_at(self.now_us) else { return };
         up.consensus.tick();
-        // An executor ticks half as often, the snapshot thread looks twice a second.
+        // The executor ticks at half the consensus rate, and the snapshot thread polls twice per second.
         let ticks = self.now_us / TICK_US;
         if ticks % 2 == 0 {
-            up.core.tick();
-            let keep =
+            up.engine.tick();
+            let retention =
                 Retention { stream_rows: u64::MAX, sessions_us: 3600 * 1_000_000, exports: Vec::new() };
-            up.core.expire(member_us, may_expire, &keep);
+            up.engine.expire(member_us, may_expire, &retention);
         }
         if self.chaos && chance(&mut self.rng, 15) {
-            up.core.partition_mut(self.rng.random_range(0..PARTITIONS)).expect("it has all").compare();
+            up.engine
+                .partition_mut(self.rng.random_range(0..PARTITIONS))
+                .expect("the engine owns every partition")
+                .request_digest();
         }
         if ticks % 20 == 0 && up.consensus.needs_snapshots() {
             self.members[member].freeze(Target::All);
@@ -294,17 +298,19 @@ impl World {
     }
 
     fn deliver(&mut self, to: usize, from: u64, frame: &Bytes) {
-        let up = self.members[to].at(self.now_us).expect("it runs");
-        up.consensus.receive(from, Frame::decode(frame).expect("as it was sent")).expect("no copy goes bad");
+        let up = self.members[to].running_at(self.now_us).expect("the member is running");
+        up.consensus
+            .receive(from, Frame::decode(frame).expect("valid frame"))
+            .expect("replicas do not diverge");
         self.pump(to);
     }
 
-    /// One partition's snapshot arrives, or the fetch ends.
+    /// Transfers one partition's snapshot, or ends the fetch if it is complete or has failed.
     fn fetch(&mut self, member: usize, offer: SnapshotOffer) {
-        self.hear(member, false);
-        let up = self.members[member].up.as_ref().expect("it is up");
+        self.deliver_log_events(member, false);
+        let up = self.members[member].up.as_ref().expect("the member is running");
         let behind = (0..PARTITIONS).find(|&partition| up.snapshots.newest_index(partition) < offer.index);
-        let source = self.place_of(offer.member).filter(|&source| self.connected[source][member]);
+        let source = self.index_of(offer.member).filter(|&source| self.connected[source][member]);
         if let Some((partition, source)) = behind.zip(source)
             && let Some(file) = self.members[source].newest_snapshot(partition)
             && self.members[member].adopt(partition, offer.index, &file).is_ok()
@@ -312,45 +318,48 @@ impl World {
             self.report.fetched += 1;
             self.begin_fetch(member, offer);
         } else {
-            let up = self.members[member].at(self.now_us).expect("it runs");
-            up.consensus.fetched(behind.is_none()).expect("no copy goes bad");
+            let up = self.members[member].running_at(self.now_us).expect("the member is running");
+            up.consensus.fetched(behind.is_none()).expect("replicas do not diverge");
         }
         self.pump(member);
     }
 
     fn begin_fetch(&mut self, member: usize, offer: SnapshotOffer) {
         let delay_us = self.rng.random_range(1..200_000);
-        self.at(delay_us, Event::Fetch { member, life: self.members[member].life, offer });
+        self.schedule(
+            delay_us,
+            Event::Fetch { member, incarnation: self.members[member].incarnation, offer },
+        );
     }
 
-    fn place_of(&self, id: u64) -> Option<usize> {
+    fn index_of(&self, id: u64) -> Option<usize> {
         self.members.iter().position(|member| member.id == id)
     }
 
-    /// Has a member's engine hear the log, and compares that with what the others have heard.
-    fn hear(&mut self, member: usize, is_behind: bool) {
+    /// Delivers log events to a member's engine, and checks that they agree with those of other members.
+    fn deliver_log_events(&mut self, member: usize, is_behind: bool) {
         let member = &mut self.members[member];
         for event in member.pump(is_behind) {
             if let LogEvent::Commit(entry) = event {
                 let first = self.committed.entry(entry.position.index).or_insert_with(|| entry.clone());
-                assert_eq!(*first, entry, "nothing that is committed changes");
+                assert_eq!(*first, entry, "a committed entry changed");
             }
         }
-        let up = member.up.as_ref().expect("it is up");
-        if up.consensus.tenure().is_some() {
+        let up = member.up.as_ref().expect("the member is running");
+        if up.consensus.leader_epoch().is_some() {
             assert_eq!(
                 *self.leaders.entry(up.consensus.term()).or_insert(member.id),
                 member.id,
-                "a term has one leader"
+                "two leaders in one term"
             );
         } else if !is_behind {
-            let journal = member.registry().catalog().find("journal").expect("in the DDL");
-            for partition in up.core.partitions().filter(|partition| !partition.serves()) {
-                let told = up.high_watermarks.end(journal, partition.id);
+            let journal = member.registry().catalog().find("journal").expect("the table exists");
+            for partition in up.engine.partitions().filter(|partition| !partition.is_serving()) {
+                let high_watermark = up.high_watermarks.end(journal, partition.id);
                 assert_eq!(
-                    told,
+                    high_watermark,
                     partition.store().stream_bounds(journal).1,
-                    "readers hear of every committed row"
+                    "the high watermark must cover every committed row"
                 );
             }
         }
@@ -371,33 +380,36 @@ impl World {
         }
     }
 
-    /// Lets a member do what it can, sends what it says, starts a log write if one is due, and takes its
+    /// Runs a member's pending work, sends its messages, schedules a log write if needed, and collects its
     /// replies.
     fn pump(&mut self, member: usize) {
         let is_behind = self.stalls.blocks_calls(member, self.now_us)
             || self.chaos && chance(&mut self.rng, self.faults.executor_lag);
-        self.hear(member, is_behind);
-        let actions = &mut self.members[member].up.as_mut().expect("it is up").actions;
+        self.deliver_log_events(member, is_behind);
+        let actions = &mut self.members[member].up.as_mut().expect("the member is running").actions;
         let (frames, fetch) = (std::mem::take(&mut actions.frames), actions.fetch.take());
         frames.iter().for_each(|(to, frame)| self.send(member, *to, frame));
         fetch.into_iter().for_each(|offer| self.begin_fetch(member, offer));
-        let (life, up) = (self.members[member].life, self.members[member].up.as_mut().expect("it is up"));
+        let (incarnation, up) = (
+            self.members[member].incarnation,
+            self.members[member].up.as_mut().expect("the member is running"),
+        );
         if !up.disk_busy && !up.actions.appends.is_empty() {
             up.disk_busy = true;
             let disk_us =
                 self.rng.random_range(1..=self.faults.disk_us * 2) + self.stalls.sync_delay_us(self.now_us);
-            self.at(disk_us, Event::Log { member, life });
+            self.schedule(disk_us, Event::Log { member, incarnation });
         }
         self.replies(member);
         match self.members[member].write_snapshots() {
             Ok(count) => self.report.snapshots += u64::from(count),
-            // The server would go on without the snapshot; this disk is broken, so the process will end soon.
+            // The server tolerates a failed snapshot, but this disk is broken and would soon crash it anyway.
             Err(_) => self.crash(member),
         }
     }
 
     fn send(&mut self, from: usize, to: u64, frame: &Frame) {
-        let Some(to) = self.place_of(to) else { return };
+        let Some(to) = self.index_of(to) else { return };
         let mut bytes = Vec::new();
         frame.encode(&mut bytes);
         self.corrupt_in_transit(frame, &mut bytes);
@@ -410,10 +422,15 @@ impl World {
             }
             let tail = if chance(&mut self.rng, 20) { self.faults.delay_tail } else { 1 };
             let delay_us = self.rng.random_range(1..=self.faults.delay_us * 2) * tail;
-            let life = self.members[to].life;
-            self.at(
+            let incarnation = self.members[to].incarnation;
+            self.schedule(
                 delay_us,
-                Event::Deliver { to, life, from: self.members[from].id, frame: Bytes::from(bytes.clone()) },
+                Event::Deliver {
+                    to,
+                    incarnation,
+                    from: self.members[from].id,
+                    frame: Bytes::from(bytes.clone()),
+                },
             );
         }
     }
@@ -422,57 +439,58 @@ impl World {
         if self.members[member].up.is_none() {
             return;
         }
-        // Replies that had left before it died did leave.
+        // Replies sent before the crash still reach their clients.
         self.replies(member);
         self.count_repeated(member);
         self.report.crashes += 1;
-        let keep =
+        let retention =
             [KeepOnDisk::Durable, KeepOnDisk::Subset, KeepOnDisk::Everything][self.rng.random_range(0..3)];
         let seed = self.rng.random();
-        self.members[member].crash(keep, seed);
-        self.owed.retain(|&(debtor, _), _| debtor != member);
-        // Of a machine that lost power nobody hears.
-        if matches!(keep, KeepOnDisk::Everything) {
-            self.tell_gone(member);
+        self.members[member].crash(retention, seed);
+        self.pending_replies.retain(|&(owner, _), _| owner != member);
+        // Peers notice a process crash through closed connections, but a power failure is silent.
+        if matches!(retention, KeepOnDisk::Everything) {
+            self.notify_disconnect(member);
         }
         let down_us = self.rng.random_range(1_000..2_000_000);
-        self.at(down_us, Event::Restart(member));
+        self.schedule(down_us, Event::Restart(member));
     }
 
     fn count_repeated(&mut self, member: usize) {
-        let up = self.members[member].up.as_ref().expect("it is up");
+        let up = self.members[member].up.as_ref().expect("the member is running");
         self.report.repeated += up.inbox.repeated.swap(0, Ordering::Relaxed);
     }
 
     fn restart(&mut self, member: usize) {
         if self.members[member].up.is_none() {
             let seed = self.rng.random();
-            if chance(&mut self.rng, self.faults.damage) {
-                self.members[member].damage(&mut self.rng);
+            if chance(&mut self.rng, self.faults.snapshot_corruption) {
+                self.members[member].corrupt_snapshot(&mut self.rng);
             }
             self.members[member].start(seed);
             self.introduce_all();
-            self.report.refused += self.members[member].up.as_ref().expect("it started").snapshots_refused;
+            self.report.snapshots_rejected +=
+                self.members[member].up.as_ref().expect("the member is running").snapshots_rejected;
             self.pump(member);
         }
     }
 
-    fn cut(&mut self) {
+    fn split_network(&mut self) {
         for from in 0..self.members.len() {
             for to in 0..self.members.len() {
                 self.connected[from][to] = from == to || self.rng.random_bool(0.5);
             }
         }
-        let cut_us = self.rng.random_range(100_000..3_000_000);
-        self.at(cut_us, Event::Heal);
-        self.at(self.faults.cut_every_us, Event::Cut);
+        let duration_us = self.rng.random_range(100_000..3_000_000);
+        self.schedule(duration_us, Event::Heal);
+        self.schedule(self.faults.net_split_every_us, Event::NetSplit);
     }
 
     fn snapshot(&mut self) {
         let member = self.rng.random_range(0..self.members.len());
-        // Partitions have snapshots at positions of their own.
+        // Sometimes snapshot only one partition, so that snapshot positions differ.
         let one = Target::Partition(self.rng.random_range(0..PARTITIONS));
-        if self.members[member].at(self.now_us).is_some() {
+        if self.members[member].running_at(self.now_us).is_some() {
             self.members[member].freeze(if self.rng.random() { one } else { Target::All });
             self.pump(member);
         }
@@ -480,25 +498,25 @@ impl World {
 
     fn client(&mut self, client: usize) {
         if let Some((number, since_us)) = self.clients[client].waits_for {
-            if self.now_us - since_us < CLIENT_WAITS_US {
-                return self.at(CLIENT_WAITS_US / 4, Event::Client(client));
+            if self.now_us - since_us < CLIENT_TIMEOUT_US {
+                return self.schedule(CLIENT_TIMEOUT_US / 4, Event::Client(client));
             }
             self.report.unknown += 1;
             number.hash(&mut self.hasher);
             self.clients[client].waits_for = None;
         }
         let think_us = self.rng.random_range(1_000..60_000);
-        self.at(think_us, Event::Client(client));
-        // Whoever does not know whether a call was done asks again, if the call has an identity; sometimes
-        // even if it was answered.
+        self.schedule(think_us, Event::Client(client));
+        // Clients usually retry an idempotent call that failed or timed out, and occasionally one that
+        // completed.
         if let Some(number) = self.clients[client].last.take() {
-            let seen = &self.history[&number];
-            let asks = match seen.outcome {
+            let observed = &self.history[&number];
+            let retry_chance = match observed.outcome {
                 Outcome::Unknown | Outcome::NotApplied => 900,
                 Outcome::Done(_) | Outcome::Aborted => 50,
             };
-            if chance(&mut self.rng, asks) {
-                return self.ask_somewhere(client, seen.operation, Some(number));
+            if chance(&mut self.rng, retry_chance) {
+                return self.submit(client, observed.operation, Some(number));
             }
         }
         let (key, choice) = (self.rng.random_range(0..=KEYS), self.rng.random_range(0..100));
@@ -507,45 +525,49 @@ impl World {
             65..95 => Operation::Read { key },
             _ => Operation::Everywhere,
         };
-        self.ask_somewhere(client, operation, None);
+        self.submit(client, operation, None);
     }
 
-    /// `again`: the number the operation has already.
-    fn ask_somewhere(&mut self, client: usize, operation: Operation, again: Option<i64>) {
-        // Clients mostly ask a member that believes it leads, and sometimes another.
+    /// Sends an operation to a member. For a retry, `retry_of` is the original operation number.
+    fn submit(&mut self, client: usize, operation: Operation, retry_of: Option<i64>) {
+        // Clients usually pick a member that considers itself the leader.
         let leader = (0..self.members.len()).filter(|&m| self.members[m].serves()).choose(&mut self.rng);
-        let anyone = self.rng.random_range(0..self.members.len());
-        let member = leader.filter(|_| self.rng.random_bool(0.9)).unwrap_or(anyone);
-        self.ask_member(client, member, operation, again);
+        let random_member = self.rng.random_range(0..self.members.len());
+        let member = leader.filter(|_| self.rng.random_bool(0.9)).unwrap_or(random_member);
+        self.submit_to(client, member, operation, retry_of);
     }
 
-    fn ask_member(&mut self, client: usize, member: usize, operation: Operation, again: Option<i64>) {
+    fn submit_to(&mut self, client: usize, member: usize, operation: Operation, retry_of: Option<i64>) {
         let target = match operation {
             Operation::Everywhere => Target::All,
             Operation::Append { key } | Operation::Read { key } => {
                 Target::Partition(self.ring.partition_of_int(key))
             }
         };
-        if self.members[member].at(self.now_us).is_none() || self.stalls.blocks_calls(member, self.now_us) {
-            self.clients[client].last = again;
+        if self.members[member].running_at(self.now_us).is_none()
+            || self.stalls.blocks_calls(member, self.now_us)
+        {
+            self.clients[client].last = retry_of;
             return;
         }
-        let number = again.unwrap_or(self.next_operation);
-        match again {
-            Some(number) => self.history.get_mut(&number).expect("it was asked for").again(),
+        let number = retry_of.unwrap_or(self.next_operation);
+        match retry_of {
+            Some(number) => {
+                self.history.get_mut(&number).expect("a retried operation is in the history").record_retry()
+            }
             None => {
                 self.next_operation += 1;
-                self.history.insert(number, Seen::new(operation, self.now_us));
+                self.history.insert(number, Observation::new(operation, self.now_us));
             }
         }
-        self.ask(client, member, operation, number, target);
+        self.execute(client, member, operation, number, target);
     }
 
-    fn ask(&mut self, client: usize, member: usize, operation: Operation, number: i64, target: Target) {
+    fn execute(&mut self, client: usize, member: usize, operation: Operation, number: i64, target: Target) {
         self.clients[client].last = Some(number).filter(|&number| operation.is_keyed(number));
         self.clients[client].waits_for = Some((number, self.now_us));
-        self.owed.insert((member, number), self.now_us);
-        let sink = self.members[member].up.as_ref().expect("it is up").inbox.clone();
+        self.pending_replies.insert((member, number), self.now_us);
+        let sink = self.members[member].up.as_ref().expect("the member is running").inbox.clone();
         let batch = workload::batch(self.members[member].registry(), operation, number, target, sink);
         let now_us = self.now_us;
         self.members[member].call(&batch, now_us);
@@ -555,21 +577,21 @@ impl World {
     fn replies(&mut self, member: usize) {
         for reply in self.members[member].take_replies() {
             reply.hash(&mut self.hasher);
-            let (number, status, answer) = reply;
+            let (number, status, result) = reply;
             let Member { paused_until_us, stalled_until_us, .. } = self.members[member];
-            let asked_us = self.owed.remove(&(member, number)).unwrap_or(self.now_us);
+            let sent_us = self.pending_replies.remove(&(member, number)).unwrap_or(self.now_us);
             let waited_us = self.now_us
-                - asked_us.max(paused_until_us).max(stalled_until_us).max(self.stalls.end_us(member));
-            assert!(waited_us <= ANSWER_US, "operation {number} was answered after {waited_us} us");
-            let seen = self.history.get_mut(&number).expect("a reply to a call");
-            let outcome = match (Status::from_code(status), answer) {
+                - sent_us.max(paused_until_us).max(stalled_until_us).max(self.stalls.end_us(member));
+            assert!(waited_us <= REPLY_DEADLINE_US, "the reply to operation {number} took {waited_us} us");
+            let observed = self.history.get_mut(&number).expect("every reply belongs to a known operation");
+            let outcome = match (Status::from_code(status), result) {
                 (Some(Status::Success), Some(value)) => Outcome::Done(value),
                 (Some(Status::ServerUnavailable), None) => Outcome::NotApplied,
                 (Some(Status::ResponseUnknown), None) => Outcome::Unknown,
                 (Some(Status::UserAbort), None) => Outcome::Aborted,
                 other => panic!("operation {number}: {other:?}"),
             };
-            seen.answered(number, outcome, self.now_us);
+            observed.record_reply(number, outcome, self.now_us);
             match outcome {
                 Outcome::Done(_) => self.report.acknowledged += 1,
                 Outcome::NotApplied => self.report.not_applied += 1,
@@ -588,62 +610,73 @@ impl World {
         self.connected.iter_mut().for_each(|row| row.fill(true));
         for member in 0..self.members.len() {
             self.members[member].clock = Clock::skewed(0);
-            self.at(0, Event::Restart(member));
+            self.schedule(0, Event::Restart(member));
         }
     }
 
     fn check(&mut self) {
-        // Clients stop; the log and the network come to rest.
+        // Stop the clients, and let the log and the network drain.
         self.queue.retain(|_, event| !matches!(event, Event::Client(_)));
-        self.run_while("every call is answered and the members come to rest", |world| {
+        self.run_while("every call has a reply and all members are idle", |world| {
             let applied = |member: &Member| {
-                member.up.as_ref().map(|up| up.core.partitions().map(|p| p.applied_index()).min())
+                member.up.as_ref().map(|up| up.engine.partitions().map(|p| p.applied_index()).min())
             };
-            let is_at_rest = |member: &Member| {
+            let is_idle = |member: &Member| {
                 applied(member) == applied(&world.members[0])
-                    && member.up.as_ref().is_some_and(|up| up.core.is_settled())
+                    && member.up.as_ref().is_some_and(|up| up.engine.is_settled())
             };
             let leaders = world.members.iter().filter(|member| member.serves()).count();
             leaders != 1
-                || !world.owed.is_empty()
-                || !world.members.iter().all(is_at_rest)
+                || !world.pending_replies.is_empty()
+                || !world.members.iter().all(is_idle)
                 || has_recent_rows(&world.members[0])
         });
         let states: Vec<Vec<u64>> = self.members.iter().map(digests).collect();
         (0..self.members.len()).for_each(|member| self.count_repeated(member));
-        assert!(states.iter().all(|s| *s == states[0]), "the members ended equal: {states:?}");
+        assert!(states.iter().all(|s| *s == states[0]), "the members diverged: {states:?}");
         let partitions = || self.members.iter().map(|member| stores(member).collect::<Vec<_>>());
         partitions().flatten().for_each(workload::check_schema);
         let schemas = || {
             partitions()
                 .map(|stores| stores.into_iter().map(|s| ddl::render(s.catalog())).collect::<Vec<_>>())
         };
-        assert!(schemas().all(|schema| Some(schema) == schemas().next()), "the members have equal schemas");
-        oracle::check(&self.history, &last_state(&self.members[0]));
+        assert!(
+            schemas().all(|schema| Some(schema) == schemas().next()),
+            "the members have different schemas"
+        );
+        oracle::check(&self.history, &final_state(&self.members[0]));
     }
 }
 
 fn stores(member: &Member) -> impl Iterator<Item = &Store> {
-    member.up.as_ref().expect("all are up").core.partitions().map(|partition| partition.store())
+    member
+        .up
+        .as_ref()
+        .expect("all members are running")
+        .engine
+        .partitions()
+        .map(|partition| partition.store())
 }
 
 fn has_recent_rows(member: &Member) -> bool {
-    stores(member).any(|store| store.count(store.catalog().find("recent").expect("in the DDL")) > 0)
+    stores(member).any(|store| store.count(store.catalog().find("recent").expect("the table exists")) > 0)
 }
 
 fn digests(member: &Member) -> Vec<u64> {
     stores(member).map(Store::state_digest).collect()
 }
 
-fn last_state(member: &Member) -> Final {
+fn final_state(member: &Member) -> FinalState {
     let catalog = member.registry().catalog();
-    let (journal_table, everywhere_table) =
-        (catalog.find("journal").expect("in the DDL"), catalog.find("everywhere").expect("in the DDL"));
+    let (journal_table, everywhere_table) = (
+        catalog.find("journal").expect("the table exists"),
+        catalog.find("everywhere").expect("the table exists"),
+    );
     let integer = |value: &Value| if let Value::BigInt(v) = value { *v } else { panic!("{value:?}") };
-    let recent_table = catalog.find("recent").expect("in the DDL");
+    let recent_table = catalog.find("recent").expect("the table exists");
     let (journal, everywhere, partitions) = (Vec::new(), BTreeMap::new(), PARTITIONS.into());
-    let mut last = Final { journal, everywhere, partitions, expired: 0 };
-    for partition in member.up.as_ref().expect("all are up").core.partitions() {
+    let mut last = FinalState { journal, everywhere, partitions, expired: 0 };
+    for partition in member.up.as_ref().expect("all members are running").engine.partitions() {
         let store = partition.store();
         last.expired += store.count(recent_table);
         for (_, _, row) in store.stream_read(journal_table, 0, usize::MAX) {

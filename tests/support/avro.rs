@@ -26,9 +26,10 @@ properties = { "topic.format" = "json" }
 
 const CONTENT_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 
-/// Starts a metro server with three cards. `more` is appended to its configuration.
-pub(crate) fn start(more: String) -> Server {
-    let server = Server::with(&Settings { more: TOPICS, made: more, ..Settings::default() });
+/// Starts a metro server with three cards. `sections` is appended to its configuration.
+pub(crate) fn start(sections: String) -> Server {
+    let server =
+        Server::with(&Settings { sections: TOPICS, dynamic_sections: sections, ..Settings::default() });
     line::load(&server);
     let mut connection = server.connect();
     (1..=3).for_each(|card| line::new_card(&mut connection, card, 0));
@@ -45,7 +46,7 @@ pub(crate) fn read(server: &Server, topic: &str, count: usize) -> Vec<OwnedMessa
     (0..4).for_each(|part| {
         all.add_partition_offset(topic, part, rdkafka::Offset::Beginning).expect("a partition");
     });
-    consumer.assign(&all).expect("it takes partitions");
+    consumer.assign(&all).expect("cannot assign the partitions");
     let mut messages = Vec::new();
     let all = wait::until(|| {
         while let Some(message) = consumer.poll(Duration::from_millis(100)) {
@@ -53,17 +54,20 @@ pub(crate) fn read(server: &Server, topic: &str, count: usize) -> Vec<OwnedMessa
         }
         (messages.len() >= count).then_some(())
     });
-    assert!(all.is_some() && messages.len() == count, "{count} records of {topic} instead of {messages:?}");
+    assert!(
+        all.is_some() && messages.len() == count,
+        "expected {count} records in {topic}, got {messages:?}"
+    );
     messages
 }
 
 pub(crate) fn get(registry: SocketAddr, path: &str) -> Json {
-    let reply = http::get(registry, path).expect("an answer");
+    let reply = http::get(registry, path).expect("a response");
     assert_eq!(reply.status, 200, "{path}: {}", reply.body);
     reply.json()
 }
 
 pub(crate) fn post(registry: SocketAddr, path: &str, body: &Json) -> (u16, Json) {
-    let reply = http::post(registry, path, CONTENT_TYPE, &body.to_string()).expect("an answer");
+    let reply = http::post(registry, path, CONTENT_TYPE, &body.to_string()).expect("a response");
     (reply.status, reply.json())
 }

@@ -1,9 +1,10 @@
-//! An authority of the tests, and certificates that it signs, as PEM files.
+//! A test certificate authority that issues certificates as PEM files.
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
 use std::{fs, path::PathBuf};
 use tempfile::TempDir;
 
+/// A self-signed CA. Its files are deleted when it is dropped.
 pub(crate) struct Authority {
     issuer: Issuer<'static, KeyPair>,
     directory: TempDir,
@@ -16,19 +17,19 @@ impl Authority {
         params.distinguished_name.push(DnType::CommonName, "an authority of the tests");
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
         let key = KeyPair::generate().unwrap();
-        let own = params.self_signed(&key).unwrap().pem();
+        let certificate = params.self_signed(&key).unwrap().pem();
         let authority =
             Authority { issuer: Issuer::new(params, key), directory: tempfile::tempdir().unwrap() };
-        fs::write(authority.file(), own).unwrap();
+        fs::write(authority.file(), certificate).unwrap();
         authority
     }
 
-    /// Its own certificate.
+    /// Returns the path of the CA certificate.
     pub(crate) fn file(&self) -> PathBuf {
         self.directory.path().join("ca.pem")
     }
 
-    /// A certificate with that common name, for this machine, and its key.
+    /// Issues a localhost certificate with the given common name. Returns the certificate and key paths.
     pub(crate) fn issue(&self, name: &str) -> (PathBuf, PathBuf) {
         let mut params = CertificateParams::new(["localhost", "127.0.0.1"].map(String::from)).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
@@ -40,7 +41,7 @@ impl Authority {
         files.into()
     }
 
-    /// `[tls]` of a server's configuration; more of its keys may follow.
+    /// Returns a `[tls]` configuration section, to which more keys can be appended.
     pub(crate) fn section(&self) -> String {
         let (certificate, key) = self.issue("server");
         format!("[tls]\ncertificate = {certificate:?}\nkey = {key:?}\n")

@@ -1,4 +1,4 @@
-//! Three servers that are one cluster, called "0", "1" and "2".
+//! A test cluster of server processes, by default three nodes named "0", "1" and "2".
 
 use super::{Server, Settings, programs, server::free_address, wait};
 use std::{net::SocketAddr, process::Stdio, sync::Arc};
@@ -11,62 +11,66 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Writes the configurations of so many nodes. They compare their copies every second, and one that
-    /// differs ends.
+    /// Writes the configurations of `count` nodes. The nodes compare their replicas every second, and a node
+    /// that diverges exits.
     pub(crate) fn prepare(count: usize, settings: &Settings) -> Cluster {
         Cluster::prepare_at(&(0..count).map(|_| free_address()).collect::<Vec<_>>(), "127.0.0.1", settings)
     }
 
-    /// The nodes listen for each other at those ports, and look for them at that host.
+    /// Configures nodes that listen for peers on `ports` and connect to each other through `host`.
     fn prepare_at(ports: &[SocketAddr], host: &str, settings: &Settings) -> Cluster {
         let seeds: Vec<String> = ports.iter().map(|port| format!("{host}:{}", port.port())).collect();
-        let own_host = if host == cables::HOST { format!("host = {host:?}\n") } else { String::new() };
+        let host_key = if host == cables::HOST { format!("host = {host:?}\n") } else { String::new() };
         let node = |(name, listen): (usize, &SocketAddr)| {
-            let made = format!(
+            let dynamic_sections = format!(
                 "[log]\nsegment_bytes = \"1MiB\"\n[cluster]\nname = \"{name}\"\n\
-                 listen = \"{listen}\"\n{own_host}seeds = {seeds:?}\ncompare_every_ms = \"1s\"\n{}",
-                settings.made
+                 listen = \"{listen}\"\n{host_key}seeds = {seeds:?}\ncompare_every_ms = \"1s\"\n{}",
+                settings.dynamic_sections
             );
-            Server::prepare(&Settings { made, ..settings.clone() })
+            Server::prepare(&Settings { dynamic_sections, ..settings.clone() })
         };
         Cluster { nodes: ports.iter().enumerate().map(node).collect(), peer_ports: ports.to_vec() }
     }
 
+    /// Starts three nodes and waits until they have formed a cluster.
     pub(crate) fn start(settings: &Settings) -> Cluster {
         let mut cluster = Cluster::prepare(3, settings);
-        cluster.found();
+        cluster.bootstrap();
         cluster
     }
 
-    /// The same, with cables that can be cut. Its clients must not go by the host that the nodes name.
-    pub(crate) fn start_with_cables(settings: &Settings) -> (Cluster, Arc<Cables>) {
+    /// Starts a cluster whose peer traffic goes through proxies that can inject network faults. Clients must
+    /// not use the host that the nodes advertise.
+    pub(crate) fn start_with_proxies(settings: &Settings) -> (Cluster, Arc<Cables>) {
         let ports = [(); 3].map(|()| free_address());
-        let (mut cluster, cables) = (Cluster::prepare_at(&ports, cables::HOST, settings), Cables::to(&ports));
-        cluster.found();
+        let (mut cluster, cables) =
+            (Cluster::prepare_at(&ports, cables::HOST, settings), Cables::start(&ports));
+        cluster.bootstrap();
         (cluster, cables)
     }
 
-    /// Starts the nodes, founds the cluster at the first, and waits until it is whole.
-    pub(crate) fn found(&mut self) {
-        self.nodes.iter_mut().for_each(Server::start_unwatched);
+    /// Starts the nodes, initializes the cluster on the first one, and waits until all have joined.
+    pub(crate) fn bootstrap(&mut self) {
+        self.nodes.iter_mut().for_each(Server::spawn);
         programs::run(&mut self.nodes[0].command(&["cluster", "init"]));
         self.leader();
     }
 
-    /// Waits until all nodes keep up and there is no other member; the one that leads. All have to be in its
-    /// term, for a leader that was paused tells of the past until it has heard from the others.
+    /// Waits until the members are exactly these nodes and all have caught up, then returns the leader's
+    /// index. All nodes must be in the same term, because a resumed leader reports stale state until it hears
+    /// from its peers.
     pub(crate) fn leader(&mut self) -> usize {
-        self.nodes.iter_mut().for_each(Server::wait_until_well);
-        let leads = |own: ClusterReport| {
-            own.nodes[0].view.role == Role::Leader
-                && [own.caught_up(), own.nodes.len()] == [self.nodes.len(); 2]
-                && self.nodes.iter().all(|node| report(node).term == own.term)
+        self.nodes.iter_mut().for_each(Server::wait_until_healthy);
+        let leads = |status: ClusterReport| {
+            status.nodes[0].view.role == Role::Leader
+                && [status.caught_up(), status.nodes.len()] == [self.nodes.len(); 2]
+                && self.nodes.iter().all(|node| report(node).term == status.term)
         };
         let leader = wait::until(|| self.nodes.iter().position(|node| leads(report(node))));
         leader.unwrap_or_else(|| panic!("{:#?}", self.nodes.iter().map(report).collect::<Vec<_>>()))
     }
 
-    /// Kills the leader, and starts it again when another one has taken over.
+    /// Kills the leader and restarts it once another node has taken over.
     pub(crate) fn fail_over(&mut self) {
         let leader = self.leader();
         self.nodes[leader].kill();
@@ -82,33 +86,36 @@ impl Cluster {
     }
 }
 
+/// Returns the cluster status as seen by `node`.
 pub(crate) fn report(node: &Server) -> ClusterReport {
     serde_json::from_value(
-        node.request(&node.credentials, "GET", "/api/v1/cluster", "").expect("it runs").json(),
+        node.request(&node.credentials, "GET", "/api/v1/cluster", "").expect("the node is running").json(),
     )
     .expect("a report")
 }
 
-/// Runs a command that asks a node over HTTP; what it printed.
-pub(crate) fn ask(node: &Server, arguments: &[&str]) -> String {
+/// Runs a CLI command against the node's HTTP port and returns its standard output.
+pub(crate) fn run_cli(node: &Server, arguments: &[&str]) -> String {
     programs::run(node.command(arguments).args(["--http", &node.http.to_string()]))
 }
 
-/// Has the node of that name lead, by a command to `node`; what that printed. A successor that the machine
-/// has held up for a moment is refused, and then an operator asks again, too.
+/// Transfers leadership to the node `name` through `node`, and returns the command's output. Retries on
+/// transient errors, such as a successor that briefly lags on a busy machine.
 pub(crate) fn transfer(node: &Server, name: &str) -> String {
     let printed = wait::until(|| {
         let mut command = node.command(&["cluster", "transfer", name, "--http", &node.http.to_string()]);
-        let output = command.stdin(Stdio::null()).output().expect("the program is there");
-        let refusal = String::from_utf8_lossy(&output.stderr);
-        let may_pass = ["can take over", "please try again"].iter().any(|words| refusal.contains(words));
-        assert!(output.status.success() || may_pass, "{refusal}");
+        let output = command.stdin(Stdio::null()).output().expect("cannot run tollgate");
+        let rejection = String::from_utf8_lossy(&output.stderr);
+        let is_transient = ["no eligible successor", "try again", "is recovering"]
+            .iter()
+            .any(|text| rejection.contains(text));
+        assert!(output.status.success() || is_transient, "{rejection}");
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
     });
-    printed.unwrap_or_else(|| panic!("{name} does not take over: {:#?}", report(node)))
+    printed.unwrap_or_else(|| panic!("{name} did not become the leader: {:#?}", report(node)))
 }
 
-/// How often a test kills the leader; `TOLLGATE_FAILOVERS` asks for more.
+/// Returns the number of failovers per test: `TOLLGATE_FAILOVERS`, or 3 by default.
 pub(crate) fn failovers() -> usize {
     std::env::var("TOLLGATE_FAILOVERS").map_or(3, |count| count.parse().expect("a number"))
 }

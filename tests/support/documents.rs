@@ -9,7 +9,7 @@ pub(crate) fn read(path: &str) -> String {
 /// Returns a document's code blocks in the given language.
 pub(crate) fn blocks(document: &str, language: &str) -> Vec<String> {
     let document = read(document);
-    let begins = format!("```{language}\n");
-    let blocks = document.split(&begins).skip(1).map(|rest| rest.split("```").next().unwrap().to_string());
+    let fence = format!("```{language}\n");
+    let blocks = document.split(&fence).skip(1).map(|rest| rest.split("```").next().unwrap().to_string());
     blocks.collect()
 }

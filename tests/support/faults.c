@@ -1,5 +1,7 @@
-/* Loaded into a node by LD_PRELOAD. The first byte of the file `fault` in its working directory says what is wrong
- * with its machine at this moment; faults.rs has the same list. */
+/*
+ * Fault injection library, loaded into a node with LD_PRELOAD. The first byte of the file `fault` in the
+ * working directory selects the active fault. The enum must match the one in faults.rs.
+ */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -11,7 +13,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { NONE, STALLED_DISK, LITTLE_ROOM, FULL_DISK, CLOCK_AHEAD };
+enum { NONE, STALLED_DISK, LOW_DISK_SPACE, FULL_DISK, CLOCK_AHEAD };
 
 static const char none = NONE;
 static const volatile char *fault = &none;
@@ -33,10 +35,10 @@ static int sync_file(long call, int file) {
 int fsync(int file) { return sync_file(SYS_fsync, file); }
 int fdatasync(int file) { return sync_file(SYS_fdatasync, file); }
 
-int statvfs(const char *path, struct statvfs *about) {
+int statvfs(const char *path, struct statvfs *stats) {
     int (*real)(const char *, struct statvfs *) = dlsym(RTLD_NEXT, "statvfs");
-    int outcome = real(path, about);
-    if (*fault == LITTLE_ROOM) about->f_bavail = 1;
+    int outcome = real(path, stats);
+    if (*fault == LOW_DISK_SPACE) stats->f_bavail = 1;
     return outcome;
 }
 

@@ -1,24 +1,23 @@
-//! What goes wrong with the machine of one server: its disk, or its clock. `faults.c` stands between the
-//! server and the system.
+//! Injects disk and clock faults into a server by preloading `faults.c`, which intercepts libc calls.
 
 use super::{Server, Settings};
 use std::{fs::OpenOptions, io::Write as _};
 
-/// `faults.c` has the same list.
+/// An injectable fault. The variants must match the enum in `faults.c`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     None,
-    /// No sync ends.
+    /// Syncs block until the fault is cleared.
     StalledDisk,
-    /// The file system says that it has one block left.
-    LittleRoom,
-    /// Each sync fails.
+    /// The file system reports one free block.
+    LowDiskSpace,
+    /// Syncs fail with `ENOSPC`.
     FullDisk,
-    /// By two days.
+    /// The system clock is two days ahead.
     ClockAhead,
 }
 
-/// Of servers that can have faults. Each start is without one.
+/// Returns settings that enable fault injection. Restarting the server clears the fault.
 pub(crate) fn settings() -> Settings {
     let shell = concat!(
         "head -c 1 /dev/zero >fault; cc -shared -fPIC -o faults.so '",
@@ -28,9 +27,10 @@ pub(crate) fn settings() -> Settings {
     Settings { shell, ..Settings::default() }
 }
 
-/// It takes the place of the one before.
+/// Replaces the server's active fault.
 pub(crate) fn set(server: &Server, fault: Fault) {
-    // The server has mapped the file, so it must not be cut.
+    // The server has memory-mapped the file, so it must not be truncated.
     let file = OpenOptions::new().write(true).open(server.data_directory().with_file_name("fault"));
-    file.and_then(|mut file| file.write_all(&[fault as u8])).expect("the server has these settings");
+    file.and_then(|mut file| file.write_all(&[fault as u8]))
+        .expect("the server was started with `faults::settings`");
 }

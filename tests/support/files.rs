@@ -1,24 +1,24 @@
-//! Files: what a server has in them, and the limit of open ones, which many systems set lower than a test
-//! with a thousand sockets needs.
+//! Helpers for reading and copying files, and for raising the open file limit in tests with many sockets.
 
 use std::{
     fs,
     path::{Path, PathBuf},
 };
 
-/// Raises this process's limit, and with it that of the servers it starts from now on.
+/// Raises the open file limit for this process and for servers started later. Panics if the hard limit is
+/// below `count`.
 pub(crate) fn allow_open(count: u64) {
     let allowed = allow_open_up_to(count);
     assert!(allowed >= count, "this test needs {count} open files, the hard limit is {allowed}");
 }
 
-/// The same as far as it goes: how many it became.
+/// Raises the open file limit to `count`, capped at the hard limit, and returns the capped value.
 pub(crate) fn allow_open_up_to(count: u64) -> u64 {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     #[allow(unsafe_code, reason = "the standard library has no resource limits")]
     // SAFETY: getrlimit writes to the structure it is given and to nothing else.
     let read = unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit) };
-    assert_eq!(read, 0, "a process may read its own limits");
+    assert_eq!(read, 0, "getrlimit failed");
     let count = count.min(limit.rlim_max);
     if limit.rlim_cur >= count {
         return count;
@@ -27,11 +27,11 @@ pub(crate) fn allow_open_up_to(count: u64) -> u64 {
     #[allow(unsafe_code, reason = "the standard library has no resource limits")]
     // SAFETY: setrlimit only reads the structure it is given.
     let written = unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &limit) };
-    assert_eq!(written, 0, "a process may raise its soft limit to its hard one");
+    assert_eq!(written, 0, "setrlimit failed");
     count
 }
 
-/// The texts in all files below a path. A file that goes meanwhile has none.
+/// Returns the concatenated contents of all files under `path`. Skips files that are deleted concurrently.
 pub(crate) fn contents(path: &Path) -> String {
     match fs::read_dir(path) {
         Ok(entries) => entries.flatten().map(|entry| contents(&entry.path())).collect(),
@@ -39,8 +39,8 @@ pub(crate) fn contents(path: &Path) -> String {
     }
 }
 
-/// Copies a shipped pack into `directory` and returns the copy. `rules deploy` writes to its folder, so it
-/// must not run in the source tree.
+/// Copies a bundled pack into `directory` and returns the path of the copy. `rules deploy` writes to the pack
+/// directory, so it must not run in the source tree.
 pub(crate) fn copy_pack(name: &str, directory: &Path) -> PathBuf {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("procedures/packs").join(name);
     let copy = directory.join(name);

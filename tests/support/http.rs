@@ -1,5 +1,4 @@
-//! HTTP/1.1 by hand: a request on a connection of its own, or many on one that is kept, so that nothing of
-//! the product's own dependencies stands between a test and what the server sends.
+//! A minimal HTTP/1.1 client. It shares no code with the server, so tests see exactly what the server sends.
 
 use serde_json::Value;
 use std::{
@@ -9,7 +8,7 @@ use std::{
 
 use super::wait;
 
-/// What came back.
+/// An HTTP response.
 pub(crate) struct Reply {
     pub(crate) status: u16,
     pub(crate) body: String,
@@ -36,7 +35,7 @@ pub(crate) fn post(server: SocketAddr, path: &str, content_type: &str, body: &st
     post_with(server, path, &format!("Content-Type: {content_type}"), body)
 }
 
-/// With headers of the caller's choice, CR LF between them.
+/// Sends a POST request with custom headers, separated by CRLF.
 pub(crate) fn post_with(server: SocketAddr, path: &str, headers: &str, body: &str) -> io::Result<Reply> {
     let length = body.len();
     let head = format!("POST {path} HTTP/1.1\r\nHost: {server}\r\nConnection: close\r\n{headers}\r\n");
@@ -45,33 +44,33 @@ pub(crate) fn post_with(server: SocketAddr, path: &str, headers: &str, body: &st
 
 fn exchange(server: SocketAddr, request: &str) -> io::Result<Reply> {
     let mut connection = TcpStream::connect(server)?;
-    connection.set_read_timeout(Some(wait::PATIENCE))?;
+    connection.set_read_timeout(Some(wait::TIMEOUT))?;
     connection.write_all(request.as_bytes())?;
     let mut text = String::new();
     connection.read_to_string(&mut text)?;
-    let bad = || io::Error::new(io::ErrorKind::InvalidData, format!("not a reply over HTTP: {text:?}"));
+    let bad = || io::Error::new(io::ErrorKind::InvalidData, format!("invalid HTTP response: {text:?}"));
     let (head, body) = text.split_once("\r\n\r\n").ok_or_else(bad)?;
     let status = head.split(' ').nth(1).and_then(|word| word.parse().ok()).ok_or_else(bad)?;
     let chunked = head.to_ascii_lowercase().contains("transfer-encoding: chunked");
-    let body = if chunked { joined(body).ok_or_else(bad)? } else { body.to_string() };
+    let body = if chunked { decode_chunked(body).ok_or_else(bad)? } else { body.to_string() };
     Ok(Reply { status, body })
 }
 
-/// A connection that is kept. Requests may be sent before the answers to the others have come.
-pub(crate) struct KeptConnection {
+/// A persistent connection that supports pipelining.
+pub(crate) struct PersistentConnection {
     stream: BufReader<TcpStream>,
     server: SocketAddr,
 }
 
-impl KeptConnection {
-    pub(crate) fn open(server: SocketAddr) -> io::Result<KeptConnection> {
+impl PersistentConnection {
+    pub(crate) fn open(server: SocketAddr) -> io::Result<PersistentConnection> {
         let stream = TcpStream::connect(server)?;
-        stream.set_read_timeout(Some(wait::PATIENCE))?;
+        stream.set_read_timeout(Some(wait::TIMEOUT))?;
         stream.set_nodelay(true)?;
-        Ok(KeptConnection { stream: BufReader::new(stream), server })
+        Ok(PersistentConnection { stream: BufReader::new(stream), server })
     }
 
-    /// Sends JSON, and does not wait.
+    /// Posts JSON without waiting for the response.
     pub(crate) fn send(&mut self, path: &str, body: &str) -> io::Result<()> {
         let (server, length) = (self.server, body.len());
         let head = format!("POST {path} HTTP/1.1\r\nHost: {server}\r\nContent-Type: application/json\r\n");
@@ -79,10 +78,10 @@ impl KeptConnection {
         self.stream.get_mut().write_all(request.as_bytes())
     }
 
-    /// The answer to the oldest request that has none yet.
+    /// Reads the response to the oldest pending request.
     pub(crate) fn receive(&mut self) -> io::Result<Reply> {
         let bad = |line: &str| {
-            io::Error::new(io::ErrorKind::InvalidData, format!("not the head of a reply over HTTP: {line:?}"))
+            io::Error::new(io::ErrorKind::InvalidData, format!("invalid HTTP response header: {line:?}"))
         };
         let mut line = String::new();
         self.stream.read_line(&mut line)?;
@@ -103,22 +102,22 @@ impl KeptConnection {
     }
 }
 
-/// A body that came in chunks, each after its length in hexadecimal.
-fn joined(mut body: &str) -> Option<String> {
-    let mut whole = String::new();
+/// Decodes a body with chunked transfer encoding.
+fn decode_chunked(mut body: &str) -> Option<String> {
+    let mut decoded = String::new();
     loop {
         let (length, rest) = body.split_once("\r\n")?;
         let length = usize::from_str_radix(length.trim(), 16).ok()?;
         if length == 0 {
-            return Some(whole);
+            return Some(decoded);
         }
-        whole.push_str(rest.get(..length)?);
+        decoded.push_str(rest.get(..length)?);
         body = rest.get(length..)?.strip_prefix("\r\n")?;
     }
 }
 
 #[test]
 fn chunks_are_joined() {
-    assert_eq!(joined("3\r\nabc\r\nA\r\n0123456789\r\n0\r\n\r\n").as_deref(), Some("abc0123456789"));
-    assert_eq!(joined("5\r\nabc"), None);
+    assert_eq!(decode_chunked("3\r\nabc\r\nA\r\n0123456789\r\n0\r\n\r\n").as_deref(), Some("abc0123456789"));
+    assert_eq!(decode_chunked("5\r\nabc"), None);
 }

@@ -1,5 +1,4 @@
-//! A client of the Kafka port: one request, one response, by the product's own codec. What is to be sent as
-//! raw bytes is sent through its socket.
+//! A blocking Kafka client built on the server's codec. Tests can write raw bytes to its socket.
 
 use super::{Server, wait};
 use bytes::Bytes;
@@ -30,23 +29,23 @@ impl KafkaClient {
 
     pub(crate) fn open(address: SocketAddr) -> io::Result<KafkaClient> {
         let socket = TcpStream::connect(address)?;
-        socket.set_read_timeout(Some(wait::PATIENCE))?;
+        socket.set_read_timeout(Some(wait::TIMEOUT))?;
         socket.set_nodelay(true)?;
         Ok(KafkaClient { socket })
     }
 
-    /// The answer to a request, which has to come.
-    pub(crate) fn ask(&mut self, version: i16, request: &Request) -> Response {
-        self.try_ask(version, request).unwrap_or_else(|error| panic!("{:?}: {error}", request.api()))
+    /// Sends a request and returns the response. Panics on an I/O or decoding error.
+    pub(crate) fn request(&mut self, version: i16, request: &Request) -> Response {
+        self.try_request(version, request).unwrap_or_else(|error| panic!("{:?}: {error}", request.api()))
     }
 
-    pub(crate) fn try_ask(&mut self, version: i16, request: &Request) -> io::Result<Response> {
+    pub(crate) fn try_request(&mut self, version: i16, request: &Request) -> io::Result<Response> {
         self.socket.write_all(&frame(version, request))?;
-        self.answer(request.api(), version)
+        self.receive(request.api(), version)
     }
 
-    /// The next response.
-    pub(crate) fn answer(&mut self, api: ApiKey, version: i16) -> io::Result<Response> {
+    /// Reads the next response.
+    pub(crate) fn receive(&mut self, api: ApiKey, version: i16) -> io::Result<Response> {
         let frame = self.frame()?;
         let broken = |error: &dyn std::fmt::Display| io::Error::other(error.to_string());
         let flexible_head = api.response_header_version(version) >= 1;
@@ -58,7 +57,7 @@ impl KafkaClient {
         Response::read(api, &mut reader).map_err(|error| broken(&error))
     }
 
-    /// The next frame, without its length.
+    /// Reads the next frame and strips its length prefix.
     pub(crate) fn frame(&mut self) -> io::Result<Bytes> {
         let mut length = [0; 4];
         self.socket.read_exact(&mut length)?;
@@ -67,17 +66,17 @@ impl KafkaClient {
         Ok(frame.into())
     }
 
-    /// Sends one batch to one partition, for all replicas to have it.
+    /// Sends one batch to one partition with `acks=all`.
     pub(crate) fn produce(&mut self, topic: &str, part: i32, batch: Bytes) -> PartitionProduceResponse {
         let request = produce_request(&[(topic, part, batch)]);
-        let Response::Produce(response) = self.ask(PRODUCE_VERSION, &request) else {
-            panic!("an answer to another request")
+        let Response::Produce(response) = self.request(PRODUCE_VERSION, &request) else {
+            panic!("unexpected response type")
         };
-        let topic = response.responses.into_iter().next().expect("an answer for the topic");
-        topic.partition_responses.into_iter().next().expect("an answer for the partition")
+        let topic = response.responses.into_iter().next().expect("a response for the topic");
+        topic.partition_responses.into_iter().next().expect("a response for the partition")
     }
 
-    /// Commits offsets, as someone who is no member of the group.
+    /// Commits offsets without joining the group.
     pub(crate) fn commit(&mut self, group: &str, topic: &str, offsets: &[(i32, i64)]) {
         let partitions = offsets.iter().map(|&(partition_index, committed_offset)| {
             OffsetCommitRequestPartition { partition_index, committed_offset, ..Default::default() }
@@ -86,26 +85,26 @@ impl KafkaClient {
         let group_id = group.to_string();
         let request =
             OffsetCommitRequest { group_id, topics: vec![topics], ..OffsetCommitRequest::default() };
-        let Response::OffsetCommit(done) = self.ask(5, &Request::OffsetCommit(request)) else {
-            panic!("another answer")
+        let Response::OffsetCommit(done) = self.request(5, &Request::OffsetCommit(request)) else {
+            panic!("unexpected response type")
         };
         let mut errors = done.topics.iter().flat_map(|topic| &topic.partitions).map(|part| part.error);
         assert!(errors.all(|error| error == ErrorCode::None));
     }
 
-    /// Recharges card 1 by a cent, with many requests under way, until the node ends the connection because
-    /// of `event`. Answers how many recharges were acknowledged.
+    /// Sends pipelined one-cent recharges for card 1 until `event` causes the node to close the connection.
+    /// Returns the number of acknowledged recharges.
     pub(crate) fn recharge_during(mut self, event: impl FnOnce()) -> i64 {
-        const UNDER_WAY: usize = 32;
+        const IN_FLIGHT: usize = 32;
         let batch = batch(&["1,1,4".to_string()], Compression::None, None);
         let request = frame(PRODUCE_VERSION, &produce_request(&[("RECHARGE", 0, batch.into())]));
         recharge(&mut self, 1, 1);
-        self.socket.write_all(&request.repeat(UNDER_WAY)).expect("it is connected");
+        self.socket.write_all(&request.repeat(IN_FLIGHT)).expect("the connection is open");
         let producer = std::thread::spawn(move || {
             let mut acknowledged = 1;
-            while let Ok(Response::Produce(answer)) = self.answer(ApiKey::Produce, PRODUCE_VERSION) {
-                acknowledged += i64::from(!answer.responses[0].partition_responses[0].error.is_error());
-                // The connection may be closed already, with answers that are still to be read.
+            while let Ok(Response::Produce(response)) = self.receive(ApiKey::Produce, PRODUCE_VERSION) {
+                acknowledged += i64::from(!response.responses[0].partition_responses[0].error.is_error());
+                // The connection may already be closed while responses remain to be read.
                 let _ = self.socket.write_all(&request);
             }
             acknowledged
@@ -115,7 +114,7 @@ impl KafkaClient {
         producer.join().expect("the producer does not panic")
     }
 
-    /// Whether the server closes the connection, whatever it says before that.
+    /// Discards incoming frames and returns whether the server closes the connection before the read timeout.
     pub(crate) fn is_closed_by_server(&mut self) -> bool {
         loop {
             match self.frame() {
@@ -128,10 +127,10 @@ impl KafkaClient {
     }
 }
 
-/// A whole frame.
+/// Encodes a request, including its length prefix.
 pub(crate) fn frame(version: i16, request: &Request) -> Vec<u8> {
     let mut frame = Out::default();
-    write_request(&mut frame, version, 7, Some("test"), request).expect("a request that can be written");
+    write_request(&mut frame, version, 7, Some("test"), request).expect("cannot encode the request");
     frame.into_vec()
 }
 
@@ -148,19 +147,19 @@ pub(crate) fn produce_request(batches: &[(&str, i32, Bytes)]) -> Request {
     })
 }
 
-/// A batch of records with these values.
+/// Encodes a record batch with the given values.
 pub(crate) fn batch(values: &[String], compression: Compression, producer: Option<Producer>) -> Vec<u8> {
     let mut writer = BatchWriter::new();
     for value in values {
         let value = Some(value.as_bytes());
         writer.push(&NewRecord { timestamp_ms: 1000, value, ..NewRecord::default() });
     }
-    writer.finish(compression, producer).expect("our own bytes compress").to_vec()
+    writer.finish(compression, producer).expect("cannot compress the batch").to_vec()
 }
 
-/// Recharges a card at station 1, on a connection that must be fine.
+/// Recharges a card at station 1 and asserts success.
 pub(crate) fn recharge(client: &mut KafkaClient, card: i32, cents: i32) {
     let batch = batch(&[format!("{card},{cents},1")], Compression::None, None);
-    let answer = client.produce("RECHARGE", 0, batch.into());
-    assert_eq!(answer.error, ErrorCode::None, "{answer:?}");
+    let response = client.produce("RECHARGE", 0, batch.into());
+    assert_eq!(response.error, ErrorCode::None, "{response:?}");
 }

@@ -23,35 +23,35 @@ END
 pub(crate) const TWO_THINGS: &str = "INSERT INTO things (id) VALUES (2);
     INSERT INTO things VALUES (1, -127, 300, 9007199254740993, 0.5, -1.25, 'Zürich, \"HB\"', x'00FF', 1000005)";
 
-pub(crate) fn settings(made: String) -> Settings {
+pub(crate) fn settings(dynamic_sections: String) -> Settings {
     let keys = "schema = [\"lake.sql\"]\n";
-    Settings { partitions: 2, keys, shell: MAKE_SCHEMA, made, ..Settings::default() }
+    Settings { partitions: 2, keys, shell: MAKE_SCHEMA, dynamic_sections, ..Settings::default() }
 }
 
 pub(crate) fn sql(connection: &mut Connection, text: &str) -> Vec<Vec<Value>> {
-    let answer = connection.call("@AdHoc", &[text.into()]).expect("an answer");
-    assert!(answer.is_success(), "{text}: {}", answer.status_text);
-    answer.into_first_table().rows
+    let response = connection.call("@AdHoc", &[text.into()]).expect("a response");
+    assert!(response.is_success(), "{text}: {}", response.status_text);
+    response.into_first_table().rows
 }
 
-pub(crate) fn export(name: &str, to: &str, more: &str) -> String {
-    format!("[[export]]\nname = {name:?}\nto = {to:?}\nstreams = [\"events\"]\nevery_ms = 20\n{more}\n")
+pub(crate) fn export(name: &str, to: &str, extra_keys: &str) -> String {
+    format!("[[export]]\nname = {name:?}\nto = {to:?}\nstreams = [\"events\"]\nevery_ms = 20\n{extra_keys}\n")
 }
 
 pub(crate) fn add_events(server: &Server, ids: Range<i32>) {
     let mut connection = server.connect();
     for id in ids {
-        let answer = connection.call("EVENTS.insert", &[id.into(), format!("event {id}").into()]).unwrap();
-        assert!(answer.is_success(), "{}", answer.status_text);
+        let response = connection.call("EVENTS.insert", &[id.into(), format!("event {id}").into()]).unwrap();
+        assert!(response.is_success(), "{}", response.status_text);
     }
 }
 
-/// Waits until an export's status rows for a stream or table satisfy `holds`, and returns the first row.
+/// Waits until an export's status rows for a stream or table satisfy `condition`, and returns the first row.
 pub(crate) fn wait_for(
     server: &Server,
     export: &str,
     source: &str,
-    holds: impl Fn(&[&Json]) -> bool,
+    condition: impl Fn(&[&Json]) -> bool,
 ) -> Json {
     let status = || http::get(server.http, "/api/v1/exports").unwrap().json();
     let found = wait::until(|| {
@@ -59,7 +59,7 @@ pub(crate) fn wait_for(
         let lines = status["exports"].as_array()?.iter();
         let lines: Vec<_> =
             lines.filter(|line| line["export"] == export && line["stream"] == source).collect();
-        holds(&lines).then(|| lines[0].clone())
+        condition(&lines).then(|| lines[0].clone())
     });
     found.unwrap_or_else(|| panic!("{export} of {source}: {:#}", status()))
 }
@@ -69,7 +69,7 @@ pub(crate) fn wait_for_events(server: &Server, export: &str, count: u64) {
     wait_for(server, export, "EVENTS", |lines| lines.iter().map(acknowledged).sum::<u64>() == count);
 }
 
-pub(crate) fn files_in(folder: &Path) -> Vec<PathBuf> {
-    let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+pub(crate) fn files_in(directory: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
     paths.flat_map(|path| if path.is_dir() { files_in(&path) } else { vec![path] }).collect()
 }

@@ -1,9 +1,9 @@
-//! A node in the test's own process, for tests that bring a schema or look inside.
+//! Configuration for in-process nodes, used by tests that need a custom schema or access to internals.
 
 use std::path::Path;
 use tollgate_config::Config;
 
-/// On free ports and with small segments; the directory is made if it is missing.
+/// Returns a configuration with free ports and small log segments. The node creates `data_dir` if needed.
 pub(crate) fn config(data_dir: &Path, partitions: u16) -> Config {
     let data_dir = data_dir.to_path_buf();
     let mut config = Config { data_dir, create_data_dir: true, partitions, ..Config::default() };

@@ -10,20 +10,20 @@ const ROWS: &str = r#"
 pub(crate) fn start() -> (Server, PostgresClient) {
     let server = Server::with(&Settings { partitions: 2, ..Settings::default() });
     let mut client = PostgresClient::connect(server.postgres);
-    let answer = client.ask(include_str!("../postgres/schema.sql"));
-    assert!(answer.starts_with("C CREATE TABLE; C PARTITION; C CREATE INDEX"), "{answer}");
-    assert_eq!(client.ask(ROWS), "C INSERT 0 1; C INSERT 0 1; Z I");
+    let response = client.query(include_str!("../postgres/schema.sql"));
+    assert!(response.starts_with("C CREATE TABLE; C PARTITION; C CREATE INDEX"), "{response}");
+    assert_eq!(client.query(ROWS), "C INSERT 0 1; C INSERT 0 1; Z I");
     (server, client)
 }
 
 /// Returns whether the whole response matches the pattern, in which `…` is a wildcard.
-pub(crate) fn is_like(answer: &str, pattern: &str) -> bool {
-    let Some((first, rest)) = pattern.split_once('…') else { return answer == pattern };
-    let Some(answer) = answer.strip_prefix(first) else { return false };
-    (0..=answer.len()).filter_map(|start| answer.get(start..)).any(|tail| is_like(tail, rest))
+pub(crate) fn is_like(response: &str, pattern: &str) -> bool {
+    let Some((first, rest)) = pattern.split_once('…') else { return response == pattern };
+    let Some(response) = response.strip_prefix(first) else { return false };
+    (0..=response.len()).filter_map(|start| response.get(start..)).any(|tail| is_like(tail, rest))
 }
 
 #[track_caller]
-pub(crate) fn assert_like(answer: &str, pattern: &str) {
-    assert!(is_like(answer, pattern), "expected {pattern}\n   found {answer}");
+pub(crate) fn assert_like(response: &str, pattern: &str) {
+    assert!(is_like(response, pattern), "expected {pattern}\n   found {response}");
 }

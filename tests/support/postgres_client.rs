@@ -1,4 +1,4 @@
-//! A client of PostgreSQL's protocol that sends whatever a test says, and gives each reply as a line.
+//! A low-level PostgreSQL client that sends arbitrary messages and formats each reply as one line.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use ring::{digest, hmac, pbkdf2};
@@ -10,34 +10,34 @@ use std::{
 pub(crate) struct PostgresClient {
     stream: BufReader<TcpStream>,
     address: SocketAddr,
-    /// What cancels its statement.
+    /// The backend key for cancel requests.
     pub(crate) key: Vec<u8>,
 }
 
-fn texts(bytes: &[u8]) -> Vec<String> {
+fn strings(bytes: &[u8]) -> Vec<String> {
     bytes.split(|byte| *byte == 0).map(|text| String::from_utf8_lossy(text).into_owned()).collect()
 }
 
-/// A reply as its type, and what a test may want to know of it.
+/// Formats a message as its type byte, followed by the fields that tests check.
 fn line(kind: u8, body: &[u8]) -> String {
     let text = match kind {
         b'D' => {
             let (mut rest, mut cells) = (&body[2..], Vec::new());
-            while let Some((length, behind)) = rest.split_first_chunk() {
+            while let Some((length, tail)) = rest.split_first_chunk() {
                 let length = usize::try_from(i32::from_be_bytes(*length));
-                let (cell, behind) = behind.split_at(length.unwrap_or(0));
+                let (cell, tail) = tail.split_at(length.unwrap_or(0));
                 cells.push(if length.is_ok() { String::from_utf8_lossy(cell) } else { "NULL".into() });
-                rest = behind;
+                rest = tail;
             }
             cells.join("|")
         }
         b'E' | b'N' => {
-            let fields = texts(body);
+            let fields = strings(body);
             let field = |name| fields.iter().find_map(|field| field.strip_prefix(name));
             let position = field("P").map_or(String::new(), |position| format!(" at {position}"));
             format!("{}{position}: {}", field("C").unwrap(), field("M").unwrap())
         }
-        b'C' | b'S' | b'Z' | b'd' => texts(body).join(" "),
+        b'C' | b'S' | b'Z' | b'd' => strings(body).join(" "),
         _ => String::new(),
     };
     format!("{} {}", char::from(kind), text).trim_end_matches(' ').to_string()
@@ -48,7 +48,7 @@ fn sign(key: &[u8], text: &str) -> hmac::Tag {
 }
 
 impl PostgresClient {
-    /// A connection on which nothing has been said.
+    /// Connects without sending a startup message.
     pub(crate) fn open(address: SocketAddr) -> PostgresClient {
         let stream = TcpStream::connect(address).unwrap();
         stream.set_nodelay(true).unwrap();
@@ -59,13 +59,13 @@ impl PostgresClient {
         PostgresClient::log_in(address, "ann", "").unwrap()
     }
 
-    /// The error is the line of the refusal.
+    /// Connects and authenticates. On failure, returns the formatted error response.
     pub(crate) fn log_in(address: SocketAddr, user: &str, password: &str) -> Result<PostgresClient, String> {
         let mut client = PostgresClient::open(address);
         client.send("", format!("\0\x03\0\0user\0{user}\0\0"));
         loop {
-            match client.receive().ok_or("the server has hung up")? {
-                (b'R', body) if body[3] == 10 => client.prove(password),
+            match client.receive().ok_or("the server closed the connection")? {
+                (b'R', body) if body[3] == 10 => client.authenticate(password),
                 (b'K', key) => client.key = key,
                 (b'E', body) => return Err(line(b'E', &body)),
                 (b'Z', _) => return Ok(client),
@@ -74,7 +74,7 @@ impl PostgresClient {
         }
     }
 
-    fn prove(&mut self, password: &str) {
+    fn authenticate(&mut self, password: &str) {
         let first = "n=,r=nonce";
         self.send("p", format!("SCRAM-SHA-256\0\0\0\0\x0dn,,{first}"));
         let challenge = String::from_utf8(self.receive().unwrap().1.split_off(4)).unwrap();
@@ -90,11 +90,11 @@ impl PostgresClient {
     }
 
     pub(crate) fn send_bytes(&mut self, bytes: &[u8]) {
-        // A server that has hung up shows in what is received.
+        // A closed connection is detected on the next read.
         let _ = self.stream.get_mut().write_all(bytes);
     }
 
-    /// `kind`: empty for the first packet of a connection.
+    /// Sends a message. `kind` is the type byte, or empty for the first packet of a connection.
     pub(crate) fn send(&mut self, kind: &str, body: impl AsRef<[u8]>) {
         let length = (body.as_ref().len() as u32 + 4).to_be_bytes();
         self.send_bytes(&[kind.as_bytes(), &length, body.as_ref()].concat());
@@ -108,7 +108,7 @@ impl PostgresClient {
         Some((head[0], body))
     }
 
-    /// The replies until the server is ready again, or has hung up.
+    /// Reads replies until `ReadyForQuery` or the end of the connection.
     pub(crate) fn replies(&mut self) -> Vec<String> {
         let mut lines = Vec::new();
         while let Some((kind, body)) = self.receive() {
@@ -120,13 +120,13 @@ impl PostgresClient {
         lines
     }
 
-    /// The replies to a simple query, between `; `.
-    pub(crate) fn ask(&mut self, text: &str) -> String {
+    /// Runs a simple query and returns the replies, separated by `; `.
+    pub(crate) fn query(&mut self, text: &str) -> String {
         self.send("Q", format!("{text}\0"));
         self.replies().join("; ")
     }
 
-    /// Parse and Bind, for a statement without a name and without values.
+    /// Sends Parse and Bind for an unnamed statement without parameters.
     pub(crate) fn bind(&mut self, portal: &str, text: &str) {
         self.send("P", format!("\0{text}\0\0\0"));
         self.send("B", format!("{portal}\0\0\0\0\0\0\0\0"));
@@ -141,8 +141,8 @@ impl PostgresClient {
         self.replies().join("; ")
     }
 
-    /// What asks from a connection of its own to cancel this one's statement, and waits until that is heard.
-    pub(crate) fn canceller(&self, key: &[u8]) -> impl Fn() + Send + use<> {
+    /// Returns a function that sends a cancel request on a new connection and waits until it is processed.
+    pub(crate) fn canceler(&self, key: &[u8]) -> impl Fn() + Send + use<> {
         let (address, request) = (self.address, [&80_877_102_u32.to_be_bytes(), key].concat());
         move || {
             let mut other = PostgresClient::open(address);

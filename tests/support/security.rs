@@ -23,13 +23,17 @@ pub(crate) fn user(name: &str) -> Credentials {
 
 /// Returns settings with an administrator. There is one partition, so it holds every stream row.
 pub(crate) fn secured() -> Settings {
-    Settings { partitions: 1, more: ADMIN, credentials: user("admin"), ..Settings::default() }
+    Settings { partitions: 1, sections: ADMIN, credentials: user("admin"), ..Settings::default() }
 }
 
-pub(crate) fn start_with_tls(authority: &Authority, more: &str) -> Server {
-    let certificate = more.contains("required").then(|| authority.issue("anybody"));
-    let credentials = Credentials { authorities: Some(authority.file()), certificate, ..user("admin") };
-    Server::with(&Settings { made: format!("{}{more}", authority.section()), credentials, ..secured() })
+pub(crate) fn start_with_tls(authority: &Authority, tls_keys: &str) -> Server {
+    let certificate = tls_keys.contains("required").then(|| authority.issue("anybody"));
+    let credentials = Credentials { ca_file: Some(authority.file()), certificate, ..user("admin") };
+    Server::with(&Settings {
+        dynamic_sections: format!("{}{tls_keys}", authority.section()),
+        credentials,
+        ..secured()
+    })
 }
 
 /// Sends a request as the administrator and asserts that it succeeds.
@@ -55,19 +59,19 @@ pub(crate) fn add_user_with(server: &Server, name: &str, grants: &[&str]) {
 }
 
 /// Returns the audit log as `kind|user|origin|subject` lines.
-pub(crate) fn trail(server: &Server) -> Vec<String> {
-    let answer = administer(server, "GET", "/api/v1/audit?limit=1000", &json!({}));
+pub(crate) fn audit_log(server: &Server) -> Vec<String> {
+    let response = administer(server, "GET", "/api/v1/audit?limit=1000", &json!({}));
     let line = |row: &Json| {
         ["kind", "user_name", "origin", "subject"].map(|name| row[name].as_str().unwrap()).join("|")
     };
-    answer["rows"].as_array().unwrap().iter().map(line).collect()
+    response["rows"].as_array().unwrap().iter().map(line).collect()
 }
 
 /// Waits for an audit log line with the given prefix.
 #[track_caller]
-pub(crate) fn assert_recorded(server: &Server, beginning: &str) {
-    let found = wait::until(|| trail(server).iter().any(|line| line.starts_with(beginning)).then_some(()));
-    assert!(found.is_some(), "no {beginning} in {:#?}", trail(server));
+pub(crate) fn assert_recorded(server: &Server, prefix: &str) {
+    let found = wait::until(|| audit_log(server).iter().any(|line| line.starts_with(prefix)).then_some(()));
+    assert!(found.is_some(), "no {prefix} in {:#?}", audit_log(server));
 }
 
 /// Asserts a command's outcome and returns its output.
@@ -85,8 +89,8 @@ pub(crate) struct Exchange {
 }
 
 impl Exchange {
-    /// `line`: method and path. `host`: the last number of the address of this machine that it comes from.
-    pub(crate) fn make(server: &Server, host: u8, line: &str, headers: &[&str], body: &str) -> Exchange {
+    /// Sends a request from the address `127.0.0.<host>`. `line` holds the method and path.
+    pub(crate) fn send(server: &Server, host: u8, line: &str, headers: &[&str], body: &str) -> Exchange {
         let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
         socket.bind(&SocketAddr::from((Ipv4Addr::new(127, 0, 0, host), 0)).into()).unwrap();
         socket.connect(&server.http.into()).unwrap();
@@ -105,12 +109,12 @@ impl Exchange {
         }
     }
 
-    pub(crate) fn header(&self, beginning: &str) -> &str {
-        let found = self.head.lines().find_map(|line| line.strip_prefix(beginning));
-        found.unwrap_or_else(|| panic!("no {beginning} in {}\n{}", self.head, self.reply.body))
+    pub(crate) fn header(&self, prefix: &str) -> &str {
+        let found = self.head.lines().find_map(|line| line.strip_prefix(prefix));
+        found.unwrap_or_else(|| panic!("no {prefix} in {}\n{}", self.head, self.reply.body))
     }
 
-    /// The header that sends back a cookie which it sets.
+    /// Returns the `Cookie` request header for a cookie that this response sets.
     pub(crate) fn cookie(&self, name: &str) -> String {
         let value = self.header(&format!("set-cookie: {name}=")).split(';').next().unwrap();
         format!("Cookie: {name}={value}")
@@ -119,5 +123,5 @@ impl Exchange {
 
 /// Returns the status of a request that requires the MONITOR permission.
 pub(crate) fn status_with(server: &Server, host: u8, headers: &[&str]) -> u16 {
-    Exchange::make(server, host, "GET /api/v1/exports", headers, "").reply.status
+    Exchange::send(server, host, "GET /api/v1/exports", headers, "").reply.status
 }

@@ -1,5 +1,5 @@
-//! The built server as a process of its own, in a directory of its own, on ports of its own: started and
-//! waited for, killed, started again on the same data, stopped. What it printed is shown when a test fails.
+//! Runs the server binary as a child process with its own directory and ports. Tests can stop, kill, pause
+//! and restart it. The end of its log is printed when a test fails.
 
 use super::{http::Reply, programs, wait};
 use parking_lot::Mutex;
@@ -18,23 +18,23 @@ use tollgate_client::{ClientError, Connection, Credentials, http};
 /// The default log configuration in tests. Preallocating a full-size segment would dominate startup time.
 const SMALL_LOG: &str = "[log]\nsegment_bytes = '4MiB'\n";
 
-/// How a server is started.
+/// The startup options of a test server.
 #[derive(Clone)]
 pub(crate) struct Settings {
     pub(crate) partitions: u16,
-    /// More of the configuration: keys before its tables.
+    /// Additional top-level configuration keys.
     pub(crate) keys: &'static str,
-    /// More of the configuration: its other tables.
-    pub(crate) more: &'static str,
-    /// The same, as far as it is known only when the test runs.
-    pub(crate) made: String,
-    /// Folders with packs of rules.
+    /// Additional configuration sections.
+    pub(crate) sections: &'static str,
+    /// Additional configuration sections that are generated at run time.
+    pub(crate) dynamic_sections: String,
+    /// Rule pack directories.
     pub(crate) packs: Vec<PathBuf>,
-    /// The program; the product's own unless a test brings another.
+    /// The server binary, `tollgate` by default.
     pub(crate) program: PathBuf,
-    /// What a shell does before it becomes the server.
+    /// Shell commands to run before the shell executes the server.
     pub(crate) shell: &'static str,
-    /// With which the tests' own connections and commands come in.
+    /// Credentials for the test's connections and CLI commands.
     pub(crate) credentials: Credentials,
 }
 
@@ -45,8 +45,8 @@ impl Default for Settings {
         Settings {
             partitions: 4,
             keys: "",
-            more: "",
-            made: String::new(),
+            sections: "",
+            dynamic_sections: String::new(),
             packs,
             program,
             shell: ":",
@@ -56,15 +56,16 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// A server from `examples/`, which cargo builds beside the product's own.
+    /// Returns settings that run a server binary from `examples/`.
     pub(crate) fn example(name: &str) -> Settings {
-        let own = Path::new(env!("CARGO_BIN_EXE_tollgate"));
-        let program = own.with_file_name("examples").join(name);
-        assert!(program.exists(), "{} is missing: `cargo build --examples` makes it", program.display());
+        let tollgate = Path::new(env!("CARGO_BIN_EXE_tollgate"));
+        let program = tollgate.with_file_name("examples").join(name);
+        assert!(program.exists(), "{} is missing; run `cargo build --examples`", program.display());
         Settings { program, ..Settings::default() }
     }
 }
 
+/// A server process, which is killed when dropped.
 pub(crate) struct Server {
     program: PathBuf,
     shell: &'static str,
@@ -80,7 +81,7 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// A server with the product's schema and procedures.
+    /// Starts a server with the default settings.
     pub(crate) fn start() -> Server {
         Server::with(&Settings::default())
     }
@@ -91,13 +92,13 @@ impl Server {
         server
     }
 
-    /// Writes its configuration, and does not start it.
+    /// Writes the configuration without starting the server.
     pub(crate) fn prepare(settings: &Settings) -> Server {
         let directory = tempfile::tempdir().expect("a directory for the server");
         let [volt, http, kafka, postgres] = [(); 4].map(|()| free_address());
         let data = directory.path().join("data");
-        let more = format!("{}{}", settings.more, settings.made);
-        let small = if more.contains("[log]") { "" } else { SMALL_LOG };
+        let sections = format!("{}{}", settings.sections, settings.dynamic_sections);
+        let small = if sections.contains("[log]") { "" } else { SMALL_LOG };
         let config = format!(
             "data_dir = {data:?}
 partitions = {}
@@ -109,11 +110,11 @@ http = \"{http}\"
 \
              kafka = \"{kafka}\"
 postgres = \"{postgres}\"
-{more}
+{sections}
 {small}",
             settings.partitions, settings.packs, settings.keys
         );
-        fs::write(directory.path().join("tollgate.toml"), config).expect("the server's configuration");
+        fs::write(directory.path().join("tollgate.toml"), config).expect("cannot write the configuration");
         let (program, partitions) = (settings.program.clone(), settings.partitions);
         let shell = settings.shell;
         let config = directory.path().join("tollgate.toml").display().to_string();
@@ -133,52 +134,56 @@ postgres = \"{postgres}\"
         }
     }
 
-    /// Writes one text for another into its configuration, for its next start.
+    /// Replaces `from` with `to` in the configuration file. The change applies on the next start.
     pub(crate) fn change_config(&self, from: &str, to: &str) {
         let path = self.directory.path().join("tollgate.toml");
-        let config = fs::read_to_string(&path).expect("the server's configuration");
+        let config = fs::read_to_string(&path).expect("cannot read the configuration");
         assert!(config.contains(from), "{from} is not in {config}");
-        fs::write(&path, config.replace(from, to)).expect("the server's configuration");
+        fs::write(&path, config.replace(from, to)).expect("cannot write the configuration");
     }
 
-    /// Starts the server on the data that is there, and waits until it says that it is well.
+    /// Starts the server on its existing data and waits until it is healthy.
     pub(crate) fn restart(&mut self) {
-        self.start_unwatched();
-        self.wait_until_well();
+        self.spawn();
+        self.wait_until_healthy();
     }
 
-    pub(crate) fn wait_until_well(&mut self) {
-        let well = wait::until(|| {
-            let ended = self.process.as_mut().expect("just started").try_wait().expect("a child of ours");
+    pub(crate) fn wait_until_healthy(&mut self) {
+        let healthy = wait::until(|| {
+            let ended =
+                self.process.as_mut().expect("just started").try_wait().expect("the child process exists");
             if let Some(status) = ended {
-                panic!("the server ended with {status}:\n{}", self.log());
+                panic!("the server exited with {status}:\n{}", self.log());
             }
             self.request(&self.credentials, "GET", "/api/v1/health", "")
                 .ok()
                 .filter(|reply| reply.status == 200)
         });
-        assert!(well.is_some(), "the server did not become well:\n{}", self.log());
+        assert!(healthy.is_some(), "the server did not become healthy:\n{}", self.log());
     }
 
-    /// Starts the server and leaves it alone.
-    pub(crate) fn start_unwatched(&mut self) {
-        assert!(self.process.is_none(), "the server runs already");
-        let log =
-            fs::OpenOptions::new().create(true).append(true).open(self.log_path()).expect("the server's log");
+    /// Starts the server without waiting for it.
+    pub(crate) fn spawn(&mut self) {
+        assert!(self.process.is_none(), "the server is already running");
+        let log = fs::OpenOptions::new()
+            .create(true)
+            .append(true)
+            .open(self.log_path())
+            .expect("cannot open the server log");
         let mut command = Command::new("sh");
         command.arg("-c").arg(format!("{}; exec \"$0\" \"$@\"", self.shell)).arg(&self.program);
         command.args(&self.arguments);
         command.current_dir(self.directory.path()).stdin(Stdio::null());
-        command.stdout(log.try_clone().expect("a second handle of the log")).stderr(log);
+        command.stdout(log.try_clone().expect("cannot duplicate the log file handle")).stderr(log);
         self.process = Some(command.spawn().expect("the server starts"));
     }
 
-    /// A caller that is logged in.
+    /// Opens an authenticated connection to the Volt port.
     pub(crate) fn connect(&self) -> Connection {
         Connection::open_as(&self.volt.into(), &self.credentials).unwrap_or_else(|e| panic!("{e}"))
     }
 
-    /// A request by the product's own client, which speaks TLS.
+    /// Sends an HTTP request with the CLI's client, which supports TLS.
     pub(crate) fn request(
         &self,
         credentials: &Credentials,
@@ -186,31 +191,32 @@ postgres = \"{postgres}\"
         path: &str,
         json: &str,
     ) -> Result<Reply, ClientError> {
-        let answer = http::request(&self.http.into(), credentials, method, path, json.as_bytes())?;
-        Ok(Reply { status: answer.status, body: String::from_utf8_lossy(&answer.body).into_owned() })
+        let response = http::request(&self.http.into(), credentials, method, path, json.as_bytes())?;
+        Ok(Reply { status: response.status, body: String::from_utf8_lossy(&response.body).into_owned() })
     }
 
-    /// Ends the process as a power switch would, as far as a process can see.
+    /// Kills the process with SIGKILL.
     pub(crate) fn kill(&mut self) {
-        let mut process = self.process.take().expect("the server runs");
-        process.kill().expect("a child of ours");
-        process.wait().expect("a child of ours");
+        let mut process = self.process.take().expect("the server is running");
+        process.kill().expect("the child process exists");
+        process.wait().expect("the child process exists");
     }
 
-    /// Asks it to stop, as systemd would, and waits until it has.
+    /// Sends SIGTERM and waits for the process to exit.
     pub(crate) fn stop(&mut self) -> ExitStatus {
         programs::signal(self.process_id(), libc::SIGTERM);
-        self.end()
+        self.wait_for_exit()
     }
 
-    /// Stops the process, and returns when its last thread stands. A signal alone is not enough: the kernel
-    /// gives it to one thread, and the others go on answering until that one has had a processor.
+    /// Suspends the process and waits until all its threads have stopped. Sending the signal is not enough:
+    /// the kernel delivers it to one thread, and the others keep serving until that thread is scheduled.
     #[allow(unsafe_code, reason = "std cannot wait for a child that stops")]
     pub(crate) fn pause(&self) {
         programs::signal(self.process_id(), libc::SIGSTOP);
         let mut report = MaybeUninit::<libc::siginfo_t>::zeroed();
         let events = libc::WSTOPPED | libc::WEXITED | libc::WNOWAIT;
-        // SAFETY: waitid writes only to `report`, which has its size. WNOWAIT leaves the child to `Child`.
+        // SAFETY: waitid writes only to `report`, which is a whole `siginfo_t`. WNOWAIT leaves reaping to
+        // `Child`.
         let result = unsafe { libc::waitid(libc::P_PID, self.process_id(), report.as_mut_ptr(), events) };
         assert_eq!(result, 0, "{}", io::Error::last_os_error());
     }
@@ -219,29 +225,29 @@ postgres = \"{postgres}\"
         programs::signal(self.process_id(), libc::SIGCONT);
     }
 
-    /// The program with these arguments, beside the server's configuration.
+    /// Builds a CLI command that runs in the directory of the server's configuration file.
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
         command.args(arguments).current_dir(self.directory.path());
-        let Credentials { user, password, authorities, .. } = &self.credentials;
+        let Credentials { user, password, ca_file: authorities, .. } = &self.credentials;
         command.env("TOLLGATE_USER", user).env("TOLLGATE_PASSWORD", password);
         command.env("TOLLGATE_CA_FILE", authorities.clone().unwrap_or_default());
         command
     }
 
-    /// Waits until it ends by itself.
-    pub(crate) fn end(&mut self) -> ExitStatus {
-        let process = self.process.as_mut().expect("the server runs");
+    /// Waits for the process to exit.
+    pub(crate) fn wait_for_exit(&mut self) -> ExitStatus {
+        let process = self.process.as_mut().expect("the server is running");
         let status = wait::until(|| process.try_wait().unwrap()).expect("the server did not exit");
         self.process = None;
         status
     }
 
     pub(crate) fn process_id(&self) -> u32 {
-        self.process.as_ref().expect("the server runs").id()
+        self.process.as_ref().expect("the server is running").id()
     }
 
-    /// Where its log and snapshots are.
+    /// Returns the directory that holds the write-ahead log and the snapshots.
     pub(crate) fn data_directory(&self) -> PathBuf {
         self.directory.path().join("data")
     }
@@ -268,14 +274,14 @@ postgres = \"{postgres}\"
 impl Drop for Server {
     fn drop(&mut self) {
         if let Some(mut process) = self.process.take() {
-            // It may have ended by itself; then there is nothing left to end.
+            // The process may have exited already.
             let _ = process.kill();
             let _ = process.wait();
         }
         if std::thread::panicking() {
             let log = self.log();
             let lines: Vec<&str> = log.lines().collect();
-            eprintln!("--- the server's last lines\n{}", lines[lines.len().saturating_sub(40)..].join("\n"));
+            eprintln!("--- end of the server log\n{}", lines[lines.len().saturating_sub(40)..].join("\n"));
         }
     }
 }

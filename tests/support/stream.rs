@@ -1,12 +1,11 @@
-//! The rows of a stream, read over HTTP, with what has to be true of every stream: in each partition, offsets
-//! begin at 0 and have no gap.
+//! Reads streams over HTTP and checks that the offsets in each partition start at 0 and have no gaps.
 
 use super::{Server, http};
 use serde_json::{Map, Value};
 
-const ROWS_AT_ONCE: usize = 500;
+const PAGE_ROWS: usize = 500;
 
-/// All rows of a stream, partition after partition, each with the values of its columns by name.
+/// Returns all rows of a stream in partition order, as maps from column name to value.
 pub(crate) fn rows(server: &Server, stream: &str) -> Vec<Map<String, Value>> {
     (0..server.partitions).flat_map(|partition| partition_rows(server, stream, partition)).collect()
 }
@@ -15,8 +14,8 @@ fn partition_rows(server: &Server, stream: &str, partition: u16) -> Vec<Map<Stri
     let mut rows = Vec::new();
     loop {
         let offset = rows.len();
-        let query = format!("partition={partition}&offset={offset}&limit={ROWS_AT_ONCE}");
-        let page = http::get(server.http, &format!("/api/v1/streams/{stream}?{query}")).expect("an answer");
+        let query = format!("partition={partition}&offset={offset}&limit={PAGE_ROWS}");
+        let page = http::get(server.http, &format!("/api/v1/streams/{stream}?{query}")).expect("a response");
         assert_eq!(page.status, 200, "{stream}: {}", page.body);
         let mut page = page.json();
         let Value::Array(found) = page["rows"].take() else { panic!("no rows in {page}") };
@@ -24,7 +23,7 @@ fn partition_rows(server: &Server, stream: &str, partition: u16) -> Vec<Map<Stri
             return rows;
         }
         for mut row in found {
-            assert_eq!(row["offset"], rows.len(), "{stream} has no gap in partition {partition}");
+            assert_eq!(row["offset"], rows.len(), "{stream} has a gap in partition {partition}");
             let Value::Object(values) = row["values"].take() else { panic!("no values in {row}") };
             rows.push(values);
         }

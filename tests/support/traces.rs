@@ -7,11 +7,11 @@ use std::net::SocketAddr;
 pub(crate) const CARD: i32 = 424_242;
 
 pub(crate) fn traced(collector: SocketAddr, sample: f64) -> Server {
-    let made = format!(
+    let dynamic_sections = format!(
         "[traces]\nendpoint = \"http://{collector}\"\nsample = {sample}\nheaders = {{ x-key = \"of the collector\" }}\n"
     );
     let packs = vec![concat!(env!("CARGO_MANIFEST_DIR"), "/procedures/packs/wallet").into()];
-    let server = Server::with(&Settings { made, packs, ..Settings::default() });
+    let server = Server::with(&Settings { dynamic_sections, packs, ..Settings::default() });
     line::load(&server);
     line::new_card(&mut server.connect(), CARD, 100);
     server

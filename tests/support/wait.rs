@@ -1,36 +1,36 @@
-//! Waiting for something with a deadline: the only clock and the only sleep of the tests. The deadlines are
-//! generous; a test never fails because a machine was slow for a moment, and never hangs.
+//! Clock access, sleeping and polling for tests. The timeout is generous, so that tests neither fail on a
+//! slow machine nor hang forever.
 
-#![allow(clippy::disallowed_methods, reason = "this is the one place")]
+#![allow(clippy::disallowed_methods, reason = "this module wraps the clock for tests")]
 
 use std::{
     thread,
     time::{Duration, Instant},
 };
 
-/// Long enough for a busy machine and a debug build; what takes longer hangs.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
+/// The time after which a test is considered hung. It allows for a debug build on a busy machine.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Asks again and again until there is an answer; `None` after [`PATIENCE`].
-pub(crate) fn until<T>(mut ask: impl FnMut() -> Option<T>) -> Option<T> {
+/// Calls `poll` until it returns a value. Returns `None` after `TIMEOUT`.
+pub(crate) fn until<T>(mut poll: impl FnMut() -> Option<T>) -> Option<T> {
     let start = Instant::now();
     loop {
-        if let Some(answer) = ask() {
-            return Some(answer);
+        if let Some(value) = poll() {
+            return Some(value);
         }
-        if start.elapsed() > PATIENCE {
+        if start.elapsed() > TIMEOUT {
             return None;
         }
         thread::sleep(Duration::from_millis(10));
     }
 }
 
-/// Lets others work for that long: for load, or for a slow client; never to hope that something has happened.
+/// Sleeps to let a workload run or to simulate a slow client. To wait for a condition, use `until`.
 pub(crate) fn pause(time: Duration) {
     thread::sleep(time);
 }
 
-/// A point on the monotonic clock.
+/// Returns the current monotonic time.
 pub(crate) fn now() -> Instant {
     Instant::now()
 }

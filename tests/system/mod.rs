@@ -1,7 +1,7 @@
 //! System procedures and ad hoc SQL of a running node, over its Volt port.
 
+mod batch_calls;
 mod catalog;
-mod many_calls;
 mod operations;
 pub(crate) mod raw;
 mod schemas;
@@ -36,13 +36,13 @@ const DDL: &str = "
     CREATE STREAM news (text VARCHAR(20) NOT NULL);
     CREATE VIEW by_name (name, cards, cents) AS SELECT name, COUNT(*), SUM(cents) FROM cards GROUP BY name;";
 
-/// How many words are in the partition, so many times.
+/// Returns the number of words in the partition, multiplied by `times`.
 fn words_here(tx: &mut Tx<'_>, times: i32) -> Result<i64, Abort> {
-    let words = tx.store().catalog().find("words").expect("it is declared");
+    let words = tx.store().catalog().find("words").expect("the table exists");
     Ok(tx.store().count(words) as i64 * i64::from(times))
 }
 
-/// A node with a data directory of its own, and one connection to it.
+/// An in-process node with a temporary data directory, and a connection to it.
 struct Server {
     node: Option<Node>,
     connection: Connection,
@@ -65,21 +65,21 @@ impl Server {
     }
 
     fn connect(&self) -> Connection {
-        open(self.node.as_ref().expect("the node runs"))
+        open(self.node.as_ref().expect("the node is running"))
     }
 
     fn call(&mut self, procedure: &str, parameters: &[Value]) -> CallResponse {
-        self.connection.call(procedure, parameters).expect("the server answers")
+        self.connection.call(procedure, parameters).expect("the server responds")
     }
 
-    fn call_texts(&mut self, procedure: &str, parameters: &[&str]) -> CallResponse {
+    fn call_strings(&mut self, procedure: &str, parameters: &[&str]) -> CallResponse {
         let values: Vec<_> = parameters.iter().map(|text| Value::Varchar((*text).to_string())).collect();
         self.call(procedure, &values)
     }
 
-    /// What an ad hoc text that may take so long is answered with, as text.
+    /// Runs ad hoc SQL with a query timeout and renders the response.
     fn sql_within(&mut self, text: &str, timeout_ms: i32) -> String {
-        let node = self.node.as_ref().expect("the node runs");
+        let node = self.node.as_ref().expect("the node is running");
         let mut params = Vec::new();
         let mut writer = ParamWriter::new(&mut params);
         writer.put_str(text);
@@ -88,10 +88,10 @@ impl Server {
         render(&RawConnection::open(node.volt_address).call(&call))
     }
 
-    /// What an ad hoc text is answered with, as text.
+    /// Runs ad hoc SQL and renders the response.
     fn sql(&mut self, text: &str) -> String {
-        let answer = self.call_texts("@AdHoc", &[text]);
-        render(&answer)
+        let response = self.call_strings("@AdHoc", &[text]);
+        render(&response)
     }
 }
 
@@ -105,16 +105,16 @@ impl Drop for Server {
 
 fn open(node: &Node) -> Connection {
     let server = node.volt_address.to_string().parse().expect("an address");
-    Connection::open(&server).expect("the server takes connections")
+    Connection::open(&server).expect("the server accepts connections")
 }
 
-/// Status and text of a failure; of a success each table, a line for its columns and one for each row.
-fn render(answer: &CallResponse) -> String {
-    if !answer.is_success() {
-        return format!("{}: {}\n", answer.status.name(), answer.status_text);
+/// Renders a failure as its status and message, and each result table as a header line followed by its rows.
+fn render(response: &CallResponse) -> String {
+    if !response.is_success() {
+        return format!("{}: {}\n", response.status.name(), response.status_text);
     }
     let mut out = String::new();
-    for table in &answer.tables {
+    for table in &response.tables {
         let names: Vec<_> = table.columns.iter().map(|(name, _)| name.as_str()).collect();
         out += &format!("{}\n", names.join(" | "));
         for row in &table.rows {

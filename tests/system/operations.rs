@@ -1,4 +1,4 @@
-//! `@Pause`, `@Quiesce`, `@SnapshotSave`, the loaders, and what is refused.
+//! Tests of `@Pause`, `@Quiesce`, `@SnapshotSave`, the bulk loaders and unsupported system procedures.
 
 use super::{Server, render};
 use expect_test::expect;
@@ -10,12 +10,12 @@ use tollgate_schema::{
 };
 
 #[test]
-fn a_paused_server_reads_and_does_not_write() {
+fn paused_server_is_read_only() {
     let mut server = Server::start();
     server.sql("INSERT INTO stations VALUES (1, 'Davis')");
     assert!(server.call("@Pause", &[]).is_success());
     expect![[r#"
-        SERVER_UNAVAILABLE: Server is paused and is available in read-only mode - please try again later. (an operator paused it)
+        SERVER_UNAVAILABLE: Server is paused and is available in read-only mode - please try again later. (paused by an operator)
     "#]]
     .assert_eq(&server.sql("INSERT INTO stations VALUES (2, 'Porter')"));
     assert!(!server.call("STATIONS.delete", &[Value::Integer(1)]).is_success());
@@ -28,31 +28,31 @@ fn a_paused_server_reads_and_does_not_write() {
 }
 
 #[test]
-fn a_snapshot_can_be_asked_for() {
+fn snapshot_save_succeeds() {
     let mut server = Server::start();
     server.sql("INSERT INTO stations VALUES (1, 'Davis')");
     assert_eq!(render(&server.call("@Quiesce", &[])), "STATUS\n  0\n");
-    let saved = server.call_texts("@SnapshotSave", &["/tmp", "nonce", "1"]).into_first_table();
+    let saved = server.call_strings("@SnapshotSave", &["/tmp", "nonce", "1"]).into_first_table();
     assert_eq!(saved.text(&saved.rows[0], "RESULT"), Some("SUCCESS"));
-    let status = server.call_texts("@Statistics", &["SNAPSHOTSTATUS"]).into_first_table();
+    let status = server.call_strings("@Statistics", &["SNAPSHOTSTATUS"]).into_first_table();
     assert_eq!(status.text(&status.rows[0], "RESULT"), Some("SUCCESS"));
 }
 
 #[test]
-fn what_is_not_here_is_refused_with_the_reason() {
+fn unsupported_procedures_report_reason() {
     let mut server = Server::start();
     let check = |server: &mut Server, procedure: &str, status: &str, text: &str| {
-        let answer = render(&server.call(procedure, &[]));
-        assert!(answer.starts_with(status) && answer.contains(text), "{answer}");
+        let response = render(&server.call(procedure, &[]));
+        assert!(response.starts_with(status) && response.contains(text), "{response}");
     };
-    check(&mut server, "@UpdateClasses", "GRACEFUL_FAILURE", "no Java classes");
-    check(&mut server, "@UpdateApplicationCatalog", "GRACEFUL_FAILURE", "no Java classes");
+    check(&mut server, "@UpdateClasses", "GRACEFUL_FAILURE", "Java classes are not supported");
+    check(&mut server, "@UpdateApplicationCatalog", "GRACEFUL_FAILURE", "Java classes are not supported");
     check(&mut server, "@Shutdown", "GRACEFUL_FAILURE", "SIGTERM");
     check(&mut server, "@Moon", "UNEXPECTED_FAILURE", "Procedure @Moon was not found");
-    assert!(render(&server.call("@ping", &[])).is_empty(), "in any case");
+    assert!(render(&server.call("@ping", &[])).is_empty(), "procedure names are case-insensitive");
 }
 
-/// A table of card numbers with all columns of CARDS.
+/// Encodes a table of CARDS rows with the given IDs.
 fn cards(ids: &[i32]) -> Vec<u8> {
     let header = TableHeader::new([
         ("CARD_ID", Type::Integer),
@@ -72,23 +72,25 @@ fn cards(ids: &[i32]) -> Vec<u8> {
 }
 
 #[test]
-fn rows_are_loaded_only_where_they_belong() {
+fn loader_rejects_rows_of_other_partitions() {
     let mut server = Server::start();
     let ring = Ring::new(4);
     let home = ring.partition_of_int(1);
-    let away = (2..).find(|&id| ring.partition_of_int(i64::from(id)) != home).expect("there is one");
+    let away = (2..)
+        .find(|&id| ring.partition_of_int(i64::from(id)) != home)
+        .expect("some ID maps to another partition");
     let mut load = |ids: &[i32], upsert: i8, table: &str| {
         let rows = cards(ids);
-        let answer = server.connection.call_with("@LoadSinglepartitionTable", |params| {
+        let response = server.connection.call_with("@LoadSinglepartitionTable", |params| {
             params.put_bytes(&1i64.to_le_bytes()).put_str(table).put_i8(upsert).put_table(&rows);
         });
-        render(&answer.expect("the server answers"))
+        render(&response.expect("the server responds"))
     };
     assert_eq!(load(&[1], 0, "cards"), "modified_tuples\n  1\n");
     assert_eq!(load(&[1], 1, "CARDS"), "modified_tuples\n  1\n");
     assert!(load(&[1], 0, "CARDS").contains("CONSTRAINT VIOLATION"));
-    let refused = load(&[1, away], 1, "CARDS");
-    assert!(refused.contains("row 2") && refused.contains("another partition"), "{refused}");
-    assert!(load(&[1], 0, "moon").contains("there is no table moon"));
+    let rejected = load(&[1, away], 1, "CARDS");
+    assert!(rejected.contains("row 2") && rejected.contains("another partition"), "{rejected}");
+    assert!(load(&[1], 0, "moon").contains("unknown table moon"));
     assert_eq!(server.sql("SELECT COUNT(*) FROM cards"), "C1\n  1\n");
 }

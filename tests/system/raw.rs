@@ -1,6 +1,7 @@
-//! A connection that can send what the product's own client never does: calls with options, many at once.
+//! A low-level Volt connection for features that the regular client does not use: invocation options and
+//! pipelining.
 
-use crate::support::wait::PATIENCE;
+use crate::support::wait::TIMEOUT;
 use std::{
     io::{Read, Write},
     net::{SocketAddr, TcpStream},
@@ -19,11 +20,11 @@ pub(crate) struct RawConnection {
 
 impl RawConnection {
     pub(crate) fn open(address: SocketAddr) -> RawConnection {
-        let mut stream = TcpStream::connect(address).expect("the server takes connections");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a limit that is not zero");
+        let mut stream = TcpStream::connect(address).expect("the server accepts connections");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("the timeout is nonzero");
         let mut login = Vec::new();
         LoginRequest::write(&mut login, "", "");
-        stream.write_all(&login).expect("the server reads");
+        stream.write_all(&login).expect("cannot send the request");
         let mut connection = RawConnection { stream, buffer: Vec::new() };
         connection.frame();
         connection
@@ -32,21 +33,21 @@ impl RawConnection {
     pub(crate) fn send(&mut self, call: &Invocation<'_>) {
         let mut bytes = Vec::new();
         call.write(&mut bytes);
-        self.stream.write_all(&bytes).expect("the server reads");
+        self.stream.write_all(&bytes).expect("cannot send the request");
     }
 
-    /// The next response, with its handle.
+    /// Reads the next response and returns it with its handle.
     pub(crate) fn receive(&mut self) -> (i64, CallResponse) {
         let body = self.frame();
         let response = Response::read(&body).expect("a response");
-        (response.handle, CallResponse::of(&response).expect("tables that read back"))
+        (response.handle, CallResponse::decode(&response).expect("valid result tables"))
     }
 
     pub(crate) fn call(&mut self, call: &Invocation<'_>) -> CallResponse {
         self.send(call);
-        let (handle, answer) = self.receive();
+        let (handle, reply) = self.receive();
         assert_eq!(handle, call.handle);
-        answer
+        reply
     }
 
     fn frame(&mut self) -> Vec<u8> {
@@ -57,8 +58,8 @@ impl RawConnection {
                 return body;
             }
             let mut bytes = [0; 4096];
-            let count = self.stream.read(&mut bytes).expect("the server answers in time");
-            assert!(count > 0, "the server hung up");
+            let count = self.stream.read(&mut bytes).expect("the server responds in time");
+            assert!(count > 0, "the server closed the connection");
             self.buffer.extend_from_slice(&bytes[..count]);
         }
     }

@@ -1,5 +1,4 @@
-//! Schemas as people bring them, served: written for sqlcmd, wide, with views that compute and procedures in
-//! SQL.
+//! Realistic user schemas: sqlcmd scripts, wide tables, views with expressions and SQL procedures.
 
 use super::Server;
 use expect_test::expect;
@@ -11,7 +10,7 @@ fn serve(ddl: &str) -> Server {
 }
 
 #[test]
-fn views_compute_what_their_expressions_say() {
+fn views_evaluate_expressions() {
     let mut server = serve(
         "LOAD CLASSES moves.jar;
          file -inlinebatch END_OF_BATCH
@@ -31,8 +30,8 @@ fn views_compute_what_their_expressions_say() {
           1 | 1 | -1
     "#]]
     .assert_eq(&server.sql("SELECT n, paid, owed FROM minutes ORDER BY m"));
-    let refused = server.sql("INSERT INTO move VALUES (3, 0, 7, '2024-05-06 07:08:10')");
-    assert!(refused.contains("view TOTALS can't count the row: division by zero"), "{refused}");
+    let rejected = server.sql("INSERT INTO move VALUES (3, 0, 7, '2024-05-06 07:08:10')");
+    assert!(rejected.contains("cannot update view TOTALS: division by zero"), "{rejected}");
     expect![[r#"
         N | MOST
           3 | 5
@@ -41,10 +40,11 @@ fn views_compute_what_their_expressions_say() {
 }
 
 #[test]
-fn a_table_of_many_columns_is_served() {
+fn wide_table_is_supported() {
     let columns: String = (0..1000).map(|n| format!(", c{n} DECIMAL")).collect();
     let mut server = serve(&format!(
-        "CREATE TABLE wide (id INTEGER NOT NULL{columns}, PRIMARY KEY (id)); PARTITION TABLE wide ON COLUMN id;"
+        "CREATE TABLE wide (id INTEGER NOT NULL{columns}, PRIMARY KEY (id)); PARTITION TABLE wide ON \
+         COLUMN id;"
     ));
     server.sql("INSERT INTO wide (id, c0, c999) VALUES (1, 2.5, 7)");
     expect![[r#"
@@ -55,13 +55,13 @@ fn a_table_of_many_columns_is_served() {
 }
 
 #[test]
-fn a_declared_procedure_that_is_not_there_says_why() {
+fn procedure_with_invalid_sql_reports_reason() {
     let mut server = serve(
         "CREATE TABLE shelf (nr INTEGER NOT NULL, books INTEGER, PRIMARY KEY (nr));
          CREATE PROCEDURE CountShelves AS SELECT COUNT(*) FROM shelves;",
     );
-    let answer = server.call("countshelves", &[]);
-    expect!["the SQL of procedure CountShelves can't run: line 1, column 22: there is no table shelves"]
-        .assert_eq(&answer.status_text);
+    let response = server.call("countshelves", &[]);
+    expect!["procedure CountShelves has invalid SQL: line 1, column 22: table shelves does not exist"]
+        .assert_eq(&response.status_text);
     assert_eq!(server.call("Books", &[Value::Integer(1)]).status_text, "Procedure Books was not found");
 }

@@ -1,17 +1,17 @@
-//! `@AdHoc`.
+//! Ad hoc SQL through `@AdHoc`.
 
 use super::Server;
 use expect_test::{Expect, expect};
 use tollgate_schema::value::Value;
 use tollgate_sys::clock;
 
-#[expect(clippy::needless_pass_by_value, reason = "an expectation is written in place")]
+#[expect(clippy::needless_pass_by_value, reason = "callers pass `expect!` inline")]
 fn check(server: &mut Server, text: &str, expected: Expect) {
     expected.assert_eq(&server.sql(text));
 }
 
 #[test]
-fn rows_of_every_partition_are_found() {
+fn queries_span_all_partitions() {
     let mut server = Server::start();
     let rows: Vec<_> = (1..=40).map(|id| format!("({id}, 'n{}', {})", id % 2, id * 10)).collect();
     let insert = format!("INSERT INTO cards (card_id, name, cents) VALUES {}", rows.join(", "));
@@ -63,13 +63,13 @@ fn rows_of_every_partition_are_found() {
 }
 
 #[test]
-fn a_statement_is_done_entirely_or_not_at_all() {
+fn statements_are_atomic() {
     let mut server = Server::start();
     server.sql("INSERT INTO cards (card_id) VALUES (30)");
     let rows: Vec<_> = (1..=40).map(|id| format!("({id})")).collect();
     let insert = format!("INSERT INTO cards (card_id) VALUES {}", rows.join(", "));
-    let refused = server.sql(&insert);
-    assert!(refused.starts_with("GRACEFUL_FAILURE: VOLTDB ERROR: CONSTRAINT VIOLATION"), "{refused}");
+    let rejected = server.sql(&insert);
+    assert!(rejected.starts_with("GRACEFUL_FAILURE: VOLTDB ERROR: CONSTRAINT VIOLATION"), "{rejected}");
     let two = server.sql("INSERT INTO cards (card_id) VALUES (1); INSERT INTO cards (card_id) VALUES (30)");
     assert!(two.starts_with("GRACEFUL_FAILURE"), "{two}");
     check(
@@ -80,7 +80,7 @@ fn a_statement_is_done_entirely_or_not_at_all() {
           1
     "#]],
     );
-    // Statements over several tables are one transaction too, a replicated table among them.
+    // Statements on several tables, including a replicated one, also form one transaction.
     check(
         &mut server,
         "UPSERT INTO stations VALUES (1, 'Davis'), (2, 'Porter'); INSERT INTO cards (card_id) VALUES (1);
@@ -100,17 +100,18 @@ fn a_statement_is_done_entirely_or_not_at_all() {
         "#]],
     );
     let later = server.sql("INSERT INTO cards (card_id) VALUES (2); SELECT cents / 0 FROM cards");
-    assert!(later.contains("division by zero (the statement before this one is done)"), "{later}");
+    assert!(later.contains("division by zero (the preceding statement completed)"), "{later}");
 }
 
 #[test]
-fn an_upsert_changes_the_columns_it_names() {
+fn upsert_changes_only_named_columns() {
     let mut server = Server::start();
     server.sql("UPSERT INTO cards (card_id, name, since) VALUES (7, 'Ann', '2024-05-06 09:00:00')");
     server.sql("UPSERT INTO cards (card_id, cents) VALUES (7, 5), (8, 6)");
     check(
         &mut server,
-        "SELECT name, cents, since FROM cards WHERE card_id = 7; SELECT name, cents FROM cards WHERE card_id = 8",
+        "SELECT name, cents, since FROM cards WHERE card_id = 7; SELECT name, cents FROM cards WHERE \
+         card_id = 8",
         expect![[r#"
             NAME | CENTS | SINCE
               Ann | 5 | 2024-05-06 09:00:00.000000
@@ -129,12 +130,12 @@ fn an_upsert_changes_the_columns_it_names() {
 }
 
 #[test]
-fn rows_are_updated_and_deleted_wherever_they_are() {
+fn update_and_delete_span_all_partitions() {
     let mut server = Server::start();
     let rows: Vec<_> = (1..=40).map(|id| format!("({id}, 'n{}', {})", id % 2, id * 10)).collect();
     server.sql(&format!("INSERT INTO cards (card_id, name, cents) VALUES {}", rows.join(", ")));
     server.sql("INSERT INTO stations VALUES (1, 'Davis'), (2, 'Porter')");
-    // In one partition, then in all, of a replicated table, and several statements as one transaction.
+    // Cover a single partition, all partitions, a replicated table and a multi-statement transaction.
     check(
         &mut server,
         "UPDATE cards SET cents = cents + 1 WHERE card_id = 17; SELECT cents FROM cards WHERE card_id = 17",
@@ -178,8 +179,8 @@ fn rows_are_updated_and_deleted_wherever_they_are() {
     );
     let text = |text: &str| Value::Varchar(text.into());
     let update = text("UPDATE cards SET name = ?, cents = ? WHERE card_id = ?");
-    let answer = server.call("@AdHoc", &[update, text("\\N"), text("5"), Value::Integer(3)]);
-    assert_eq!(answer.tables[0].rows, [[Value::BigInt(1)]]);
+    let response = server.call("@AdHoc", &[update, text("\\N"), text("5"), Value::Integer(3)]);
+    assert_eq!(response.tables[0].rows, [[Value::BigInt(1)]]);
     check(
         &mut server,
         "SELECT name, cents FROM cards WHERE card_id = 3; TRUNCATE TABLE cards; SELECT COUNT(*) FROM cards",
@@ -195,7 +196,7 @@ fn rows_are_updated_and_deleted_wherever_they_are() {
 }
 
 #[test]
-fn a_change_that_fails_changes_nothing() {
+fn failed_write_is_rolled_back() {
     let mut server = Server::start();
     server.sql("INSERT INTO cards (card_id, cents) VALUES (1, 5), (2, 9), (3, 2000000000)");
     check(
@@ -211,7 +212,7 @@ fn a_change_that_fails_changes_nothing() {
         "DELETE FROM cards WHERE card_id = 1; INSERT INTO cards (card_id) VALUES (2)",
         expect![[r#"
             GRACEFUL_FAILURE: VOLTDB ERROR: CONSTRAINT VIOLATION
-              CARDS already has a row with this key: VOLTDB_AUTOGEN_IDX_PK_CARDS_CARD_ID
+              duplicate key in CARDS violates unique constraint VOLTDB_AUTOGEN_IDX_PK_CARDS_CARD_ID
         "#]],
     );
     check(
@@ -219,7 +220,7 @@ fn a_change_that_fails_changes_nothing() {
         "UPDATE cards SET card_id = card_id + 1",
         expect![[r#"
         GRACEFUL_FAILURE: VOLTDB ERROR: SQL ERROR
-          CARDS.CARD_ID is the partitioning column, and can't be changed: delete the row, then insert it anew
+          cannot update partitioning column CARDS.CARD_ID; delete the row and insert a new one
     "#]],
     );
     check(
@@ -227,7 +228,7 @@ fn a_change_that_fails_changes_nothing() {
         "DELETE FROM news",
         expect![[r#"
         GRACEFUL_FAILURE: VOLTDB ERROR: SQL ERROR
-          line 1, column 13: NEWS is a stream: its rows stay as they are, until the oldest go by themselves
+          line 1, column 13: NEWS is an append-only stream; its rows cannot be updated or deleted
     "#]],
     );
     check(
@@ -241,7 +242,7 @@ fn a_change_that_fails_changes_nothing() {
 }
 
 #[test]
-fn who_was_answered_sees_what_he_wrote() {
+fn acknowledged_writes_are_visible_to_queries() {
     let mut server = Server::start();
     let mut other = server.connect();
     for id in 1..=50 {
@@ -260,30 +261,34 @@ fn who_was_answered_sees_what_he_wrote() {
 }
 
 #[test]
-fn values_are_given_beside_the_text() {
+fn parameters_are_bound() {
     let mut server = Server::start();
     let text = Value::Varchar("INSERT INTO words VALUES (?)".into());
     let word = Value::Varchar("it's".into());
     assert!(server.call("@AdHoc", &[text.clone(), word.clone()]).is_success());
-    let answer = server.call("@AdHoc", &[text]);
-    assert!(answer.status_text.contains("1 parameters, 0 values"), "{}", answer.status_text);
+    let response = server.call("@AdHoc", &[text]);
+    assert!(
+        response.status_text.contains("wrong number of parameters: expected 1, got 0"),
+        "{}",
+        response.status_text
+    );
     let select = Value::Varchar("SELECT word FROM words WHERE word = ?".into());
     assert_eq!(server.call("@AdHoc", &[select, word.clone()]).tables[0].rows, [[word]]);
 }
 
 #[test]
-fn times_are_the_transaction_s() {
+fn now_is_transaction_timestamp() {
     let mut server = Server::start();
     server.sql("INSERT INTO cards (card_id) VALUES (1), (2), (3)");
-    let answer = server.call_texts("@AdHoc", &["SELECT since FROM cards"]);
-    let Value::Timestamp(first) = answer.tables[0].rows[0][0] else { panic!("{answer:?}") };
+    let response = server.call_strings("@AdHoc", &["SELECT since FROM cards"]);
+    let Value::Timestamp(first) = response.tables[0].rows[0][0] else { panic!("{response:?}") };
     let day_us = 86_400_000_000;
     assert!((clock::wall_us() - first).abs() < day_us, "{first}");
-    assert!(answer.tables[0].rows.iter().all(|row| row[0] == Value::Timestamp(first)));
+    assert!(response.tables[0].rows.iter().all(|row| row[0] == Value::Timestamp(first)));
 }
 
 #[test]
-fn refusals_say_what_is_wrong() {
+fn errors_describe_problem() {
     let mut server = Server::start();
     check(
         &mut server,
@@ -298,7 +303,7 @@ fn refusals_say_what_is_wrong() {
         "SELECT * FROM nowhere",
         expect![[r#"
         GRACEFUL_FAILURE: VOLTDB ERROR: SQL ERROR
-          line 1, column 15: there is no table nowhere
+          line 1, column 15: table nowhere does not exist
     "#]],
     );
     check(
@@ -306,21 +311,22 @@ fn refusals_say_what_is_wrong() {
         "INSERT INTO cards (name) VALUES ('Ann')",
         expect![[r#"
         GRACEFUL_FAILURE: VOLTDB ERROR: SQL ERROR
-          line 1, column 1: CARDS.CARD_ID is NOT NULL
+          line 1, column 1: CARDS.CARD_ID must not be NULL
     "#]],
     );
-    let own = server.sql("SELECT * FROM tollgate_sessions");
-    assert!(own.contains("there is no table tollgate_sessions"), "{own}");
+    let system_table = server.sql("SELECT * FROM tollgate_sessions");
+    assert!(system_table.contains("table tollgate_sessions does not exist"), "{system_table}");
     let none = server.call("@AdHoc", &[]);
-    assert_eq!(none.status_text, "@AdHoc takes a statement of SQL as text");
+    assert_eq!(none.status_text, "@AdHoc: the first parameter must be a SQL string");
 }
 
 #[test]
-fn ddl_that_is_there_succeeds() {
+fn ad_hoc_ddl_is_idempotent_and_validated() {
     let mut server = Server::start();
     check(
         &mut server,
-        "CREATE TABLE words (word VARCHAR(20) NOT NULL, PRIMARY KEY (word)); PARTITION TABLE words ON COLUMN word;",
+        "CREATE TABLE words (word VARCHAR(20) NOT NULL, PRIMARY KEY (word)); PARTITION TABLE words ON \
+         COLUMN word;",
         expect![[r#"
             STATUS
               0
@@ -338,7 +344,7 @@ fn ddl_that_is_there_succeeds() {
         &mut server,
         "DROP TABLE words",
         expect![[r#"
-            GRACEFUL_FAILURE: [Ad Hoc DDL Input:1]: DDL Error: "WordsHere needs WORDS as it was compiled with it: it would be gone"
+            GRACEFUL_FAILURE: [Ad Hoc DDL Input:1]: DDL Error: "table WORDS must match the definition compiled into WordsHere: the table would be dropped"
         "#]],
     );
     check(
@@ -351,15 +357,15 @@ fn ddl_that_is_there_succeeds() {
 }
 
 #[test]
-fn a_query_ends_when_its_time_is_over() {
+fn query_is_canceled_on_timeout() {
     let mut server = Server::start();
     for start in [0, 10_000] {
         let rows: Vec<_> = (start..start + 10_000).map(|id| format!("({id}, 0, 1)")).collect();
         server.sql(&format!("INSERT INTO cards (card_id, cents, name) VALUES {}", rows.join(", ")));
     }
     let conditions = vec!["name LIKE '%a%b%c%d%'"; 400].join(" OR ");
-    let answer = server.sql_within(&format!("SELECT COUNT(*) FROM cards WHERE {conditions}"), 1);
-    assert!(answer.contains("after 0.001 seconds because it exceeded the query timeout"), "{answer}");
+    let response = server.sql_within(&format!("SELECT COUNT(*) FROM cards WHERE {conditions}"), 1);
+    assert!(response.contains("after 0.001 seconds because it exceeded the query timeout"), "{response}");
 }
 
 #[test]
@@ -371,12 +377,15 @@ fn amplifying_statements_are_rejected_and_the_node_keeps_serving() {
     for (text, error) in [
         (format!("SELECT {}'1'", "INTERVAL ".repeat(2_900)), "nested too deeply"),
         (format!("CREATE PROCEDURE p AS SELECT {}1 +{}", "FLOOR(".repeat(40), ")".repeat(40)), "too complex"),
-        ((0..4).map(|n| format!("CREATE PROCEDURE p{n} AS SELECT {constants};")).collect(), "count together"),
+        (
+            (0..4).map(|n| format!("CREATE PROCEDURE p{n} AS SELECT {constants};")).collect(),
+            "all procedures and views combined",
+        ),
         (format!("UPDATE cards SET cents = greatest({long}) WHERE card_id = 1"), "2000000 rows"),
         (format!("CREATE UNIQUE INDEX i ON cards (card_id, name || '{}')", "x".repeat(200_000)), "per row"),
     ] {
-        let answer = server.sql(&text);
-        assert!(answer.contains(error), "{text:.60}: {answer:.300}");
+        let response = server.sql(&text);
+        assert!(response.contains(error), "{text:.60}: {response:.300}");
     }
     assert!(server.sql("SELECT name FROM cards WHERE card_id = 1").contains("  A"));
 }

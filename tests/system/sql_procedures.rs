@@ -1,4 +1,4 @@
-//! Procedures that are written in SQL.
+//! Stored procedures written in SQL.
 
 use super::{Server, render};
 use expect_test::expect;
@@ -24,11 +24,11 @@ const DDL: &str = "
     CREATE PROCEDURE Broken PARTITION ON TABLE accounts COLUMN id AS DELETE FROM limits WHERE most = ?;";
 
 fn call(server: &mut Server, procedure: &str, parameters: &[&str]) -> String {
-    render(&server.call_texts(procedure, parameters))
+    render(&server.call_strings(procedure, parameters))
 }
 
 #[test]
-fn a_procedure_in_sql_is_one_transaction_and_answers_for_each_statement() {
+fn sql_procedure_is_atomic_and_returns_result_per_statement() {
     let mut server = Server::with(Registry::new().schema("test", DDL, []).unwrap());
     for id in 1..=20 {
         assert_eq!(call(&mut server, "Open", &[&id.to_string(), "60", "AT"]), "modified_tuples\n  1\n");
@@ -44,7 +44,7 @@ fn a_procedure_in_sql_is_one_transaction_and_answers_for_each_statement() {
           35 | 2
     "#]]
     .assert_eq(&call(&mut server, "Pay", &["25", "7"]));
-    // Its last statement fails, and the first two are undone.
+    // The last statement fails, so the first two are rolled back.
     let failure = call(&mut server, "Pay", &["35", "7"]);
     assert!(failure.contains("SQL ERROR") && failure.contains("division by zero"), "{failure}");
     assert_eq!(server.sql("SELECT id, cents FROM alerts"), "ID | CENTS\n  7 | 25\n");
@@ -57,21 +57,23 @@ fn a_procedure_in_sql_is_one_transaction_and_answers_for_each_statement() {
     assert_eq!(render(&raw.call(&super::Invocation::new("Total", 1, &params))), "CENTS\n  155\n");
 
     let strays = (100..120).map(|id| call(&mut server, "Stray", &[&id.to_string()]));
-    assert!(strays.into_iter().any(|answer| answer.contains("the row belongs to another partition")));
+    assert!(strays.into_iter().any(|response| response.contains("the row belongs to another partition")));
     assert!(call(&mut server, "Open", &["1", "0", "AT"]).contains("CONSTRAINT VIOLATION"));
     assert!(call(&mut server, "Open", &["30", "much", "AT"]).contains("parameter cents (position 1)"));
-    assert!(call(&mut server, "Pay", &["1"]).contains("takes 2 parameters, 1 were given"));
+    assert!(call(&mut server, "Pay", &["1"]).contains("takes 2 parameters, got 1"));
     let broken = call(&mut server, "Broken", &["1"]);
     assert!(
-        broken.contains("can't run: LIMITS is replicated: only a procedure of all partitions writes it"),
+        broken.contains(
+            "has invalid SQL: LIMITS is replicated: only multi-partition procedures can write to it"
+        ),
         "{broken}"
     );
     let plan = call(&mut server, "@ExplainProc", &["Total"]);
-    assert!(plan.contains("Look up in ACCOUNTS by its primary key, in every partition"), "{plan}");
+    assert!(plan.contains("Primary key lookup on ACCOUNTS, in every partition"), "{plan}");
 }
 
 #[test]
-fn procedures_and_views_in_sql_follow_the_schema_and_are_not_broken_by_it() {
+fn schema_changes_keep_procedures_and_views_valid() {
     let mut server = Server::start();
     server.sql(
         "INSERT INTO cards (card_id, name) VALUES (1, 'Davis'); INSERT INTO stations VALUES (5, 'Davis')",
@@ -87,29 +89,29 @@ fn procedures_and_views_in_sql_follow_the_schema_and_are_not_broken_by_it() {
     for (change, reason) in [
         (
             "ALTER TABLE notes DROP COLUMN text",
-            "procedure Notes would not run: line 1, column 27: NOTES has no column text",
+            "procedure Notes would be invalid: line 1, column 27: NOTES has no column text",
         ),
         ("CREATE PROCEDURE Typo AS SELECT nmae FROM cards", "did you mean NAME?"),
-        ("CREATE PROCEDURE WordsHere AS SELECT 1", "two procedures are called WordsHere"),
-        ("ALTER TABLE notes ADD COLUMN name INTEGER", "view HOMES: name is ambiguous"),
+        ("CREATE PROCEDURE WordsHere AS SELECT 1", "duplicate procedure name WordsHere"),
+        ("ALTER TABLE notes ADD COLUMN name INTEGER", "view HOMES: column name is ambiguous"),
     ] {
-        let refusal = server.sql(change);
-        assert!(refusal.contains(reason), "{change}: {refusal}");
+        let rejection = server.sql(change);
+        assert!(rejection.contains(reason), "{change}: {rejection}");
     }
     server.sql("DROP PROCEDURE Notes");
     assert_eq!(server.call("Notes", &[Value::Null]).status_text, "Procedure Notes was not found");
 }
 
 #[test]
-fn a_lookup_that_turns_out_to_be_long_is_answered_from_frozen_views() {
+fn long_lookup_falls_back_to_read_snapshot() {
     let mut server = Server::start();
     assert_eq!(
         server.sql("INSERT INTO stations SELECT n, 'x' FROM generate_series(1, 300) n"),
         "modified_tuples\n  300\n"
     );
     assert_eq!(server.sql("SELECT COUNT(*) FROM stations a, stations b"), "C1\n  90000\n");
-    let refusal = server.sql(
+    let rejection = server.sql(
         "DELETE FROM stations WHERE station_id < (SELECT COUNT(*) FROM stations a, stations b, stations c)",
     );
-    assert!(refusal.contains("a transaction looks at 2000000 rows at most"), "{refusal}");
+    assert!(rejection.contains("a transaction may examine at most 2000000 rows"), "{rejection}");
 }

@@ -25,17 +25,18 @@ pub(super) struct LocalCluster {
 
 impl LocalCluster {
     pub(super) fn start(options: &Options) -> anyhow::Result<LocalCluster> {
-        LocalCluster::start_at(options, &peers_ports()?, "127.0.0.1")
+        LocalCluster::start_at(options, &peer_addresses()?, "127.0.0.1")
     }
 
-    /// The nodes reach each other through threads of this process, which takes time: not for latencies.
-    pub(super) fn start_with_cables(options: &Options) -> anyhow::Result<(LocalCluster, Arc<Cables>)> {
-        let ports = peers_ports()?;
-        let cables = Cables::to(&ports);
+    /// Starts a cluster whose peer traffic passes through proxy threads, so that links can be cut. The
+    /// proxies add delay, which makes this cluster unsuitable for latency measurements.
+    pub(super) fn start_with_proxies(options: &Options) -> anyhow::Result<(LocalCluster, Arc<Cables>)> {
+        let ports = peer_addresses()?;
+        let cables = Cables::start(&ports);
         Ok((LocalCluster::start_at(options, &ports, cables::HOST)?, cables))
     }
 
-    /// The nodes listen for each other at those ports, and look for them at that host.
+    /// Starts nodes that listen for peers on `ports` and connect to each other through `host`.
     fn start_at(options: &Options, ports: &[SocketAddr], host: &str) -> anyhow::Result<LocalCluster> {
         let directory = tempfile::tempdir()?;
         let (source, library) = (directory.path().join("slow_disk.c"), directory.path().join("slow_disk.so"));
@@ -55,7 +56,7 @@ impl LocalCluster {
             ))?;
             node.environment = vec![("LD_PRELOAD", library.clone()), ("BENCH_SYNC_DELAY", delay)];
             if number == 0 {
-                node.found_cluster()?;
+                node.init_cluster()?;
             }
             node.restart()?;
             nodes.push(node);
@@ -63,41 +64,48 @@ impl LocalCluster {
         Ok(LocalCluster { nodes, sync_delays, _directory: directory })
     }
 
-    /// Waits until all three keep up, and says which one leads.
+    /// Waits until all nodes are healthy and caught up, and returns the index of the leader.
     pub(super) fn leader(&self) -> anyhow::Result<usize> {
         let mut leader = None;
-        let is_whole = clock::wait_until(START_LIMIT, || {
-            let is_well =
+        let is_ready = clock::wait_until(START_LIMIT, || {
+            let is_healthy =
                 |node: &Tollgate| http::request(node.http(), "GET", "/api/v1/health", START_LIMIT).is_ok();
-            leader = self.nodes.iter().all(is_well).then(|| self.nodes.iter().position(leads_all)).flatten();
+            leader = self
+                .nodes
+                .iter()
+                .all(is_healthy)
+                .then(|| self.nodes.iter().position(leads_healthy_cluster))
+                .flatten();
             leader.is_some()
         });
         ensure!(
-            is_whole,
-            "the cluster is not whole:\n{}",
-            self.nodes.iter().map(Tollgate::last_words).collect::<Vec<_>>().join("\n\n")
+            is_ready,
+            "timed out waiting for a healthy cluster:\n{}",
+            self.nodes.iter().map(Tollgate::log_tail).collect::<Vec<_>>().join("\n\n")
         );
-        leader.context("there is no leader")
+        leader.context("the cluster has no leader")
     }
 
     pub(super) fn take_snapshots(&self) -> anyhow::Result<()> {
         self.nodes.iter().try_for_each(|node| node.post("/api/v1/admin/snapshot", "{}"))
     }
 
+    /// Delays each of the node's disk syncs by `ms` milliseconds. Zero removes the delay.
     pub(super) fn delay_syncs(&self, node: usize, ms: u32) -> anyhow::Result<()> {
         Ok(self.sync_delays[node].write_all_at(&ms.to_ne_bytes(), 0)?)
     }
 }
 
-fn peers_ports() -> anyhow::Result<Vec<SocketAddr>> {
+fn peer_addresses() -> anyhow::Result<Vec<SocketAddr>> {
     (0..3).map(|_| Ok((Ipv4Addr::LOCALHOST, free_port()?).into())).collect()
 }
 
-/// Whether a node leads, and every member could take over.
-fn leads_all(node: &Tollgate) -> bool {
+/// Returns whether `node` is the leader and every member could take over from it.
+fn leads_healthy_cluster(node: &Tollgate) -> bool {
     let report = http::request(node.http(), "GET", "/api/v1/cluster", START_LIMIT).unwrap_or_default();
     let report: serde_json::Value = serde_json::from_str(&report).unwrap_or_default();
-    let is_able = |node: &serde_json::Value| node["is_caught_up"] == true && node["impediment"].is_null();
+    let is_electable =
+        |node: &serde_json::Value| node["is_caught_up"] == true && node["impediment"].is_null();
     report["nodes"][0]["role"] == "leader"
-        && report["nodes"].as_array().is_some_and(|nodes| nodes.iter().all(is_able))
+        && report["nodes"].as_array().is_some_and(|nodes| nodes.iter().all(is_electable))
 }

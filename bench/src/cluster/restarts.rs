@@ -1,73 +1,69 @@
 //! Client latency at half load while a node stops, restarts and catches up.
 
 use super::{Run, local_cluster::LocalCluster};
-use crate::{
-    clock,
-    contenders::{Contender, tollgate::Tollgate},
-    machine,
-    node::history,
-};
+use crate::{clock, contenders::tollgate::Tollgate, machine, node::history};
 use std::time::Duration;
 
-/// Full load is measured over this fraction of the history.
+/// Ratio of the history size to the number of taps used to measure saturated throughput.
 const HISTORY_PER_FULL_LOAD: u64 = 10;
 
-type Ending = fn(&mut Tollgate) -> anyhow::Result<()>;
+type StopFn = fn(&mut Tollgate) -> anyhow::Result<()>;
 
 impl Run<'_> {
-    /// `trio` has just been given its history.
-    pub(super) fn restarts(&mut self, trio: &mut LocalCluster) -> anyhow::Result<()> {
-        // More and more cards are empty, and their alerts cost time. So the nodes can't keep the rate at
-        // which they were filled, and half of that would be more than half load.
+    /// Runs each restart scenario. The cluster must already contain the tap history.
+    pub(super) fn restarts(&mut self, cluster: &mut LocalCluster) -> anyhow::Result<()> {
+        // Measure throughput again: more cards have run out of money by now, and their alerts make taps
+        // slower than during the initial load.
         let taps = self.plan.history.taps.div_ceil(HISTORY_PER_FULL_LOAD);
-        let rate = self.saturate(&trio.nodes[trio.leader()?], taps)? / 2.0;
-        trio.take_snapshots()?;
+        let rate = self.saturate(&cluster.nodes[cluster.leader()?], taps)? / 2.0;
+        cluster.take_snapshots()?;
         self.samples.record("Saturated", "three nodes, before the restarts", &[("Decisions/s", 2.0 * rate)]);
-        self.baseline(trio, rate)?;
-        let leader = trio.leader()?;
-        self.restart("SIGKILL of a follower", trio, [(leader + 1) % 3, leader], rate, Tollgate::kill)?;
-        let wipe: Ending = |node| node.kill().and_then(|()| Ok(std::fs::remove_dir_all(node.data_dir())?));
-        let leader = trio.leader()?;
-        self.restart("a follower loses its disk", trio, [(leader + 1) % 3, leader], rate, wipe)?;
-        let stop: Ending = |node| {
+        self.baseline(cluster, rate)?;
+        let leader = cluster.leader()?;
+        self.restart("SIGKILL of a follower", cluster, [(leader + 1) % 3, leader], rate, Tollgate::kill)?;
+        let wipe: StopFn = |node| node.kill().and_then(|()| Ok(std::fs::remove_dir_all(node.data_dir())?));
+        let leader = cluster.leader()?;
+        self.restart("a follower loses its disk", cluster, [(leader + 1) % 3, leader], rate, wipe)?;
+        let stop: StopFn = |node| {
             node.stop();
             Ok(())
         };
-        let leader = trio.leader()?;
+        let leader = cluster.leader()?;
         for (name, offset) in [("a follower", 1), ("a follower", 2), ("the leader", 0)] {
             let node = (leader + offset) % 3;
-            self.restart(&format!("rolling restart: {name}"), trio, [node, (node + 1) % 3], rate, stop)?;
+            self.restart(&format!("rolling restart: {name}"), cluster, [node, (node + 1) % 3], rate, stop)?;
         }
         Ok(())
     }
 
     /// Measures latency while all nodes are healthy.
-    fn baseline(&mut self, trio: &LocalCluster, rate: f64) -> anyhow::Result<()> {
+    fn baseline(&mut self, cluster: &LocalCluster, rate: f64) -> anyhow::Result<()> {
         machine::settle()?;
-        let (through, seconds) = (history::connections(&trio.nodes[trio.leader()?])?, self.plan.seconds);
+        let (connections, seconds) =
+            (history::connections(&cluster.nodes[cluster.leader()?])?, self.plan.seconds);
         let wait = || {
             clock::pause(Duration::from_secs_f64(seconds));
             Ok(())
         };
-        self.record_during("half load, no fault", through, rate, wait).map(drop)
+        self.record_during("half load, no fault", connections, rate, wait).map(drop)
     }
 
-    /// One node ends and starts again while another is called.
+    /// Restarts the node `victim` while sending taps to `client_node`.
     fn restart(
         &mut self,
         name: &str,
-        trio: &mut LocalCluster,
-        [victim, called]: [usize; 2],
+        cluster: &mut LocalCluster,
+        [victim, client_node]: [usize; 2],
         rate: f64,
-        end: Ending,
+        stop_node: StopFn,
     ) -> anyhow::Result<()> {
         machine::settle()?;
-        let through = history::connections(&trio.nodes[called])?;
+        let connections = history::connections(&cluster.nodes[client_node])?;
         let restart = || {
-            end(&mut trio.nodes[victim])?;
-            trio.nodes[victim].restart()?;
-            trio.leader().map(drop)
+            stop_node(&mut cluster.nodes[victim])?;
+            cluster.nodes[victim].restart()?;
+            cluster.leader().map(drop)
         };
-        self.record_during(&format!("half load, {name}"), through, rate, restart).map(drop)
+        self.record_during(&format!("half load, {name}"), connections, rate, restart).map(drop)
     }
 }

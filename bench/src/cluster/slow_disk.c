@@ -1,5 +1,7 @@
-/* Loaded into a node by LD_PRELOAD: each sync waits for as many milliseconds as the first four bytes of the file
- * $BENCH_SYNC_DELAY say. They are read while it waits, so a disk that stands still can be let go. */
+/*
+ * LD_PRELOAD library that delays fsync and fdatasync. The first four bytes of the file $BENCH_SYNC_DELAY hold
+ * the delay in milliseconds. The value is reread during the wait, so a stall can be ended early.
+ */
 #define _GNU_SOURCE
 #include <fcntl.h>
 #include <stdint.h>

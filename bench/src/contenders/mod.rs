@@ -1,5 +1,5 @@
-//! The systems compared: each is started from its own binary in a fresh temporary directory, loaded with the
-//! same stations and cards, and stopped when dropped.
+//! The systems under test, called contenders. Each runs as a child process in a new temporary directory, is
+//! loaded with the same stations and cards, and stops when dropped.
 
 pub(crate) mod aeron;
 pub(crate) mod null;
@@ -16,43 +16,44 @@ use redis::Persistence;
 use std::net::TcpStream;
 use tollgate::Purpose;
 
-/// How a contender is driven best; chosen by measuring, overridable on the command line.
+/// Client concurrency settings. Each contender has tuned defaults, which the command line can override.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Shape {
+pub(crate) struct Concurrency {
     pub(crate) connections: usize,
-    /// Calls in flight over all connections when saturated.
+    /// Total number of calls in flight during the saturated phase.
     pub(crate) window: usize,
 }
 
-/// A running system that can judge taps.
+/// A running system that implements `ValidateEntry`.
 pub(crate) trait Contender {
-    /// The system and the settings that matter, for the report.
+    /// Returns the system's version and relevant settings, for the report.
     fn version(&self) -> String;
 
-    fn shape(&self) -> Shape;
+    /// Returns the concurrency at which the system reaches its highest throughput.
+    fn concurrency(&self) -> Concurrency;
 
-    /// Creates the stations and all cards, and makes the procedure callable.
+    /// Loads the stations and cards, and installs the procedure.
     fn load(&mut self, population: Population) -> anyhow::Result<()>;
 
-    /// A blocking connection, logged in and ready for taps.
+    /// Opens a blocking connection that is logged in and ready for taps.
     fn connect(&self) -> anyhow::Result<TcpStream>;
 
     fn codec(&self) -> Box<dyn Codec>;
 
-    /// Process ids whose processor time and memory are this contender's.
+    /// Returns the ID of the main server process, for CPU and memory accounting.
     fn process_id(&self) -> u32;
 }
 
-/// What `--contenders` accepts.
+/// A value of `--contenders`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Kind {
     /// Tollgate with durability = "sync".
     Tollgate,
     /// Tollgate with durability = "async".
     TollgateAsync,
-    /// Redis, nothing on disk, the Lua function in its fastest form.
+    /// Redis without persistence, using the fastest (packed) form of the Lua function.
     Redis,
-    /// The same, called with the contract's five arguments and answering with its two columns.
+    /// Redis without persistence, using ValidateEntry's five arguments and two result columns.
     RedisPlain,
     /// Redis with appendfsync everysec.
     RedisEverysec,
@@ -60,14 +61,14 @@ pub(crate) enum Kind {
     RedisAlways,
     /// PostgreSQL with synchronous_commit on.
     Postgres,
-    /// Aeron Cluster with one node that syncs its log, driven by its own Java client.
+    /// Single-node Aeron Cluster with a synced log, driven by a Java client.
     Aeron,
-    /// A server that judges nothing: the generator's own limit.
+    /// A server that returns a fixed response, to measure the limit of the load generator.
     Null,
 }
 
 impl Kind {
-    /// The name in reports and in `--json`.
+    /// Returns the name used in reports and JSON output.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Tollgate => "tollgate",
@@ -82,12 +83,12 @@ impl Kind {
         }
     }
 
-    /// True for all but the null server: its answers follow the rules.
-    pub(crate) fn judges(self) -> bool {
+    /// Returns whether the system implements the rules, so that its responses can be verified.
+    pub(crate) fn evaluates_rules(self) -> bool {
         self != Self::Null
     }
 
-    /// Starts the system, empty.
+    /// Starts the system with no data.
     pub(crate) fn start(self, options: &Options) -> anyhow::Result<Box<dyn Contender>> {
         Ok(match self {
             Self::Tollgate => Box::new(tollgate::Tollgate::start(options, "sync", Purpose::Speed)?),
@@ -97,19 +98,19 @@ impl Kind {
             Self::RedisEverysec => Box::new(redis::Redis::start(Persistence::EverySecond, Form::Packed)?),
             Self::RedisAlways => Box::new(redis::Redis::start(Persistence::Always, Form::Packed)?),
             Self::Postgres => Box::new(postgres::Postgres::start()?),
-            Self::Aeron => anyhow::bail!("Aeron takes no TCP connections; `aeron::run` measures it"),
+            Self::Aeron => anyhow::bail!("Aeron does not accept TCP connections; use `aeron::run`"),
             Self::Null => Box::new(null::Null::start()?),
         })
     }
 }
 
-/// What starting a contender depends on.
+/// Options for starting a Tollgate node.
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
     pub(crate) tollgate_binary: std::path::PathBuf,
     pub(crate) partitions: Option<u32>,
-    /// Tollgate's number of executors; its own default if unset.
+    /// Number of executors, or `None` for the server's default.
     pub(crate) executors: Option<u32>,
-    /// Where Tollgate's directories are made.
+    /// Parent of each node's temporary directory.
     pub(crate) directory: std::path::PathBuf,
 }

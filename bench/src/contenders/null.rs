@@ -1,6 +1,7 @@
-//! A server that answers every tap without judging it, as a process of its own: the ceiling that the
-//! generator and the loopback device set. A contender near this figure is limited by the measurement, not by
-//! itself.
+//! A server process that returns a fixed response to every tap.
+//!
+//! Its throughput is the upper bound set by the load generator and the loopback device. A contender that
+//! approaches it is limited by the benchmark.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -11,17 +12,19 @@ use anyhow::Context;
 use tempfile::TempDir;
 
 use super::process::{Server, free_port};
-use super::{Contender, Shape, tollgate};
+use super::{Concurrency, Contender, tollgate};
 use crate::load::poll::{self, Interest};
 use crate::transit::population::Population;
 use crate::wire::Codec;
-use crate::wire::volt::{HANDLE_AT, TAP_BYTES, VoltCodec, encode_answer, encode_login_reply, login_request};
+use crate::wire::volt::{
+    HANDLE_AT, TAP_BYTES, VoltCodec, encode_login_reply, encode_tap_reply, login_request,
+};
 
-/// Where an answer's handle stands, behind length and version.
-const ANSWER_HANDLE_AT: usize = 5;
+/// Offset of the handle in a response, after the length and version.
+const RESPONSE_HANDLE_AT: usize = 5;
 
 pub(crate) struct Null {
-    // Dropped in this order: the server first, then the directory it writes to.
+    // Fields drop in order, so the server stops before its directory is deleted.
     server: Server,
     _directory: TempDir,
     address: SocketAddr,
@@ -42,11 +45,11 @@ impl Null {
 
 impl Contender for Null {
     fn version(&self) -> String {
-        "no judgement at all: what the generator can do".into()
+        "fixed responses, to measure the limit of the load generator".into()
     }
 
-    fn shape(&self) -> Shape {
-        Shape { connections: 4, window: 16_384 }
+    fn concurrency(&self) -> Concurrency {
+        Concurrency { connections: 4, window: 16_384 }
     }
 
     fn load(&mut self, _population: Population) -> anyhow::Result<()> {
@@ -66,7 +69,7 @@ impl Contender for Null {
     }
 }
 
-/// One caller of the null server.
+/// The state of one client connection.
 struct Caller {
     socket: TcpStream,
     input: Vec<u8>,
@@ -76,7 +79,7 @@ struct Caller {
     logged_in: bool,
 }
 
-/// The server's own main: serves until it is killed.
+/// Runs the null server until the process is killed.
 pub(crate) fn serve(port: u16) -> anyhow::Result<()> {
     use std::os::fd::AsRawFd;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).context("listening")?;
@@ -88,8 +91,8 @@ pub(crate) fn serve(port: u16) -> anyhow::Result<()> {
             interests.push(Interest::new(caller.socket.as_raw_fd(), caller.written < caller.out.len()));
         }
         poll::wait(&mut interests, 1_000_000_000)?;
-        // A caller that has failed or hung up is dropped.
-        callers.retain_mut(|caller| caller.turn().is_ok());
+        // Drop connections that have failed or closed.
+        callers.retain_mut(|caller| caller.process().is_ok());
         while let Ok((socket, _)) = listener.accept() {
             socket.set_nodelay(true)?;
             socket.set_nonblocking(true)?;
@@ -100,8 +103,8 @@ pub(crate) fn serve(port: u16) -> anyhow::Result<()> {
 }
 
 impl Caller {
-    /// Reads once, answers every whole frame, writes what the socket takes.
-    fn turn(&mut self) -> std::io::Result<()> {
+    /// Reads once, queues a response for each complete frame, and writes without blocking.
+    fn process(&mut self) -> std::io::Result<()> {
         match self.socket.read(&mut self.input[self.filled..]) {
             Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
             Ok(count) => self.filled += count,
@@ -114,11 +117,11 @@ impl Caller {
             self.logged_in = true;
             self.out.extend_from_slice(&encode_login_reply("null"));
         }
-        let mut answer = encode_answer(0, true, "Remaining Balance: 12.50");
+        let mut response = encode_tap_reply(0, true, "Remaining Balance: 12.50");
         while self.logged_in && self.filled - at >= TAP_BYTES {
             let handle = &self.input[at + HANDLE_AT..at + HANDLE_AT + 8];
-            answer[ANSWER_HANDLE_AT..ANSWER_HANDLE_AT + 8].copy_from_slice(handle);
-            self.out.extend_from_slice(&answer);
+            response[RESPONSE_HANDLE_AT..RESPONSE_HANDLE_AT + 8].copy_from_slice(handle);
+            self.out.extend_from_slice(&response);
             at += TAP_BYTES;
         }
         self.input.copy_within(at..self.filled, 0);

@@ -1,5 +1,5 @@
-//! PostgreSQL with ValidateEntry in PL/pgSQL (`validate_entry.sql`), synchronous_commit on, on a TCP loopback
-//! port.
+//! The PostgreSQL contender: `ValidateEntry` in PL/pgSQL (`validate_entry.sql`), with `synchronous_commit`
+//! enabled, over TCP loopback.
 
 use std::ffi::CString;
 use std::io::{Read, Write};
@@ -13,7 +13,7 @@ use anyhow::{Context, bail, ensure};
 use tempfile::TempDir;
 
 use super::process::{Server, find_binary, free_port};
-use super::{Contender, Shape};
+use super::{Concurrency, Contender};
 use crate::clock;
 use crate::transit::population::{FARE_CENTS, Population, STATIONS};
 use crate::wire::Codec;
@@ -21,16 +21,15 @@ use crate::wire::postgres::{PostgresCodec, prepare, query, startup, until_ready}
 
 const SCHEMA: &str = include_str!("validate_entry.sql");
 
-/// The database's own superuser, the same whoever runs bench.
+/// Name of the database superuser, independent of the operating system user.
 const USER: &str = "postgres";
 
 const START_LIMIT: Duration = Duration::from_secs(30);
 
-/// Cards in one INSERT statement while loading.
 const CARDS_PER_INSERT: usize = 5_000;
 
-/// Sized for this job: everything in memory, one checkpoint's worth of log and more, no JIT for tiny
-/// statements.
+/// Server settings that keep the data in memory, avoid checkpoints during a run, and disable JIT compilation,
+/// which does not pay off for short statements.
 const SETTINGS: [&str; 9] = [
     "synchronous_commit=on",
     "fsync=on",
@@ -44,7 +43,7 @@ const SETTINGS: [&str; 9] = [
 ];
 
 pub(crate) struct Postgres {
-    // Dropped in this order: the server first, then the directory it writes to.
+    // Fields drop in order, so the server stops before its directory is deleted.
     server: Server,
     _directory: TempDir,
     address: SocketAddr,
@@ -55,7 +54,7 @@ impl Postgres {
     pub(crate) fn start() -> anyhow::Result<Self> {
         let binary = find_server()?;
         let version =
-            Command::new(&binary).arg("--version").output().context("asking for PostgreSQL's version")?;
+            Command::new(&binary).arg("--version").output().context("reading the PostgreSQL version")?;
         let version = String::from_utf8_lossy(&version.stdout).trim().to_owned();
         let directory = tempfile::Builder::new().prefix("bench-postgres-").tempdir()?;
         let identity = server_identity()?;
@@ -63,7 +62,7 @@ impl Postgres {
             std::os::unix::fs::chown(directory.path(), Some(user_id), Some(group_id))?;
         }
         let data = directory.path().join("data");
-        initialise(&binary.with_file_name("initdb"), &data, identity)?;
+        initialize(&binary.with_file_name("initdb"), &data, identity)?;
         let port = free_port()?;
         let mut command = Command::new(&binary);
         as_user(&mut command, identity).current_dir(directory.path()).arg("-D").arg(&data);
@@ -75,19 +74,22 @@ impl Postgres {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         server.wait_for_port(address, START_LIMIT)?;
         let started = Self { server, _directory: directory, address, version };
-        // It listens before it lets anyone in.
+        // PostgreSQL opens its port before it accepts sessions.
         if !clock::wait_until(START_LIMIT, || started.session().is_ok()) {
-            bail!("PostgreSQL lets nobody in after {START_LIMIT:?}:\n{}", started.server.last_words());
+            bail!(
+                "PostgreSQL did not accept a session within {START_LIMIT:?}:\n{}",
+                started.server.log_tail()
+            );
         }
         Ok(started)
     }
 
-    /// Where clients find it, and as whom they come in.
+    /// Returns the connection URL.
     pub(crate) fn url(&self) -> String {
         format!("postgres://{USER}@{}/{USER}", self.address)
     }
 
-    /// A connection past the startup, nothing prepared.
+    /// Opens a session without preparing any statement.
     fn session(&self) -> anyhow::Result<TcpStream> {
         let mut socket = TcpStream::connect(self.address).context("connecting to PostgreSQL")?;
         socket.set_nodelay(true)?;
@@ -101,8 +103,8 @@ impl Contender for Postgres {
         format!("{}, PL/pgSQL function, synchronous_commit on", self.version)
     }
 
-    fn shape(&self) -> Shape {
-        Shape { connections: 32, window: 512 }
+    fn concurrency(&self) -> Concurrency {
+        Concurrency { connections: 32, window: 512 }
     }
 
     fn load(&mut self, population: Population) -> anyhow::Result<()> {
@@ -136,7 +138,7 @@ impl Contender for Postgres {
             exchange(&mut session, &query(&format!("INSERT INTO cards VALUES {}", rows.join(","))))?;
         }
         for sql in ["VACUUM ANALYZE", "CHECKPOINT"] {
-            exchange(&mut session, &query(sql)).context("settling after the load")?;
+            exchange(&mut session, &query(sql)).context("vacuuming and checkpointing after the load")?;
         }
         Ok(())
     }
@@ -152,10 +154,9 @@ impl Contender for Postgres {
     }
 
     fn process_id(&self) -> u32 {
+        // CPU accounting includes the backends, because they are children of this process.
         self.server.id()
     }
-
-    // Its backends are processes of their own, which the postmaster has forked.
 }
 
 /// Sends one request and reads until the server is ready again.
@@ -176,7 +177,7 @@ fn exchange(socket: &mut TcpStream, request: &[u8]) -> anyhow::Result<()> {
     }
 }
 
-/// The newest server binary in Debian's place, or the one in PATH.
+/// Finds the newest server binary under `/usr/lib/postgresql`, falling back to `PATH`.
 fn find_server() -> anyhow::Result<PathBuf> {
     let mut versions: Vec<PathBuf> = std::fs::read_dir("/usr/lib/postgresql")
         .map(|entries| entries.flatten().map(|entry| entry.path()).collect())
@@ -190,7 +191,7 @@ fn find_server() -> anyhow::Result<PathBuf> {
     }
 }
 
-/// User and group to run as: PostgreSQL refuses root. None when bench is not root itself.
+/// Returns an unprivileged user and group ID if `bench` runs as root, because PostgreSQL cannot run as root.
 #[allow(unsafe_code, reason = "std cannot look users up")]
 fn server_identity() -> anyhow::Result<Option<(u32, u32)>> {
     // SAFETY: geteuid has no arguments and cannot fail.
@@ -198,15 +199,15 @@ fn server_identity() -> anyhow::Result<Option<(u32, u32)>> {
         return Ok(None);
     }
     for name in ["postgres", "nobody"] {
-        let name = CString::new(name).expect("the names hold no zero byte");
-        // SAFETY: `name` is a C string that outlives the call; the result is null or points to static storage
-        // that stays as it is until the next look-up, which only this thread could make.
+        let name = CString::new(name).expect("the names contain no NUL byte");
+        // SAFETY: `name` is a C string that outlives the call. The result is null or points to static storage
+        // that remains valid until the next lookup, and only this thread performs lookups.
         let entry = unsafe { libc::getpwnam(name.as_ptr()).as_ref() };
         if let Some(entry) = entry {
             return Ok(Some((entry.pw_uid, entry.pw_gid)));
         }
     }
-    bail!("PostgreSQL refuses to run as root, and neither user postgres nor nobody exists")
+    bail!("PostgreSQL cannot run as root; create a user named postgres or nobody")
 }
 
 fn as_user(command: &mut Command, identity: Option<(u32, u32)>) -> &mut Command {
@@ -216,7 +217,7 @@ fn as_user(command: &mut Command, identity: Option<(u32, u32)>) -> &mut Command 
     command
 }
 
-fn initialise(initdb: &Path, data: &Path, identity: Option<(u32, u32)>) -> anyhow::Result<()> {
+fn initialize(initdb: &Path, data: &Path, identity: Option<(u32, u32)>) -> anyhow::Result<()> {
     let mut command = Command::new(initdb);
     as_user(&mut command, identity).current_dir("/").arg("-D").arg(data);
     command.args(["-U", USER, "--auth=trust", "--encoding=UTF8", "--locale=C", "--no-sync"]);
@@ -232,11 +233,11 @@ mod tests {
 
     #[test]
     #[ignore = "requires PostgreSQL; run by `cargo xtask compat`"]
-    fn the_function_follows_the_rules() {
+    fn function_matches_reference() {
         let population = Population { cards: 600 };
         let mut postgres = Postgres::start().unwrap();
         postgres.load(population).unwrap();
-        // The cards of the verification stream need some taps each before the windows fill.
+        // The fraud rules only match after a card has tapped several times.
         let counts = verify::run(&postgres, population, 3, 6_000).unwrap();
         assert!(counts.fraud > 0 && counts.failed > 0, "{counts:?}");
     }

@@ -1,4 +1,4 @@
-//! A foreign server process: its directory, its log, its end.
+//! Helpers for running external programs and managing server processes.
 
 use std::fs::File;
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -11,25 +11,24 @@ use anyhow::{Context, bail, ensure};
 
 use crate::clock;
 
-/// How long a server may take to stop before it is killed.
+/// Time allowed for a graceful shutdown before the server is killed.
 const STOP_LIMIT: Duration = Duration::from_secs(30);
 
-/// The first of `candidates` that exists: plain names are looked up in PATH, paths are taken as they are.
+/// Returns the first of `candidates` that exists. Names without a directory are looked up in `PATH`.
 pub(crate) fn find_binary(candidates: &[PathBuf]) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let directories: Vec<PathBuf> = std::env::split_paths(&path).collect();
     candidates.iter().find_map(|candidate| {
         if candidate.components().count() > 1 {
-            // It may be started in another directory.
+            // The path must be absolute, because the program may run in another working directory.
             return std::path::absolute(candidate).ok().filter(|full| full.is_file());
         }
         directories.iter().map(|directory| directory.join(candidate)).find(|full| full.is_file())
     })
 }
 
-/// A loopback port nobody listens on right now.
-/// It is below those that the system gives to outgoing connections, so none takes it while its server
-/// restarts.
+/// Returns an unused loopback port. It is below the ephemeral range, so an outgoing connection cannot take it
+/// while the server restarts.
 pub(crate) fn free_port() -> anyhow::Result<u16> {
     static TRIED: AtomicU32 = AtomicU32::new(0);
     let next =
@@ -37,23 +36,27 @@ pub(crate) fn free_port() -> anyhow::Result<u16> {
     (0..10_000)
         .map(next)
         .find(|&port| TcpListener::bind(("127.0.0.1", port)).is_ok())
-        .context("no port is free")
+        .context("no free port in the range 22000-31999")
 }
 
-/// Runs a program to its end and returns what it printed; if it fails, the error has its last words.
+/// Runs a program to completion and returns its stdout.
+///
+/// # Errors
+///
+/// Fails if the program cannot start or exits unsuccessfully. The error includes the end of its output.
 pub(crate) fn run(command: &mut Command) -> anyhow::Result<String> {
     let program = command.get_program().display().to_string();
     let output = command.stdin(Stdio::null()).output().with_context(|| format!("starting {program}"))?;
-    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
-    let said = String::from_utf8_lossy(&output.stderr);
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+    let stderr = String::from_utf8_lossy(&output.stderr);
     ensure!(
         output.status.success(),
-        "{program} ended with {}:\n{}{}",
+        "{program} failed with {}:\n{}{}",
         output.status,
-        last_lines(&printed),
-        last_lines(&said)
+        last_lines(&stdout),
+        last_lines(&stderr)
     );
-    Ok(printed)
+    Ok(stdout)
 }
 
 fn last_lines(text: &str) -> String {
@@ -61,14 +64,14 @@ fn last_lines(text: &str) -> String {
     lines[lines.len().saturating_sub(15)..].join("\n")
 }
 
-/// A running server, killed when dropped.
+/// A server process that is stopped on drop.
 pub(crate) struct Server {
     child: Child,
     log_path: PathBuf,
 }
 
 impl Server {
-    /// Starts `command` with its output in `log_path`.
+    /// Starts `command` with stdout and stderr redirected to `log_path`.
     pub(crate) fn start(command: &mut Command, log_path: &Path) -> anyhow::Result<Self> {
         let log = File::create(log_path).with_context(|| format!("creating {}", log_path.display()))?;
         let child = command
@@ -84,49 +87,54 @@ impl Server {
         self.child.id()
     }
 
-    /// Waits until `address` takes connections. When the server ends first or `limit` passes, the error ends
-    /// with the server's own last words.
+    /// Waits until `address` accepts connections.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server exits or `limit` elapses first. The error includes the end of the server's log.
     pub(crate) fn wait_for_port(&mut self, address: SocketAddr, limit: Duration) -> anyhow::Result<()> {
-        let mut ended = None;
+        let mut exit_status = None;
         let ready = clock::wait_until(limit, || {
-            ended = self.child.try_wait().ok().flatten();
-            ended.is_some() || TcpStream::connect(address).is_ok()
+            exit_status = self.child.try_wait().ok().flatten();
+            exit_status.is_some() || TcpStream::connect(address).is_ok()
         });
-        match ended {
-            Some(status) => bail!("the server ended during its start ({status}):\n{}", self.last_words()),
-            None if !ready => bail!("nothing listens on {address} after {limit:?}:\n{}", self.last_words()),
+        match exit_status {
+            Some(status) => bail!("the server exited during startup ({status}):\n{}", self.log_tail()),
+            None if !ready => {
+                bail!("the server did not listen on {address} within {limit:?}:\n{}", self.log_tail())
+            }
             None => Ok(()),
         }
     }
 
-    /// The last lines of the server's output.
-    pub(crate) fn last_words(&self) -> String {
+    /// Returns the last lines of the server's output.
+    pub(crate) fn log_tail(&self) -> String {
         last_lines(&self.output())
     }
 
-    /// What the server has printed since its start.
+    /// Returns all output since the server started.
     pub(crate) fn output(&self) -> String {
         std::fs::read_to_string(&self.log_path).unwrap_or_default()
     }
 
-    /// Ends the process at once, as a crash would (SIGKILL), and waits for its end.
+    /// Sends SIGKILL and waits for the process to exit.
     pub(crate) fn kill(&mut self) -> anyhow::Result<()> {
         self.child.kill().context("killing the server")?;
         self.child.wait().context("waiting for the killed server")?;
         Ok(())
     }
 
-    /// Sends a signal, unless the process has ended.
+    /// Sends a signal, unless the process has exited.
     #[allow(unsafe_code, reason = "std offers only SIGKILL")]
     pub(crate) fn signal(&mut self, signal: i32) {
         if let Ok(Some(_)) = self.child.try_wait() {
             return;
         }
-        // SAFETY: kill(2) touches no memory of ours, and the id is our own child's, not yet reaped.
+        // SAFETY: kill(2) does not access our memory, and the ID belongs to a child that has not been reaped.
         unsafe { libc::kill(self.child.id() as libc::pid_t, signal) };
     }
 
-    /// Asks for an orderly end with `signal` and waits; kills when it takes too long.
+    /// Sends `signal` and waits for the process to exit. Kills it after `STOP_LIMIT`.
     pub(crate) fn stop(&mut self, signal: i32) {
         self.signal(signal);
         let child = &mut self.child;

@@ -1,4 +1,4 @@
-//! Redis 7 with ValidateEntry as a Lua function (`validate_entry.lua`), on a TCP loopback port.
+//! The Redis 7 contender: `ValidateEntry` as a Lua function (`validate_entry.lua`), over TCP loopback.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -10,16 +10,17 @@ use anyhow::{Context, bail};
 use tempfile::TempDir;
 
 use super::process::{Server, find_binary, free_port};
-use super::{Contender, Shape};
+use super::{Concurrency, Contender};
 use crate::transit::population::{Card, Population, STATIONS};
 use crate::wire::Codec;
 use crate::wire::resp::{Form, RespCodec, encode_command, simple_reply};
 
 const FUNCTION: &str = include_str!("validate_entry.lua");
 
-/// Commands sent before their replies are read while loading.
+/// Number of commands per pipelined batch while loading.
 const LOAD_BATCH: usize = 2_000;
 
+/// The sync policy of the append-only file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Persistence {
     Off,
@@ -28,7 +29,7 @@ pub(crate) enum Persistence {
 }
 
 pub(crate) struct Redis {
-    // Dropped in this order: the server first, then the directory it writes to.
+    // Fields drop in order, so the server stops before its directory is deleted.
     server: Server,
     _directory: TempDir,
     pub(crate) address: SocketAddr,
@@ -42,7 +43,7 @@ impl Redis {
         let Some(binary) = find_binary(&[PathBuf::from("redis-server")]) else {
             bail!("redis-server is not installed; on Debian: apt-get install redis-server");
         };
-        let version = Command::new(&binary).arg("--version").output().context("asking for Redis' version")?;
+        let version = Command::new(&binary).arg("--version").output().context("reading the Redis version")?;
         let version = String::from_utf8_lossy(&version.stdout).into_owned();
         let version = version.split_whitespace().find_map(|word| word.strip_prefix("v=")).unwrap_or("?");
         let directory = tempfile::Builder::new().prefix("bench-redis-").tempdir()?;
@@ -50,7 +51,7 @@ impl Redis {
         let mut command = Command::new(&binary);
         command.arg("--port").arg(port.to_string()).args(["--bind", "127.0.0.1"]);
         command.arg("--dir").arg(directory.path());
-        // Nothing that costs time and is not asked for: no RDB points, no slow log, no latency histograms.
+        // Disable optional overhead: RDB snapshots, the slow log and latency histograms.
         command.args(["--save", "", "--slowlog-log-slower-than", "-1", "--latency-tracking", "no"]);
         match persistence {
             Persistence::Off => command.args(["--appendonly", "no"]),
@@ -63,7 +64,7 @@ impl Redis {
         Ok(Self { server, _directory: directory, address, version: version.to_owned(), persistence, form })
     }
 
-    /// Carries out one command that has a simple reply.
+    /// Executes one command whose reply is not an array.
     pub(crate) fn command(&self, arguments: &[&[u8]]) -> anyhow::Result<()> {
         let mut loader = Loader::new(self.connect()?);
         loader.command(arguments)?;
@@ -85,8 +86,8 @@ impl Contender for Redis {
         format!("Redis {}, Lua function, {form}, {persistence}", self.version)
     }
 
-    fn shape(&self) -> Shape {
-        Shape { connections: 1, window: 512 }
+    fn concurrency(&self) -> Concurrency {
+        Concurrency { connections: 1, window: 512 }
     }
 
     fn load(&mut self, population: Population) -> anyhow::Result<()> {
@@ -118,18 +119,18 @@ impl Contender for Redis {
     }
 }
 
-/// A card as the function's header lays it out.
+/// Encodes a card in the header format documented in `validate_entry.lua`.
 fn packed(card: &Card) -> Vec<u8> {
     let profile = format!("{},{},{}", card.name(), card.phone(), card.email());
     let value = if card.unlimited { card.expires_ms.unwrap_or(0) } else { i64::from(card.balance_cents) };
     let mut bytes = vec![u8::from(card.enabled) | u8::from(card.unlimited) << 1, card.notify as u8];
     bytes.extend_from_slice(&value.to_le_bytes()[..6]);
-    bytes.push(u8::try_from(profile.len()).expect("a profile is some sixty bytes"));
+    bytes.push(u8::try_from(profile.len()).expect("a profile is shorter than 256 bytes"));
     bytes.extend_from_slice(profile.as_bytes());
     bytes
 }
 
-/// Pipelines commands and checks that each one was answered without an error.
+/// A client that pipelines commands and checks that each one succeeds.
 struct Loader {
     socket: TcpStream,
     out: Vec<u8>,
@@ -153,7 +154,7 @@ impl Loader {
         let (mut input, mut filled) = (vec![0u8; 64 * 1024], 0);
         while self.waiting > 0 {
             match self.socket.read(&mut input[filled..]).context("loading Redis")? {
-                0 => bail!("Redis closed the connection while it was loaded"),
+                0 => bail!("Redis closed the connection during loading"),
                 count => filled += count,
             }
             let mut at = 0;
@@ -184,13 +185,13 @@ mod tests {
 
     #[test]
     #[ignore = "requires Redis; run by `cargo xtask compat`"]
-    fn the_fastest_form_follows_the_rules() {
+    fn packed_form_matches_reference() {
         check(Form::Packed, Persistence::Off);
     }
 
     #[test]
     #[ignore = "requires Redis; run by `cargo xtask compat`"]
-    fn the_contracts_form_follows_the_rules() {
+    fn plain_form_matches_reference() {
         check(Form::Plain, Persistence::EverySecond);
     }
 }

@@ -1,8 +1,7 @@
-//! Tollgate itself, started from its binary as a user would start it. The command line, the configuration
-//! keys and the addresses stand in this module and nowhere else in bench.
+//! The Tollgate contender: runs the server binary and controls it through its CLI and client ports.
 
 use super::{
-    Contender, Options, Shape,
+    Concurrency, Contender, Options,
     process::{Server, find_binary, free_port},
 };
 use crate::{
@@ -29,26 +28,27 @@ use std::{
 };
 use tempfile::TempDir;
 
-/// Calls sent before their replies are read while loading.
+/// Number of calls per pipelined batch while loading.
 const LOAD_BATCH: usize = 2_000;
 
-/// How long a start may take, recovery included.
+/// Startup timeout, including recovery.
 pub(crate) const START_LIMIT: Duration = Duration::from_secs(120);
 
-/// What a node is started for.
+/// The kind of measurement that a node is configured for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// To have its speed measured, with the default settings.
+    /// Throughput and latency measurements, with the default snapshot settings.
     Speed,
-    /// To have its state measured: it takes snapshots only when asked.
+    /// Measurements of stored state, with automatic snapshots disabled.
     State,
 }
 
-/// Log growth that no measurement reaches.
-const NEVER_LOG_BYTES: u64 = 1 << 40;
+/// A `snapshot.log_bytes` threshold that no benchmark reaches.
+const UNREACHABLE_LOG_BYTES: u64 = 1 << 40;
 
+/// A Tollgate server process with a temporary data directory.
 pub(crate) struct Tollgate {
-    // Dropped in this order: the server first, then the directory it writes to.
+    // Fields drop in order, so the server stops before its directory is deleted.
     server: Server,
     directory: TempDir,
     binary: PathBuf,
@@ -57,12 +57,12 @@ pub(crate) struct Tollgate {
     kafka: SocketAddr,
     durability: &'static str,
     version: String,
-    /// For the next start.
+    /// Environment variables for the next restart.
     pub(crate) environment: Vec<(&'static str, PathBuf)>,
 }
 
 impl Tollgate {
-    /// For taps that go on beside something else that is measured.
+    /// Number of connections for background tap load.
     pub(crate) const CONNECTIONS: usize = 4;
 
     /// Starts a node on a fresh data directory. `durability` is "sync" or "async".
@@ -73,10 +73,10 @@ impl Tollgate {
     ) -> anyhow::Result<Self> {
         let Some(binary) = find_binary(std::slice::from_ref(&options.tollgate_binary)) else {
             let path = options.tollgate_binary.display();
-            bail!("{path} is missing: run `cargo build --profile dist --features full` or use --tollgate");
+            bail!("{path} not found; run `cargo build --release` or pass --tollgate");
         };
         let version =
-            Command::new(&binary).arg("--version").output().context("asking for Tollgate's version")?;
+            Command::new(&binary).arg("--version").output().context("reading the Tollgate version")?;
         let version = String::from_utf8_lossy(&version.stdout).trim().to_owned();
         let directory = tempfile::Builder::new().prefix("bench-tollgate-").tempdir_in(&options.directory)?;
         let volt = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
@@ -94,7 +94,7 @@ impl Tollgate {
         writeln!(config, "kafka = \"{kafka}\"")?;
         writeln!(config, "\n[kafka]\nauto_create_topics = true\ntopic_partitions = 8")?;
         if purpose == Purpose::State {
-            writeln!(config, "\n[snapshot]\nlog_bytes = {NEVER_LOG_BYTES}")?;
+            writeln!(config, "\n[snapshot]\nlog_bytes = {UNREACHABLE_LOG_BYTES}")?;
         }
         std::fs::write(directory.path().join("tollgate.toml"), config)?;
         let server = launch(&binary, directory.path(), volt, &[])?;
@@ -111,18 +111,18 @@ impl Tollgate {
         })
     }
 
-    /// Starts the node again on the same directory; the old process must have ended.
+    /// Restarts the node on the same data directory. The previous process must have exited.
     pub(crate) fn restart(&mut self) -> anyhow::Result<()> {
         self.server = launch(&self.binary, self.directory.path(), self.volt, &self.environment)?;
         Ok(())
     }
 
-    /// Ends the node as an operator would.
+    /// Shuts the node down gracefully with SIGTERM.
     pub(crate) fn stop(&mut self) {
         self.server.stop(libc::SIGTERM);
     }
 
-    /// Puts these lines behind the configuration: for the next start.
+    /// Appends `lines` to the configuration file. They take effect at the next restart.
     pub(crate) fn configure(&self, lines: &str) -> anyhow::Result<()> {
         let path = self.directory.path().join("tollgate.toml");
         let file = std::fs::OpenOptions::new().append(true).open(&path);
@@ -130,21 +130,21 @@ impl Tollgate {
             .with_context(|| format!("writing to {}", path.display()))
     }
 
-    /// Makes the node the first of a cluster.
-    pub(crate) fn found_cluster(&self) -> anyhow::Result<()> {
+    /// Initializes a new cluster with this node as its first member.
+    pub(crate) fn init_cluster(&self) -> anyhow::Result<()> {
         super::process::run(
             Command::new(&self.binary).args(["cluster", "init"]).current_dir(self.directory.path()),
         )
         .map(drop)
     }
 
-    /// Makes its data directory anew from the newest backup at a place.
-    pub(crate) fn restore(&self, place: &str) -> anyhow::Result<()> {
+    /// Recreates the data directory from the newest backup at `location`.
+    pub(crate) fn restore(&self, location: &str) -> anyhow::Result<()> {
         let mut command = Command::new(&self.binary);
-        super::process::run(command.args(["restore", place, "--data-dir"]).arg(self.data_dir())).map(drop)
+        super::process::run(command.args(["restore", location, "--data-dir"]).arg(self.data_dir())).map(drop)
     }
 
-    /// The chart's `preStop`: ends `wait` after the node has handed over.
+    /// Drains the node as the Helm chart's `preStop` hook does. `wait` is the delay after the handover.
     pub(crate) fn drain(&self, wait: &str) -> anyhow::Result<()> {
         let mut command = Command::new(&self.binary);
         command.args(["cluster", "drain", "--wait", wait, "--http"]).arg(self.http.to_string());
@@ -155,19 +155,19 @@ impl Tollgate {
         self.server.signal(signal);
     }
 
-    /// Ends the node as a crash would.
+    /// Simulates a crash with SIGKILL.
     pub(crate) fn kill(&mut self) -> anyhow::Result<()> {
         self.server.kill()
     }
 
-    /// Carries out a statement of SQL.
+    /// Executes a SQL statement.
     pub(crate) fn sql(&self, statement: &str) -> anyhow::Result<()> {
         let mut loader = Loader::new(self.connect()?);
         loader.call("@AdHoc", &[Parameter::Text(statement)])?;
         loader.finish()
     }
 
-    /// Moves cents between cards by [`TRANSFER`], each time in a transaction over all partitions.
+    /// Calls the multi-partition procedure defined by `TRANSFER` at a fixed rate.
     pub(crate) fn transfer(&self, per_second: f64, seconds: f64) -> anyhow::Result<()> {
         let (mut loader, schedule) =
             (Loader::new(self.connect()?), Schedule::new(clock::now_ns(), per_second));
@@ -180,17 +180,19 @@ impl Tollgate {
         loader.finish()
     }
 
-    /// Sends JSON to a path of the HTTP port, which has to accept it. It takes little memory: a load
-    /// generator's buffers are fresh huge pages, and ten of them stop a generator beside it for 50 ms.
+    /// Posts JSON to the HTTP port and fails unless the status is 2xx.
+    ///
+    /// This avoids `Connection`, whose large buffers fault in new huge pages. Creating ten connections can
+    /// stall a concurrent load generator for 50 ms.
     pub(crate) fn post(&self, path: &str, body: &str) -> anyhow::Result<()> {
-        let (mut socket, mut answer, mut piece) = (TcpStream::connect(self.http)?, Vec::new(), [0; 4096]);
+        let (mut socket, mut response, mut chunk) = (TcpStream::connect(self.http)?, Vec::new(), [0; 4096]);
         socket.set_read_timeout(Some(Duration::from_secs(60)))?;
         socket.write_all(&post(path, body))?;
         loop {
-            let bytes = socket.read(&mut piece)?;
+            let bytes = socket.read(&mut chunk)?;
             ensure!(bytes > 0, "{path}: the node closed the connection");
-            answer.extend_from_slice(&piece[..bytes]);
-            if let Some((_, reply)) = HttpCodec.decode_reply(&answer)? {
+            response.extend_from_slice(&chunk[..bytes]);
+            if let Some((_, reply)) = HttpCodec.decode_reply(&response)? {
                 ensure!(
                     reply.outcome != Outcome::Failed,
                     "{path}: {}",
@@ -201,37 +203,38 @@ impl Tollgate {
         }
     }
 
-    /// The longest that the last schema change has held up calls, in ms, by the node's own log.
+    /// Returns the longest pause that the node logged for its last schema change, in milliseconds.
     pub(crate) fn schema_hold_ms(&self) -> anyhow::Result<f64> {
         let log = self.server.output();
-        let (_, after) = log.rsplit_once("longest_hold_us=").context("the log tells of no schema change")?;
+        let (_, after) =
+            log.rsplit_once("longest_hold_us=").context("no schema change found in the server log")?;
         let number = after.split_whitespace().next().unwrap_or_default();
         let microseconds: f64 = number.parse().with_context(|| format!("longest_hold_us={number}"))?;
         Ok(microseconds / 1e3)
     }
 
-    /// The end of its log.
-    pub(crate) fn last_words(&self) -> String {
-        self.server.last_words()
+    /// Returns the last lines of the server's log.
+    pub(crate) fn log_tail(&self) -> String {
+        self.server.log_tail()
     }
 
-    /// Puts the pack of rules in a folder in force.
-    pub(crate) fn deploy(&self, folder: &Path) -> anyhow::Result<()> {
-        self.rules(&["deploy", "--force"], folder).map(drop)
+    /// Deploys the pack in `directory`.
+    pub(crate) fn deploy(&self, directory: &Path) -> anyhow::Result<()> {
+        self.rules(&["deploy", "--force"], directory).map(drop)
     }
 
-    /// What `tollgate rules` answers. `last`: a folder, a file, or a pack's name.
-    pub(crate) fn rules(&self, words: &[&str], last: impl AsRef<Path>) -> anyhow::Result<serde_json::Value> {
+    /// Runs `tollgate rules` and returns its JSON output. `target` is a directory, a file or a pack name.
+    pub(crate) fn rules(&self, args: &[&str], target: impl AsRef<Path>) -> anyhow::Result<serde_json::Value> {
         let mut command = Command::new(&self.binary);
-        command.arg("rules").args(words).arg(last.as_ref()).args([
+        command.arg("rules").args(args).arg(target.as_ref()).args([
             "--json",
             "--http",
             &self.http.to_string(),
         ]);
         let output = command.output().context("starting tollgate rules")?;
-        let [answer, error] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
-        anyhow::ensure!(output.status.success(), "tollgate rules {}: {error}{answer}", words[0]);
-        Ok(serde_json::from_str(&answer)?)
+        let [response, error] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
+        anyhow::ensure!(output.status.success(), "tollgate rules {}: {error}{response}", args[0]);
+        Ok(serde_json::from_str(&response)?)
     }
 
     pub(crate) fn http(&self) -> SocketAddr {
@@ -266,8 +269,8 @@ impl Contender for Tollgate {
         format!("{}, durability {}", self.version, self.durability)
     }
 
-    fn shape(&self) -> Shape {
-        Shape { connections: 1, window: 16_384 }
+    fn concurrency(&self) -> Concurrency {
+        Concurrency { connections: 1, window: 16_384 }
     }
 
     fn load(&mut self, population: Population) -> anyhow::Result<()> {
@@ -299,7 +302,7 @@ impl Contender for Tollgate {
     }
 }
 
-/// A connection that has logged in.
+/// Connects to a VoltDB port and logs in anonymously.
 pub(crate) fn connect(address: SocketAddr) -> anyhow::Result<TcpStream> {
     let mut socket = TcpStream::connect(address).context("connecting to Tollgate")?;
     socket.set_nodelay(true)?;
@@ -318,7 +321,7 @@ pub(crate) fn connect(address: SocketAddr) -> anyhow::Result<TcpStream> {
     }
 }
 
-/// Takes the card that pays, then the one that gets the cent.
+/// DDL of a procedure that moves one cent from the first card to the second.
 pub(crate) const TRANSFER: &str = "CREATE PROCEDURE Transfer AS BEGIN \
     UPDATE cards SET balance = balance - 1 WHERE card_id = ?; \
     UPDATE cards SET balance = balance + 1 WHERE card_id = ?; END";
@@ -348,7 +351,7 @@ fn load_card(loader: &mut Loader, card: &Card) -> anyhow::Result<()> {
     loader.call("cards.insert", &parameters)
 }
 
-/// Pipelines calls and checks that each one succeeded.
+/// A client that pipelines calls and checks that each one succeeds.
 struct Loader {
     socket: TcpStream,
     out: Vec<u8>,
@@ -368,7 +371,7 @@ impl Loader {
         if self.waiting == LOAD_BATCH { self.finish() } else { Ok(()) }
     }
 
-    /// A node that has just started refuses until its partitions have leaders: calls until it does not.
+    /// Retries a call until it succeeds, because a new node rejects calls until its partitions have leaders.
     fn first_call(&mut self, procedure: &str, parameters: &[Parameter<'_>]) -> anyhow::Result<()> {
         let mut result = Ok(());
         clock::wait_until(START_LIMIT, || {
@@ -378,14 +381,14 @@ impl Loader {
         result
     }
 
-    /// Sends what is queued and reads every reply; the error is that of the first call that failed.
+    /// Sends the queued calls and reads every reply. Returns the error of the first failed call, if any.
     fn finish(&mut self) -> anyhow::Result<()> {
         self.socket.write_all(&self.out).context("loading Tollgate")?;
         self.out.clear();
         let mut first_error = None;
         while self.waiting > 0 {
             match self.socket.read(&mut self.input[self.filled..]).context("loading Tollgate")? {
-                0 => bail!("Tollgate closed the connection while it was loaded"),
+                0 => bail!("Tollgate closed the connection during loading"),
                 count => self.filled += count,
             }
             let mut at = 0;

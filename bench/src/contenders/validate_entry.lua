@@ -1,18 +1,20 @@
 #!lua name=tollgate_bench
 --[[
-ValidateEntry for Redis 7, all of it in one function call.
+ValidateEntry for Redis 7, as a single function call.
 
-One string a card, key c:<card id>:
+Each card is one string with the key c:<card id>. Field types use the notation of the struct library:
   header   flags B (1 enabled, 2 unlimited), notify B, value I6 (balance in cents, or expiry in ms),
            profile length B, profile "name,phone,email"
-  entries  event time ms I6, value after it I6, station I2, outcome b (1, 0, -1), amount I4; in event time order
-Entries are kept sorted, so that the fraud rules scan back no further than one hour, and the newest entry carries the
-card's current value, so that charging and recording are one APPEND: a tap is one GET and one APPEND. Taps of unknown
-cards go to u:<id>. Alerts and fraud go to the lists card_alert_export and fraud, as comma separated rows.
+  entries  event time in ms I6, value after the tap I6, station I2, outcome b (1, 0, -1), amount I4
 
-Tried and slower here: GET and SET of the whole string, one hash a card, XADD instead of RPUSH. Numbers converted from
-argument strings and a reply of two elements cost a fifth: ValidateEntryPacked takes the arguments as one binary string
-and answers with one string, ValidateEntry is the same with the five arguments and the two columns of the contract.
+Entries are sorted by event time, so the fraud rules scan back at most one hour. The newest entry holds the
+card's current value, so a tap needs only one GET and one APPEND. Taps of unknown cards are stored in u:<id>.
+Alerts and fraudulent taps are appended as CSV rows to the lists card_alert_export and fraud.
+
+ValidateEntry takes the standard five arguments and returns two columns. Parsing those arguments and building
+the reply costs about 20%, so ValidateEntryPacked takes one binary string and returns one string instead.
+
+These alternatives were slower: GET and SET of the whole string, one hash per card, and XADD instead of RPUSH.
 --]]
 
 local HEADER = '<BBI6B'
@@ -20,10 +22,10 @@ local ENTRY = '<I6I6I2bI4'
 local ENTRY_BYTES = 19
 local ARGUMENTS = '<I6I2bI4'
 local HOUR_MS = 3600000
--- Reply texts kept by balance before starting over: more than a metro's fares ever lead to.
+-- Capacity of the reply string cache, which is keyed by balance. The benchmark never fills it.
 local MAX_TEXTS = 20000
 
--- No global exists while a library is loaded: the first call fetches these.
+-- Globals are unavailable while a library loads, so the first call initializes these.
 local call, pack, unpack, sub, format, floor
 
 local function fetch()
@@ -31,7 +33,7 @@ local function fetch()
   sub, format, floor = string.sub, string.format, math.floor
 end
 
--- The stations, read once from the hash `stations` and kept with the library; PutStation changes both.
+-- Cache of the `stations` hash. PutStation invalidates it.
 local fares, names = {}, {}
 
 local function station_fare(id)
@@ -68,7 +70,7 @@ end
 
 local function timestamp(ms)
   local second = floor(ms / 1000) % 86400
-  -- Civil date from days since 1970 by 400-year eras that begin in March.
+  -- Convert days since the Unix epoch to a date, using 400-year eras that begin in March.
   local z = floor(ms / 86400000) + 719468
   local era = floor(z / 146097)
   local doe = z - era * 146097
@@ -82,7 +84,7 @@ local function timestamp(ms)
     floor(second / 3600), floor(second / 60) % 60, second % 60, ms % 1000)
 end
 
--- Is the tap at `time` fraud, given the entries from byte `first` to the end of `card`?
+-- Returns whether a tap at `time` is fraudulent. The entries in `card` start at byte `first`.
 local function is_fraud(card, first, time)
   local hour_ago = time - HOUR_MS
   local at = #card - ENTRY_BYTES + 1
@@ -112,7 +114,7 @@ local function is_fraud(card, first, time)
   return distinct >= 5
 end
 
--- Records an entry that is older than the card's newest one: a rewrite, sorted, the newest keeping the value.
+-- Inserts an out-of-order entry by rewriting the string, and stores the current value in the newest entry.
 local function record_late(key, card, first, time, value, station, outcome, amount)
   local at = #card - ENTRY_BYTES + 1
   while at >= first and unpack('<I6', card, at) > time do at = at - ENTRY_BYTES end
@@ -133,8 +135,8 @@ local function write_fraud(key, time, station, activity, amount)
   call('RPUSH', 'fraud', format('%s_%.0f,%s,%.0f,%d,%d,%d', id, time, id, time, station, activity, amount))
 end
 
--- Judges and records a tap. The answer is "1" or "0" and the message in one string, or nil for an unknown station.
-local function judge(key, time, station, activity, amount)
+-- Evaluates and records a tap. Returns "1" or "0" followed by the message, or nil for an unknown station.
+local function evaluate(key, time, station, activity, amount)
   local fare = fares[station] or station_fare(station)
   if not fare then return nil end
   local card = call('GET', key)
@@ -147,32 +149,32 @@ local function judge(key, time, station, activity, amount)
   local newest_time = 0
   if #card >= first then newest_time, value = unpack('<I6I6', card, #card - ENTRY_BYTES + 1) end
 
-  local outcome, answer = 0, nil
+  local outcome, reply = 0, nil
   if flags == 1 then
     if value < fare then
       if notify ~= 0 then write_alert(key, time, station, sub(card, 10, first - 1), notify) end
       amount = 0
-      answer = '0Card has insufficient balance: ' .. dollars(value)
+      reply = '0Card has insufficient balance: ' .. dollars(value)
     elseif is_fraud(card, first, time) then
       outcome = -1
     else
       outcome, amount, value = 1, fare, value - fare
-      answer = remaining_balance(value)
+      reply = remaining_balance(value)
     end
   elseif flags == 3 then
     if value <= time then
-      answer = '0Card Expired'
+      reply = '0Card Expired'
     elseif is_fraud(card, first, time) then
       outcome = -1
     else
-      outcome, answer = 1, '1Card Expires: ' .. timestamp(value)
+      outcome, reply = 1, '1Card Expires: ' .. timestamp(value)
     end
   else
-    answer = '0Card Disabled'
+    reply = '0Card Disabled'
   end
   if outcome == -1 then
     write_fraud(key, time, station, activity, amount)
-    answer = '0Fraudulent transaction'
+    reply = '0Fraudulent transaction'
   end
 
   if time >= newest_time then
@@ -180,20 +182,21 @@ local function judge(key, time, station, activity, amount)
   else
     record_late(key, card, first, time, value, station, outcome, amount)
   end
-  return answer
+  return reply
 end
 
 local function validate_entry_packed(keys, args)
   if not call then fetch() end
   local time, station, activity, amount = unpack(ARGUMENTS, args[1])
-  return judge(keys[1], time, station, activity, amount) or redis.error_reply('ERR unknown station ' .. station)
+  return evaluate(keys[1], time, station, activity, amount)
+    or redis.error_reply('ERR unknown station ' .. station)
 end
 
 local function validate_entry(keys, args)
   if not call then fetch() end
-  local answer = judge(keys[1], args[1] + 0, args[2] + 0, args[3] + 0, args[4] + 0)
-  if not answer then return redis.error_reply('ERR unknown station ' .. args[2]) end
-  return { sub(answer, 1, 1) + 0, sub(answer, 2) }
+  local reply = evaluate(keys[1], args[1] + 0, args[2] + 0, args[3] + 0, args[4] + 0)
+  if not reply then return redis.error_reply('ERR unknown station ' .. args[2]) end
+  return { sub(reply, 1, 1) + 0, sub(reply, 2) }
 end
 
 redis.register_function('ValidateEntry', validate_entry)

@@ -1,6 +1,7 @@
--- ValidateEntry for PostgreSQL: one function call and one transaction a tap.
--- Times are bigint milliseconds, which is cheaper than timestamps here. The contract's second index and its
--- view are left out, because ValidateEntry does not read them: an advantage given to PostgreSQL.
+-- ValidateEntry for PostgreSQL, with one function call and one transaction per tap.
+--
+-- Two simplifications favor PostgreSQL. Times are bigint milliseconds, which are cheaper than timestamps. The
+-- metro schema's second index and its view are omitted, because ValidateEntry does not read them.
 
 CREATE TABLE stations (station_id int PRIMARY KEY, name text NOT NULL, fare int NOT NULL);
 
@@ -14,7 +15,7 @@ CREATE TABLE cards (
     phone text NOT NULL,
     email text NOT NULL,
     notify smallint NOT NULL
-) WITH (fillfactor = 50);  -- room for the new balance on the same page: no index is touched by an update
+) WITH (fillfactor = 50);  -- Free space on each page allows HOT updates, which skip the index.
 
 CREATE TABLE card_events (
     date_time bigint NOT NULL,
@@ -51,7 +52,7 @@ BEGIN
     IF NOT FOUND THEN
         RAISE EXCEPTION 'unknown station %', p_station_id;
     END IF;
-    -- Two taps of one card must not be judged at the same time, or each would miss the other.
+    -- Lock the card, or two concurrent taps would not see each other.
     SELECT * INTO v_card FROM cards WHERE card_id = p_card_id FOR NO KEY UPDATE;
     IF NOT FOUND THEN
         message := 'Card Invalid';
@@ -68,8 +69,8 @@ BEGIN
     ELSIF v_card.card_type = 1 AND (v_card.expires IS NULL OR v_card.expires <= p_time) THEN
         message := 'Card Expired';
     ELSE
-        -- The rules, here and not in a function of their own, whose call would cost a tenth. Counting
-        -- distinct stations needs a sort, so that only cards with five entries in the hour pay for it.
+        -- The fraud rules are inlined because a function call would cost about 10%. Counting distinct
+        -- stations requires a sort, so it is done only for cards with at least five entries in the last hour.
         SELECT count(*) FILTER (WHERE date_time <= p_time), bool_or(date_time > p_time - 1000)
             INTO v_entries, v_fraud
             FROM card_events

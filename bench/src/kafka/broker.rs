@@ -1,4 +1,4 @@
-//! Apache Kafka's broker, one node in KRaft mode, on loopback.
+//! Runs a single Apache Kafka broker in KRaft mode on loopback.
 
 use crate::contenders::process::{Server, free_port, run};
 use anyhow::ensure;
@@ -13,10 +13,10 @@ use tempfile::TempDir;
 
 use super::PARTITIONS;
 
-/// Where `cargo xtask tools` puts its jars.
+/// Directory in which `cargo xtask tools` installs the broker.
 const JARS: &str = "target/test-tools/kafka-broker";
 const START_LIMIT: Duration = Duration::from_secs(60);
-/// Any will do: 16 bytes in base64.
+/// An arbitrary 16-byte ID in base64.
 const CLUSTER_ID: &str = "dG9sbGdhdGUtYmVuY2gtMQ";
 
 pub(super) struct Broker {
@@ -29,7 +29,7 @@ pub(super) struct Broker {
 impl Broker {
     pub(super) fn start() -> anyhow::Result<Broker> {
         let jars = PathBuf::from(JARS);
-        ensure!(jars.join("installed").exists(), "no broker at {JARS}: cargo xtask tools installs it");
+        ensure!(jars.join("installed").exists(), "Kafka broker not found in {JARS}; run `cargo xtask tools`");
         let directory = tempfile::Builder::new().prefix("bench-kafka-").tempdir()?;
         let address = SocketAddr::from(([127, 0, 0, 1], free_port()?));
         let controller = SocketAddr::from(([127, 0, 0, 1], free_port()?));
@@ -56,8 +56,8 @@ impl Broker {
         Ok(Broker { jars, address, _server: server, _directory: directory })
     }
 
-    /// `setting`: `name=value`, or nothing.
-    pub(super) fn make_topic(&self, name: &str, setting: &str) -> anyhow::Result<()> {
+    /// Creates a topic. `setting` is a topic configuration of the form `name=value`, or empty.
+    pub(super) fn create_topic(&self, name: &str, setting: &str) -> anyhow::Result<()> {
         let mut command = java(&self.jars);
         command.arg("org.apache.kafka.tools.TopicCommand").args(["--create", "--topic", name]);
         command.arg("--bootstrap-server").arg(self.address.to_string());

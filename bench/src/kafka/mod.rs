@@ -1,18 +1,14 @@
-//! The same records through Tollgate's Kafka port and through Apache Kafka, in one run: appended, carried
-//! out, read, and exported from the one to the other. Records are made by librdkafka's own
-//! `rdkafka_performance`; those that differ from each other, or are due at a time, by a producer of
-//! librdkafka here.
+//! `bench kafka`: runs the same produce and consume workloads against Tollgate's Kafka port and Apache Kafka,
+//! and measures export from Tollgate to Apache Kafka.
 //!
-//! - [`latency`]: from a tap, or a producer, to a consumer that waits;
-//! - [`export`]: a node's rows to Apache Kafka, steadily and from a backlog;
-//! - [`recharges`], [`sender`], [`reader`], [`generator`], [`broker`]: what makes and takes records;
-//! - [`figure`]: what comes of it.
+//! Bulk load comes from `rdkafka_performance` (see `generator`). Workloads that need distinct values or a
+//! fixed rate use in-process librdkafka clients (see `sender` and `reader`).
 
 mod broker;
 mod export;
-mod figure;
 mod generator;
 mod latency;
+mod measurement;
 mod reader;
 mod recharges;
 mod sender;
@@ -26,12 +22,13 @@ use crate::{
 };
 use anyhow::Context as _;
 use broker::Broker;
-pub(crate) use figure::{Figure, Lag, Latency};
 use generator::Generator;
+pub(crate) use measurement::{Lag, Latency, Measurement};
 use std::net::SocketAddr;
 
-/// Bytes of a value, and partitions of a topic.
+/// Size of each record value.
 pub(crate) const VALUE_BYTES: u32 = 100;
+/// Number of partitions per topic.
 pub(crate) const PARTITIONS: u32 = 8;
 const CARDS: i32 = 500_000;
 
@@ -39,39 +36,41 @@ fn start(options: &Options) -> anyhow::Result<Tollgate> {
     Tollgate::start(options, "sync", Purpose::Speed)
 }
 
-/// A long stream has so many times the records. Librdkafka's consumer fetches ahead of its application until
-/// it holds 64 MiB, then pauses for a second (`queued.max.messages.kbytes`, `fetch.queue.backoff.ms`): that
-/// happens only in streams that are longer than what it may hold.
-const LONG: u64 = 3;
+/// Size of the long stream, as a multiple of `Plan::records`.
+///
+/// A librdkafka consumer prefetches up to 64 MiB and then pauses for a second (`queued.max.messages.kbytes`,
+/// `fetch.queue.backoff.ms`). Only a stream larger than that buffer shows the effect.
+const LONG_STREAM_FACTOR: u64 = 3;
 const CONSUME: &str = "consume";
 const CONSUME_LONG: &str = "consume a long stream";
 
-/// What is measured, how often.
+/// Parameters of the Kafka benchmark.
 pub(crate) struct Plan {
     pub(crate) records: u64,
 }
 
 /// Measures each workload on Tollgate and then on Apache Kafka.
-pub(crate) fn run(plan: &Plan, options: &Options) -> anyhow::Result<Vec<Figure>> {
+pub(crate) fn run(plan: &Plan, options: &Options) -> anyhow::Result<Vec<Measurement>> {
     let generator = Generator::find()?;
     let options = Options { partitions: Some(PARTITIONS), ..options.clone() };
-    let (mut figures, alert_bytes) = of_tollgate(plan, &generator, &options).context("Tollgate")?;
+    let (mut measurements, alert_bytes) = measure_tollgate(plan, &generator, &options).context("Tollgate")?;
     let broker = Broker::start().context("Apache Kafka")?;
-    figures.extend(of_kafka(plan, &generator, &broker, alert_bytes).context("Apache Kafka")?);
-    figures.extend(export::run(broker.address, &options).context("Tollgate's export to Apache Kafka")?);
-    Ok(figures)
+    measurements.extend(measure_kafka(plan, &generator, &broker, alert_bytes).context("Apache Kafka")?);
+    measurements.extend(export::run(broker.address, &options).context("Tollgate's export to Apache Kafka")?);
+    Ok(measurements)
 }
 
-/// `alert_bytes`: of the records that are read, as many as Tollgate's have.
-fn of_kafka(
+/// Measures Apache Kafka. Its consumers read records of `alert_bytes` bytes, to match Tollgate's alerts.
+fn measure_kafka(
     plan: &Plan,
     generator: &Generator,
     broker: &Broker,
     alert_bytes: u32,
-) -> anyhow::Result<Vec<Figure>> {
-    let at = broker.address;
-    let figure =
-        |work, outcome: generator::Outcome| Figure::new("kafka", work, plan.records, outcome.records_per_s);
+) -> anyhow::Result<Vec<Measurement>> {
+    let address = broker.address;
+    let measurement = |workload, outcome: generator::Outcome| {
+        Measurement::new("kafka", workload, plan.records, outcome.records_per_s)
+    };
     for (topic, settings) in [
         ("warm", ""),
         ("plain", ""),
@@ -80,54 +79,62 @@ fn of_kafka(
         ("timed", ""),
         ("synced", "flush.messages=1"),
     ] {
-        broker.make_topic(topic, settings)?;
+        broker.create_topic(topic, settings)?;
     }
-    // Java is fast once it is warm.
-    generator.produce(at, "warm", plan.records, VALUE_BYTES, false)?;
-    generator.consume(at, "warm", "warm", plan.records)?;
-    let timed = latency::of_records("kafka", at, "timed")?;
-    let synced = generator.produce(at, "synced", plan.records, VALUE_BYTES, false)?;
-    let plain = generator.produce(at, "plain", plan.records, VALUE_BYTES, false)?;
-    let numbered = generator.produce(at, "numbered", plan.records, VALUE_BYTES, true)?;
-    generator.produce(at, "alerts", plan.records, alert_bytes, false)?;
-    let consumed = generator.consume(at, "alerts", "short", plan.records)?;
-    let long = LONG * plan.records;
-    generator.produce(at, "alerts", long - plan.records, alert_bytes, false)?;
-    let consumed_long = generator.consume(at, "alerts", "long", long)?;
+    // Warm up the broker's JIT compiler.
+    generator.produce(address, "warm", plan.records, VALUE_BYTES, false)?;
+    generator.consume(address, "warm", "warm", plan.records)?;
+    let produce_latency = latency::producer_to_consumer("kafka", address, "timed")?;
+    let synced = generator.produce(address, "synced", plan.records, VALUE_BYTES, false)?;
+    let plain = generator.produce(address, "plain", plan.records, VALUE_BYTES, false)?;
+    let idempotent = generator.produce(address, "numbered", plan.records, VALUE_BYTES, true)?;
+    generator.produce(address, "alerts", plan.records, alert_bytes, false)?;
+    let consumed = generator.consume(address, "alerts", "short", plan.records)?;
+    let long = LONG_STREAM_FACTOR * plan.records;
+    generator.produce(address, "alerts", long - plan.records, alert_bytes, false)?;
+    let consumed_long = generator.consume(address, "alerts", "long", long)?;
     Ok(vec![
-        figure("append, synced (flush.messages=1)", synced),
-        figure("append, not synced", plain),
-        figure("append, idempotent, not synced", numbered),
-        figure(CONSUME, consumed),
-        Figure::new("kafka", CONSUME_LONG, long, consumed_long.records_per_s),
-        timed,
+        measurement("append, synced (flush.messages=1)", synced),
+        measurement("append, not synced", plain),
+        measurement("append, idempotent, not synced", idempotent),
+        measurement(CONSUME, consumed),
+        Measurement::new("kafka", CONSUME_LONG, long, consumed_long.records_per_s),
+        produce_latency,
     ])
 }
 
-/// The figures, and how long an alert is. Latencies come first: nothing written before is in their way.
-fn of_tollgate(plan: &Plan, generator: &Generator, options: &Options) -> anyhow::Result<(Vec<Figure>, u32)> {
+/// Measures Tollgate, and also returns the mean size of an alert in bytes. Latency is measured first so that
+/// the bulk writes cannot affect it.
+fn measure_tollgate(
+    plan: &Plan,
+    generator: &Generator,
+    options: &Options,
+) -> anyhow::Result<(Vec<Measurement>, u32)> {
     let mut node = start(options)?;
-    let at: SocketAddr = node.kafka();
-    let figure = |work, records_per_s| Figure::new("tollgate", work, plan.records, records_per_s);
+    let address: SocketAddr = node.kafka();
+    let measurement =
+        |workload, records_per_s| Measurement::new("tollgate", workload, plan.records, records_per_s);
     let population = Population { cards: CARDS };
     node.load(population)?;
-    let decided = latency::of_decisions(&node, population).context("from decision to consumer")?;
-    let timed = latency::of_records("tollgate", at, "timed").context("from producer to consumer")?;
-    let synced = generator.produce(at, "plain", plan.records, VALUE_BYTES, false)?;
-    let numbered = generator.produce(at, "numbered", plan.records, VALUE_BYTES, true)?;
-    let carried_out = recharges::run(at, node.http(), plan.records)?;
-    let consumed = generator.consume(at, "CARD_ALERT_EXPORT", "short", plan.records)?;
-    let long = LONG * plan.records;
-    recharges::run(at, node.http(), long - plan.records)?;
-    let consumed_long = generator.consume(at, "CARD_ALERT_EXPORT", "long", long)?;
-    let figures = vec![
-        figure("append, synced", synced.records_per_s),
-        figure("append, idempotent, synced", numbered.records_per_s),
-        figure("one procedure call per record, idempotent, synced", carried_out),
-        figure(CONSUME, consumed.records_per_s),
-        Figure::new("tollgate", CONSUME_LONG, long, consumed_long.records_per_s),
-        decided,
-        timed,
+    let decision_latency =
+        latency::decision_to_consumer(&node, population).context("from decision to consumer")?;
+    let produce_latency =
+        latency::producer_to_consumer("tollgate", address, "timed").context("from producer to consumer")?;
+    let synced = generator.produce(address, "plain", plan.records, VALUE_BYTES, false)?;
+    let idempotent = generator.produce(address, "numbered", plan.records, VALUE_BYTES, true)?;
+    let calls_per_s = recharges::run(address, node.http(), plan.records)?;
+    let consumed = generator.consume(address, "CARD_ALERT_EXPORT", "short", plan.records)?;
+    let long = LONG_STREAM_FACTOR * plan.records;
+    recharges::run(address, node.http(), long - plan.records)?;
+    let consumed_long = generator.consume(address, "CARD_ALERT_EXPORT", "long", long)?;
+    let measurements = vec![
+        measurement("append, synced", synced.records_per_s),
+        measurement("append, idempotent, synced", idempotent.records_per_s),
+        measurement("one procedure call per record, idempotent, synced", calls_per_s),
+        measurement(CONSUME, consumed.records_per_s),
+        Measurement::new("tollgate", CONSUME_LONG, long, consumed_long.records_per_s),
+        decision_latency,
+        produce_latency,
     ];
-    Ok((figures, consumed.value_bytes))
+    Ok((measurements, consumed.value_bytes))
 }

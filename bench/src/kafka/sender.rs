@@ -1,5 +1,4 @@
-//! A producer of librdkafka that sends records of a topic as fast as it goes or at a rate, and counts what
-//! arrived. Knows nothing of what is in them.
+//! A librdkafka producer that sends records at full speed or at a fixed rate, and checks their delivery.
 
 use crate::{
     clock::now_ns,
@@ -20,15 +19,15 @@ use std::{
     time::Duration,
 };
 
-/// How long the last records may take to be acknowledged.
+/// Timeout for outstanding acknowledgments at the end of a run.
 const FLUSH_LIMIT: Duration = Duration::from_secs(120);
-/// A small part of the time in which a full queue empties, and how long what was acknowledged meanwhile is
-/// taken note of.
+/// Backoff when the producer queue is full. It is much shorter than the time the queue takes to drain.
 const FULL_WAIT_NS: u64 = 10_000_000;
+/// Time spent processing delivery reports after each backoff.
 const FULL_POLL: Duration = Duration::from_micros(200);
 const METADATA_LIMIT: Duration = Duration::from_secs(30);
 
-/// Counts what arrived.
+/// Delivery report counters.
 #[derive(Default)]
 struct Delivered {
     records: AtomicU64,
@@ -52,26 +51,27 @@ pub(super) struct Sender {
 }
 
 impl Sender {
-    /// A producer with these of librdkafka's properties; it knows the topic, which it makes if it may.
+    /// Creates a producer with the given librdkafka properties. Fetches the topic's metadata, which creates
+    /// the topic if the broker allows it.
     pub(super) fn connect(
-        at: SocketAddr,
+        address: SocketAddr,
         topic: &str,
         properties: &[(&str, &str)],
     ) -> anyhow::Result<Sender> {
         let mut config = ClientConfig::new();
-        config.set("bootstrap.servers", at.to_string()).set("acks", "all");
+        config.set("bootstrap.servers", address.to_string()).set("acks", "all");
         config.set("queue.buffering.max.messages", "500000").set("socket.nagle.disable", "true");
         for (name, value) in properties {
             config.set(*name, *value);
         }
         let producer: BaseProducer<Delivered> = config.create_with_context(Delivered::default())?;
         let metadata = producer.client().fetch_metadata(Some(topic), METADATA_LIMIT);
-        metadata.with_context(|| format!("asking {at} for topic {topic}"))?;
+        metadata.with_context(|| format!("fetching metadata for topic {topic} from {address}"))?;
         Ok(Sender { producer, topic: topic.to_owned() })
     }
 
-    /// Sends the values of the numbers 0 to `records`, until the last was acknowledged: records a second.
-    pub(super) fn flat_out(&self, records: u64, value: impl Fn(u64) -> String) -> anyhow::Result<f64> {
+    /// Sends `value(n)` for each `n` in `0..records` at full speed. Returns acknowledged records per second.
+    pub(super) fn saturate(&self, records: u64, value: impl Fn(u64) -> String) -> anyhow::Result<f64> {
         let start_ns = now_ns();
         for number in 0..records {
             self.send(&value(number))?;
@@ -83,7 +83,7 @@ impl Sender {
         Ok(records as f64 * 1e9 / (now_ns() - start_ns) as f64)
     }
 
-    /// Sends them at the times of the schedule it answers with, however late those before were.
+    /// Sends records in an open loop at a fixed rate, and returns the schedule of their send times.
     pub(super) fn paced(
         &self,
         records: u64,
@@ -106,27 +106,27 @@ impl Sender {
         Ok(schedule)
     }
 
-    /// To a partition at random. A full queue makes it wait, without work: processors are the servers' too.
+    /// Sends a record to a random partition. Sleeps while the queue is full, to leave the CPUs to the server.
     fn send(&self, value: &str) -> anyhow::Result<()> {
         let mut record: BaseRecord<'_, (), str> = BaseRecord::to(&self.topic).payload(value);
-        while let Err((error, back)) = self.producer.send(record) {
+        while let Err((error, unsent)) = self.producer.send(record) {
             let is_full = matches!(error, KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull));
-            ensure!(is_full, "a record of {} could not be sent: {error}", self.topic);
+            ensure!(is_full, "cannot send a record to {}: {error}", self.topic);
             poll::wait(&mut [], FULL_WAIT_NS)?;
             self.producer.poll(FULL_POLL);
-            record = back;
+            record = unsent;
         }
         Ok(())
     }
 
     fn finish(&self, records: u64) -> anyhow::Result<()> {
         let topic = &self.topic;
-        self.producer.flush(FLUSH_LIMIT).with_context(|| format!("waiting for {topic}'s last records"))?;
+        self.producer.flush(FLUSH_LIMIT).with_context(|| format!("flushing records to {topic}"))?;
         let delivered = self.producer.client().context();
         let (arrived, failed) =
             (delivered.records.swap(0, Ordering::Relaxed), delivered.failed.swap(0, Ordering::Relaxed));
-        let is_all = arrived == records && failed == 0;
-        ensure!(is_all, "{arrived} of {records} records of {topic} arrived, {failed} failed");
+        let all_delivered = arrived == records && failed == 0;
+        ensure!(all_delivered, "delivered {arrived} of {records} records to {topic}; {failed} failed");
         Ok(())
     }
 }

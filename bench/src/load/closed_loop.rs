@@ -1,4 +1,4 @@
-//! The saturated phase: a fixed number of calls always in flight, each reply making room for the next call.
+//! Closed-loop load, which saturates a server by keeping a fixed number of calls in flight.
 
 use std::ops::Range;
 
@@ -11,44 +11,44 @@ use crate::clock::now_ns;
 use crate::transit::stream::Tap;
 use crate::wire::Reply;
 
-/// A contender that answers nothing for this long is broken, not slow.
-pub(crate) const SILENCE_LIMIT_NS: u64 = 60_000_000_000;
+/// Time without any reply after which a phase fails.
+pub(crate) const REPLY_TIMEOUT_NS: u64 = 60_000_000_000;
 
-pub(crate) struct Closed {
-    /// Calls in flight over all connections.
+/// The concurrency and length of a closed-loop phase, which ends when either limit is reached.
+pub(crate) struct ClosedLoop {
+    /// Total number of calls in flight across all connections.
     pub(crate) window: usize,
-    /// The phase ends after this many seconds …
+    /// Maximum time spent sending calls.
     pub(crate) seconds: f64,
-    /// … or this many calls, whichever comes first.
     pub(crate) max_calls: u64,
 }
 
 pub(crate) struct ClosedResult {
     pub(crate) tally: Tally,
-    /// From the first call to the last reply.
+    /// Time from the first call to the last reply.
     pub(crate) elapsed_ns: u64,
 }
 
 impl ClosedResult {
-    /// Decisions per second; failed calls are none.
+    /// Returns successful calls per second.
     pub(crate) fn per_second(&self) -> f64 {
         let counts = &self.tally.counts;
         (counts.total() - counts.failed) as f64 * 1e9 / self.elapsed_ns as f64
     }
 }
 
-/// When the calls were sent. The generator shares its processors and their caches with the contender, so it
-/// keeps one time for all calls of a write.
+/// The send time of each batch of calls. One timestamp per batch minimizes the generator's use of the CPU
+/// caches, which it shares with the server.
 #[derive(Default)]
 struct SendTimes(Vec<(Range<u64>, u64)>);
 
 impl SendTimes {
-    /// Records the latencies of calls whose replies have come together.
+    /// Records the latency of `calls`, whose replies arrived at `now_ns`.
     fn record(&self, mut calls: &[u64], now_ns: u64, tally: &mut Tally) -> anyhow::Result<()> {
         while let Some(first) = calls.first() {
-            let place = self.0.partition_point(|(together, _)| together.end <= *first);
-            let (together, sent_ns) = self.0.get(place).context("a reply with a handle that no call had")?;
-            let count = calls.iter().take_while(|call| together.contains(call)).count();
+            let index = self.0.partition_point(|(batch, _)| batch.end <= *first);
+            let (batch, sent_ns) = self.0.get(index).context("received a reply with an unknown handle")?;
+            let count = calls.iter().take_while(|call| batch.contains(call)).count();
             tally.latency_ns.saturating_record_n(now_ns - sent_ns, count as u64);
             calls = &calls[count..];
         }
@@ -56,11 +56,11 @@ impl SendTimes {
     }
 }
 
-/// Runs the phase; every call is answered when it returns. A card's taps all take the same connection, so
-/// that they are judged in the stream's order however many connections there are. `on_reply` gets each call's
-/// number in the phase, from 0.
+/// Runs a phase and waits for all replies. `on_reply` receives each reply with its zero-based call index.
+///
+/// All taps of a card use the same connection, so that they are evaluated in stream order.
 pub(crate) fn run(
-    plan: &Closed,
+    plan: &ClosedLoop,
     next_tap: &mut (impl FnMut() -> Tap + ?Sized),
     connections: &mut [Connection],
     on_reply: &mut (impl FnMut(u64, &Reply<'_>) + ?Sized),
@@ -69,12 +69,12 @@ pub(crate) fn run(
     let mut send_times = SendTimes::default();
     let start_ns = now_ns();
     let deadline_ns = start_ns + (plan.seconds * 1e9) as u64;
-    let (mut sent, mut answered) = (0u64, 0u64);
-    let mut last_heard_ns = start_ns;
+    let (mut sent, mut completed) = (0u64, 0u64);
+    let mut last_reply_ns = start_ns;
     let (mut interests, mut handles) = (Vec::new(), Vec::new());
     loop {
         let mut now = now_ns();
-        let calls = sent..plan.max_calls.min(answered + plan.window as u64);
+        let calls = sent..plan.max_calls.min(completed + plan.window as u64);
         if now < deadline_ns && !calls.is_empty() {
             for call in calls.clone() {
                 let tap = next_tap();
@@ -88,27 +88,27 @@ pub(crate) fn run(
             connection.flush()?;
             interests.push(connection.interest());
         }
-        if answered == sent {
+        if completed == sent {
             return Ok(ClosedResult { tally, elapsed_ns: now_ns() - start_ns });
         }
         poll::wait(&mut interests, 1_000_000_000)?;
         now = now_ns();
         for (connection, interest) in connections.iter_mut().zip(&interests) {
             if interest.readable() {
-                answered += connection.receive(&mut |handle, reply| {
+                completed += connection.receive(&mut |handle, reply| {
                     tally.count(&reply);
                     on_reply(handle, &reply);
                     handles.push(handle);
                 })? as u64;
-                last_heard_ns = now;
+                last_reply_ns = now;
             }
         }
         send_times.record(&handles, now, &mut tally)?;
         handles.clear();
         ensure!(
-            now - last_heard_ns < SILENCE_LIMIT_NS,
-            "no reply for a minute, {} calls waiting",
-            sent - answered
+            now - last_reply_ns < REPLY_TIMEOUT_NS,
+            "no reply within 60 s with {} calls in flight",
+            sent - completed
         );
     }
 }
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_reply_has_the_latency_of_its_own_write() {
+    fn latency_is_measured_from_batch_send_time() {
         let (times, mut tally) = (SendTimes(vec![(0..3, 10), (3..4, 20), (4..6, 30)]), Tally::new());
         times.record(&[4, 0, 2, 3, 5, 1], 100, &mut tally).unwrap();
         assert_eq!([90, 80, 70].map(|ns| tally.latency_ns.count_at(ns)), [3, 1, 2]);

@@ -1,4 +1,4 @@
-//! One pipelined connection to a contender: buffers, calls in flight, and no blocking.
+//! A buffered, non-blocking, pipelined connection to a contender.
 
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read, Write};
@@ -11,7 +11,7 @@ use super::poll::Interest;
 use crate::transit::stream::Tap;
 use crate::wire::{Codec, Reply};
 
-/// Grows when one reply is larger; a read takes whatever the socket holds up to this.
+/// Initial size of the read buffer, which grows if a single reply does not fit.
 const READ_BUFFER_BYTES: usize = 256 * 1024;
 
 pub(crate) struct Connection<Call = Tap> {
@@ -21,12 +21,12 @@ pub(crate) struct Connection<Call = Tap> {
     written: usize,
     input: Vec<u8>,
     filled: usize,
-    /// Handles of the calls not yet answered, oldest first; only used when the protocol carries no handle.
+    /// Handles of the calls in flight, oldest first. They identify replies if the protocol has no handles.
     in_flight: VecDeque<u64>,
 }
 
 impl<Call> Connection<Call> {
-    /// Takes over a socket that is already logged in.
+    /// Wraps a socket that is already logged in.
     pub(crate) fn new(socket: TcpStream, codec: Box<dyn Codec<Call>>) -> anyhow::Result<Self> {
         socket.set_nodelay(true)?;
         socket.set_nonblocking(true)?;
@@ -48,7 +48,7 @@ impl<Call> Connection<Call> {
         self.in_flight.push_back(handle);
     }
 
-    /// Sends as much as the socket takes.
+    /// Writes as much queued data as possible without blocking.
     pub(crate) fn flush(&mut self) -> anyhow::Result<()> {
         while self.written < self.out.len() {
             match self.socket.write(&self.out[self.written..]) {
@@ -64,7 +64,7 @@ impl<Call> Connection<Call> {
         Ok(())
     }
 
-    /// Whether a call is not answered yet.
+    /// Returns whether any call is in flight.
     pub(crate) fn is_waiting(&self) -> bool {
         !self.in_flight.is_empty()
     }
@@ -73,7 +73,7 @@ impl<Call> Connection<Call> {
         Interest::new(self.socket.as_raw_fd(), self.written < self.out.len())
     }
 
-    /// Reads once and hands every whole reply to `on_reply` with its handle. Returns how many there were.
+    /// Reads once and passes each complete reply and its handle to `on_reply`. Returns the number of replies.
     pub(crate) fn receive(&mut self, on_reply: &mut impl FnMut(u64, Reply<'_>)) -> anyhow::Result<usize> {
         if self.filled == self.input.len() {
             self.input.resize(self.input.len() * 2, 0);
@@ -90,7 +90,7 @@ impl<Call> Connection<Call> {
         while let Some((used, reply)) = self.codec.decode_reply(&self.input[at..self.filled])? {
             at += used;
             replies += 1;
-            let oldest = self.in_flight.pop_front().context("a reply that nobody asked for")?;
+            let oldest = self.in_flight.pop_front().context("received a reply with no call in flight")?;
             on_reply(reply.handle.unwrap_or(oldest), reply);
         }
         self.input.copy_within(at..self.filled, 0);

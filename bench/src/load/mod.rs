@@ -1,5 +1,5 @@
-//! Driving a contender: non-blocking connections and three loops over them (saturated, at a fixed rate, one
-//! call at a time). One thread does it all, so that the generator costs the contender as little as possible.
+//! Load generation: closed loop, open loop, and one call at a time. The generator runs on a single thread to
+//! leave as much CPU as possible to the server.
 
 pub(crate) mod callers;
 pub(crate) mod closed_loop;

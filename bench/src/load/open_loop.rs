@@ -1,26 +1,29 @@
-//! The fixed-rate phase. Each call has an intended time, start + i / rate, and its latency runs from there,
-//! whether or not the generator or the contender was late: nothing that a stall delays is left out.
+//! Open-loop load at a fixed rate.
+//!
+//! Call `i` is scheduled at `start + i / rate`, and its latency is measured from that time even if it is sent
+//! late. This avoids coordinated omission: a stall counts against every call that it delays.
 
-use super::{closed_loop::SILENCE_LIMIT_NS, connection::Connection, poll, tally::Tally};
+use super::{closed_loop::REPLY_TIMEOUT_NS, connection::Connection, poll, tally::Tally};
 use crate::{
     clock::now_ns,
     transit::{reference::Outcome, stream::Tap},
 };
 use anyhow::ensure;
 
-/// The generator sends calls and looks for replies this often. A wait for it is a part of a call's latency,
-/// so that no contender gains by it; and the generator leaves the processors to the contender meanwhile.
+/// Interval at which the generator sends calls and polls for replies. It sleeps in between to leave the CPUs
+/// to the server. The wait counts toward each call's latency.
 pub(crate) const TICK_NS: u64 = 250_000;
 
-/// Calls in flight beyond this are not sent yet (their clock runs): the contender has fallen behind for good.
+/// Limit on calls in flight to an overloaded server. Further calls wait, which counts toward their latency.
 const MAX_IN_FLIGHT: u64 = 1_000_000;
 
-pub(crate) struct Open {
+/// The rate and duration of an open-loop phase.
+pub(crate) struct OpenLoop {
     pub(crate) calls_per_s: f64,
     pub(crate) seconds: f64,
 }
 
-/// When each call is meant to be sent.
+/// The intended send time of each call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Schedule {
     start_ns: u64,
@@ -29,11 +32,11 @@ pub(crate) struct Schedule {
 
 impl Schedule {
     pub(crate) fn new(start_ns: u64, calls_per_s: f64) -> Self {
-        assert!(calls_per_s > 0.0, "a rate is positive");
+        assert!(calls_per_s > 0.0, "the rate must be positive");
         Self { start_ns, interval_ns: 1e9 / calls_per_s }
     }
 
-    /// Calls are numbered from 0.
+    /// Returns the intended send time of the call with the given zero-based index.
     pub(crate) fn intended_ns(&self, call: u64) -> u64 {
         self.start_ns + (call as f64 * self.interval_ns) as u64
     }
@@ -42,29 +45,28 @@ impl Schedule {
 pub(crate) struct OpenResult {
     pub(crate) schedule: Schedule,
     pub(crate) tally: Tally,
-    /// Highest number of calls waiting for an answer at once: large means the rate was not sustained.
+    /// Peak number of calls in flight. A large value means that the server did not sustain the rate.
     pub(crate) max_in_flight: u64,
-    /// Longest time that the generator woke up after it had wanted to: a large one means that the machine was
-    /// busy with something else, or stood still, and that the slowest latencies are not the contender's.
-    pub(crate) latest_wake_ns: u64,
-    /// Longest time without a decision.
-    pub(crate) longest_silence_ns: u64,
+    /// Maximum delay between a scheduled and an actual wakeup of the generator. A large value means that the
+    /// machine stalled, so the tail latency may not be the server's fault.
+    pub(crate) max_lag_ns: u64,
+    /// Longest interval without a successful reply.
+    pub(crate) longest_outage_ns: u64,
 }
 
-/// Runs the phase; every call is answered when it returns. Handles are the calls' numbers in the phase, from
-/// 0, so that the intended time follows from the handle alone.
+/// Runs a phase and waits for all replies. A call's handle is its index in the schedule.
 pub(crate) fn run(
-    plan: &Open,
+    plan: &OpenLoop,
     next_tap: &mut dyn FnMut() -> Tap,
     connections: &mut [Connection],
 ) -> anyhow::Result<OpenResult> {
     run_until(plan, &|| false, next_tap, connections)
 }
 
-/// The same, but no more calls are made once `is_over` says so.
+/// Runs a phase like `run`, but stops sending as soon as `is_done` returns true.
 pub(crate) fn run_until(
-    plan: &Open,
-    is_over: &dyn Fn() -> bool,
+    plan: &OpenLoop,
+    is_done: &dyn Fn() -> bool,
     next_tap: &mut dyn FnMut() -> Tap,
     connections: &mut [Connection],
 ) -> anyhow::Result<OpenResult> {
@@ -73,22 +75,22 @@ pub(crate) fn run_until(
     let start_ns = now_ns();
     let schedule = Schedule::new(start_ns, plan.calls_per_s);
     let intended_ns = |call: u64| schedule.intended_ns(call);
-    let (mut sent, mut answered, mut max_in_flight, mut latest_wake_ns) = (0u64, 0u64, 0u64, 0u64);
-    let mut last_heard_ns = start_ns;
-    let (mut last_decision_ns, mut longest_silence_ns) = (start_ns, 0);
+    let (mut sent, mut completed, mut max_in_flight, mut max_lag_ns) = (0u64, 0u64, 0u64, 0u64);
+    let mut last_reply_ns = start_ns;
+    let (mut last_decision_ns, mut longest_outage_ns) = (start_ns, 0);
     let mut interests = Vec::new();
-    while answered < calls {
+    while completed < calls {
         let mut now = now_ns();
-        while sent < calls && intended_ns(sent) <= now && sent - answered < MAX_IN_FLIGHT {
+        while sent < calls && intended_ns(sent) <= now && sent - completed < MAX_IN_FLIGHT {
             let tap = next_tap();
             let connection = tap.card_id as usize % connections.len();
             connections[connection].queue(sent, &tap);
             sent += 1;
         }
-        if is_over() {
+        if is_done() {
             calls = sent;
         }
-        max_in_flight = max_in_flight.max(sent - answered);
+        max_in_flight = max_in_flight.max(sent - completed);
         interests.clear();
         for connection in connections.iter_mut() {
             connection.flush()?;
@@ -96,31 +98,31 @@ pub(crate) fn run_until(
         }
         let next_ns = if sent < calls { intended_ns(sent).max(now + TICK_NS) } else { now + 100_000_000 };
         now = wait_for(&mut interests, next_ns)?;
-        latest_wake_ns = latest_wake_ns.max(now.saturating_sub(next_ns));
+        max_lag_ns = max_lag_ns.max(now.saturating_sub(next_ns));
         for (connection, interest) in connections.iter_mut().zip(&interests) {
             if interest.readable() {
                 let replies = connection.receive(&mut |handle, reply| {
                     tally.reply(&reply, now.saturating_sub(intended_ns(handle)));
-                    longest_silence_ns = longest_silence_ns.max(now - last_decision_ns);
+                    longest_outage_ns = longest_outage_ns.max(now - last_decision_ns);
                     if reply.outcome != Outcome::Failed {
                         last_decision_ns = now;
                     }
                 })?;
-                answered += replies as u64;
-                last_heard_ns = now;
+                completed += replies as u64;
+                last_reply_ns = now;
             }
         }
         ensure!(
-            now - last_heard_ns < SILENCE_LIMIT_NS,
-            "no reply for a minute, {} calls waiting",
-            sent - answered
+            now - last_reply_ns < REPLY_TIMEOUT_NS,
+            "no reply within 60 s with {} calls in flight",
+            sent - completed
         );
     }
-    Ok(OpenResult { schedule, tally, max_in_flight, latest_wake_ns, longest_silence_ns })
+    Ok(OpenResult { schedule, tally, max_in_flight, max_lag_ns, longest_outage_ns })
 }
 
-/// Waits until it is time for the next calls, then looks for replies; after the last call, waits for a reply.
-/// Returns the time it is now.
+/// Waits until `until_ns`, polls the sockets, and returns the current time. A wait of more than one tick ends
+/// early if a socket becomes ready.
 pub(super) fn wait_for(interests: &mut [poll::Interest], until_ns: u64) -> anyhow::Result<u64> {
     let wait_ns = until_ns.saturating_sub(now_ns());
     if wait_ns <= TICK_NS {

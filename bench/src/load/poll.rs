@@ -2,16 +2,16 @@
 
 use std::os::fd::RawFd;
 
-/// Lets ppoll wake within a microsecond of its deadline instead of the default 50, for the calling thread.
+/// Reduces the calling thread's timer slack from the default of 50 µs to 1 µs.
 #[allow(unsafe_code, reason = "prctl has no safe wrapper among our dependencies")]
-pub(crate) fn fine_timer() {
-    // SAFETY: PR_SET_TIMERSLACK takes one integer by value and touches no memory of ours.
+pub(crate) fn reduce_timer_slack() {
+    // SAFETY: PR_SET_TIMERSLACK takes one integer by value and does not access our memory.
     let result = unsafe { libc::prctl(libc::PR_SET_TIMERSLACK, 1_000 as libc::c_ulong) };
     debug_assert_eq!(result, 0);
 }
 
 #[repr(transparent)]
-/// What to wait for on one socket, and after `wait` what has come.
+/// The events to poll for on one socket, and the events that `wait` reported.
 pub(crate) struct Interest {
     inner: libc::pollfd,
 }
@@ -22,22 +22,21 @@ impl Interest {
         Self { inner: libc::pollfd { fd, events, revents: 0 } }
     }
 
-    /// True when the socket has bytes, has ended, or has failed: a read will tell.
+    /// Returns whether a read would return data, EOF or an error without blocking.
     pub(crate) fn readable(&self) -> bool {
         self.inner.revents & (libc::POLLIN | libc::POLLHUP | libc::POLLERR) != 0
     }
 }
 
-/// Waits until something has come or `timeout_ns` has passed; true when something has come.
+/// Waits up to `timeout_ns` for a socket to become ready, and returns whether one did.
 #[allow(unsafe_code, reason = "ppoll has no safe wrapper among our dependencies")]
 pub(crate) fn wait(interests: &mut [Interest], timeout_ns: u64) -> std::io::Result<bool> {
     let timeout = libc::timespec {
         tv_sec: (timeout_ns / 1_000_000_000) as libc::time_t,
         tv_nsec: (timeout_ns % 1_000_000_000) as libc::c_long,
     };
-    // SAFETY: `Interest` is a struct of one pollfd, so that the slice is an array of as many pollfds as it
-    // has elements; the kernel writes only their revents. `timeout` outlives the call; a null mask is
-    // allowed.
+    // SAFETY: `Interest` is a transparent wrapper of `pollfd`, so the slice is a valid `pollfd` array of the
+    // same length. The kernel writes only `revents`. `timeout` outlives the call, and a null mask is allowed.
     let ready = unsafe {
         libc::ppoll(
             interests.as_mut_ptr().cast::<libc::pollfd>(),

@@ -1,4 +1,4 @@
-//! One call at a time on one blocking connection: what a lone caller waits.
+//! Measures unloaded latency by sending one call at a time over a blocking connection.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -11,10 +11,9 @@ use crate::clock::now_ns;
 use crate::transit::stream::Tap;
 use crate::wire::{Codec, Reply};
 
-/// A call that is not answered for this long never will be.
-const SILENCE_LIMIT: Duration = Duration::from_secs(30);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A caller that waits for each answer.
+/// A synchronous client.
 pub(crate) struct Caller {
     socket: TcpStream,
     codec: Box<dyn Codec>,
@@ -23,15 +22,15 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    /// Takes over a socket that is already logged in.
+    /// Wraps a socket that is already logged in.
     pub(crate) fn new(socket: TcpStream, codec: Box<dyn Codec>) -> anyhow::Result<Self> {
         socket.set_nodelay(true)?;
         socket.set_nonblocking(false)?;
-        socket.set_read_timeout(Some(SILENCE_LIMIT))?;
+        socket.set_read_timeout(Some(REPLY_TIMEOUT))?;
         Ok(Self { socket, codec, out: Vec::new(), input: vec![0; 64 * 1024] })
     }
 
-    /// Sends one tap and hands the answer to `on_reply`.
+    /// Sends one tap and passes the reply to `on_reply`.
     pub(crate) fn call(&mut self, tap: &Tap, on_reply: &mut dyn FnMut(&Reply<'_>)) -> anyhow::Result<()> {
         self.out.clear();
         self.codec.encode(1, tap, &mut self.out);
@@ -54,7 +53,7 @@ impl Caller {
     }
 }
 
-/// Calls for `seconds`, at most `max_calls` times.
+/// Sends taps until `seconds` have elapsed or `max_calls` calls have completed.
 pub(crate) fn run(
     caller: &mut Caller,
     next_tap: &mut dyn FnMut() -> Tap,

@@ -1,11 +1,12 @@
-//! What a phase counted and measured.
+//! Outcome counts and the latency histogram of a load phase.
 
 use crate::{transit::reference::Outcome, wire::Reply};
 use hdrhistogram::Histogram;
 
-/// Longest latency told apart, ns: slower calls count as this.
+/// Upper bound of the histogram. Higher latencies are clamped to it.
 const MAX_LATENCY_NS: u64 = 60_000_000_000;
 
+/// The number of replies with each outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub(crate) accepted: u64,
@@ -28,7 +29,7 @@ impl Counts {
     }
 }
 
-/// Counts, latencies in nanoseconds, and the first failure's text, which explains all the others.
+/// The outcome counts, latencies and first error message of a phase.
 pub(crate) struct Tally {
     pub(crate) counts: Counts,
     pub(crate) latency_ns: Histogram<u64>,
@@ -41,13 +42,14 @@ impl Tally {
         Self { counts: Counts::default(), latency_ns, first_failure: None }
     }
 
+    /// Counts a reply and records its latency.
     #[inline]
     pub(crate) fn reply(&mut self, reply: &Reply<'_>, latency_ns: u64) {
         self.count(reply);
         self.latency_ns.saturating_record(latency_ns);
     }
 
-    /// Counts a reply whose latency is recorded apart.
+    /// Counts a reply without recording its latency.
     #[inline]
     pub(crate) fn count(&mut self, reply: &Reply<'_>) {
         self.counts.add(reply.outcome);
@@ -56,7 +58,7 @@ impl Tally {
         }
     }
 
-    /// The latency that `quantile` (0 to 1) of the calls did not exceed, ms.
+    /// Returns the latency at `quantile` (0 to 1) in milliseconds.
     pub(crate) fn latency_ms(&self, quantile: f64) -> f64 {
         self.latency_ns.value_at_quantile(quantile) as f64 / 1e6
     }

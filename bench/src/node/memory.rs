@@ -1,4 +1,4 @@
-//! `bench memory`: bytes of state a card and a stored tap cost, by the node's own gauges and by its resident
+//! `bench memory`: measures memory per card and per stored tap, using the node's gauges and resident set
 //! size.
 
 use anyhow::Context;
@@ -12,11 +12,11 @@ use crate::machine;
 pub(crate) struct Memory {
     pub(crate) cards: f64,
     pub(crate) taps: f64,
-    /// Gauge bytes of table cards with its indexes, by row.
+    /// Reported bytes per row of `cards`, including indexes.
     pub(crate) bytes_per_card: f64,
-    /// Gauge bytes of table card_events with its indexes, by row.
+    /// Reported bytes per row of `card_events`, including indexes.
     pub(crate) bytes_per_tap: f64,
-    /// Growth of the resident size while the taps were sent, by tap: log buffers and all.
+    /// Growth of the resident set per tap, including overhead such as log buffers.
     pub(crate) resident_bytes_per_tap: f64,
     pub(crate) resident_mib_empty: u64,
     pub(crate) resident_mib_with_cards: u64,
@@ -31,7 +31,7 @@ pub(crate) fn run(history: &History, options: &Options) -> anyhow::Result<Memory
     let with_cards = machine::resident_bytes(node.process_id());
     let filled = history.fill(node)?;
     let with_taps = machine::resident_bytes(filled.node.process_id());
-    let tables = history::tables_with(&filled.node, history.taps)?;
+    let tables = history::wait_for_taps(&filled.node, history.taps)?;
     let size =
         |name: &str| tables.get(name).copied().with_context(|| format!("/metrics has no table {name}"));
     let (cards, taps) = (size("cards")?, size("card_events")?);

@@ -1,4 +1,4 @@
-//! Gauges per table in the node's `/metrics`, in Prometheus' text format.
+//! Parses the per-table gauges from a node's Prometheus endpoint, `/metrics`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -12,11 +12,11 @@ const TABLE_ROWS: &str = "tollgate_table_rows";
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct TableSize {
     pub(crate) rows: f64,
-    /// With indexes.
+    /// Size including indexes.
     pub(crate) bytes: f64,
 }
 
-/// Rows and bytes by table name (lower case), summed over whatever other labels there are.
+/// Returns the size of each table, keyed by lowercase name and summed over all other labels.
 pub(crate) fn tables(http_address: SocketAddr) -> anyhow::Result<BTreeMap<String, TableSize>> {
     let text = http::request(http_address, "GET", "/metrics", Duration::from_secs(30))?;
     Ok(parse(&text))
@@ -28,7 +28,7 @@ fn parse(text: &str) -> BTreeMap<String, TableSize> {
         let Some((name, rest)) = line.split_once('{') else { continue };
         let Some((labels, value)) = rest.rsplit_once('}') else { continue };
         let Ok(value) = value.split_whitespace().next().unwrap_or("").parse::<f64>() else { continue };
-        // The kinds are added up here; their sum must not be added to them.
+        // Skip the precomputed total to avoid counting bytes twice.
         if labels.contains("kind=\"total\"") {
             continue;
         }

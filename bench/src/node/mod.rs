@@ -1,6 +1,5 @@
-//! Measurements of one Tollgate node that have no peer: memory, recovery, snapshots, backups, consoles, SQL
-//! and changes of the schema under load; and what the Kafka comparison asks a node: balances, exports.
-//! They use the node's wire port, its HTTP port and /proc, nothing else.
+//! Single-node Tollgate benchmarks, and helpers for querying a node. They observe the node through its VoltDB
+//! and HTTP ports, its log and `/proc`.
 
 pub(crate) mod backup;
 pub(crate) mod balances;

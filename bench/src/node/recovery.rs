@@ -1,8 +1,7 @@
-//! `bench recovery`: how long a killed node takes until it answers again, with the log alone and with a
-//! snapshot.
+//! `bench recovery`: measures crash recovery time, from the write-ahead log alone and from a snapshot.
 
 use super::{
-    history::{self, Filled, History},
+    history::{self, History, LoadedNode},
     http,
 };
 use crate::{
@@ -17,7 +16,7 @@ use crate::{
 use anyhow::{Context, ensure};
 use std::{path::Path, time::Duration};
 
-/// How long a snapshot of everything may take.
+/// Timeout for taking a full snapshot.
 pub(crate) const SNAPSHOT_LIMIT: Duration = Duration::from_secs(300);
 pub(crate) const SNAPSHOT_PATH: &str = "/api/v1/admin/snapshot";
 
@@ -25,10 +24,11 @@ pub(crate) const SNAPSHOT_PATH: &str = "/api/v1/admin/snapshot";
 pub(crate) struct Recovery {
     pub(crate) taps: u64,
     pub(crate) directory_mib: u64,
-    /// From the start of the process to the first answered tap.
+    /// Time from process start to the first successful tap, without a snapshot.
     pub(crate) log_only_s: f64,
+    /// Time from process start to the first successful tap, with a snapshot.
     pub(crate) snapshot_s: f64,
-    /// Taking the snapshot, idle otherwise.
+    /// Time to take the snapshot on an idle node.
     pub(crate) taking_snapshot_s: f64,
 }
 
@@ -44,25 +44,26 @@ pub(crate) fn run(history: &History, options: &Options) -> anyhow::Result<Recove
     Ok(Recovery { taps: history.taps, directory_mib, log_only_s, snapshot_s, taking_snapshot_s })
 }
 
-/// Kills the node, starts it again, and returns the seconds until it has judged a tap. Each of the `taps` it
-/// had acknowledged must be there again.
-fn crash_and_recover(filled: &mut Filled, taps: u64) -> anyhow::Result<f64> {
+/// Kills and restarts the node, and returns the seconds until a tap succeeds. Checks that all `taps`
+/// acknowledged taps were recovered.
+fn crash_and_recover(filled: &mut LoadedNode, taps: u64) -> anyhow::Result<f64> {
     filled.node.kill()?;
     let start_ns = clock::now_ns();
     filled.node.restart()?;
-    answer_a_tap(&filled.node, &mut filled.stream)?;
+    wait_until_serving(&filled.node, &mut filled.stream)?;
     let seconds = seconds_since(start_ns);
-    history::tables_with(&filled.node, taps + 1)?;
+    history::wait_for_taps(&filled.node, taps + 1)?;
     Ok(seconds)
 }
 
-/// Waits until a node that has just started has judged one more tap.
-pub(super) fn answer_a_tap(node: &Tollgate, stream: &mut TapStream) -> anyhow::Result<()> {
+/// Retries one tap until a starting node processes it.
+pub(super) fn wait_until_serving(node: &Tollgate, stream: &mut TapStream) -> anyhow::Result<()> {
     let mut caller = Caller::new(node.connect()?, node.codec())?;
     let tap = stream.next_tap();
     let mut text = String::new();
-    // A failed call is not recorded; until its partitions have leaders, the node refuses.
-    let answered = clock::wait_until(START_LIMIT, || {
+    // The node rejects calls until its partitions have leaders. Failed calls store nothing, so retries are
+    // safe.
+    let succeeded = clock::wait_until(START_LIMIT, || {
         let mut outcome = Outcome::Failed;
         let call = caller.call(&tap, &mut |reply| {
             outcome = reply.outcome;
@@ -70,7 +71,7 @@ pub(super) fn answer_a_tap(node: &Tollgate, stream: &mut TapStream) -> anyhow::R
         });
         call.is_ok() && outcome != Outcome::Failed
     });
-    ensure!(answered, "no tap is answered after the start: {text}");
+    ensure!(succeeded, "timed out waiting for a successful tap after startup: {text}");
     Ok(())
 }
 

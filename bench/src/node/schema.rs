@@ -1,32 +1,31 @@
-//! `bench schema`: the slowest replies while the schema is changed under load, beside the same load without a
-//! change.
+//! `bench schema`: compares tap latency with and without a concurrent schema change.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::ensure;
 
-use super::history::{self, Filled, History};
+use super::history::{self, History, LoadedNode};
 use crate::clock;
 use crate::contenders::{Contender, Options, tollgate::Tollgate};
-use crate::load::closed_loop::Closed;
-use crate::load::open_loop::{self, Open};
+use crate::load::closed_loop::ClosedLoop;
+use crate::load::open_loop::{self, OpenLoop};
 use crate::machine;
 use tollgate_testkit::many_rules;
 
 #[derive(Debug)]
 pub(crate) struct Schema {
-    /// Cards the node held: the rows of the table that gets a column.
+    /// Number of rows in `cards`, the table that is altered.
     pub(crate) cards: u64,
     pub(crate) calls_per_s: f64,
-    /// Of what the node can do.
+    /// Load as a fraction of the initial saturated throughput.
     pub(crate) share: f64,
-    /// The same after the last phase: histories have grown by then, and more cards are empty.
+    /// Load as a fraction of the final saturated throughput, with longer histories and more empty cards.
     pub(crate) final_share: f64,
     pub(crate) phases: Vec<Phase>,
 }
 
-/// Latencies in ms.
+/// Tap latency during one schema change.
 #[derive(Debug)]
 pub(crate) struct Phase {
     pub(crate) change: String,
@@ -34,14 +33,14 @@ pub(crate) struct Phase {
     pub(crate) p99_ms: f64,
     pub(crate) p999_ms: f64,
     pub(crate) max_ms: f64,
-    /// How long the change took.
+    /// Duration of the change.
     pub(crate) change_s: f64,
-    /// The longest of its steps and its transaction, which calls wait for. What else slows them down while it
-    /// is prepared is in the latencies, together with all that the machine does to them.
+    /// Longest time for which one step of the change, or its transaction, blocked calls. The latencies also
+    /// include slowdowns from background preparation and from the machine.
     pub(crate) longest_hold_ms: f64,
-    /// How late the generator itself woke up at worst.
-    pub(crate) generator_late_ms: f64,
-    /// The slowest sync of a file that is nobody's.
+    /// Maximum scheduling delay of the load generator.
+    pub(crate) generator_lag_ms: f64,
+    /// Slowest sync of an unrelated file.
     pub(crate) disk_ms: f64,
 }
 
@@ -49,7 +48,7 @@ pub(crate) struct Phase {
 enum Change {
     None,
     Statement(&'static str),
-    /// A pack with so many rules is deployed.
+    /// Deployment of a pack with the given number of rules.
     Pack(usize),
 }
 
@@ -61,8 +60,8 @@ const CHANGES: [Change; 5] = [
     Change::None,
 ];
 
-/// The load goes on for so long after a change, while the node tidies up.
-const AFTERMATH: Duration = Duration::from_millis(200);
+/// Time for which load continues after a change, to cover the node's cleanup work.
+const CLEANUP_PERIOD: Duration = Duration::from_millis(200);
 
 impl Change {
     fn text(self) -> String {
@@ -73,8 +72,8 @@ impl Change {
         }
     }
 
-    /// Makes the change; none takes `seconds`. How many seconds it took.
-    fn make(self, node: &Tollgate, seconds: f64) -> anyhow::Result<f64> {
+    /// Applies the change and returns its duration in seconds. `Change::None` sleeps for `seconds`.
+    fn apply(self, node: &Tollgate, seconds: f64) -> anyhow::Result<f64> {
         let start_ns = clock::now_ns();
         match self {
             Change::None => clock::pause(Duration::from_secs_f64(seconds)),
@@ -84,29 +83,29 @@ impl Change {
                 node.post("/api/v1/packs/payments", &serde_json::json!({ "files": files }).to_string())?;
             }
         }
-        let took_s = (clock::now_ns() - start_ns) as f64 / 1e9;
-        clock::pause(AFTERMATH);
-        Ok(took_s)
+        let elapsed_s = (clock::now_ns() - start_ns) as f64 / 1e9;
+        clock::pause(CLEANUP_PERIOD);
+        Ok(elapsed_s)
     }
 }
 
-/// `share`: of what the node can do, above 0 and at most 1.
+/// Applies each change under load. `share` is the load as a fraction of saturated throughput, in `(0, 1]`.
 pub(crate) fn run(history: &History, seconds: f64, share: f64, options: &Options) -> anyhow::Result<Schema> {
-    ensure!(share > 0.0 && share <= 1.0, "--share is above 0 and at most 1, not {share}");
-    let Filled { node, mut stream, .. } = history.fill(history.start(options)?)?;
+    ensure!(share > 0.0 && share <= 1.0, "--share must be greater than 0 and at most 1, got {share}");
+    let LoadedNode { node, mut stream, .. } = history.fill(history.start(options)?)?;
     let mut connections = history::connections(&node)?;
-    let plan = Closed { window: node.shape().window, seconds: 3.0, max_calls: u64::MAX };
+    let plan = ClosedLoop { window: node.concurrency().window, seconds: 3.0, max_calls: u64::MAX };
     let saturated = history::saturate(&plan, &mut stream, &mut connections)?.per_second();
-    let open = Open { calls_per_s: saturated * share, seconds: f64::INFINITY };
+    let open = OpenLoop { calls_per_s: saturated * share, seconds: f64::INFINITY };
     machine::settle()?;
     let mut phases = Vec::new();
     for change in CHANGES {
         let (load, disk_ms, change_s) = std::thread::scope(|scope| {
-            let thread = scope.spawn(|| change.make(&node, seconds));
-            let is_over = || thread.is_finished();
-            let taps = || open_loop::run_until(&open, &is_over, &mut || stream.next_tap(), &mut connections);
+            let thread = scope.spawn(|| change.apply(&node, seconds));
+            let is_done = || thread.is_finished();
+            let taps = || open_loop::run_until(&open, &is_done, &mut || stream.next_tap(), &mut connections);
             let (load, disk_ms) = machine::watch_disk(taps)?;
-            anyhow::Ok((load?, disk_ms, thread.join().expect("a change does not panic")?))
+            anyhow::Ok((load?, disk_ms, thread.join().expect("schema change thread panicked")?))
         })?;
         phases.push(Phase {
             change: change.text(),
@@ -116,7 +115,7 @@ pub(crate) fn run(history: &History, seconds: f64, share: f64, options: &Options
             max_ms: load.tally.max_latency_ms(),
             change_s,
             longest_hold_ms: if change == Change::None { 0.0 } else { node.schema_hold_ms()? },
-            generator_late_ms: load.latest_wake_ns as f64 / 1e6,
+            generator_lag_ms: load.max_lag_ns as f64 / 1e6,
             disk_ms,
         });
     }

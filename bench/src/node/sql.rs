@@ -1,14 +1,14 @@
-//! `bench sql`: what SQL costs. Procedures in SQL beside the same in Rust, queries over all taps, and the
-//! latency of taps while a dashboard asks.
+//! `bench sql`: compares stored procedures in SQL and Rust, times analytical queries, and measures tap
+//! latency while a dashboard runs those queries.
 
-use super::history::{self, Filled, History};
+use super::history::{self, History, LoadedNode};
 use crate::{
     clock,
     contenders::{Contender, Options, tollgate::Tollgate},
     load::{
-        closed_loop::Closed,
+        closed_loop::ClosedLoop,
         connection::Connection,
-        open_loop::{self, Open},
+        open_loop::{self, OpenLoop},
     },
     machine,
     transit::{
@@ -23,7 +23,7 @@ use crate::{
 use anyhow::ensure;
 use std::time::Duration;
 
-/// They do what TopUp and RechargeCard do.
+/// SQL equivalents of the Rust procedures `TopUp` and `RechargeCard`.
 const DDL: &str = "
     CREATE PROCEDURE TopUpBySql PARTITION ON TABLE cards COLUMN card_id AS BEGIN
         UPDATE cards SET balance = balance + $2 WHERE card_id = $1;
@@ -38,7 +38,7 @@ const DDL: &str = "
         FROM cards c LEFT JOIN stations s ON s.station_id = $3 WHERE card_id = $1;
     END;";
 
-/// The names in Rust, how many of card, amount and station they take, and what they do.
+/// The name, parameter count and report label of each Rust procedure.
 const PROCEDURES: [(&str, usize, &str); 2] = [
     ("TopUp", 2, "read and update one row by key"),
     ("RechargeCard", 3, "RechargeCard: a join, an update and an alert"),
@@ -55,73 +55,74 @@ const QUERIES: [&str; 6] = [
     "SELECT * FROM card_events WHERE card_id = 4242 ORDER BY date_time DESC LIMIT 20",
 ];
 
-/// A dashboard asks the queries in turn, so many at once and so often.
+/// Number of dashboard panels. Each runs one of `QUERIES` once per `REFRESH` interval.
 const PANELS: usize = 10;
 const REFRESH: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(crate) struct Sql {
     pub(crate) taps: u64,
-    /// What each procedure does, and its calls a second when the node is saturated: in Rust, and in SQL.
+    /// The label of each procedure, with its saturated calls per second in Rust and in SQL.
     pub(crate) procedures: Vec<(&'static str, [f64; 2])>,
-    /// Each query, and the median of its milliseconds over HTTP on an idle node.
+    /// Each query with its median latency in milliseconds, over HTTP on an idle node.
     pub(crate) queries: Vec<(&'static str, f64)>,
     pub(crate) phases: Vec<Phase>,
 }
 
-/// Latencies of taps, in ms.
+/// Tap latency with a given number of dashboard panels.
 #[derive(Debug)]
 pub(crate) struct Phase {
     pub(crate) panels: usize,
-    /// Half of what the node could do just before.
+    /// Half of the saturated throughput measured before the phases.
     pub(crate) taps_per_s: f64,
     pub(crate) p50_ms: f64,
     pub(crate) p99_ms: f64,
     pub(crate) p999_ms: f64,
     pub(crate) max_ms: f64,
-    /// The slowest sync of a file that is nobody's.
+    /// Slowest sync of an unrelated file.
     pub(crate) disk_ms: f64,
-    /// The longest that a panel has waited for its answer, and how many got none.
+    /// Maximum latency of a successful dashboard query.
     pub(crate) slowest_panel_ms: f64,
-    pub(crate) refused_panels: usize,
+    pub(crate) rejected_queries: usize,
 }
 
-/// `seconds`: of each phase with taps.
+/// Runs all SQL benchmarks. `seconds` is the duration of each dashboard phase.
 pub(crate) fn run(history: &History, seconds: f64, options: &Options) -> anyhow::Result<Sql> {
     let procedures = procedures(history, options)?;
-    let Filled { node, mut stream, .. } = history.fill(history.start(options)?)?;
+    let LoadedNode { node, mut stream, .. } = history.fill(history.start(options)?)?;
     machine::settle()?;
     let mut queries = Vec::new();
     for query in QUERIES {
-        let mut times = (0..5).map(|_| ask(&node, query, false)).collect::<anyhow::Result<Vec<f64>>>()?;
+        let mut times =
+            (0..5).map(|_| time_query(&node, query, false)).collect::<anyhow::Result<Vec<f64>>>()?;
         times.sort_by(f64::total_cmp);
         queries.push((query, times[times.len() / 2]));
     }
-    let full = Closed { window: node.shape().window, seconds: seconds / 5.0, max_calls: u64::MAX };
+    let full = ClosedLoop { window: node.concurrency().window, seconds: seconds / 5.0, max_calls: u64::MAX };
     let mut phases = Vec::new();
     let taps_per_s = history::saturate(&full, &mut stream, &mut history::connections(&node)?)?.per_second();
     machine::settle()?;
-    let open = Open { calls_per_s: (taps_per_s / 2.0).round(), seconds };
+    let open = OpenLoop { calls_per_s: (taps_per_s / 2.0).round(), seconds };
     for panels in [0, PANELS] {
         phases.push(phase(&node, &mut stream, &open, panels)?);
     }
     Ok(Sql { taps: history.taps, procedures, queries, phases })
 }
 
-/// The milliseconds until the answer is there.
-fn ask(node: &Tollgate, query: &str, allow_stale: bool) -> anyhow::Result<f64> {
+/// Runs a query and returns its latency in milliseconds.
+fn time_query(node: &Tollgate, query: &str, allow_stale: bool) -> anyhow::Result<f64> {
     let start_ns = clock::now_ns();
     node.post("/api/v1/sql", &serde_json::json!({ "sql": query, "allow_stale": allow_stale }).to_string())?;
     Ok((clock::now_ns() - start_ns) as f64 / 1e6)
 }
 
-fn phase(node: &Tollgate, stream: &mut TapStream, open: &Open, panels: usize) -> anyhow::Result<Phase> {
+fn phase(node: &Tollgate, stream: &mut TapStream, open: &OpenLoop, panels: usize) -> anyhow::Result<Phase> {
     let (mut connections, start_ns) = (history::connections(node)?, clock::now_ns());
     let panel = |query| {
         let refreshes = (0..).map(|number| REFRESH * number).take_while(|at| at.as_secs_f64() < open.seconds);
         let refresh = |at: Duration| {
             clock::pause(at.saturating_sub(Duration::from_nanos(clock::now_ns() - start_ns)));
-            ask(node, query, true).ok()
+            time_query(node, query, true).ok()
         };
         refreshes.map(refresh).collect::<Vec<_>>()
     };
@@ -132,8 +133,8 @@ fn phase(node: &Tollgate, stream: &mut TapStream, open: &Open, panels: usize) ->
         let (result, disk_ms) = machine::watch_disk(taps)?;
         let tally = result?.tally;
         ensure!(tally.counts.failed == 0, "a tap failed: {:?}", tally.first_failure);
-        let answers: Vec<_> =
-            threads.into_iter().flat_map(|thread| thread.join().expect("a panel does not panic")).collect();
+        let latencies: Vec<_> =
+            threads.into_iter().flat_map(|thread| thread.join().expect("panel thread panicked")).collect();
         Ok(Phase {
             panels,
             taps_per_s: open.calls_per_s,
@@ -142,25 +143,25 @@ fn phase(node: &Tollgate, stream: &mut TapStream, open: &Open, panels: usize) ->
             p999_ms: tally.latency_ms(0.999),
             max_ms: tally.max_latency_ms(),
             disk_ms,
-            slowest_panel_ms: answers.iter().flatten().copied().fold(0.0, f64::max),
-            refused_panels: answers.iter().filter(|answer| answer.is_none()).count(),
+            slowest_panel_ms: latencies.iter().flatten().copied().fold(0.0, f64::max),
+            rejected_queries: latencies.iter().filter(|result| result.is_none()).count(),
         })
     })
 }
 
-/// On a node of their own, which has TopUp: `examples/top_up.rs`.
+/// Measures procedure throughput on a separate node built from `examples/top_up.rs`, which adds `TopUp`.
 fn procedures(history: &History, options: &Options) -> anyhow::Result<Vec<(&'static str, [f64; 2])>> {
     let tollgate_binary = options.tollgate_binary.with_file_name("examples/top_up");
     let path = tollgate_binary.display();
-    ensure!(tollgate_binary.exists(), "{path} is missing: cargo build --release --example top_up");
+    ensure!(tollgate_binary.exists(), "{path} not found; run `cargo build --release --example top_up`");
     let node = history.start(&Options { tollgate_binary, ..options.clone() })?;
     node.sql(DDL)?;
     let mut stream = TapStream::new(history.seed, history.population);
-    let plan = Closed { window: node.shape().window, seconds: 10.0, max_calls: CALLS };
+    let plan = ClosedLoop { window: node.concurrency().window, seconds: 10.0, max_calls: CALLS };
     let mut rates = PROCEDURES.map(|(_, _, label)| (label, [0.0; 2]));
     for ((name, parameters, _), (_, rates)) in PROCEDURES.into_iter().zip(&mut rates) {
-        for (ending, rate) in ["", "BySql"].into_iter().zip(rates) {
-            let codec = || Box::new(RechargeCodec { procedure: format!("{name}{ending}"), parameters });
+        for (suffix, rate) in ["", "BySql"].into_iter().zip(rates) {
+            let codec = || Box::new(RechargeCodec { procedure: format!("{name}{suffix}"), parameters });
             let connect = |_| Connection::new(node.connect()?, codec());
             let mut connections =
                 (0..Tollgate::CONNECTIONS).map(connect).collect::<anyhow::Result<Vec<_>>>()?;
@@ -170,9 +171,10 @@ fn procedures(history: &History, options: &Options) -> anyhow::Result<Vec<(&'sta
     Ok(rates.to_vec())
 }
 
-/// Calls a procedure with so many of these: a tap's card, a cent, the tap's station.
+/// A codec that turns a tap into a one-cent recharge.
 struct RechargeCodec {
     procedure: String,
+    /// Number of arguments to send, out of card, amount and station.
     parameters: usize,
 }
 
@@ -183,8 +185,8 @@ impl Codec for RechargeCodec {
     }
 
     fn decode_reply<'a>(&mut self, bytes: &'a [u8]) -> Parsed<(usize, Reply<'a>)> {
-        Ok(volt::any_reply(bytes)?.map(|(used, handle, answer)| {
-            let outcome = if answer.is_ok() { Outcome::Accepted } else { Outcome::Failed };
+        Ok(volt::any_reply(bytes)?.map(|(used, handle, result)| {
+            let outcome = if result.is_ok() { Outcome::Accepted } else { Outcome::Failed };
             (used, Reply { handle: Some(handle), outcome, message: &bytes[..used] })
         }))
     }

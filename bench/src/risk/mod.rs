@@ -1,8 +1,7 @@
-//! `bench risk`: how payments are judged by the systems that Tollgate's rules replace, in one run: a service
-//! over HTTP, and rule engines in process.
+//! `bench risk`: compares Tollgate with other systems for payment risk assessment.
 //!
-//! - [`service`]: `POST /api/v1/risk/assess`, compared with the published logic and timed;
-//! - [`engines`]: the same rules and windows on one thread each.
+//! - `service` measures HTTP services that implement `POST /api/v1/risk/assess`.
+//! - `engines` measures rule engines in process, on one thread.
 
 pub(crate) mod engines;
 pub(crate) mod service;
@@ -11,12 +10,12 @@ use crate::contenders::Options;
 use engines::{drools::Drools, esper::Esper};
 use service::fastapi::FastApi;
 
-/// What `--contenders` accepts.
+/// A value of `--contenders`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Kind {
-    /// Tollgate's service over HTTP, one that only syncs at the same rate, and its rules in process.
+    /// Tollgate over HTTP and in process, plus a baseline service that only syncs to disk.
     Tollgate,
-    /// The published service: FastAPI over Redis and PostgreSQL.
+    /// The reference service: FastAPI with Redis and PostgreSQL.
     Fastapi,
     /// Drools in process.
     Drools,
@@ -31,16 +30,17 @@ pub(crate) struct Plan {
     pub(crate) engines: engines::Plan,
 }
 
+/// The results of all contenders.
 #[derive(Default)]
-pub(crate) struct Figures {
-    pub(crate) services: Vec<service::Figures>,
-    pub(crate) engines: Vec<engines::Figures>,
-    /// The contenders that could not be measured; why, stderr says.
+pub(crate) struct Results {
+    pub(crate) services: Vec<service::Measurement>,
+    pub(crate) engines: Vec<engines::Measurement>,
+    /// Contenders that could not be measured. Their errors are printed to stderr.
     pub(crate) failed: Vec<&'static str>,
 }
 
 impl Kind {
-    /// The name in reports and in `--json`.
+    /// Returns the name used in reports and JSON output.
     fn name(self) -> &'static str {
         match self {
             Kind::Tollgate => "tollgate",
@@ -50,29 +50,33 @@ impl Kind {
         }
     }
 
-    fn measure(self, plan: &Plan, figures: &mut Figures) -> anyhow::Result<()> {
+    fn measure(self, plan: &Plan, results: &mut Results) -> anyhow::Result<()> {
         let name = self.name();
         match self {
             Kind::Tollgate => {
                 let node = service::tollgate::Tollgate::start(&plan.options)?;
-                let own = service::run(name, &node, &plan.service)?;
+                let measurement = service::run(name, &node, &plan.service)?;
                 drop(node);
-                figures.services.push(own.clone());
-                figures.services.push(service::null::run(&own, &plan.service, &plan.options.directory)?);
+                results.services.push(measurement.clone());
+                results.services.push(service::null::run(
+                    &measurement,
+                    &plan.service,
+                    &plan.options.directory,
+                )?);
                 let engine = engines::tollgate::Tollgate::start()?;
-                engines::run(name, &engine, &plan.engines, &mut figures.engines)?;
+                engines::run(name, &engine, &plan.engines, &mut results.engines)?;
             }
-            Kind::Fastapi => figures.services.push(service::run(name, &FastApi::start()?, &plan.service)?),
-            Kind::Drools => engines::run(name, &Drools::start()?, &plan.engines, &mut figures.engines)?,
-            Kind::Esper => engines::run(name, &Esper::start()?, &plan.engines, &mut figures.engines)?,
+            Kind::Fastapi => results.services.push(service::run(name, &FastApi::start()?, &plan.service)?),
+            Kind::Drools => engines::run(name, &Drools::start()?, &plan.engines, &mut results.engines)?,
+            Kind::Esper => engines::run(name, &Esper::start()?, &plan.engines, &mut results.engines)?,
         }
         Ok(())
     }
 }
 
 /// Measures each system in turn. A failure is recorded and does not stop the others.
-pub(crate) fn run(plan: &Plan) -> Figures {
-    let mut results = Figures::default();
+pub(crate) fn run(plan: &Plan) -> Results {
+    let mut results = Results::default();
     for kind in &plan.contenders {
         if let Err(error) = kind.measure(plan, &mut results) {
             eprintln!("{}: {error:#}", kind.name());

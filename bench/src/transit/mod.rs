@@ -1,5 +1,4 @@
-//! The metro's side of the comparison: its stations and cards, the tap streams, and a naive judge.
-//! Nothing in here knows a wire protocol or a contender.
+//! The transit workload: stations, cards, tap streams and a reference model, shared by all contenders.
 
 pub(crate) mod population;
 pub(crate) mod random;

@@ -1,21 +1,21 @@
-//! The stations and cards every contender is loaded with before the first tap.
+//! The stations and cards that are loaded into every contender.
 
-/// Fare of every station, cents.
+/// The fare at every station.
 pub(crate) const FARE_CENTS: i32 = 250;
 
-/// Balances of the cards, cents, in turn by card number.
+/// Initial balances, assigned round-robin by card ID.
 pub(crate) const BALANCE_CYCLE_CENTS: [i32; 6] = [100_000, 50_000, 5_000, 2_000, 1_000, 500];
 
-/// Event time of the first tap, ms since 1970: 2026-01-05 05:00:00 UTC. Fixed, so that two runs are the same.
+/// Event time of the first tap in Unix milliseconds (2026-01-05 05:00:00 UTC), fixed for reproducibility.
 pub(crate) const FIRST_TAP_MS: i64 = 1_767_589_200_000;
 
-/// Cards that only the verification phase taps, numbered after the ordinary ones.
+/// Number of cards reserved for verification. Their IDs follow those of the regular cards.
 pub(crate) const VERIFICATION_CARDS: i32 = 20_000;
 
 pub(crate) struct Station {
     pub(crate) id: i32,
     pub(crate) name: &'static str,
-    /// Weekday entries; taps choose a station in this proportion.
+    /// Weekday ridership, used as the weight when choosing a tap's station.
     pub(crate) weight: i32,
 }
 
@@ -43,12 +43,12 @@ pub(crate) const STATIONS: [Station; 17] = [
 pub(crate) struct Card {
     pub(crate) id: i32,
     pub(crate) enabled: bool,
-    /// Unlimited cards look at `expires_ms`, the others at `balance_cents`.
+    /// Whether the card is valid until `expires_ms` instead of paying from `balance_cents`.
     pub(crate) unlimited: bool,
     pub(crate) balance_cents: i32,
-    /// ms since 1970; unset for pay per ride.
+    /// Expiry time in Unix milliseconds, or `None` for pay-per-ride cards.
     pub(crate) expires_ms: Option<i64>,
-    /// 0 none, 1 email, 2 text.
+    /// Notification channel: 0 for none, 1 for email, 2 for text message.
     pub(crate) notify: i32,
 }
 
@@ -66,15 +66,15 @@ impl Card {
     }
 }
 
-/// How many ordinary cards there are (1..=cards), and the verification cards after them.
+/// The set of cards: regular cards with IDs `1..=cards`, followed by the verification cards.
 #[derive(Clone, Copy)]
 pub(crate) struct Population {
     pub(crate) cards: i32,
 }
 
 impl Population {
-    /// Every card, in id order: the ordinary ones, all pay per ride and enabled, then the verification ones,
-    /// which also hold disabled, unlimited and expiring cards.
+    /// Returns all cards in ID order. Regular cards are enabled and pay per ride. Verification cards also
+    /// include disabled, unlimited and expiring ones.
     pub(crate) fn all_cards(self) -> impl Iterator<Item = Card> {
         (1..=self.cards + VERIFICATION_CARDS).map(move |id| self.card(id))
     }
@@ -83,9 +83,13 @@ impl Population {
         (self.cards + VERIFICATION_CARDS) as usize
     }
 
-    /// The card with this id as it is before any tap. Panics if no such card exists.
+    /// Returns the initial state of a card.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `id` is out of range.
     pub(crate) fn card(self, id: i32) -> Card {
-        assert!(id >= 1 && id <= self.cards + VERIFICATION_CARDS, "card ids are dense");
+        assert!(id >= 1 && id <= self.cards + VERIFICATION_CARDS, "card ID out of range");
         let mut card = Card {
             id,
             enabled: true,
@@ -98,7 +102,7 @@ impl Population {
             match id % 16 {
                 0 => card.enabled = false,
                 1 => make_unlimited(&mut card, FIRST_TAP_MS + 365 * 24 * 3_600_000),
-                // Expires while the verification stream is running.
+                // This card expires partway through the verification stream.
                 2 => make_unlimited(&mut card, FIRST_TAP_MS + 3_600_000),
                 _ => {}
             }

@@ -1,5 +1,5 @@
-//! A tiny seeded random generator (SplitMix64): two nanoseconds a number, and the same numbers on every
-//! machine and in every version, which a shared crate does not promise.
+//! A fast seeded random number generator (SplitMix64). It is implemented here to guarantee the same sequence
+//! on every platform and in every version.
 
 #[derive(Clone)]
 pub(crate) struct Random {
@@ -20,13 +20,13 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number in `0..bound`, by multiply and shift (bias below 2^-32, of no matter here).
+    /// Returns a number in `0..bound` using multiply-shift, which has a negligible bias (below 2^-32).
     #[inline]
     pub(crate) fn below(&mut self, bound: u32) -> u32 {
         ((u64::from(self.next_u64() as u32) * u64::from(bound)) >> 32) as u32
     }
 
-    /// True once in `n` calls on average.
+    /// Returns true with probability `1 / n`.
     #[inline]
     pub(crate) fn one_in(&mut self, n: u32) -> bool {
         self.below(n) == 0
@@ -38,14 +38,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn first_numbers_never_change() {
+    fn sequence_is_stable() {
         let mut random = Random::new(1);
         // The published first output of SplitMix64 for seed 1: a change would make old results incomparable.
         assert_eq!(random.next_u64(), 0x910a_2dec_8902_5cc1);
     }
 
     #[test]
-    fn below_stays_below_and_reaches_both_ends() {
+    fn below_covers_exact_range() {
         let mut random = Random::new(7);
         let mut seen = [false; 17];
         for _ in 0..10_000 {

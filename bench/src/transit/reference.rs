@@ -7,18 +7,18 @@ use std::collections::BTreeMap;
 use super::population::{Card, FARE_CENTS, Population, STATIONS};
 use super::stream::{HOUR_MS, Tap};
 
-/// What a caller is told, as far as the kinds matter to a count.
+/// The outcome of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Accepted,
     Rejected,
     Fraud,
-    /// The call failed: unknown station, a busy server, a broken contender.
+    /// An error, such as an unknown station or an overloaded server.
     Failed,
 }
 
 impl Outcome {
-    /// From the first column and the first letter of the message: "Fraudulent …" is the only one with an F.
+    /// Classifies a result row. "Fraudulent transaction" is the only message that starts with `F`.
     #[inline]
     pub(crate) fn of(card_accepted: bool, message: &[u8]) -> Self {
         if card_accepted {
@@ -31,16 +31,16 @@ impl Outcome {
     }
 }
 
-struct KnownCard {
+struct CardState {
     card: Card,
-    /// (time_ms, station_id) of every recorded entry, in the order of the calls.
+    /// The `(time_ms, station_id)` of every recorded entry, in call order.
     entries: Vec<(i64, i32)>,
 }
 
 /// A model that evaluates taps sequentially and retains every card's full history.
 pub(crate) struct ReferenceModel {
     population: Population,
-    known: BTreeMap<i32, KnownCard>,
+    known: BTreeMap<i32, CardState>,
 }
 
 impl ReferenceModel {
@@ -48,8 +48,8 @@ impl ReferenceModel {
         Self { population, known: BTreeMap::new() }
     }
 
-    /// The outcome, and the message where its text is fully specified (or its start, for an expiry date).
-    pub(crate) fn judge(&mut self, tap: &Tap) -> (Outcome, String) {
+    /// Applies a tap and returns the expected outcome and message. The message omits any expiry date.
+    pub(crate) fn evaluate(&mut self, tap: &Tap) -> (Outcome, String) {
         if !STATIONS.iter().any(|station| station.id == tap.station_id) {
             return (Outcome::Failed, String::new());
         }
@@ -60,10 +60,10 @@ impl ReferenceModel {
         let known = self
             .known
             .entry(tap.card_id)
-            .or_insert_with(|| KnownCard { card: population.card(tap.card_id), entries: Vec::new() });
-        let answer = decide(&mut known.card, &known.entries, tap);
+            .or_insert_with(|| CardState { card: population.card(tap.card_id), entries: Vec::new() });
+        let result = decide(&mut known.card, &known.entries, tap);
         known.entries.push((tap.time_ms, tap.station_id));
-        answer
+        result
     }
 }
 
@@ -119,25 +119,25 @@ mod tests {
     const SMALL: Population = Population { cards: 60 };
 
     fn check(taps: &[(i64, i32)], expected: Outcome) {
-        let mut judge = ReferenceModel::new(SMALL);
+        let mut model = ReferenceModel::new(SMALL);
         let mut last = Outcome::Failed;
         for (offset_ms, station_id) in taps {
             let tap = Tap { card_id: 1, time_ms: FIRST_TAP_MS + offset_ms, station_id: *station_id };
-            last = judge.judge(&tap).0;
+            last = model.evaluate(&tap).0;
         }
         assert_eq!(last, expected, "{taps:?}");
     }
 
     #[test]
-    fn windows_end_exactly() {
+    fn window_boundaries_are_exact() {
         check(&[(0, 1), (999, 1)], Outcome::Fraud);
         check(&[(0, 1), (1000, 1)], Outcome::Accepted);
         check(&[(1000, 1), (1, 1)], Outcome::Fraud);
-        let four = [(0, 1), (60_000, 2), (120_000, 3), (180_000, 4), (240_000, 5)];
-        check(&[&four[..], &[(HOUR_MS - 1, 9)]].concat(), Outcome::Fraud);
-        check(&[&four[..], &[(HOUR_MS, 9)]].concat(), Outcome::Accepted);
-        // A late tap is judged by its own hour.
-        check(&[&four[..], &[(-60_000, 9)]].concat(), Outcome::Accepted);
+        let five_stations = [(0, 1), (60_000, 2), (120_000, 3), (180_000, 4), (240_000, 5)];
+        check(&[&five_stations[..], &[(HOUR_MS - 1, 9)]].concat(), Outcome::Fraud);
+        check(&[&five_stations[..], &[(HOUR_MS, 9)]].concat(), Outcome::Accepted);
+        // An out-of-order tap is evaluated against the hour before its event time.
+        check(&[&five_stations[..], &[(-60_000, 9)]].concat(), Outcome::Accepted);
     }
 
     #[test]
@@ -148,17 +148,17 @@ mod tests {
     }
 
     #[test]
-    fn the_verification_stream_makes_everything_happen() {
+    fn verification_stream_covers_every_outcome() {
         let population = Population { cards: 60 };
         let mut stream = VerificationStream::new(1, population);
-        let mut judge = ReferenceModel::new(population);
-        let mut texts: BTreeMap<String, u32> = BTreeMap::new();
+        let mut model = ReferenceModel::new(population);
+        let mut counts: BTreeMap<String, u32> = BTreeMap::new();
         for _ in 0..10 * VERIFICATION_CARDS {
-            let (outcome, message) = judge.judge(&stream.next_tap());
+            let (outcome, message) = model.evaluate(&stream.next_tap());
             let kind: String = message.chars().take_while(|c| !c.is_ascii_digit()).collect();
-            *texts.entry(format!("{outcome:?} {kind}")).or_default() += 1;
+            *counts.entry(format!("{outcome:?} {kind}")).or_default() += 1;
         }
-        assert_eq!(texts.len(), 8, "{texts:?}");
-        assert!(texts.values().all(|&count| count > 50), "{texts:?}");
+        assert_eq!(counts.len(), 8, "{counts:?}");
+        assert!(counts.values().all(|&count| count > 50), "{counts:?}");
     }
 }

@@ -1,21 +1,22 @@
-//! The tap streams: seeded, endless, and the same for every contender.
+//! Deterministic, infinite tap streams.
 //!
-//! `TapStream` is what the speed is measured with: about 12 ns a tap. `VerificationStream` is denser and
-//! nastier; it exists to make every rule and boundary fire, so that answers can be compared.
+//! `TapStream` generates the timed workload at a cost of about 12 ns per tap. `VerificationStream` exercises
+//! every rule and boundary condition, to check a contender's correctness.
 
 use super::population::{FIRST_TAP_MS, Population, STATIONS, VERIFICATION_CARDS};
 use super::random::Random;
 
 pub(crate) const HOUR_MS: i64 = 3_600_000;
 
-/// Activity code of an entry, the only activity these streams hold.
+/// Activity code of a station entry, the only activity that the streams generate.
 pub(crate) const ENTRY: i8 = 1;
 
-/// Average taps of one card in one simulated hour. With two, the rules see what a busy metro shows them: most
-/// riders never near a limit, a few per cent with five stations in the hour.
+/// Mean number of taps per card per simulated hour. At this rate, most riders stay well below the fraud
+/// limits, and a few percent visit five stations within an hour.
 pub(crate) const TAPS_PER_CARD_HOUR: u64 = 2;
 
-/// One call of ValidateEntry. The activity is `ENTRY`, the amount 0: the fare comes from the station.
+/// The arguments of one `ValidateEntry` call. The activity is always `ENTRY`, and the amount is always 0
+/// because the station determines the fare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Tap {
     pub(crate) card_id: i32,
@@ -23,7 +24,7 @@ pub(crate) struct Tap {
     pub(crate) station_id: i32,
 }
 
-/// Stations in proportion to their weight through a table of equal slots: one load a tap.
+/// A lookup table for choosing a weighted random station with a single memory read.
 #[derive(Clone)]
 struct StationTable {
     slots: Vec<u8>,
@@ -51,9 +52,10 @@ impl StationTable {
     }
 }
 
-/// Uniform cards, weighted stations, event time that advances so that each card taps `TAPS_PER_CARD_HOUR`
-/// times an hour. One tap in 256 comes up to ten minutes late, one in 256 repeats the card before it within
-/// 1.5 s.
+/// The timed workload, with uniformly distributed cards and weighted stations.
+///
+/// Event time advances so that each card averages `TAPS_PER_CARD_HOUR` taps per hour. One tap in 256 arrives
+/// up to ten minutes late, and one in 256 repeats the previous card within 1.5 s.
 #[derive(Clone)]
 pub(crate) struct TapStream {
     random: Random,
@@ -76,20 +78,15 @@ impl TapStream {
         }
     }
 
-    /// Taps per simulated second.
-    pub(crate) fn simulated_rate(&self) -> f64 {
-        1e6 / self.step_us as f64
-    }
-
     #[inline]
     pub(crate) fn next_tap(&mut self) -> Tap {
         self.time_us += self.step_us;
         let (mut card_id, mut time_ms) = (1 + self.random.below(self.cards) as i32, self.time_us / 1000);
         let station_id = self.stations.pick(&mut self.random);
-        let oddity = self.random.below(256);
-        if oddity == 0 {
+        let anomaly = self.random.below(256);
+        if anomaly == 0 {
             time_ms -= i64::from(self.random.below(600_000));
-        } else if oddity == 1 {
+        } else if anomaly == 1 {
             card_id = self.last.card_id;
             time_ms = self.last.time_ms + i64::from(self.random.below(1_500));
         }
@@ -98,8 +95,10 @@ impl TapStream {
     }
 }
 
-/// Taps of the verification cards only: six an hour and card, a twentieth of them late by up to two hours,
-/// some exactly at the boundaries of the rules' windows, some with a card or a station that does not exist.
+/// A stream of edge cases for the verification cards, averaging six taps per card per hour.
+///
+/// One tap in 20 is up to two hours late. Others fall exactly on a window boundary, or use an unknown card or
+/// station.
 pub(crate) struct VerificationStream {
     random: Random,
     stations: StationTable,
@@ -109,12 +108,12 @@ pub(crate) struct VerificationStream {
     last_time_ms: Vec<i64>,
 }
 
-/// No contender has this card.
+/// A card ID that is never loaded.
 pub(crate) const UNKNOWN_CARD: i32 = 2_000_000_000;
-/// No contender has this station.
+/// A station ID that is never loaded.
 pub(crate) const UNKNOWN_STATION: i32 = 99;
 
-/// Distances from the card's last tap at which the rules change their answer.
+/// Offsets from a card's previous tap that lie on or next to a rule's window boundary.
 const BOUNDARY_MS: [i64; 8] = [0, 999, 1000, 1001, -999, -1000, HOUR_MS - 1, HOUR_MS];
 
 impl VerificationStream {
@@ -161,7 +160,7 @@ mod tests {
     const SMALL: Population = Population { cards: 1000 };
 
     #[test]
-    fn the_same_seed_gives_the_same_taps() {
+    fn stream_is_deterministic() {
         let (mut one, mut other) = (TapStream::new(3, SMALL), TapStream::new(3, SMALL));
         for _ in 0..10_000 {
             assert_eq!(one.next_tap(), other.next_tap());
@@ -169,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn each_card_taps_about_twice_an_hour_at_weighted_stations() {
+    fn stream_follows_tap_rate_and_station_weights() {
         let mut stream = TapStream::new(5, SMALL);
         let mut at_harvard = 0;
         let mut at_shawmut = 0;
@@ -183,6 +182,6 @@ mod tests {
         }
         assert_eq!(taps, 20_000);
         let ratio = f64::from(at_harvard) / f64::from(at_shawmut);
-        assert!(ratio > 8.0 && ratio < 16.0, "581530 / 51981 is 11.2, got {ratio}");
+        assert!(ratio > 8.0 && ratio < 16.0, "expected a ratio near 11.2 (581530 / 51981), got {ratio}");
     }
 }

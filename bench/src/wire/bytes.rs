@@ -1,8 +1,8 @@
-//! Bounded big-endian reads for the Volt and PostgreSQL decoders, both of which count in network order.
+//! Bounds-checked big-endian reads for the VoltDB and PostgreSQL decoders.
 
 use super::WireError;
 
-/// A cursor over one message. Every read names its field, so that an error can.
+/// A cursor over one message. Each read takes a field name for use in error messages.
 pub(crate) struct Reader<'a> {
     bytes: &'a [u8],
 }
@@ -17,12 +17,12 @@ impl<'a> Reader<'a> {
         self.bytes.split_off(..len).ok_or_else(|| too_short(field, len, self.bytes.len()))
     }
 
-    /// A reader of what is left.
+    /// Returns a new reader over the unread bytes.
     pub(crate) fn rest(&self) -> Self {
         Self::new(self.bytes)
     }
 
-    /// What is left.
+    /// Returns the unread bytes.
     pub(crate) fn bytes(&self) -> &'a [u8] {
         self.bytes
     }
@@ -30,7 +30,7 @@ impl<'a> Reader<'a> {
     #[inline]
     fn array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], WireError> {
         let taken = self.take(N, field)?;
-        Ok(taken.try_into().expect("take returns exactly as many bytes as asked for"))
+        Ok(taken.try_into().expect("take returns exactly N bytes"))
     }
 
     #[inline]
@@ -53,20 +53,24 @@ impl<'a> Reader<'a> {
         Ok(i64::from_be_bytes(self.array(field)?))
     }
 
-    /// Bytes behind a 32-bit length; empty when the length is negative, which both protocols use for NULL.
+    /// Reads bytes with a 32-bit length prefix. A negative length means NULL and yields an empty slice.
     #[inline(always)]
-    pub(crate) fn counted(&mut self, field: &'static str) -> Result<&'a [u8], WireError> {
+    pub(crate) fn length_prefixed(&mut self, field: &'static str) -> Result<&'a [u8], WireError> {
         let len = self.i32(field)?;
         self.take(usize::try_from(len).unwrap_or(0), field)
     }
 }
 
 #[cold]
-fn too_short(field: &'static str, wanted: usize, left: usize) -> WireError {
-    WireError::new(field, format!("{wanted} bytes wanted, {left} left"))
+fn too_short(field: &'static str, expected: usize, remaining: usize) -> WireError {
+    WireError::new(field, format!("expected {expected} bytes, found {remaining}"))
 }
 
-/// The length in the first four bytes; None when fewer are there, an error when it is outside `range`.
+/// Parses a four-byte length prefix, or returns `None` if it is incomplete.
+///
+/// # Errors
+///
+/// Fails if the length is outside `range`.
 #[inline]
 pub(crate) fn frame_length(
     bytes: &[u8],

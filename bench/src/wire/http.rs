@@ -1,10 +1,10 @@
-//! HTTP/1.1 as a caller needs it that keeps its connection: whole requests, written beforehand, and answers
-//! that tell their length.
+//! A minimal HTTP/1.1 client codec for keep-alive connections. Requests are encoded in advance, and responses
+//! must have a `Content-Length` header.
 
 use super::{Codec, Parsed, Reply, WireError};
 use crate::transit::reference::Outcome;
 
-/// A request with a JSON body.
+/// Encodes a POST request with a JSON body.
 pub(crate) fn post(path: &str, body: &str) -> Vec<u8> {
     let length = body.len();
     format!(
@@ -13,7 +13,7 @@ pub(crate) fn post(path: &str, body: &str) -> Vec<u8> {
     .into_bytes()
 }
 
-/// An answer's message is its body. One with another status than 2xx is a failure.
+/// A codec that returns the response body as the reply message, and treats any non-2xx status as a failure.
 pub(crate) struct HttpCodec;
 
 impl Codec<Vec<u8>> for HttpCodec {
@@ -31,7 +31,7 @@ impl Codec<Vec<u8>> for HttpCodec {
             .filter_map(|line| line.split_once(':'))
             .find(|(name, _)| name.eq_ignore_ascii_case("content-length"))
             .and_then(|(_, value)| value.trim().parse::<usize>().ok())
-            .ok_or_else(|| WireError::new("content-length", format!("none in {head:?}")))?;
+            .ok_or_else(|| WireError::new("content-length", format!("header missing from {head:?}")))?;
         let body = head_bytes + 4;
         let Some(message) = bytes.get(body..body.saturating_add(length)) else { return Ok(None) };
         let outcome = if status.starts_with('2') { Outcome::Accepted } else { Outcome::Failed };
@@ -44,15 +44,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_are_taken_whole_one_after_the_other() {
+    fn consecutive_responses_decode_only_when_complete() {
         let two = b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\nserver: x\r\n\r\n{}HTTP/1.1 422 No\r\nContent-Length:3\r\n\r\nbad";
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         let mut at = 0;
         while let Some((used, reply)) = HttpCodec.decode_reply(&two[at..]).unwrap() {
-            answers.push((reply.outcome, reply.message));
+            responses.push((reply.outcome, reply.message));
             at += used;
         }
-        assert_eq!(answers, [(Outcome::Accepted, &b"{}"[..]), (Outcome::Failed, &b"bad"[..])]);
+        assert_eq!(responses, [(Outcome::Accepted, &b"{}"[..]), (Outcome::Failed, &b"bad"[..])]);
         let first = two.iter().position(|&byte| byte == b'{').unwrap();
         for cut in 0..first + 2 {
             assert_eq!(HttpCodec.decode_reply(&two[..cut]), Ok(None), "{cut} bytes");
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_without_a_length_is_refused() {
+    fn response_without_content_length_is_rejected() {
         let chunked = b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n0\r\n\r\n";
         assert_eq!(HttpCodec.decode_reply(chunked).unwrap_err().field, "content-length");
         let huge = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n", usize::MAX);

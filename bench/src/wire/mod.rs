@@ -1,5 +1,5 @@
-//! The wire protocols, each as small as a load generator needs it: requests are appended to a buffer,
-//! replies are read no further than their outcome. No sockets and no clock in here.
+//! Minimal wire protocol codecs for load generation. They append requests to a buffer, decode just enough of
+//! each reply to find its outcome, and perform no I/O.
 
 pub(crate) mod bytes;
 pub(crate) mod http;
@@ -12,30 +12,30 @@ use crate::transit::{reference::Outcome, stream::Tap};
 /// One reply to a call, borrowed from the read buffer.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Reply<'a> {
-    /// The call's handle where the protocol carries one; otherwise replies come in the order of the calls.
+    /// The call's handle, or `None` if the protocol has no handles and replies arrive in call order.
     pub(crate) handle: Option<u64>,
     pub(crate) outcome: Outcome,
-    /// The message column, or the error's text when the outcome is `Failed`.
+    /// The `message` column, or the error message if the outcome is `Failed`.
     pub(crate) message: &'a [u8],
 }
 
-/// Something whole at the front of a buffer, or None when more bytes are needed.
+/// The result of parsing the start of a buffer. `Ok(None)` means that more bytes are needed.
 pub(crate) type Parsed<T> = Result<Option<T>, WireError>;
 
-/// The length of a general reply, and the server's error text if it is one.
+/// The length of a reply in bytes, and the server's error message if the call failed.
 pub(crate) type CallResult = (usize, Result<(), String>);
 
-/// How one contender is asked to judge a tap, or whatever else it is called for.
+/// A request encoder and reply decoder for one protocol.
 pub(crate) trait Codec<Call = Tap> {
-    /// Appends the call. `handle` is unique within the connection and comes back where the protocol has room
-    /// for it.
+    /// Appends the encoded call to `out`. `handle` must be unique within the connection, and is echoed in the
+    /// reply if the protocol supports it.
     fn encode(&mut self, handle: u64, call: &Call, out: &mut Vec<u8>);
 
-    /// The first whole reply in `bytes` and its length; None when more bytes are needed.
+    /// Decodes the first reply in `bytes`, and returns its length along with the reply.
     fn decode_reply<'a>(&mut self, bytes: &'a [u8]) -> Parsed<(usize, Reply<'a>)>;
 }
 
-/// The contender sent something its protocol does not allow here.
+/// A protocol violation in a contender's reply.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct WireError {
     pub(crate) field: &'static str,

@@ -1,5 +1,7 @@
-//! PostgreSQL's extended query protocol, version 3: one prepared statement, and for each tap Bind, Execute
-//! and Sync, so that each tap is a transaction of its own however many are in flight.
+//! A client codec for PostgreSQL's extended query protocol, version 3.
+//!
+//! Each tap sends Bind, Execute and Sync for one prepared statement, so that it runs in a separate
+//! transaction even when calls are pipelined.
 
 use super::{
     CallResult, Codec, Parsed, Reply, WireError,
@@ -16,12 +18,12 @@ const MAX_MESSAGE_BYTES: i32 = 64 << 20;
 /// Name of the prepared statement, one byte to keep each call short.
 const STATEMENT: &str = "v";
 
-// Type numbers of the parameters.
+// Type OIDs of the parameters.
 const INT2: u32 = 21;
 const INT4: u32 = 23;
 const INT8: u32 = 20;
 
-/// The first message on a connection.
+/// Encodes a StartupMessage.
 pub(crate) fn startup(user: &str, database: &str) -> Vec<u8> {
     let mut body = PROTOCOL_VERSION.to_be_bytes().to_vec();
     for text in ["user", user, "database", database, ""] {
@@ -30,14 +32,14 @@ pub(crate) fn startup(user: &str, database: &str) -> Vec<u8> {
     [&(body.len() as u32 + 4).to_be_bytes()[..], &body].concat()
 }
 
-/// A simple query: any SQL, several statements allowed.
+/// Encodes a simple Query message, which may contain several statements.
 pub(crate) fn query(sql: &str) -> Vec<u8> {
     let mut body = Vec::new();
     push_text(sql, &mut body);
     message(b'Q', &body)
 }
 
-/// Prepares the statement that taps execute.
+/// Encodes the Parse and Sync messages that prepare the tap statement.
 pub(crate) fn prepare() -> Vec<u8> {
     let mut body = Vec::new();
     push_text(STATEMENT, &mut body);
@@ -58,7 +60,7 @@ fn push_text(text: &str, out: &mut Vec<u8>) {
     out.push(0);
 }
 
-/// The first whole message: its kind, its body, and its length with kind and prefix.
+/// Returns the type, body and total length of the first message.
 #[inline]
 fn first_message(bytes: &[u8]) -> Parsed<(u8, &[u8], usize)> {
     let Some((kind, rest)) = bytes.split_first() else { return Ok(None) };
@@ -66,8 +68,7 @@ fn first_message(bytes: &[u8]) -> Parsed<(u8, &[u8], usize)> {
     Ok(rest.get(4..len).map(|body| (*kind, body, len + 1)))
 }
 
-/// Everything up to ReadyForQuery at the front of `bytes`: its length, and the first error's text if there
-/// was one.
+/// Parses messages through the next ReadyForQuery. Returns their total length and the first error, if any.
 pub(crate) fn until_ready(bytes: &[u8]) -> Parsed<CallResult> {
     let (mut at, mut result) = (0, Ok(()));
     while let Some((kind, body, used)) = first_message(&bytes[at..])? {
@@ -81,19 +82,17 @@ pub(crate) fn until_ready(bytes: &[u8]) -> Parsed<CallResult> {
     Ok(None)
 }
 
-/// The human text of an ErrorResponse: the field of kind M.
+/// Returns the message field (`M`) of an ErrorResponse.
 fn error_text(body: &[u8]) -> &[u8] {
-    body.split(|&byte| byte == 0)
-        .find_map(|field| field.strip_prefix(b"M"))
-        .unwrap_or(b"an error without a text")
+    body.split(|&byte| byte == 0).find_map(|field| field.strip_prefix(b"M")).unwrap_or(b"(no error message)")
 }
 
-// Where the changing values stand in the call; see `PostgresCodec::new`.
+// Offsets of the variable fields in the template built by `PostgresCodec::new`.
 const CARD_AT: usize = 18;
 const TIME_AT: usize = 26;
 const STATION_AT: usize = 38;
 
-/// Taps as an execution of the prepared statement, parameters and results binary.
+/// A codec that executes the prepared tap statement with binary parameters and results.
 pub(crate) struct PostgresCodec {
     tap: Vec<u8>,
 }
@@ -103,14 +102,14 @@ impl PostgresCodec {
         let mut bind = Vec::new();
         push_text("", &mut bind);
         push_text(STATEMENT, &mut bind);
-        // One format code for all parameters: binary.
+        // A single format code selects binary for all parameters.
         bind.extend_from_slice(&[0, 1, 0, 1, 0, 5]);
         bind.extend_from_slice(&[0, 0, 0, 4, 0, 0, 0, 0]);
         bind.extend_from_slice(&[0, 0, 0, 8, 0, 0, 0, 0, 0, 0, 0, 0]);
         bind.extend_from_slice(&[0, 0, 0, 4, 0, 0, 0, 0]);
         bind.extend_from_slice(&[0, 0, 0, 2, 0, ENTRY as u8]);
         bind.extend_from_slice(&[0, 0, 0, 4, 0, 0, 0, 0]);
-        // All results binary.
+        // Request all result columns in binary.
         bind.extend_from_slice(&[0, 1, 0, 1]);
         let execute = message(b'E', &[0, 0, 0, 0, 0]);
         Self { tap: [message(b'B', &bind), execute, message(b'S', &[])].concat() }
@@ -127,15 +126,16 @@ impl Codec for PostgresCodec {
 
     fn decode_reply<'a>(&mut self, bytes: &'a [u8]) -> Parsed<(usize, Reply<'a>)> {
         let mut at = 0;
-        let mut answer = None;
+        let mut result = None;
         while let Some((kind, body, used)) = first_message(&bytes[at..])? {
             at += used;
             match kind {
-                b'D' => answer = Some(answer_row(body)?),
-                b'E' => answer = Some((Outcome::Failed, error_text(body))),
+                b'D' => result = Some(decode_row(body)?),
+                b'E' => result = Some((Outcome::Failed, error_text(body))),
                 b'Z' => {
-                    let (outcome, message) =
-                        answer.ok_or_else(|| WireError::new("answer", "ready without a row or an error"))?;
+                    let (outcome, message) = result.ok_or_else(|| {
+                        WireError::new("result", "ReadyForQuery arrived without a row or an error")
+                    })?;
                     return Ok(Some((at, Reply { handle: None, outcome, message })));
                 }
                 _ => {}
@@ -145,14 +145,14 @@ impl Codec for PostgresCodec {
     }
 }
 
-/// card_accepted smallint, message text.
-fn answer_row(body: &[u8]) -> Result<(Outcome, &[u8]), WireError> {
+/// Decodes a DataRow with the columns `card_accepted smallint, message text`.
+fn decode_row(body: &[u8]) -> Result<(Outcome, &[u8]), WireError> {
     let mut reader = Reader::new(body);
     if reader.i16("column count")? != 2 {
-        return Err(WireError::new("column count", "two columns are expected"));
+        return Err(WireError::new("column count", "expected two columns"));
     }
-    let accepted = reader.counted("card_accepted")? == [0, 1];
-    let message = reader.counted("message")?;
+    let accepted = reader.length_prefixed("card_accepted")? == [0, 1];
+    let message = reader.length_prefixed("message")?;
     Ok((Outcome::of(accepted, message), message))
 }
 
@@ -161,15 +161,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_stand_where_the_template_says() {
+    fn template_offsets_are_correct() {
         let tap = Tap { card_id: 0x0102_0304, time_ms: 0x0506_0708_090a_0b0c, station_id: 0x0d0e_0f10 };
         let mut out = Vec::new();
         PostgresCodec::new().encode(0, &tap, &mut out);
-        // Each value stands behind its own length.
+        // Each value follows its length prefix.
         assert_eq!(out[CARD_AT - 4..CARD_AT + 4], [0, 0, 0, 4, 1, 2, 3, 4]);
         assert_eq!(out[TIME_AT - 4..TIME_AT + 8], [0, 0, 0, 8, 5, 6, 7, 8, 9, 10, 11, 12]);
         assert_eq!(out[STATION_AT - 4..STATION_AT + 4], [0, 0, 0, 4, 13, 14, 15, 16]);
-        // Three messages that follow each other exactly.
+        // The output is exactly Bind, Execute and Sync.
         let mut kinds = Vec::new();
         let mut at = 0;
         while let Some((kind, _, used)) = first_message(&out[at..]).unwrap() {
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_ends_with_ready() {
+    fn reply_completes_at_ready_for_query() {
         let row = [&[0, 2, 0, 0, 0, 2, 0, 1, 0, 0, 0, 2][..], b"ok"].concat();
         let parts =
             [message(b'2', &[]), message(b'D', &row), message(b'C', b"SELECT 1\0"), message(b'Z', b"I")];

@@ -1,4 +1,4 @@
-//! RESP2, Redis' protocol: commands as arrays of bulk strings, and the replies of FCALL.
+//! A client codec for RESP2, the Redis protocol: encodes commands and decodes `FCALL` replies.
 
 use super::{Codec, Parsed, Reply, WireError};
 use crate::transit::{
@@ -7,10 +7,10 @@ use crate::transit::{
 };
 use std::io::Write;
 
-/// A bulk string longer than this is no answer of ours.
+/// Sanity limit on the length of a bulk string.
 const MAX_BULK_BYTES: usize = 1 << 20;
 
-/// Appends one command of any arguments.
+/// Appends a command as an array of bulk strings.
 pub(crate) fn encode_command(arguments: &[&[u8]], out: &mut Vec<u8>) {
     append(out, format_args!("*{}\r\n", arguments.len()));
     for argument in arguments {
@@ -24,19 +24,19 @@ fn append(out: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
     out.write_fmt(text).expect("writing to a Vec cannot fail");
 }
 
-/// How the function gets its arguments and gives its answer.
+/// The calling convention of the Lua function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
-    /// `FCALL ValidateEntryPacked 1 c:<card> <13 bytes>`, answered with one string: the fastest.
+    /// `FCALL ValidateEntryPacked 1 c:<card> <13 bytes>`, which returns one string and is faster.
     Packed,
-    /// `FCALL ValidateEntry 1 c:<card> <time ms> <station> <activity> <amount>`, answered with two columns.
+    /// `FCALL ValidateEntry 1 c:<card> <time ms> <station> <activity> <amount>`, which returns two columns.
     Plain,
 }
 
-/// Taps in one of the two forms.
+/// A codec that sends taps in the given form.
 pub(crate) struct RespCodec(pub(crate) Form);
 
-/// Time, station, activity and amount, little-endian, in 6, 2, 1 and 4 bytes.
+/// Size of the packed argument: time (6 bytes), station (2), activity (1) and amount (4), all little-endian.
 const PACKED_BYTES: usize = 13;
 
 impl Codec for RespCodec {
@@ -73,15 +73,15 @@ impl Codec for RespCodec {
             return Ok(Some((used, Reply { handle: None, outcome: Outcome::Failed, message: line })));
         }
         if self.0 == Form::Packed {
-            return packed_answer(bytes);
+            return decode_packed(bytes);
         }
         // "*2\r\n:<0|1>\r\n$<length>\r\n<message>\r\n"
         if bytes.len() < 12 {
             return Ok(None);
         }
         if &bytes[..5] != b"*2\r\n:" || &bytes[6..9] != b"\r\n$" {
-            let shown = String::from_utf8_lossy(&bytes[..bytes.len().min(60)]);
-            return Err(WireError::new("answer of ValidateEntry", shown));
+            let excerpt = String::from_utf8_lossy(&bytes[..bytes.len().min(60)]);
+            return Err(WireError::new("ValidateEntry result", excerpt));
         }
         let accepted = bytes[5] == b'1';
         let Some((start, len)) = bulk_length(bytes, 9)? else { return Ok(None) };
@@ -94,21 +94,21 @@ impl Codec for RespCodec {
     }
 }
 
-/// `$<length>\r\n<0|1><message>\r\n`
+/// Decodes `$<length>\r\n<0|1><message>\r\n`.
 #[inline]
-fn packed_answer(bytes: &[u8]) -> Parsed<(usize, Reply<'_>)> {
+fn decode_packed(bytes: &[u8]) -> Parsed<(usize, Reply<'_>)> {
     match bytes.first() {
         None => return Ok(None),
         Some(b'$') => {}
         Some(_) => {
-            let shown = String::from_utf8_lossy(&bytes[..bytes.len().min(60)]);
-            return Err(WireError::new("answer of ValidateEntryPacked", shown));
+            let excerpt = String::from_utf8_lossy(&bytes[..bytes.len().min(60)]);
+            return Err(WireError::new("ValidateEntryPacked result", excerpt));
         }
     }
     let Some((start, len)) = bulk_length(bytes, 1)? else { return Ok(None) };
     let Some(text) = bytes.get(start..start + len + 2) else { return Ok(None) };
     let Some((accepted, message)) = text[..len].split_first() else {
-        return Err(WireError::new("answer of ValidateEntryPacked", "empty"));
+        return Err(WireError::new("ValidateEntryPacked result", "empty"));
     };
     Ok(Some((
         start + len + 2,
@@ -116,13 +116,13 @@ fn packed_answer(bytes: &[u8]) -> Parsed<(usize, Reply<'_>)> {
     )))
 }
 
-/// The text up to the next line end, from `start`, and where the line after it begins.
+/// Returns the line that begins at `start`, and the offset of the next line.
 fn line_at(bytes: &[u8], start: usize) -> Option<(&[u8], usize)> {
     let len = bytes[start..].windows(2).position(|pair| pair == b"\r\n")?;
     Some((&bytes[start..start + len], start + len + 2))
 }
 
-/// Reads `<digits>\r\n` at `at`: where the bulk string starts and how long it is.
+/// Parses `<digits>\r\n` at offset `at`, and returns the offset and length of the bulk string that follows.
 #[inline]
 fn bulk_length(bytes: &[u8], mut at: usize) -> Parsed<(usize, usize)> {
     let mut len = 0usize;
@@ -137,8 +137,11 @@ fn bulk_length(bytes: &[u8], mut at: usize) -> Parsed<(usize, usize)> {
     }
 }
 
-/// The length of one whole simple reply (status, error, integer or bulk string), or None when more is needed.
-/// Errors are returned with their text: loading must not go on after one.
+/// Returns the length of a status, integer or bulk string reply, or `None` if it is incomplete.
+///
+/// # Errors
+///
+/// Fails on any other reply. For an error reply, the error includes the server's message.
 pub(crate) fn simple_reply(bytes: &[u8]) -> Parsed<usize> {
     let Some(kind) = bytes.first() else { return Ok(None) };
     let Some((line, used)) = line_at(bytes, 1) else { return Ok(None) };
@@ -191,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tap_is_the_same_as_the_general_encoder_makes_it() {
+    fn tap_encoding_matches_generic_encoder() {
         let tap = Tap { card_id: 123_456, time_ms: 1_767_589_200_123, station_id: 17 };
         let mut expected = Vec::new();
         let arguments: [&[u8]; 8] =
@@ -203,30 +206,30 @@ mod tests {
     }
 
     #[test]
-    fn replies_decode_only_when_whole() {
-        let answer = b"*2\r\n:1\r\n$24\r\nRemaining Balance: 12.50\r\n";
-        for cut in 0..answer.len() {
-            assert_eq!(plain().decode_reply(&answer[..cut]), Ok(None), "cut at {cut}");
+    fn replies_decode_only_when_complete() {
+        let response = b"*2\r\n:1\r\n$24\r\nRemaining Balance: 12.50\r\n";
+        for cut in 0..response.len() {
+            assert_eq!(plain().decode_reply(&response[..cut]), Ok(None), "cut at {cut}");
         }
-        let (used, reply) = plain().decode_reply(answer).unwrap().unwrap();
-        assert_eq!((used, reply.outcome), (answer.len(), Outcome::Accepted));
+        let (used, reply) = plain().decode_reply(response).unwrap().unwrap();
+        assert_eq!((used, reply.outcome), (response.len(), Outcome::Accepted));
         assert_eq!(reply.message, b"Remaining Balance: 12.50");
     }
 
     #[test]
-    fn packed_answers_decode_only_when_whole() {
-        let answer = b"$23\r\n0Fraudulent transaction\r\n";
+    fn packed_replies_decode_only_when_complete() {
+        let response = b"$23\r\n0Fraudulent transaction\r\n";
         let mut codec = RespCodec(Form::Packed);
-        for cut in 0..answer.len() {
-            assert_eq!(codec.decode_reply(&answer[..cut]), Ok(None), "cut at {cut}");
+        for cut in 0..response.len() {
+            assert_eq!(codec.decode_reply(&response[..cut]), Ok(None), "cut at {cut}");
         }
-        let (used, reply) = codec.decode_reply(answer).unwrap().unwrap();
-        assert_eq!((used, reply.outcome), (answer.len(), Outcome::Fraud));
+        let (used, reply) = codec.decode_reply(response).unwrap().unwrap();
+        assert_eq!((used, reply.outcome), (response.len(), Outcome::Fraud));
         assert!(codec.decode_reply(b"$0\r\n\r\n").is_err());
     }
 
     #[test]
-    fn errors_and_garbage_are_told_apart() {
+    fn error_replies_differ_from_malformed_replies() {
         let (used, reply) = plain().decode_reply(b"-ERR unknown station 99\r\n*2").unwrap().unwrap();
         assert_eq!((used, reply.outcome), (25, Outcome::Failed));
         assert_eq!(reply.message, b"ERR unknown station 99");

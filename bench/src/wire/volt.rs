@@ -1,5 +1,5 @@
-//! The VoltDB client protocol, as far as a caller needs it: login, invocation version 0, and replies read up
-//! to the first row's first two cells.
+//! A minimal codec for the VoltDB client protocol: login, version 0 invocations, and replies decoded up to
+//! the first two columns of the first row.
 
 use super::{
     CallResult, Codec, Parsed, Reply, WireError,
@@ -10,7 +10,7 @@ use crate::transit::{
     stream::{ENTRY, Tap},
 };
 
-/// The protocol's own limit on one message.
+/// Maximum message size defined by the protocol.
 const MAX_MESSAGE_BYTES: i32 = 52_428_800;
 
 const STATUS_SUCCESS: i8 = 1;
@@ -19,7 +19,7 @@ const HAS_APP_STATUS_STRING: u8 = 0x80;
 const TYPE_TINYINT: i8 = 3;
 const TYPE_STRING: i8 = 9;
 
-/// SHA-256 of the empty password, which is sent also when nobody checks it.
+/// SHA-256 of the empty password. The login carries a hash even when authentication is disabled.
 const EMPTY_PASSWORD_SHA256: [u8; 32] = [
     0xe3, 0xb0, 0xc4, 0x42, 0x98, 0xfc, 0x1c, 0x14, 0x9a, 0xfb, 0xf4, 0xc8, 0x99, 0x6f, 0xb9, 0x24, 0x27,
     0xae, 0x41, 0xe4, 0x64, 0x9b, 0x93, 0x4c, 0xa4, 0x95, 0x99, 0x1b, 0x78, 0x52, 0xb8, 0x55,
@@ -32,11 +32,11 @@ pub(crate) enum Parameter<'a> {
     SmallInt(i16),
     Integer(i32),
     Text(&'a str),
-    /// Microseconds since 1970, or NULL.
+    /// Microseconds since the Unix epoch, or NULL.
     Timestamp(Option<i64>),
 }
 
-/// The login message of the anonymous user, whole.
+/// Encodes an anonymous login request.
 pub(crate) fn login_request() -> Vec<u8> {
     let mut body = vec![1, 1];
     push_text("database", &mut body);
@@ -45,21 +45,21 @@ pub(crate) fn login_request() -> Vec<u8> {
     framed(&body)
 }
 
-/// Reads the login reply at the front of `bytes`: the server's build string and how long the message was.
+/// Parses a login reply, and returns its length and the server's build string.
 pub(crate) fn login_reply(bytes: &[u8]) -> Parsed<(usize, String)> {
     let Some((used, body)) = frame(bytes)? else { return Ok(None) };
     let mut reader = Reader::new(body);
     reader.i8("login version")?;
     let code = reader.i8("login result")?;
     if code != 0 {
-        return Err(WireError::new("login result", format!("refused with code {code}")));
+        return Err(WireError::new("login result", format!("rejected with code {code}")));
     }
     reader.take(4 + 8 + 8 + 4, "login identity")?;
-    let build = reader.counted("build string")?;
+    let build = reader.length_prefixed("build string")?;
     Ok(Some((used, String::from_utf8_lossy(build).into_owned())))
 }
 
-/// Appends a call of any procedure.
+/// Appends a procedure invocation to `out`.
 pub(crate) fn encode_call(procedure: &str, handle: u64, parameters: &[Parameter<'_>], out: &mut Vec<u8>) {
     let start = out.len();
     out.extend_from_slice(&[0; 5]);
@@ -104,21 +104,21 @@ fn framed(body: &[u8]) -> Vec<u8> {
     [&(body.len() as u32).to_be_bytes()[..], body].concat()
 }
 
-/// The first whole message: its length with the prefix, and its body.
+/// Returns the total length and the body of the first message.
 #[inline]
 fn frame(bytes: &[u8]) -> Parsed<(usize, &[u8])> {
     let Some(len) = frame_length(bytes, 1..=MAX_MESSAGE_BYTES)? else { return Ok(None) };
     Ok(bytes.get(4..4 + len).map(|body| (4 + len, body)))
 }
 
-/// Length of the call of ValidateEntry, and where its changing values stand; see `VoltCodec::new`.
+/// Size of the call template built by `VoltCodec::new`. The `_AT` constants are offsets into it.
 pub(crate) const TAP_BYTES: usize = 58;
 pub(crate) const HANDLE_AT: usize = 22;
 const CARD_AT: usize = 33;
 const TIME_AT: usize = 38;
 const STATION_AT: usize = 47;
 
-/// Taps as `ValidateEntry(card INTEGER, time BIGINT, station INTEGER, activity TINYINT, amount INTEGER)`.
+/// A codec for `ValidateEntry(card INTEGER, time BIGINT, station INTEGER, activity TINYINT, amount INTEGER)`.
 pub(crate) struct VoltCodec {
     tap: [u8; TAP_BYTES],
 }
@@ -130,7 +130,7 @@ impl VoltCodec {
         call.extend_from_slice(&[0; 8]);
         call.extend_from_slice(&[0, 5, 5, 0, 0, 0, 0, 6, 0, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 0]);
         call.extend_from_slice(&[3, ENTRY as u8, 5, 0, 0, 0, 0]);
-        Self { tap: call.try_into().expect("the parts above are 58 bytes together") }
+        Self { tap: call.try_into().expect("the template is TAP_BYTES long") }
     }
 }
 
@@ -150,7 +150,7 @@ impl Codec for VoltCodec {
     fn decode_reply<'a>(&mut self, bytes: &'a [u8]) -> Parsed<(usize, Reply<'a>)> {
         let Some((used, body)) = frame(bytes)? else { return Ok(None) };
         let mut reader = Reader::new(body);
-        let handle = open_reply(&mut reader)?;
+        let handle = read_reply_header(&mut reader)?;
         let (handle, message) = match handle {
             Ok(handle) => handle,
             Err((handle, text)) => {
@@ -164,22 +164,22 @@ impl Codec for VoltCodec {
     }
 }
 
-/// Handle and the rest of the reply from the table count on, or handle and status text of a failed call.
-type Opened<'a> = Result<(u64, Reader<'a>), (u64, &'a [u8])>;
+/// The handle of a reply, with a reader positioned at the table count or the status string of a failure.
+type ReplyHeader<'a> = Result<(u64, Reader<'a>), (u64, &'a [u8])>;
 
 #[inline(always)]
-fn open_reply<'a>(reader: &mut Reader<'a>) -> Result<Opened<'a>, WireError> {
+fn read_reply_header<'a>(reader: &mut Reader<'a>) -> Result<ReplyHeader<'a>, WireError> {
     reader.i8("reply version")?;
     let handle = reader.i64("handle")? as u64;
     let present = reader.i8("present fields")? as u8;
     let status = reader.i8("status")?;
     let mut text: &[u8] = b"(no status string)";
     if present & HAS_STATUS_STRING != 0 {
-        text = reader.counted("status string")?;
+        text = reader.length_prefixed("status string")?;
     }
     reader.i8("app status")?;
     if present & HAS_APP_STATUS_STRING != 0 {
-        reader.counted("app status string")?;
+        reader.length_prefixed("app status string")?;
     }
     reader.i32("round trip")?;
     if status != STATUS_SUCCESS {
@@ -188,52 +188,52 @@ fn open_reply<'a>(reader: &mut Reader<'a>) -> Result<Opened<'a>, WireError> {
     Ok(Ok((handle, reader.rest())))
 }
 
-/// `card_accepted TINYINT, message STRING` of a reply's only row.
+/// Decodes a single-row result with the columns `card_accepted TINYINT, message STRING`.
 #[inline]
 fn message_row(mut reader: Reader<'_>) -> Result<(bool, &[u8]), WireError> {
     if reader.i16("table count")? < 1 {
-        return Err(WireError::new("table count", "ValidateEntry answers with one table"));
+        return Err(WireError::new("table count", "expected one table"));
     }
     reader.i32("table length")?;
-    let header = reader.counted("table header")?;
-    // Table status, two columns, TINYINT and STRING.
+    let header = reader.length_prefixed("table header")?;
+    // The status byte is followed by the column count and the column types.
     if header.get(1..5) != Some(&[0, 2, TYPE_TINYINT as u8, TYPE_STRING as u8]) {
-        return Err(WireError::new("table header", "a TINYINT and a STRING column are expected"));
+        return Err(WireError::new("table header", "expected a TINYINT and a STRING column"));
     }
     if reader.i32("row count")? != 1 {
-        return Err(WireError::new("row count", "one row is expected"));
+        return Err(WireError::new("row count", "expected one row"));
     }
     reader.i32("row length")?;
-    Ok((reader.i8("card_accepted")? == 1, reader.counted("message")?))
+    Ok((reader.i8("card_accepted")? == 1, reader.length_prefixed("message")?))
 }
 
-/// The outcome of any call at the front of `bytes`: its length, and the status text when it failed.
+/// Parses a reply from any procedure, and returns its length and status.
 pub(crate) fn call_reply(bytes: &[u8]) -> Parsed<CallResult> {
     let reply = any_reply(bytes)?;
-    Ok(reply.map(|(used, _, answer)| (used, answer.map(drop))))
+    Ok(reply.map(|(used, _, result)| (used, result.map(drop))))
 }
 
-/// The length of a reply, the handle of its call, and its tables or why it failed.
+/// A reply's length, its handle, and either its encoded tables or its error message.
 pub(crate) type AnyReply<'a> = (usize, u64, Result<&'a [u8], String>);
 
-/// The reply to any call at the front of `bytes`.
+/// Parses a reply from any procedure without decoding its tables.
 pub(crate) fn any_reply(bytes: &[u8]) -> Parsed<AnyReply<'_>> {
     let Some((used, body)) = frame(bytes)? else { return Ok(None) };
-    Ok(Some(match open_reply(&mut Reader::new(body))? {
+    Ok(Some(match read_reply_header(&mut Reader::new(body))? {
         Ok((handle, tables)) => (used, handle, Ok(tables.bytes())),
         Err((handle, text)) => (used, handle, Err(String::from_utf8_lossy(text).into_owned())),
     }))
 }
 
-/// The login reply of a server called `build`, for the servers that bench itself plays.
+/// Encodes a successful login reply, for the null and mock servers.
 pub(crate) fn encode_login_reply(build: &str) -> Vec<u8> {
     let mut body = vec![0; 2 + 4 + 8 + 8 + 4];
     push_text(build, &mut body);
     framed(&body)
 }
 
-/// The reply to a tap, for the servers that bench itself plays.
-pub(crate) fn encode_answer(handle: u64, accepted: bool, message: &str) -> Vec<u8> {
+/// Encodes a `ValidateEntry` reply, for the null and mock servers.
+pub(crate) fn encode_tap_reply(handle: u64, accepted: bool, message: &str) -> Vec<u8> {
     let mut header = vec![0x80, 0, 2, TYPE_TINYINT as u8, TYPE_STRING as u8];
     push_text("card_accepted", &mut header);
     push_text("message", &mut header);
@@ -253,21 +253,21 @@ mod tests {
     use crate::transit::random::Random;
 
     #[test]
-    fn the_login_is_the_documented_one() {
+    fn login_request_matches_specification() {
         let bytes = login_request();
         assert_eq!(bytes.len(), 54);
         assert_eq!(&bytes[..10], [0, 0, 0, 0x32, 1, 1, 0, 0, 0, 8]);
     }
 
     #[test]
-    fn the_patched_template_is_what_the_general_encoder_makes() {
+    fn tap_template_matches_generic_encoder() {
         let tap = Tap { card_id: 77, time_ms: 1_767_589_200_123, station_id: 9 };
         let mut patched = Vec::new();
         VoltCodec::new().encode(5, &tap, &mut patched);
         let mut general = Vec::new();
         let parameters = [
             Parameter::Integer(77),
-            // The one BIGINT of the call: a timestamp has the same bytes behind another type.
+            // `Parameter` has no BIGINT. A timestamp differs only in its type byte, which is patched below.
             Parameter::Timestamp(Some(1_767_589_200_123)),
             Parameter::Integer(9),
             Parameter::TinyInt(ENTRY),
@@ -279,8 +279,8 @@ mod tests {
     }
 
     #[test]
-    fn answers_decode_only_when_whole() {
-        let bytes = encode_answer(9, false, "Fraudulent transaction");
+    fn replies_decode_only_when_complete() {
+        let bytes = encode_tap_reply(9, false, "Fraudulent transaction");
         let mut codec = VoltCodec::new();
         for cut in 0..bytes.len() {
             assert_eq!(codec.decode_reply(&bytes[..cut]), Ok(None), "cut at {cut}");
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_call_gives_its_status_text() {
+    fn failed_call_returns_status_string() {
         let mut bytes = vec![0, 0, 0, 24, 0];
         bytes.extend_from_slice(&7u64.to_be_bytes());
         bytes.extend_from_slice(&[0x20, 0xff, 0, 0, 0, 2, b'n', b'o', 0x80, 0, 0, 0, 0, 0, 0]);
@@ -304,18 +304,18 @@ mod tests {
     }
 
     #[test]
-    fn damaged_answers_are_errors_and_never_panics() {
-        let whole = encode_answer(1, true, "Remaining Balance: 12.50");
+    fn corrupt_replies_never_panic() {
+        let whole = encode_tap_reply(1, true, "Remaining Balance: 12.50");
         let mut random = Random::new(11);
-        let mut refused = 0;
+        let mut rejected = 0;
         for _ in 0..20_000 {
             let mut bytes = whole.clone();
             for _ in 0..=random.below(4) {
                 let at = random.below(bytes.len() as u32) as usize;
                 bytes[at] = random.next_u64() as u8;
             }
-            refused += u32::from(VoltCodec::new().decode_reply(&bytes).is_err());
+            rejected += u32::from(VoltCodec::new().decode_reply(&bytes).is_err());
         }
-        assert!(refused > 1_000, "damage to lengths and types must be noticed, was {refused} times");
+        assert!(rejected > 1_000, "too few corrupt replies were detected: {rejected}");
     }
 }

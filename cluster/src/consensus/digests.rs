@@ -1,5 +1,7 @@
-//! Whether the copies are equal. Every member tells all others the digest of a partition at a position that
-//! the leader named; a member that finds a majority against it gives up.
+//! Replica divergence detection.
+//!
+//! Every member broadcasts the digest of a partition at a log index chosen by the leader. A member stops if a
+//! quorum agrees on a digest that differs from its own.
 
 use std::collections::BTreeMap;
 
@@ -7,14 +9,18 @@ use super::{Consensus, Digest, Frame, InvalidReplica};
 
 #[derive(Default)]
 pub(super) struct Digests {
-    /// The last one of each partition and member.
+    /// The latest digest, keyed by partition and member ID.
     last: BTreeMap<(u8, u64), Digest>,
-    /// The last position at which a majority had the same rows as this node.
+    /// The highest log index at which this node's digest matched that of a quorum.
     pub(super) confirmed_index: u64,
 }
 
 impl Consensus {
-    /// Takes a digest of this node's own rows.
+    /// Broadcasts a digest of this node's rows and compares it with those of the other members.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`InvalidReplica::Differs`] if a quorum agrees on a different digest.
     pub fn publish_digest(&mut self, digest: Digest) -> Result<(), InvalidReplica> {
         self.broadcast(&Frame::Digest(digest.clone()));
         self.compare(self.replica.member(), digest)
@@ -24,11 +30,12 @@ impl Consensus {
         let Digest { partition, index, .. } = digest;
         let Digests { last, confirmed_index } = &mut self.digests;
         last.insert((partition, from), digest);
-        let of = |member: u64| last.get(&(partition, member)).filter(|digest| digest.index == index);
+        let digest_of = |member: u64| last.get(&(partition, member)).filter(|digest| digest.index == index);
         let voters = &self.replica.members().voters;
-        let all = || voters.iter().filter_map(|&voter| of(voter));
-        let agreed = all().find(|&digest| all().filter(|&other| other == digest).count() > voters.len() / 2);
-        let (Some(own), Some(agreed)) = (of(self.replica.member()), agreed) else { return Ok(()) };
+        let voter_digests = || voters.iter().filter_map(|&voter| digest_of(voter));
+        let agreed = voter_digests()
+            .find(|&digest| voter_digests().filter(|&other| other == digest).count() > voters.len() / 2);
+        let (Some(own), Some(agreed)) = (digest_of(self.replica.member()), agreed) else { return Ok(()) };
         let mut tables = own.tables.iter().chain(&agreed.tables);
         if let Some((table, _)) =
             tables.find(|table| own.tables.contains(table) != agreed.tables.contains(table))

@@ -1,5 +1,5 @@
-//! What members send each other once they know who the other is (docs/internals/storage-format.md, "Between nodes"). The
-//! transport puts a length before each frame.
+//! Messages that members exchange after the handshake (see `docs/internals/storage-format.md`). The transport
+//! prefixes each frame with its length.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -9,17 +9,17 @@ use crate::replica::{MessageError, Position, RaftMessage};
 
 /// A message between two members.
 #[derive(Debug, Clone, PartialEq)]
-#[allow(clippy::large_enum_variant, reason = "nearly all frames are raft's")]
+#[allow(clippy::large_enum_variant, reason = "nearly all frames are Raft messages")]
 pub enum Frame {
-    /// Raft's own.
+    /// A Raft protocol message.
     Raft(RaftMessage),
-    /// How the sender is.
-    Beat(Heartbeat),
-    /// What the sender's copy of a partition held at a position.
+    /// The sender's periodic status report.
+    Heartbeat(Heartbeat),
+    /// Checksums of the sender's replica of a partition.
     Digest(Digest),
 }
 
-/// The state of a member's log, as reported in its beats.
+/// The state of a member's log, as reported in its heartbeats.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogStatus {
     /// The durable term. The member accepts no more entries from leaders of earlier terms.
@@ -74,13 +74,13 @@ pub struct Heartbeat {
 }
 
 impl Heartbeat {
-    /// Returns the impediment to show to operators, which includes a clock jump.
-    pub(super) fn reported_impediment(&self) -> Option<Ineligibility> {
+    /// Returns the ineligibility reason to show to operators. A clock jump counts as one.
+    pub(super) fn reported_ineligibility(&self) -> Option<Ineligibility> {
         self.impediment.or(self.has_clock_jumped.then_some(Ineligibility::Clock))
     }
 }
 
-/// An operator's word that writes are paused or resumed. The greater of two is the newer.
+/// The versioned state of an operator's write pause. Newer states compare greater.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Pause {
     pub(super) term: u64,
@@ -93,13 +93,13 @@ pub struct Pause {
 #[serde(rename_all = "snake_case")]
 pub enum Ineligibility {
     /// Its log has been unresponsive for an election timeout.
-    #[error("its disk stands still")]
+    #[error("its disk is stalled")]
     Disk,
     /// Its clock disagrees with the majority.
-    #[error("its clock is off")]
+    #[error("its clock is skewed")]
     Clock,
     /// It would reject writes for lack of memory or disk space.
-    #[error("it is short of memory or of room on its disk")]
+    #[error("it is low on memory or disk space")]
     Space,
     /// It is about to stop.
     #[error("it is drained")]
@@ -109,66 +109,70 @@ pub enum Ineligibility {
 /// Checksums of the rows of one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Digest {
-    /// The partition.
+    /// The partition number.
     pub partition: u8,
-    /// The last entry in those rows.
+    /// The index of the last log entry applied to the rows.
     pub index: u64,
     /// Name and checksum of each table.
     pub tables: Vec<(String, u64)>,
 }
 
-/// Why bytes are no frame.
+/// An error decoding a [`Frame`].
 #[derive(Debug, Error)]
 pub enum FrameError {
     /// The first byte is missing or unknown.
-    #[error("a frame is of no kind that this version knows")]
+    #[error("missing or unknown frame type")]
     Kind,
     /// See [`MessageError`].
     #[error(transparent)]
     Raft(#[from] MessageError),
-    /// A beat or a digest is malformed.
-    #[error("a frame is malformed: {0}")]
+    /// A heartbeat or digest is malformed.
+    #[error("malformed frame: {0}")]
     Json(#[from] serde_json::Error),
 }
 
 const RAFT: u8 = 1;
-const BEAT: u8 = 2;
+const HEARTBEAT: u8 = 2;
 const DIGEST: u8 = 3;
 
 impl Frame {
-    /// Whether it travels on the connection for entries, where it holds up nothing urgent.
+    /// Returns whether the frame uses the bulk connection, where it cannot delay heartbeats and votes.
     #[must_use]
     pub fn is_bulk(&self) -> bool {
         matches!(self, Frame::Raft(message) if message.is_append())
     }
 
-    /// How much data the entries in it have.
+    /// Returns the total payload size of the log entries in the frame.
     #[must_use]
     pub fn entry_bytes(&self) -> usize {
         if let Frame::Raft(message) = self { message.entry_bytes() } else { 0 }
     }
 
-    /// Appends its bytes.
+    /// Appends the encoded frame to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         fn json(kind: u8, value: &impl Serialize, out: &mut Vec<u8>) {
             out.push(kind);
-            serde_json::to_writer(out, value).expect("texts and numbers are JSON");
+            serde_json::to_writer(out, value).expect("strings and numbers serialize to JSON");
         }
         match self {
             Frame::Raft(message) => {
                 out.push(RAFT);
                 message.encode(out);
             }
-            Frame::Beat(beat) => json(BEAT, beat, out),
+            Frame::Heartbeat(heartbeat) => json(HEARTBEAT, heartbeat, out),
             Frame::Digest(digest) => json(DIGEST, digest, out),
         }
     }
 
-    /// A frame from the bytes of a peer; entries share them.
+    /// Decodes a frame received from a peer. Entry payloads reference `bytes` without copying.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the frame type is unknown or the body is malformed.
     pub fn decode(bytes: &Bytes) -> Result<Frame, FrameError> {
         match bytes.split_first() {
             Some((&RAFT, _)) => Ok(Frame::Raft(RaftMessage::decode(&bytes.slice(1..))?)),
-            Some((&BEAT, json)) => Ok(Frame::Beat(serde_json::from_slice(json)?)),
+            Some((&HEARTBEAT, json)) => Ok(Frame::Heartbeat(serde_json::from_slice(json)?)),
             Some((&DIGEST, json)) => Ok(Frame::Digest(serde_json::from_slice(json)?)),
             _ => Err(FrameError::Kind),
         }

@@ -1,6 +1,7 @@
-//! When this node runs calls, when it gives way to another, and how a dead leader is replaced without waiting
-//! for a timeout. Durations are counted in ticks, so a process that was paused blames nobody for that time.
-//! Clocks are compared here, too, for a wrong one must not give transactions their time.
+//! Leader epochs, leadership transfer and fast failover when the leader's process exits.
+//!
+//! Durations are counted in ticks, so a process that was suspended does not time out its peers when it
+//! resumes. This module also detects clock skew, because the leader's clock timestamps all transactions.
 
 use std::collections::VecDeque;
 
@@ -10,53 +11,54 @@ use super::{
     Component, Consensus, Heartbeat, Ineligibility, LeaderEpoch, LogEvent, MembershipError, Now, TICK_MS,
 };
 
-/// Clocks may differ by so much.
+/// Maximum tolerated clock skew between members.
 const CLOCK_OFFSET_MAX_US: u64 = 500_000;
-/// A beat that was held up looks like a clock that is behind, but not for so long.
-const CLOCK_OFF_TICKS: u64 = 500 / TICK_MS;
+/// Minimum duration of a skew before it counts. A delayed heartbeat briefly looks like a slow clock.
+const CLOCK_SKEW_TICKS: u64 = 500 / TICK_MS;
 /// A failed handover delays calls for one election timeout, so attempts are this many timeouts apart.
-const HANDOVER_EVERY_TIMEOUTS: u64 = 6;
-const CHANGES_KEPT: usize = 20;
+const HANDOVER_INTERVAL_TIMEOUTS: u64 = 6;
+const LEADER_CHANGES_MAX: usize = 20;
 
-/// How this node came to lead. The times are milliseconds.
+/// The cause and phase durations of a leader change that made this node the leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaderChange {
-    /// Raft's term.
+    /// The Raft term in which this node was elected.
     pub term: u64,
-    /// When the leader before was given up, in microseconds since 1970.
+    /// Start of the leader change, in microseconds since the Unix epoch.
     pub at_us: i64,
-    /// Why, for people.
+    /// The human-readable cause.
     pub reason: String,
-    /// From the last beat of the leader before until it was given up.
+    /// Time from the previous leader's last heartbeat until its failure was detected.
     pub noticed_ms: u64,
-    /// From then until the election was won.
+    /// Time from failure detection until the election was won.
     pub elected_ms: u64,
-    /// From then until the whole log was committed.
+    /// Time from the election until the whole log was committed.
     pub committed_ms: u64,
-    /// From then until calls were taken.
+    /// Time from that commit until calls were accepted.
     pub serving_ms: u64,
 }
 
 #[derive(Default)]
 pub(super) struct LeadershipState {
-    /// The one that the partitions were told of, and its term as long as it is not given up.
-    tenure: Option<LeaderEpoch>,
-    tenure_term: Option<u64>,
-    tenures: u64,
-    /// The latest one in which calls were accepted.
-    serving_tenure: Option<LeaderEpoch>,
+    /// The epoch that was announced to the partitions.
+    leader_epoch: Option<LeaderEpoch>,
+    /// The Raft term of that epoch, or `None` once a handover has started.
+    epoch_term: Option<u64>,
+    epoch_count: u64,
+    /// The latest epoch in which calls were accepted.
+    serving_epoch: Option<LeaderEpoch>,
     commit_wait_ticks: u64,
     has_commit_timed_out: bool,
-    clock_off_ticks: u64,
+    clock_skew_ticks: u64,
     is_drained: bool,
-    is_short_of_space: bool,
+    is_low_on_space: bool,
     pub(super) has_clock_jumped: bool,
     next_handover_tick: u64,
-    /// The last member that was known to lead, with its term.
+    /// The member ID and term of the last known leader.
     last_leader: Option<(u64, u64)>,
-    /// Since the leader's process is known to be gone: its term, and the tick.
-    vacancy: Option<(u64, u64)>,
-    /// The change that is under way, and when its last step was.
+    /// The term and tick at which the leader's process was found to have exited.
+    leaderless_since: Option<(u64, u64)>,
+    /// The leader change in progress, and the monotonic time at which its current phase began.
     change: Option<(LeaderChange, u64)>,
     changes: VecDeque<LeaderChange>,
 }
@@ -69,156 +71,167 @@ impl LeadershipState {
 }
 
 impl Consensus {
-    pub(super) fn impediment(&self) -> Option<Ineligibility> {
+    pub(super) fn ineligibility(&self) -> Option<Ineligibility> {
         let state = &self.leadership;
         let all = [
-            (state.clock_off_ticks >= CLOCK_OFF_TICKS, Ineligibility::Clock),
+            (state.clock_skew_ticks >= CLOCK_SKEW_TICKS, Ineligibility::Clock),
             (state.is_drained, Ineligibility::Drain),
-            (state.is_short_of_space, Ineligibility::Space),
+            (state.is_low_on_space, Ineligibility::Space),
             (self.exceeds_limit(Component::Log), Ineligibility::Disk),
         ];
-        all.into_iter().find_map(|(is_there, impediment)| is_there.then_some(impediment))
+        all.into_iter().find_map(|(applies, ineligibility)| applies.then_some(ineligibility))
     }
 
     pub(super) fn is_taking_over(&self) -> bool {
-        self.tenure().is_some_and(|tenure| self.leadership.serving_tenure != Some(tenure))
+        self.leader_epoch().is_some_and(|leader_epoch| self.leadership.serving_epoch != Some(leader_epoch))
     }
 
-    /// The tenure, while this node may run calls.
+    /// Returns the current leader epoch, or `None` if this node may not execute calls.
     #[must_use]
-    pub fn tenure(&self) -> Option<LeaderEpoch> {
+    pub fn leader_epoch(&self) -> Option<LeaderEpoch> {
         let state = &self.leadership;
-        state.tenure.filter(|_| state.tenure_term == Some(self.replica.term()) && self.may_lead())
+        state.leader_epoch.filter(|_| state.epoch_term == Some(self.replica.term()) && self.may_lead())
     }
 
-    /// Raft's term.
+    /// Returns the current Raft term.
     #[must_use]
     pub fn term(&self) -> u64 {
         self.replica.term()
     }
 
-    /// The member that leads, as far as this one knows and hears it.
+    /// Returns the leader's member ID, if the leader is known and alive.
     #[must_use]
     pub fn leader(&self) -> Option<u64> {
         self.replica.leader().filter(|&leader| self.is_alive(leader))
     }
 
-    /// The last times that this node came to lead, oldest first.
+    /// Returns the recent leader changes that made this node the leader, oldest first.
     pub fn leader_changes(&self) -> impl Iterator<Item = &LeaderChange> {
         self.leadership.changes.iter()
     }
 
-    /// From now on this node leads only if no other can.
+    /// Marks this node as drained. It then leads only if no other node can.
     pub fn drain(&mut self) {
         self.leadership.is_drained = true;
-        self.send_beat();
+        self.send_heartbeat();
     }
 
-    /// Says whether this node would refuse writes.
-    pub fn set_short_of_space(&mut self, is_short: bool) {
-        self.leadership.is_short_of_space = is_short;
+    /// Records whether this node would reject writes for lack of memory or disk space.
+    pub fn set_low_on_space(&mut self, is_low: bool) {
+        self.leadership.is_low_on_space = is_low;
     }
 
-    /// The voter that could take over at once: the one that is `wanted`, or the best.
-    pub fn successor(&self, wanted: Option<u64>) -> Result<u64, MembershipError> {
+    /// Returns a voter that can take over immediately: `requested` if given, otherwise the best candidate.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is not the leader or no such voter is eligible.
+    pub fn successor(&self, requested: Option<u64>) -> Result<u64, MembershipError> {
         if !self.replica.is_leader() {
             return Err(MembershipError::NotLeader);
         }
-        let is_eligible = |member, beat: &Heartbeat| {
-            wanted.is_none_or(|wanted| wanted == member) && beat.impediment.is_none()
+        let is_eligible = |member, heartbeat: &Heartbeat| {
+            requested.is_none_or(|requested| requested == member) && heartbeat.impediment.is_none()
         };
         self.best_follower(is_eligible).ok_or(MembershipError::NoSuccessor)
     }
 
     /// Returns the eligible voter that could take over immediately, preferring one without problems.
     pub(super) fn best_follower(&self, is_eligible: impl Fn(u64, &Heartbeat) -> bool) -> Option<u64> {
-        // A disk that stands still with this one's, as on shared storage, is no better.
+        // On shared storage, all disks can stall together. Require a follower that has synced more than this
+        // node.
         let is_stalled = self.exceeds_limit(Component::Log);
         let needed_index = if is_stalled { self.replica.durable_index() + 1 } else { 0 };
-        let beat = |member: u64| &self.peers[&member].beat;
-        let able = self.replica.peers().into_iter().filter(|peer| {
+        let heartbeat = |member: u64| &self.peers[&member].heartbeat;
+        let candidates = self.replica.peers().into_iter().filter(|peer| {
             self.replica.members().voters.contains(&peer.member)
                 && self.is_alive(peer.member)
-                && !beat(peer.member).is_applying
-                && is_eligible(peer.member, beat(peer.member))
+                && !heartbeat(peer.member).is_applying
+                && is_eligible(peer.member, heartbeat(peer.member))
                 && peer.matched >= self.commits.oldest().max(needed_index)
         });
-        let health = |beat: &Heartbeat| (beat.impediment.is_none(), beat.warnings.is_empty());
-        able.max_by_key(|peer| (health(beat(peer.member)), peer.matched)).map(|peer| peer.member)
+        let health = |heartbeat: &Heartbeat| (heartbeat.impediment.is_none(), heartbeat.warnings.is_empty());
+        candidates.max_by_key(|peer| (health(heartbeat(peer.member)), peer.matched)).map(|peer| peer.member)
     }
 
-    /// Ends the tenure and has that member take over. If it does not, another tenure begins here.
+    /// Ends the leader epoch and transfers leadership to `successor`. If the transfer fails, this node starts
+    /// a new epoch.
     pub fn hand_over(&mut self, successor: u64) {
         if self.replica.is_leader() {
-            self.leadership.next_handover_tick = self.ticks + HANDOVER_EVERY_TIMEOUTS * self.election_ticks;
-            self.leadership.tenure_term = None;
+            self.leadership.next_handover_tick =
+                self.ticks + HANDOVER_INTERVAL_TIMEOUTS * self.election_ticks;
+            self.leadership.epoch_term = None;
             self.replica.transfer_leader(successor);
         }
     }
 
-    /// Nobody listens at a member's address, so its process has ended.
-    pub fn peer_is_gone(&mut self, member: u64) {
+    /// Records that a member refuses connections, which means that its process has exited. If it was the
+    /// leader, an election starts without waiting for the timeout.
+    pub fn report_peer_down(&mut self, member: u64) {
         let Some(peer) = self.peers.get_mut(&member) else { return };
-        peer.is_gone = true;
+        peer.is_down = true;
         self.replica.report_unreachable(member);
         if self.replica.leader() == Some(member) {
             self.replica.forget_leader();
-            self.leadership.vacancy = Some((self.replica.term(), self.ticks));
-            self.fill_vacancy();
+            self.leadership.leaderless_since = Some((self.replica.term(), self.ticks));
+            self.campaign_in_turn();
         }
     }
 
-    /// The survivors ask for votes in turn, one each tick: two at once would split them.
-    fn fill_vacancy(&mut self) {
-        let Some((term, since)) = self.leadership.vacancy else { return };
+    /// Starts an election if it is this node's turn. Live voters take turns, one per tick, to avoid a split
+    /// vote.
+    fn campaign_in_turn(&mut self) {
+        let Some((term, since)) = self.leadership.leaderless_since else { return };
         let waited = (self.ticks - since) as usize;
         if term != self.replica.term()
             || self.replica.leader().is_some()
             || waited > self.election_ticks as usize
         {
-            self.leadership.vacancy = None;
+            self.leadership.leaderless_since = None;
             return;
         }
         let survivors = self.replica.members().voters.iter().filter(|&&voter| self.is_alive(voter));
-        // The first tick may come at once, so it is nobody's turn.
+        // Skip the first tick, because it may immediately follow the first voter's campaign.
         if waited != 1 && survivors.cycle().nth(waited.saturating_sub(1)) == Some(&self.replica.member()) {
             self.replica.campaign();
         }
     }
 
-    pub(super) fn watch_leadership(&mut self) {
-        let count = |ticks: &mut u64, goes_on: bool| *ticks = if goes_on { *ticks + 1 } else { 0 };
-        let is_clock_off = self.is_clock_off();
+    pub(super) fn tick_leadership(&mut self) {
+        let count = |ticks: &mut u64, condition: bool| *ticks = if condition { *ticks + 1 } else { 0 };
+        let is_clock_skewed = self.is_clock_skewed();
         let (replica, state) = (&self.replica, &mut self.leadership);
         let waits_for_quorum = replica.is_leader()
             && !replica.is_sole_voter()
-            && replica.handed_out_index() < replica.last_index();
+            && replica.delivered_index() < replica.last_index();
         count(&mut state.commit_wait_ticks, waits_for_quorum);
-        count(&mut state.clock_off_ticks, is_clock_off);
-        self.watch_commits();
-        self.fill_vacancy();
+        count(&mut state.clock_skew_ticks, is_clock_skewed);
+        self.check_commit_timeout();
+        self.campaign_in_turn();
         if self.replica.is_leader() && !self.replica.members().has_voter(self.replica.member()) {
             self.replica.forget_leader();
         }
-        let wants_to_leave = self.impediment().is_some_and(|impediment| impediment != Ineligibility::Disk);
-        let any_successor = || wants_to_leave.then(|| self.successor(None).ok()).flatten();
+        let should_hand_over =
+            self.ineligibility().is_some_and(|ineligibility| ineligibility != Ineligibility::Disk);
+        let any_successor = || should_hand_over.then(|| self.successor(None).ok()).flatten();
         if self.ticks >= self.leadership.next_handover_tick
             && let Some(successor) = self.healthier_successor().or_else(any_successor)
         {
-            // The successor is to know why.
-            self.send_beat();
+            // The heartbeat gives the successor the reason for the handover.
+            self.send_heartbeat();
             self.hand_over(successor);
         }
     }
 
     /// Stops accepting calls when nothing commits, and steps down if the followers are not the cause.
-    fn watch_commits(&mut self) {
+    fn check_commit_timeout(&mut self) {
         let waited_ms = self.leadership.commit_wait_ticks * TICK_MS;
         let has_timed_out = waited_ms >= self.commit_timeout_ms();
         if !std::mem::replace(&mut self.leadership.has_commit_timed_out, has_timed_out) && has_timed_out {
             tracing::warn!(
                 own_disk_waits_ms = self.progress.delay_ms(Component::Log),
-                "no majority has synced an entry for {waited_ms} ms: calls are refused until one has"
+                "no log entry has been synced by a quorum for {waited_ms} ms; rejecting calls until \
+                 commits resume"
             );
         }
         // Heartbeats arrive but entries do not, so no follower could catch up for a handover.
@@ -230,39 +243,43 @@ impl Consensus {
         }
     }
 
-    /// Whether a majority of the voters agrees on a time that is not this node's, or has done so and none has
-    /// agreed with this node since.
-    fn is_clock_off(&self) -> bool {
+    /// Returns whether a quorum agrees on a time that differs from this node's clock. Once detected, the skew
+    /// persists until a live voter agrees with this node again.
+    fn is_clock_skewed(&self) -> bool {
         let voters = &self.replica.members().voters;
-        let heard =
+        let live_peers =
             voters.iter().filter_map(|voter| self.peers.get(voter)).filter(|p| p.is_alive(self.ticks));
-        let heard_count = heard.clone().count();
-        let far = heard.map(|peer| peer.clock_offset_us).filter(|us| us.unsigned_abs() > CLOCK_OFFSET_MAX_US);
-        let near = |us: i64| far.clone().filter(|other| other.abs_diff(us) <= CLOCK_OFFSET_MAX_US).count();
-        let stays_off = self.leadership.clock_off_ticks >= CLOCK_OFF_TICKS
+        let live_count = live_peers.clone().count();
+        let skewed_offsets =
+            live_peers.map(|peer| peer.clock_offset_us).filter(|us| us.unsigned_abs() > CLOCK_OFFSET_MAX_US);
+        let count_near = |us: i64| {
+            skewed_offsets.clone().filter(|other| other.abs_diff(us) <= CLOCK_OFFSET_MAX_US).count()
+        };
+        let remains_skewed = self.leadership.clock_skew_ticks >= CLOCK_SKEW_TICKS
             && voters.len() > 1
-            && far.clone().count() == heard_count;
-        stays_off || far.clone().any(|us| near(us) > voters.len() / 2)
+            && skewed_offsets.clone().count() == live_count;
+        remains_skewed || skewed_offsets.clone().any(|us| count_near(us) > voters.len() / 2)
     }
 
-    /// By how many microseconds the time of day is ahead of the steady clock at most, as far as another node
-    /// has confirmed. `None`: none was heard, or none is needed.
+    /// Returns an upper bound on wall-clock time minus monotonic time, in microseconds, as confirmed by a
+    /// peer. Returns `None` if no heartbeat has arrived yet or this node is the only voter.
     ///
-    /// It takes a while to find that a clock has jumped, and with one follower it can't be found. But the
-    /// time of transactions never goes back, so one with a wrong time would make rows expire on all nodes.
+    /// Detecting a clock jump takes time, and is impossible with only one follower. Transaction time never
+    /// decreases, so without this bound a single wrong timestamp would expire rows on all nodes.
     pub fn wall_offset_max_us(&self) -> Option<i64> {
-        let Now { steady_us, wall_us } = self.agreement.filter(|_| !self.replica.is_sole_voter())?;
-        Some(wall_us - steady_us as i64 + CLOCK_OFFSET_MAX_US as i64)
+        let Now { monotonic_us, wall_us } =
+            self.last_clock_agreement.filter(|_| !self.replica.is_sole_voter())?;
+        Some(wall_us - monotonic_us as i64 + CLOCK_OFFSET_MAX_US as i64)
     }
 
-    /// Takes note of how far a beat's time was ahead. Of two clocks that have never agreed the earlier one
-    /// counts, for time can catch up, and never goes back.
-    pub(super) fn note_clock_offset(&mut self, offset_us: i64) {
+    /// Records how far a peer's clock is ahead of this node's. If the clocks have never agreed, the earlier
+    /// one is used, because transaction time can catch up but cannot go back.
+    pub(super) fn record_clock_offset(&mut self, offset_us: i64) {
         if offset_us.unsigned_abs() <= CLOCK_OFFSET_MAX_US {
-            self.agreement = Some(self.now);
-        } else if self.agreement.is_none() {
+            self.last_clock_agreement = Some(self.now);
+        } else if self.last_clock_agreement.is_none() {
             let wall_us = self.now.wall_us.saturating_add(offset_us.min(0)).max(0);
-            self.agreement = Some(Now { wall_us, ..self.now });
+            self.last_clock_agreement = Some(Now { wall_us, ..self.now });
         }
     }
 
@@ -281,7 +298,7 @@ impl Consensus {
             .copied()
             .find(|&voter| self.has_trusted_clock(voter, 0) && self.successor(Some(voter)).is_ok());
         if let Some(successor) = successor {
-            self.send_beat();
+            self.send_heartbeat();
             self.hand_over(successor);
         }
     }
@@ -296,15 +313,15 @@ impl Consensus {
     fn has_trusted_clock(&self, member: u64, offset_us: i64) -> bool {
         self.peers.get(&member).is_some_and(|peer| {
             peer.is_alive(self.ticks)
-                && !peer.beat.has_clock_jumped
+                && !peer.heartbeat.has_clock_jumped
                 && peer.clock_offset_us.abs_diff(offset_us) <= CLOCK_OFFSET_MAX_US
         })
     }
 
-    /// The name of a living node whose clock is too far ahead of this one's, and by how many microseconds.
+    /// Returns the name and offset, in microseconds, of a live peer whose clock is too far ahead.
     pub fn clock_ahead(&self) -> Option<(String, i64)> {
-        let mut heard = self.peers.values().filter(|peer| peer.is_alive(self.ticks));
-        let peer = heard.find(|peer| peer.clock_offset_us > CLOCK_OFFSET_MAX_US as i64)?;
+        let mut live_peers = self.peers.values().filter(|peer| peer.is_alive(self.ticks));
+        let peer = live_peers.find(|peer| peer.clock_offset_us > CLOCK_OFFSET_MAX_US as i64)?;
         Some((peer.name.clone(), peer.clock_offset_us))
     }
 
@@ -314,57 +331,64 @@ impl Consensus {
             && self.replica.members().has_voter(self.replica.member())
             && !self.leadership.has_commit_timed_out
             && !self.is_stalled(Component::Peers)
-            && self.leadership.clock_off_ticks < CLOCK_OFF_TICKS
+            && self.leadership.clock_skew_ticks < CLOCK_SKEW_TICKS
     }
 
-    pub(super) fn end_tenure_if_over(&mut self, events: &mut Vec<LogEvent>) {
-        if self.tenure().is_none() && self.leadership.tenure.take().is_some() {
-            events.push(LogEvent::TenureEnd);
+    pub(super) fn end_epoch_if_over(&mut self, events: &mut Vec<LogEvent>) {
+        if self.leader_epoch().is_none() && self.leadership.leader_epoch.take().is_some() {
+            events.push(LogEvent::EpochEnd);
         }
     }
 
-    pub(super) fn start_tenure_if_due(&mut self, events: &mut Vec<LogEvent>) {
-        let has_all = self.replica.handed_out_index() == self.replica.last_index();
-        if self.leadership.tenure.is_some() || !self.may_lead() || !has_all || self.is_clock_off() {
+    pub(super) fn start_epoch_if_ready(&mut self, events: &mut Vec<LogEvent>) {
+        let is_log_delivered = self.replica.delivered_index() == self.replica.last_index();
+        if self.leadership.leader_epoch.is_some()
+            || !self.may_lead()
+            || !is_log_delivered
+            || self.is_clock_skewed()
+        {
             return;
         }
-        self.leadership.tenures += 1;
-        let tenure = LeaderEpoch(self.leadership.tenures);
-        self.leadership.tenure = Some(tenure);
-        self.leadership.tenure_term = Some(self.replica.term());
-        self.note_step(|change| &mut change.committed_ms);
-        events.push(LogEvent::TenureStart(tenure));
+        self.leadership.epoch_count += 1;
+        let leader_epoch = LeaderEpoch(self.leadership.epoch_count);
+        self.leadership.leader_epoch = Some(leader_epoch);
+        self.leadership.epoch_term = Some(self.replica.term());
+        self.record_phase(|change| &mut change.committed_ms);
+        events.push(LogEvent::EpochStart(leader_epoch));
     }
 
-    /// The node has begun to take calls.
-    pub fn note_serving(&mut self) {
-        self.leadership.serving_tenure = self.tenure();
-        self.send_beat();
-        self.note_step(|change| &mut change.serving_ms);
+    /// Records that this node has started accepting calls, which completes the leader change.
+    pub fn record_serving(&mut self) {
+        self.leadership.serving_epoch = self.leader_epoch();
+        self.send_heartbeat();
+        self.record_phase(|change| &mut change.serving_ms);
         let (state, term) = (&mut self.leadership, self.replica.term());
         state.changes.extend(state.change.take().map(|(change, _)| LeaderChange { term, ..change }));
-        if state.changes.len() > CHANGES_KEPT {
+        if state.changes.len() > LEADER_CHANGES_MAX {
             state.changes.pop_front();
         }
     }
 
-    pub(super) fn note_handover(&mut self, from: u64) {
+    pub(super) fn record_handover(&mut self, from: u64) {
         if self.replica.is_leader() {
             return self
                 .begin_change(format!("{} truncated its log and needed a new term", self.name_of(from)), 0);
         }
-        let cause = |beat: &Heartbeat| {
-            beat.reported_impediment().map(|it| it.to_string()).or_else(|| beat.progress_problem())
+        let cause = |heartbeat: &Heartbeat| {
+            heartbeat
+                .reported_ineligibility()
+                .map(|it| it.to_string())
+                .or_else(|| heartbeat.progress_problem())
         };
-        let why = self.peers.get(&from).and_then(|peer| cause(&peer.beat));
-        let why = why.map_or(String::new(), |why| format!(": {why}"));
-        self.begin_change(format!("{} handed over{why}", self.name_of(from)), 0);
+        let detail = self.peers.get(&from).and_then(|peer| cause(&peer.heartbeat));
+        let detail = detail.map_or(String::new(), |detail| format!(": {detail}"));
+        self.begin_change(format!("{} handed over{detail}", self.name_of(from)), 0);
     }
 
-    pub(super) fn note_leader(&mut self) {
+    pub(super) fn track_leader(&mut self) {
         let Some(leader) = self.replica.leader() else {
             if self.leadership.change.is_none() {
-                self.note_loss();
+                self.record_leader_loss();
             }
             return;
         };
@@ -373,30 +397,32 @@ impl Consensus {
         if !self.replica.is_leader() {
             self.leadership.change = None;
         } else if is_new {
-            self.note_step(|change| &mut change.elected_ms);
+            self.record_phase(|change| &mut change.elected_ms);
         }
     }
 
-    fn note_loss(&mut self) {
+    fn record_leader_loss(&mut self) {
         let last = self.leadership.last_leader.map(|(member, _)| self.peers.get(&member));
         let reason = match last {
             None => "there was no leader when this node started".to_owned(),
-            Some(None) => "this node had lost its majority".to_owned(),
-            Some(Some(peer)) if peer.is_gone => format!("the process of {} ended", peer.name),
-            Some(Some(peer)) => format!("{} fell silent", peer.name),
+            Some(None) => "this node lost contact with a quorum".to_owned(),
+            Some(Some(peer)) if peer.is_down => format!("the process of {} exited", peer.name),
+            Some(Some(peer)) => format!("{} stopped responding", peer.name),
         };
-        let heard_at = last.flatten().and_then(|peer| peer.heard_at).unwrap_or(self.ticks);
-        self.begin_change(reason, (self.ticks - heard_at) * TICK_MS);
+        let last_heartbeat_tick =
+            last.flatten().and_then(|peer| peer.last_heartbeat_tick).unwrap_or(self.ticks);
+        self.begin_change(reason, (self.ticks - last_heartbeat_tick) * TICK_MS);
     }
 
     fn begin_change(&mut self, reason: String, noticed_ms: u64) {
         let change = LeaderChange { at_us: self.now.wall_us, reason, noticed_ms, ..LeaderChange::default() };
-        self.leadership.change = Some((change, self.now.steady_us));
+        self.leadership.change = Some((change, self.now.monotonic_us));
     }
 
-    fn note_step(&mut self, field: impl FnOnce(&mut LeaderChange) -> &mut u64) {
+    fn record_phase(&mut self, field: impl FnOnce(&mut LeaderChange) -> &mut u64) {
         if let Some((change, last_us)) = &mut self.leadership.change {
-            *field(change) += (self.now.steady_us - std::mem::replace(last_us, self.now.steady_us)) / 1000;
+            *field(change) +=
+                (self.now.monotonic_us - std::mem::replace(last_us, self.now.monotonic_us)) / 1000;
         }
     }
 }

@@ -1,16 +1,25 @@
-//! One node's part in the replicated log: everything that it decides about leaders, members and snapshots.
+//! The consensus state machine of one node: leadership, membership and log retention.
 //!
-//! All partitions share one raft group, so one entry can change any number of them, and one node leads them
-//! all. A node alone is a cluster of one. Frames, ticks and the log's answers come in; [`Actions`] come out.
-//! The server and the simulator drive the same code.
+//! All partitions share one Raft group, so a single entry can change any number of partitions and one node
+//! leads them all. A standalone node is a cluster of one.
 //!
-//! In reading order: `frame` is what members send; `peer`, what is known of each; `leadership`, when this
-//! node leads and when it gives way; `members`, who joins and leaves; `snapshots`, how far the log is kept;
-//! `digests`, whether the copies are equal; `pause`, whether writes are paused; `scrub`, whether deleted rows
-//! have left the files; `staleness`, how old a follower's rows are; `view`, all of it for others to look at.
-//! `progress` detects stalled and slow components.
+//! The state machine performs no I/O. Its inputs are frames, ticks and log write completions, and its output
+//! is [`Actions`]. The server and the simulator therefore run the same code.
 //!
-//! It never knows: addresses, what an entry means, threads, clocks.
+//! Submodules, in reading order:
+//!
+//! - `frame`: messages between members.
+//! - `peer`: the last known state of each peer.
+//! - `leadership`: leader epochs, handover and failover.
+//! - `members`: membership changes.
+//! - `snapshots`: log retention and snapshot catch-up.
+//! - `digests`: replica divergence detection.
+//! - `pause`: the cluster-wide write pause.
+//! - `scrub`: removal of deleted rows from files.
+//! - `staleness`: the age of a follower's data.
+//! - `progress`: detection of stalled and slow components.
+//! - `recovery`: rejoining after log truncation.
+//! - `view`: cluster status for other components.
 
 mod digests;
 mod frame;
@@ -46,14 +55,14 @@ pub use scrub::UnscrubbedMember;
 pub use staleness::Staleness;
 pub use view::{ClusterView, MemberView, Role};
 
-/// The raft group of all partitions. The numbers below it were those of single partitions in the first
-/// layout of data directories.
+/// The ID of the Raft group shared by all partitions. The first data directory layout used the lower IDs for
+/// individual partitions.
 pub const GROUP: u32 = 256;
-/// The member id of a node alone, which it keeps when it founds a cluster.
+/// The member ID of a standalone node. The node keeps this ID when it bootstraps a cluster.
 pub const FOUNDER: u64 = 1;
-/// How often [`Consensus::tick`] is to be called.
+/// Interval between calls of [`Consensus::tick`].
 pub const TICK_MS: u64 = 25;
-const BEAT_TICKS: u64 = 4;
+const HEARTBEAT_TICKS: u64 = 4;
 /// The default of [`MemberConfig::election_timeout_ms`].
 pub const DEFAULT_ELECTION_TIMEOUT_MS: u64 = 500;
 
@@ -62,65 +71,67 @@ pub const DEFAULT_ELECTION_TIMEOUT_MS: u64 = 500;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LeaderEpoch(pub u64);
 
-/// What the partitions have to hear of, in this order.
+/// An event that every partition must process, in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LogEvent {
     /// The next entry is committed.
     Commit(CommittedEntry),
-    /// This node leads, and the events before this one had every entry of its log.
-    TenureStart(LeaderEpoch),
-    /// What was proposed may still be committed; nothing more is taken.
-    TenureEnd,
-    /// This node still led when it was asked for the proof with this number, and for all before it.
-    Proof(u64),
+    /// This node may now execute calls. Earlier events have delivered every entry in its log.
+    EpochStart(LeaderEpoch),
+    /// No more proposals are accepted. Entries that were already proposed may still commit.
+    EpochEnd,
+    /// Leadership is confirmed for all read index requests up to and including this number.
+    ReadIndexConfirmed(u64),
 }
 
 /// The result of requesting confirmation that this node is still the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadIndexTicket {
     /// No confirmation is needed, because no other member could be the leader.
-    Needless,
-    /// A [`LogEvent::Proof`] with this number will follow, unless the leader epoch ends first.
+    NotNeeded,
+    /// A `LogEvent::ReadIndexConfirmed` with this number will follow, unless the leader epoch ends first.
     Number(u64),
 }
 
-/// The replicated log, as those who run calls see it. `None` means that the tenure is over and nothing was
-/// done.
+/// The interface through which executors use the replicated log.
+///
+/// If the given leader epoch has ended, both methods do nothing and return `None`.
 pub trait ReplicatedLog {
-    /// Appends an entry. It is committed at that position or never.
-    fn propose(&mut self, tenure: LeaderEpoch, data: Bytes) -> Option<Position>;
-    /// Asks for proof that no other node has taken over, without an entry.
-    fn prove(&mut self, tenure: LeaderEpoch) -> Option<ReadIndexTicket>;
+    /// Proposes an entry. If the entry commits, it commits at the returned position.
+    fn propose(&mut self, leader_epoch: LeaderEpoch, data: Bytes) -> Option<Position>;
+    /// Requests confirmation that this node is still the leader, without writing an entry.
+    fn request_read_index(&mut self, leader_epoch: LeaderEpoch) -> Option<ReadIndexTicket>;
 }
 
-/// What a node is to do. The caller empties the lists.
+/// Work that the caller of [`Consensus::poll`] must perform. The caller drains the lists.
 #[derive(Debug, Default)]
 pub struct Actions {
-    /// To be made durable in this order; then [`Consensus::persisted`] with the largest ready number.
+    /// Log writes to make durable in order. Afterward, call [`Consensus::persisted`] with the highest ready
+    /// number.
     pub appends: Vec<GroupAppend>,
-    /// To be sent to those members; some may be lost.
+    /// Frames to send, each with the recipient's member ID. Delivery need not be reliable.
     pub frames: Vec<(u64, Frame)>,
-    /// For every partition.
+    /// Events to deliver to every partition.
     pub events: Vec<LogEvent>,
-    /// To be fetched; then [`Consensus::fetched`].
+    /// Snapshots to download. Afterward, call [`Consensus::fetched`].
     pub fetch: Option<SnapshotOffer>,
 }
 
-/// A member has a snapshot of every partition that reaches an index, or further.
+/// A member's offer of one snapshot per partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SnapshotOffer {
-    /// Who has them.
+    /// The member that has the snapshots.
     pub member: u64,
-    /// How far they reach at least.
+    /// The minimum log index of the snapshots.
     pub index: u64,
 }
 
-/// What a node's two clocks say, in microseconds.
+/// A reading of the node's monotonic and wall clocks.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Now {
-    /// Since any moment; it never jumps.
-    pub steady_us: u64,
-    /// Since 1970.
+    /// Monotonic time, in microseconds since an arbitrary origin.
+    pub monotonic_us: u64,
+    /// Wall-clock time, in microseconds since the Unix epoch.
     pub wall_us: i64,
 }
 
@@ -132,8 +143,8 @@ pub enum InvalidReplica {
     LostEntries(MessageError),
     /// Its rows differ from those of the majority.
     #[error(
-        "table {table} of partition {partition} differs from that of the other nodes at log index {index}: keep \
-         this data directory for a report, and start the node with an empty one"
+        "table {table} of partition {partition} differs from the other replicas at log index {index}; \
+         save this data directory for a bug report and restart the node with an empty one"
     )]
     Differs {
         /// The partition.
@@ -145,19 +156,19 @@ pub enum InvalidReplica {
     },
 }
 
-/// Who a node is.
+/// The identity and settings of a member.
 #[derive(Debug, Clone)]
 pub struct MemberConfig {
-    /// Belongs to its data directory and ends with it. Only [`FOUNDER`] begins a log; any other waits until
-    /// a leader brings it in.
+    /// The member ID, which is tied to the data directory. Only [`FOUNDER`] creates a new log. Other members
+    /// wait for a leader to add them.
     pub member: u64,
-    /// What operators call it. A new member with the name of a silent one takes that one's place.
+    /// The node name shown to operators. A new member replaces an unreachable member of the same name.
     pub name: String,
-    /// Bytes of applied entries that stay in memory for followers.
+    /// Maximum size of the applied entries cached in memory for followers.
     pub recent_bytes_max: usize,
     /// A follower starts an election after one to two times this long without a leader.
     pub election_timeout_ms: u64,
-    /// Decides election timeouts.
+    /// Seed for randomized election timeouts.
     pub seed: u64,
 }
 
@@ -167,48 +178,54 @@ pub struct Consensus {
     outbox: Outbox,
     name: String,
     now: Now,
-    /// The last moment at which another node had the same time of day. Before that: the first beat, with the
-    /// earlier of the two times.
-    agreement: Option<Now>,
+    /// The last time a peer's wall clock agreed with this node's. Until that happens, this is the time of the
+    /// first heartbeat, according to the earlier of the two clocks.
+    last_clock_agreement: Option<Now>,
     ticks: u64,
     election_ticks: u64,
     progress: progress::Progress,
     peers: BTreeMap<u64, Peer>,
     frames: Vec<(u64, Frame)>,
-    /// Recovery has applied the entries up to here.
+    /// The index of the last entry applied during startup recovery.
     recovered_index: u64,
     /// Set while the log may lack entries that this member acknowledged; see [`recovery`].
     vote_floor: Option<Position>,
-    proofs: u64,
+    read_index_count: u64,
     is_applying: bool,
-    /// A beat has left in answer to the leader's, in place of the next one that is due.
-    has_answered_beat: bool,
+    /// Whether a heartbeat was sent in reply to the leader's. If so, the next periodic one is skipped.
+    has_replied_to_heartbeat: bool,
     pause: Pause,
     scrub: Scrub,
-    /// By what they are about.
+    /// Active warnings, keyed by subject.
     warnings: BTreeMap<&'static str, String>,
     commits: RecentCommits,
-    leader_beats: staleness::LeaderHeartbeats,
+    leader_heartbeats: staleness::LeaderHeartbeats,
     leadership: leadership::LeadershipState,
     snapshots: snapshots::SnapshotRetention,
     digests: digests::Digests,
 }
 
 impl Consensus {
-    /// Starts from what the log holds. The partitions have every entry up to its committed index already.
+    /// Creates the state machine from a recovered log. The partitions must already have applied all of its
+    /// committed entries.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the Raft configuration is invalid or the recovered state is inconsistent.
     pub fn new(config: MemberConfig, log: RecoveredGroup) -> Result<Consensus, StartError> {
         let voters = if config.member == FOUNDER { vec![FOUNDER] } else { Vec::new() };
         let election_ticks = config.election_timeout_ms.div_ceil(TICK_MS);
         let settings = GroupConfig {
             election_tick: election_ticks as usize,
-            heartbeat_tick: BEAT_TICKS as usize,
-            // The rows have changed by then: whoever sends too much is refused at the door.
+            heartbeat_tick: HEARTBEAT_TICKS as usize,
+            // A proposal must not fail, because its rows have already changed. Admission control limits the
+            // load instead.
             uncommitted_bytes_max: u64::MAX,
             messages_in_flight_max: 64,
             recent_bytes_max: config.recent_bytes_max,
             ..GroupConfig::new(GROUP, config.member, voters)
         };
-        // The driver goes through the whole log once more, for the changes of members in it.
+        // The replica replays the whole log again to reconstruct the membership.
         let start = log.start().filter(|start| start.index > FOUNDING_INDEX).cloned();
         let start = start.map(|at| SnapshotMeta { index: at.index, term: at.term, members: at.members });
         let recovered_index = log.committed_index();
@@ -220,7 +237,7 @@ impl Consensus {
             outbox: Outbox::default(),
             name: config.name,
             now: Now::default(),
-            agreement: None,
+            last_clock_agreement: None,
             ticks: 0,
             election_ticks,
             progress: progress::Progress::default(),
@@ -228,21 +245,21 @@ impl Consensus {
             frames: Vec::new(),
             recovered_index,
             vote_floor,
-            proofs: 0,
+            read_index_count: 0,
             is_applying: false,
-            has_answered_beat: false,
+            has_replied_to_heartbeat: false,
             pause: Pause::default(),
             scrub: Scrub::default(),
             warnings: BTreeMap::new(),
             commits: RecentCommits::at(recovered_index),
-            leader_beats: staleness::LeaderHeartbeats::default(),
+            leader_heartbeats: staleness::LeaderHeartbeats::default(),
             leadership: leadership::LeadershipState::default(),
             digests: digests::Digests::default(),
         })
     }
 
-    /// The transport knows a node of this cluster: from now on it is sent beats, and heard.
-    pub fn introduce(&mut self, member: u64, name: &str) {
+    /// Registers a peer, so that it is sent heartbeats and its frames are accepted.
+    pub fn add_peer(&mut self, member: u64, name: &str) {
         let peer = self.peers.entry(member).or_default();
         name.clone_into(&mut peer.name);
         peer.timeout_ticks = self.election_ticks;
@@ -254,40 +271,45 @@ impl Consensus {
         self.election_ticks * TICK_MS
     }
 
-    /// The transport has given up a node that is no member.
-    pub fn forget(&mut self, member: u64) {
+    /// Unregisters a peer that is not a cluster member.
+    pub fn remove_peer(&mut self, member: u64) {
         self.peers.remove(&member);
     }
 
-    /// Takes a frame of a node that was introduced.
+    /// Processes a frame from a registered peer.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the frame shows that this replica has lost entries or diverged.
     pub fn receive(&mut self, from: u64, frame: Frame) -> Result<(), InvalidReplica> {
-        if let Frame::Beat(beat) = &frame {
-            self.note_beat(from, beat);
-            self.assist_recovery(beat);
+        if let Frame::Heartbeat(heartbeat) = &frame {
+            self.record_leader_heartbeat(from, heartbeat);
+            self.assist_recovery(heartbeat);
         }
         let Some(peer) = self.peers.get_mut(&from) else { return Ok(()) };
-        let is_silent = peer.has_timed_out(self.ticks);
+        let has_timed_out = peer.has_timed_out(self.ticks);
         match frame {
-            Frame::Beat(beat) => {
-                self.pause = self.pause.max(beat.pause);
-                self.scrub.wanted_index = self.scrub.wanted_index.max(beat.scrub.wanted_index);
-                let is_leader_s = !beat.members.is_empty() && self.replica.leader() == Some(from);
-                peer.hear(beat, self.ticks, self.now.wall_us);
+            Frame::Heartbeat(heartbeat) => {
+                self.pause = self.pause.max(heartbeat.pause);
+                self.scrub.wanted_index = self.scrub.wanted_index.max(heartbeat.scrub.wanted_index);
+                let is_from_leader = !heartbeat.members.is_empty() && self.replica.leader() == Some(from);
+                peer.record_heartbeat(heartbeat, self.ticks, self.now.wall_us);
                 let offset_us = peer.clock_offset_us;
-                self.note_clock_offset(offset_us);
-                // It travels with the answer to raft's heartbeat, and the leader wakes once for both.
-                if is_leader_s {
-                    self.has_answered_beat = true;
-                    self.send_beat();
+                self.record_clock_offset(offset_us);
+                // Send the heartbeat together with the Raft heartbeat response, so that the leader wakes only
+                // once.
+                if is_from_leader {
+                    self.has_replied_to_heartbeat = true;
+                    self.send_heartbeat();
                 }
             }
             Frame::Digest(digest) => self.compare(from, digest)?,
             Frame::Raft(message) if message.from() != from => {}
-            Frame::Raft(message) if message.snapshot().is_some() => self.take_offer(message)?,
-            // A leader whose peer thread is stuck sends no beats and receives nothing, but its other threads
-            // still send these. They must not prevent an election.
-            Frame::Raft(message) if message.asserts_leadership() && is_silent => {}
-            // They would pile up in memory; the leader sends them again.
+            Frame::Raft(message) if message.snapshot().is_some() => self.handle_offer(message)?,
+            // A leader whose peer thread is stuck sends no status heartbeats and receives nothing, but its
+            // other threads still send Raft messages. Ignore them, so that they do not prevent an election.
+            Frame::Raft(message) if message.asserts_leadership() && has_timed_out => {}
+            // Appends would accumulate in memory while the log is stalled. The leader resends them.
             Frame::Raft(message) if message.is_append() && self.is_stalled(Component::Log) => {}
             Frame::Raft(message) => self.step(message)?,
         }
@@ -299,7 +321,7 @@ impl Consensus {
             return Ok(());
         }
         if message.is_handover() {
-            self.note_handover(message.from());
+            self.record_handover(message.from());
         }
         match self.replica.step(message) {
             Err(error @ (MessageError::LostEntries { .. } | MessageError::ReplacedEntry { .. })) => {
@@ -311,46 +333,49 @@ impl Consensus {
         Ok(())
     }
 
-    /// The log has made the append with this ready number durable, and all before it.
+    /// Records that all appends up to and including `ready_number` are durable.
     pub fn persisted(&mut self, ready_number: u64) {
         self.progress.log_written();
         self.replica.persisted(ready_number);
     }
 
-    /// [`TICK_MS`] have passed. A node without peers needs none.
+    /// Advances the timers by [`TICK_MS`]. A standalone node does not need to tick.
     pub fn tick(&mut self) {
         self.ticks += 1;
         self.replica.tick();
         self.tick_progress();
-        self.watch_leadership();
-        self.watch_offers();
-        if self.ticks.is_multiple_of(BEAT_TICKS) {
+        self.tick_leadership();
+        self.tick_offers();
+        if self.ticks.is_multiple_of(HEARTBEAT_TICKS) {
             self.change_members();
-            self.commits.note(self.replica.committed_index());
-            if !std::mem::take(&mut self.has_answered_beat) {
-                self.send_beat();
+            self.commits.record(self.replica.committed_index());
+            if !std::mem::take(&mut self.has_replied_to_heartbeat) {
+                self.send_heartbeat();
             }
         }
     }
 
-    /// Ticks, and answers how often: the next call is due after so many times [`TICK_MS`], or when the leader
-    /// changes. While the log rests and all is well, the ticks from beat to beat come at once.
+    /// Runs one or more ticks and returns their count. An idle, healthy node runs a whole heartbeat interval
+    /// at once to save wakeups.
+    ///
+    /// Call this again after that many times [`TICK_MS`], or when the leader changes.
     pub fn tick_ahead(&mut self) -> u64 {
-        let is_heard = |peer: &Peer| peer.heard_at.is_some_and(|at| self.ticks - at <= BEAT_TICKS);
+        let has_recent_heartbeat =
+            |peer: &Peer| peer.last_heartbeat_tick.is_some_and(|at| self.ticks - at <= HEARTBEAT_TICKS);
         let is_idle = self.leader().is_some()
             && self.commits.oldest() == self.replica.last_index()
             && !self.replica.waits_for_disk()
-            && self.peers.values().all(is_heard);
-        let ticks = if is_idle { BEAT_TICKS } else { 1 };
+            && self.peers.values().all(has_recent_heartbeat);
+        let ticks = if is_idle { HEARTBEAT_TICKS } else { 1 };
         (0..ticks).for_each(|_| self.tick());
         ticks
     }
 
-    fn send_beat(&mut self) {
-        self.broadcast(&Frame::Beat(self.beat()));
+    fn send_heartbeat(&mut self) {
+        self.broadcast(&Frame::Heartbeat(self.heartbeat()));
     }
 
-    fn beat(&self) -> Heartbeat {
+    fn heartbeat(&self) -> Heartbeat {
         let problem = self.progress_problem().map(str::to_owned);
         Heartbeat {
             wall_us: self.now.wall_us,
@@ -364,9 +389,9 @@ impl Consensus {
             pause: self.pause,
             scrub: self.scrub,
             warnings: problem.into_iter().chain(self.warnings.values().cloned()).collect(),
-            impediment: self.impediment(),
+            impediment: self.ineligibility(),
             has_clock_jumped: self.leadership.has_clock_jumped,
-            members: self.tenure().map_or(Vec::new(), |_| self.replica.members().all()),
+            members: self.leader_epoch().map_or(Vec::new(), |_| self.replica.members().all()),
         }
     }
 
@@ -374,12 +399,12 @@ impl Consensus {
         self.frames.extend(self.peers.keys().map(|&member| (member, frame.clone())));
     }
 
-    /// Says whether the partitions are so far behind the log that this node could not take over at once.
+    /// Records whether the partitions lag too far behind the log for this node to take over immediately.
     pub fn set_applying(&mut self, is_applying: bool) {
         self.is_applying = is_applying;
     }
 
-    /// Has every node show a warning of this one's, or no longer. Whether that is news.
+    /// Sets or clears a warning about this node, which is shown on all nodes. Returns whether it changed.
     pub fn set_warning(&mut self, subject: &'static str, text: Option<&str>) -> bool {
         let before = match text {
             Some(text) => self.warnings.insert(subject, text.to_owned()),
@@ -388,43 +413,43 @@ impl Consensus {
         before.as_deref() != text
     }
 
-    /// Says what time it is, before any other call.
+    /// Sets the current time. Call it before passing in other inputs.
     pub fn set_time(&mut self, now: Now) {
         self.now = now;
     }
 
-    /// Adds what is to be done, after any other call.
+    /// Appends pending work to `actions`. Call it after passing in any input.
     pub fn poll(&mut self, actions: &mut Actions) {
         actions.frames.append(&mut self.frames);
         loop {
             self.trim_log();
-            let wants_more = self.replica.poll(&mut self.outbox);
-            // Before a successor's entries: the partitions have to roll back first.
-            self.end_tenure_if_over(&mut actions.events);
-            self.empty_outbox(actions);
-            if !wants_more {
+            let has_more = self.replica.poll(&mut self.outbox);
+            // End the epoch first: the partitions must roll back before they apply a new leader's entries.
+            self.end_epoch_if_over(&mut actions.events);
+            self.drain_outbox(actions);
+            if !has_more {
                 break;
             }
         }
-        self.note_leader();
-        self.note_progress();
+        self.track_leader();
+        self.update_staleness();
         self.update_recovery();
-        self.start_tenure_if_due(&mut actions.events);
+        self.start_epoch_if_ready(&mut actions.events);
         actions.fetch = self.snapshots.to_fetch.take().or(actions.fetch);
     }
 
-    fn empty_outbox(&mut self, actions: &mut Actions) {
+    fn drain_outbox(&mut self, actions: &mut Actions) {
         let Outbox { appends, messages, committed, role_changes, snapshot_to_install, reads } =
             &mut self.outbox;
         role_changes.clear();
         actions.appends.append(appends);
         if let Some(snapshot) = snapshot_to_install.take() {
-            self.snapshots.note_members(snapshot.meta.index, snapshot.meta.members);
+            self.snapshots.record_membership(snapshot.meta.index, snapshot.meta.members);
         }
         let last_index = committed.last().map(|entry| entry.position.index);
         for entry in committed.drain(..) {
             if let EntryKind::Members(members) = &entry.kind {
-                self.snapshots.note_members(entry.position.index, members.clone());
+                self.snapshots.record_membership(entry.position.index, members.clone());
             }
             if entry.position.index > self.recovered_index {
                 actions.events.push(LogEvent::Commit(entry));
@@ -434,12 +459,14 @@ impl Consensus {
             self.leadership.log_advanced();
             self.replica.applied_to(index);
         }
-        actions.events.extend(reads.drain(..).map(|read| read.context).max().map(LogEvent::Proof));
+        actions
+            .events
+            .extend(reads.drain(..).map(|read| read.context).max().map(LogEvent::ReadIndexConfirmed));
         messages.iter_mut().for_each(RaftMessage::add_checksums);
         actions.frames.extend(messages.drain(..).map(|message| (message.to(), Frame::Raft(message))));
     }
 
-    /// Whether that member, which may be this one, was heard of lately.
+    /// Returns whether `member` is this node or has sent a heartbeat recently.
     #[must_use]
     pub fn is_alive(&self, member: u64) -> bool {
         member == self.replica.member()
@@ -449,7 +476,10 @@ impl Consensus {
     /// Returns the time since the last heartbeat of another member, or 0 if there was none.
     #[must_use]
     pub fn silence_ms(&self, member: u64) -> u64 {
-        self.peers.get(&member).and_then(|peer| peer.heard_at).map_or(0, |at| (self.ticks - at) * TICK_MS)
+        self.peers
+            .get(&member)
+            .and_then(|peer| peer.last_heartbeat_tick)
+            .map_or(0, |at| (self.ticks - at) * TICK_MS)
     }
 
     fn name_of(&self, member: u64) -> String {
@@ -462,23 +492,22 @@ impl Consensus {
 }
 
 impl ReplicatedLog for Consensus {
-    fn propose(&mut self, tenure: LeaderEpoch, data: Bytes) -> Option<Position> {
-        let is_taken = self.tenure() == Some(tenure);
-        is_taken
-            .then(|| self.replica.propose(data).expect("a voter that leads and hands nothing over takes it"))
+    fn propose(&mut self, leader_epoch: LeaderEpoch, data: Bytes) -> Option<Position> {
+        let is_current = self.leader_epoch() == Some(leader_epoch);
+        is_current.then(|| self.replica.propose(data).expect("proposals succeed during a leader epoch"))
     }
 
-    fn prove(&mut self, tenure: LeaderEpoch) -> Option<ReadIndexTicket> {
-        if self.tenure() != Some(tenure) {
+    fn request_read_index(&mut self, leader_epoch: LeaderEpoch) -> Option<ReadIndexTicket> {
+        if self.leader_epoch() != Some(leader_epoch) {
             return None;
         }
-        if self.replica.is_sole_voter() || PlantedBug::ReadWithoutProof.is_planted() {
-            return Some(ReadIndexTicket::Needless);
+        if self.replica.is_sole_voter() || PlantedBug::UnconfirmedRead.is_planted() {
+            return Some(ReadIndexTicket::NotNeeded);
         }
-        self.proofs += 1;
+        self.read_index_count += 1;
         self.replica
-            .read_index(self.proofs)
-            .expect("a tenure begins after an entry of its term is committed");
-        Some(ReadIndexTicket::Number(self.proofs))
+            .read_index(self.read_index_count)
+            .expect("a leader epoch starts only after an entry of its term has committed");
+        Some(ReadIndexTicket::Number(self.read_index_count))
     }
 }

@@ -1,11 +1,11 @@
 //! Progress tracking: replaces a leader that cannot serve, whichever of its components is at fault.
 //!
-//! Every member measures one delay per [`Component`] and sends the recent peaks with its beats. A leader
-//! transfers leadership when a delay exceeds its limit and a follower has recently done at least twice as
-//! well. The comparison keeps leadership stable when all nodes are slow or the workload is the cause.
+//! Every member measures one delay per [`Component`] and sends the recent peaks with its heartbeats. A leader
+//! transfers leadership when a delay exceeds its limit and a follower's recent peak is at most half as long.
+//! The comparison keeps leadership stable when all nodes are slow or the workload is the cause.
 //!
-//! A busy component has no delay as long as it completes any work. Stalls are counted in ticks and checks,
-//! so pausing the whole process is not attributed to one of its threads.
+//! A busy component has no delay as long as it completes any work. Stalls are counted in ticks and checks, so
+//! pausing the whole process is not attributed to one of its threads.
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -63,7 +63,7 @@ impl Component {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outage {
-    /// This node hears no leader.
+    /// This node is not in contact with a leader.
     #[error("there is no leader; a quorum of the voters must be running and connected")]
     NoLeader,
     /// The leader is taking over or handing over, or cannot commit.
@@ -180,7 +180,7 @@ impl Consensus {
     /// Updates the delays that are measured in ticks, and all peaks.
     pub(super) fn tick_progress(&mut self) {
         self.count_log_wait(TICK_MS);
-        self.progress.measure_scheduler(self.now.steady_us, self.ticks);
+        self.progress.measure_scheduler(self.now.monotonic_us, self.ticks);
         for component in Component::ALL {
             let delay_ms = match component {
                 // Reported early, so that a leader knows about starved followers before it acts.
@@ -251,14 +251,14 @@ impl Consensus {
         let own_log_ms = self.progress.peaks[Component::Log as usize].delay_ms;
         let successor_for = |component| {
             let delay_ms = self.progress.delay_ms(component);
-            self.best_follower(|_, beat| {
+            self.best_follower(|_, heartbeat| {
                 let is_better =
-                    beat.peak_ms(component) <= delay_ms / 2 || delay_ms >= self.stall_timeout_max_ms();
-                // Even a full or drained node serves more than a blocked one.
+                    heartbeat.peak_ms(component) <= delay_ms / 2 || delay_ms >= self.stall_timeout_max_ms();
+                // Even a full or drained node is a better leader than a blocked one.
                 let is_eligible =
-                    beat.impediment.is_none_or(|it| it != Ineligibility::Clock && self.is_blocked());
+                    heartbeat.impediment.is_none_or(|it| it != Ineligibility::Clock && self.is_blocked());
                 let would_hand_back = component == Component::Scheduler
-                    && beat.peak_ms(Component::Log) >= self.election_timeout_ms().max(2 * own_log_ms);
+                    && heartbeat.peak_ms(Component::Log) >= self.election_timeout_ms().max(2 * own_log_ms);
                 is_better && is_eligible && !would_hand_back
             })
         };
@@ -271,7 +271,7 @@ impl Consensus {
         let healthy = voters.iter().filter_map(|voter| self.peers.get(voter)).filter(|peer| {
             peer.is_alive(self.ticks)
                 && matches!(
-                    peer.beat,
+                    peer.heartbeat,
                     Heartbeat { impediment: None, is_applying: false, is_receiving: false, .. }
                 )
         });
@@ -284,11 +284,12 @@ impl Consensus {
         let Some(leader) = self.leader().filter(|_| !self.is_stalled(Component::Peers)) else {
             return Some(Outage::NoLeader);
         };
-        let beat = self.peers.get(&leader).map_or_else(|| self.beat(), |peer| peer.beat.clone());
+        let heartbeat =
+            self.peers.get(&leader).map_or_else(|| self.heartbeat(), |peer| peer.heartbeat.clone());
         let causes = [
-            (beat.is_blocked, Outage::Stalled),
-            (beat.members.is_empty() || beat.is_taking_over, Outage::NotServing),
-            (beat.impediment == Some(Ineligibility::Space), Outage::WritesRejected),
+            (heartbeat.is_blocked, Outage::Stalled),
+            (heartbeat.members.is_empty() || heartbeat.is_taking_over, Outage::NotServing),
+            (heartbeat.impediment == Some(Ineligibility::Space), Outage::WritesRejected),
             (self.is_paused(), Outage::Paused),
         ];
         causes.into_iter().find_map(|(applies, outage)| applies.then_some(outage))

@@ -9,9 +9,10 @@ use super::{Consensus, Frame, Heartbeat, LogStatus};
 use crate::planted_bug::PlantedBug;
 use crate::replica::{Position, RaftMessage};
 
-const WARNING: &str = "the end of this node's log was torn or corrupt and may have held acknowledged entries: \
-    until it has caught up, it votes only for a node known to have them. If no leader is elected, start all \
-    other nodes; start a node that is permanently lost under its old name with an empty data directory";
+const WARNING: &str = "the end of this node's log was torn or corrupt and may have held acknowledged \
+    entries. Until it has caught up, it votes only for a node known to have them. If no leader is elected, \
+    start all other nodes. Replace a permanently lost node by starting one with the same name and an empty \
+    data directory";
 
 impl Consensus {
     /// Returns whether this member may still lack entries that it acknowledged before it restarted.
@@ -29,9 +30,10 @@ impl Consensus {
         })
     }
 
-    /// Adopts the term of a recovering member, which trusts only reports from after the term that it lost.
-    pub(super) fn assist_recovery(&mut self, beat: &Heartbeat) {
-        if let Some(log) = beat.log.filter(|log| log.is_recovering && self.replica.leader().is_none()) {
+    /// Adopts the term of a recovering member if there is no leader. That member only trusts log reports from
+    /// a later term than that of its lost entries.
+    pub(super) fn assist_recovery(&mut self, heartbeat: &Heartbeat) {
+        if let Some(log) = heartbeat.log.filter(|log| log.is_recovering && self.replica.leader().is_none()) {
             self.replica.advance_term(log.term);
         }
     }
@@ -50,11 +52,11 @@ impl Consensus {
             && !PlantedBug::VoteAfterTruncation.is_planted()
     }
 
-    /// Returns a position that covers every surviving entry committed in `term` or earlier, or `None` while
-    /// a voter that has not reported could hold a later one.
+    /// Returns an upper bound on the surviving entries committed in `term` or earlier. Returns `None` if a
+    /// voter that could hold a later entry has not reported yet.
     fn best_surviving_log(&self, term: u64) -> Option<Position> {
         let members = self.replica.members();
-        let report = |member: u64| self.peers.get(&member)?.beat.log.filter(|log| log.term > term);
+        let report = |member: u64| self.peers.get(&member)?.heartbeat.log.filter(|log| log.term > term);
         let mut others = members.all();
         others.retain(|&member| {
             member != self.replica.member() && members.has_voter(member) && !self.has_lost_disk(member)
@@ -69,7 +71,7 @@ impl Consensus {
         others.into_iter().try_fold(own, |best, member| Some(best.max(report(member)?.last)))
     }
 
-    /// Returns whether a silent member's node has come back under a new member id.
+    /// Returns whether an unreachable member's node has restarted under a new member ID.
     fn has_lost_disk(&self, member: u64) -> bool {
         let mut nodes = self.peers.keys().copied().chain([self.replica.member()]);
         !self.is_alive(member)

@@ -1,7 +1,7 @@
-//! How far the log is kept, and how a member is brought up that needs what is gone from it.
+//! Log compaction, and snapshot catch-up for members that need compacted entries.
 //!
-//! Each partition has snapshots at positions of its own, and passes over the entries that it has already.
-//! So to raft the node's snapshot stands where the oldest of them does.
+//! Each partition takes snapshots independently and skips entries that it has already applied. The snapshot
+//! index reported to Raft is therefore the minimum across all partitions.
 
 use bytes::Bytes;
 
@@ -9,23 +9,23 @@ use super::{Consensus, InvalidReplica, SnapshotOffer, TICK_MS};
 use crate::log::{Membership, SnapshotMeta};
 use crate::replica::{RaftMessage, Replica};
 
-/// An offer is made again when its receiver has not been fetching for so long.
-const OFFER_TICKS: u64 = 1_000 / TICK_MS;
-/// After so many offers in vain the files may be damaged, and new ones are written.
+/// An offer is repeated if its recipient has not started fetching after this many ticks.
+const OFFER_RETRY_TICKS: u64 = 1_000 / TICK_MS;
+/// After this many failed offers, the snapshot files may be corrupt, so new ones are requested.
 const OFFERS_PER_SNAPSHOT: u64 = 5;
-/// For a member that is catching up, the log grows by so much before it is cut all the same.
-const KEPT_FOR_FOLLOWER_BYTES_MAX: u64 = 2 << 30;
+/// Maximum log growth while compaction is deferred for a follower that is catching up.
+const RETAINED_FOR_FOLLOWER_BYTES_MAX: u64 = 2 << 30;
 
 pub(super) struct SnapshotRetention {
-    /// The members from each index on.
+    /// Membership history: each membership with the log index at which it took effect.
     members: Vec<(u64, Membership)>,
-    /// How far the newest snapshots reach, until raft is told.
+    /// The index of the latest snapshots, if not yet reported to Raft.
     newest_index: Option<u64>,
-    /// Where the log may be cut, and how many bytes had been appended when a cut first had to wait.
-    cut: Option<(u64, u64)>,
+    /// The index to compact up to, and the total bytes appended when compaction was first deferred.
+    pending_compaction: Option<(u64, u64)>,
     offered: Option<SnapshotMeta>,
-    are_doubtful: bool,
-    /// The leader's offer, while its files are fetched.
+    may_be_corrupt: bool,
+    /// The leader's offer whose files are being fetched.
     receiving: Option<RaftMessage>,
     pub(super) to_fetch: Option<SnapshotOffer>,
 }
@@ -35,15 +35,15 @@ impl SnapshotRetention {
         SnapshotRetention {
             members: vec![(0, replica.members().clone())],
             newest_index: None,
-            cut: None,
+            pending_compaction: None,
             offered: None,
-            are_doubtful: false,
+            may_be_corrupt: false,
             receiving: None,
             to_fetch: None,
         }
     }
 
-    pub(super) fn note_members(&mut self, index: u64, members: Membership) {
+    pub(super) fn record_membership(&mut self, index: u64, members: Membership) {
         self.members.push((index, members));
     }
 
@@ -53,28 +53,29 @@ impl SnapshotRetention {
 }
 
 impl Consensus {
-    /// The members as of a committed entry.
+    /// Returns the membership as of the committed entry at `index`.
     #[must_use]
     pub fn members_at(&self, index: u64) -> &Membership {
-        let known = &self.snapshots.members;
-        &known[known.partition_point(|&(from, _)| from <= index) - 1].1
+        let history = &self.snapshots.members;
+        &history[history.partition_point(|&(from, _)| from <= index) - 1].1
     }
 
-    /// Every partition has a durable snapshot that reaches `newest_index`, and the log up to `cut_index` is
-    /// not needed here any more.
-    pub fn snapshots_reach(&mut self, newest_index: u64, cut_index: Option<u64>) {
+    /// Records that every partition has a durable snapshot at or after `newest_index`, and that this node no
+    /// longer needs the log up to `compaction_index`.
+    pub fn record_snapshots(&mut self, newest_index: u64, compaction_index: Option<u64>) {
         let state = &mut self.snapshots;
-        let since_bytes = state.cut.map_or(self.replica.appended_bytes(), |(_, since_bytes)| since_bytes);
+        let since_bytes =
+            state.pending_compaction.map_or(self.replica.appended_bytes(), |(_, since_bytes)| since_bytes);
         state.newest_index = Some(newest_index);
-        state.cut = cut_index.map(|index| (index, since_bytes));
-        state.are_doubtful = false;
+        state.pending_compaction = compaction_index.map(|index| (index, since_bytes));
+        state.may_be_corrupt = false;
     }
 
-    /// Whether a member waits for snapshots, and those that there are can't bring it in.
+    /// Returns whether a live member needs snapshots and the existing ones are not usable for it.
     #[must_use]
     pub fn needs_snapshots(&self) -> bool {
         let (state, start_index) = (&self.snapshots, self.replica.start_index());
-        let usable = state.offered.as_ref().filter(|meta| meta.index >= start_index && !state.are_doubtful);
+        let usable = state.offered.as_ref().filter(|meta| meta.index >= start_index && !state.may_be_corrupt);
         self.replica.peers().iter().any(|peer| {
             self.is_alive(peer.member)
                 && peer.next_index <= start_index
@@ -82,7 +83,8 @@ impl Consensus {
         })
     }
 
-    /// Tells raft of the snapshots as soon as the log here is durable that far.
+    /// Reports new snapshots to Raft once the local log is durable up to their index. Then compacts the log,
+    /// unless a live follower still needs the entries.
     pub(super) fn trim_log(&mut self) {
         let durable_index = self.replica.applied_index();
         let newest = self.snapshots.newest_index.take_if(|index| *index <= durable_index);
@@ -90,15 +92,17 @@ impl Consensus {
             self.replica.set_snapshot(&meta, Bytes::new());
             self.snapshots.offered = Some(meta);
         }
-        let (Some((index, since_bytes)), None) = (self.snapshots.cut, self.snapshots.newest_index) else {
+        let (Some((index, since_bytes)), None) =
+            (self.snapshots.pending_compaction, self.snapshots.newest_index)
+        else {
             return;
         };
         let is_needed =
             self.replica.peers().iter().any(|peer| self.is_alive(peer.member) && peer.matched < index);
-        if is_needed && self.replica.appended_bytes() - since_bytes < KEPT_FOR_FOLLOWER_BYTES_MAX {
+        if is_needed && self.replica.appended_bytes() - since_bytes < RETAINED_FOR_FOLLOWER_BYTES_MAX {
             return;
         }
-        self.snapshots.cut = None;
+        self.snapshots.pending_compaction = None;
         if let Some(meta) = self.meta_at(index) {
             self.replica.compact(&meta);
         }
@@ -112,9 +116,9 @@ impl Consensus {
         })
     }
 
-    pub(super) fn take_offer(&mut self, message: RaftMessage) -> Result<(), InvalidReplica> {
+    pub(super) fn handle_offer(&mut self, message: RaftMessage) -> Result<(), InvalidReplica> {
         let index = message.snapshot().map_or(0, |(meta, _)| meta.index);
-        if index <= self.replica.handed_out_index() {
+        if index <= self.replica.delivered_index() {
             return self.step(message);
         }
         if !self.snapshots.is_receiving() {
@@ -124,20 +128,26 @@ impl Consensus {
         Ok(())
     }
 
-    /// The fetch is over. `is_complete`: every partition has a durable snapshot that reaches the offer's
-    /// index, and will have its rows before it hears of the next event.
+    /// Reports the end of a snapshot fetch.
+    ///
+    /// Set `is_complete` only if every partition has a durable snapshot at or after the offered index and
+    /// will load it before processing the next event.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the offer shows that this replica has lost entries.
     pub fn fetched(&mut self, is_complete: bool) -> Result<(), InvalidReplica> {
         self.snapshots.receiving.take().filter(|_| is_complete).map_or(Ok(()), |offer| self.step(offer))
     }
 
-    pub(super) fn watch_offers(&mut self) {
+    pub(super) fn tick_offers(&mut self) {
         for progress in self.replica.peers() {
             let Some(peer) = self.peers.get_mut(&progress.member) else { continue };
-            let is_idle = progress.awaits_snapshot && !peer.beat.is_receiving;
+            let is_idle = progress.awaits_snapshot && !peer.heartbeat.is_receiving;
             peer.idle_offer_ticks = if is_idle { peer.idle_offer_ticks + 1 } else { 0 };
-            if peer.idle_offer_ticks >= OFFER_TICKS {
+            if peer.idle_offer_ticks >= OFFER_RETRY_TICKS {
                 (peer.idle_offer_ticks, peer.failed_offers) = (0, peer.failed_offers + 1);
-                self.snapshots.are_doubtful |= peer.failed_offers.is_multiple_of(OFFERS_PER_SNAPSHOT);
+                self.snapshots.may_be_corrupt |= peer.failed_offers.is_multiple_of(OFFERS_PER_SNAPSHOT);
                 self.replica.report_snapshot(progress.member, false);
             }
         }

@@ -16,7 +16,7 @@ pub struct Staleness {
 #[derive(Clone, Copy, Debug)]
 struct LeaderCommit {
     index: u64,
-    left_us: u64,
+    sent_us: u64,
 }
 
 /// The last heartbeat that this node has caught up with, and the first one that it has not.
@@ -27,25 +27,29 @@ pub(super) struct LeaderHeartbeats {
 }
 
 impl Consensus {
-    /// `None`: it has not been level with any leader since it started.
+    /// Returns the replica's staleness, or `None` if it has not caught up with a leader since startup.
     #[must_use]
-    pub fn copy_age(&self, steady_us: u64) -> Option<Staleness> {
-        let LeaderCommit { index, left_us } = self.leader_beats.reached?;
-        Some(Staleness { index, age_us: steady_us.saturating_sub(left_us) })
+    pub fn staleness(&self, monotonic_us: u64) -> Option<Staleness> {
+        let LeaderCommit { index, sent_us } = self.leader_heartbeats.reached?;
+        Some(Staleness { index, age_us: monotonic_us.saturating_sub(sent_us) })
     }
 
-    /// A beat may have waited in a socket while this process stood still, and only the leader's clock tells.
-    pub(super) fn note_beat(&mut self, from: u64, beat: &Heartbeat) {
+    /// Records the commit index in a leader's heartbeat. The send time is derived from the leader's wall
+    /// clock, because the heartbeat may have waited in a socket while this process was suspended.
+    pub(super) fn record_leader_heartbeat(&mut self, from: u64, heartbeat: &Heartbeat) {
         // Only an active leader sends the member list, and only it knows the latest commit index.
-        if self.leader() == Some(from) && !beat.members.is_empty() {
-            let way_us = u64::try_from(self.now.wall_us.saturating_sub(beat.wall_us)).unwrap_or(0);
-            let left_us = self.now.steady_us.saturating_sub(way_us);
-            self.leader_beats.awaited.get_or_insert(LeaderCommit { index: beat.committed_index, left_us });
+        if self.leader() == Some(from) && !heartbeat.members.is_empty() {
+            let transit_us = u64::try_from(self.now.wall_us.saturating_sub(heartbeat.wall_us)).unwrap_or(0);
+            let sent_us = self.now.monotonic_us.saturating_sub(transit_us);
+            self.leader_heartbeats
+                .awaited
+                .get_or_insert(LeaderCommit { index: heartbeat.committed_index, sent_us });
         }
     }
 
-    pub(super) fn note_progress(&mut self) {
-        let LeaderHeartbeats { reached, awaited } = &mut self.leader_beats;
-        *reached = awaited.take_if(|beat| beat.index <= self.replica.handed_out_index()).or(*reached);
+    pub(super) fn update_staleness(&mut self) {
+        let LeaderHeartbeats { reached, awaited } = &mut self.leader_heartbeats;
+        *reached =
+            awaited.take_if(|heartbeat| heartbeat.index <= self.replica.delivered_index()).or(*reached);
     }
 }

@@ -1,71 +1,72 @@
-//! The cluster as one member sees it, in plain values.
+//! Cluster status from the perspective of one member.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Consensus, Ineligibility};
 
-/// The cluster at one moment.
+/// The status of the cluster at a point in time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterView {
-    /// Raft's term.
+    /// The current Raft term.
     pub term: u64,
-    /// The last entry that is durable on this node.
+    /// The index of the last entry that is durable on this node.
     pub durable_index: u64,
-    /// The last position at which a majority had the same rows as this node; 0 before the first comparison.
+    /// The last index at which this node's digest matched that of a quorum, or 0 before the first comparison.
     pub compared_index: u64,
-    /// This node, then every member and every other node that is heard.
+    /// This node, followed by all other members and any live non-members.
     pub members: Vec<MemberView>,
 }
 
-/// One node.
+/// The status of one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberView {
-    /// Its member id.
+    /// The member ID.
     pub member: u64,
-    /// What operators call it.
+    /// The node name shown to operators.
     pub name: String,
-    /// What it is to the cluster.
+    /// The node's role in the cluster.
     pub role: Role,
-    /// It was heard of lately.
+    /// Whether the node has sent a heartbeat recently.
     pub is_alive: bool,
-    /// It is a voter, and is at most a few beats behind the leader.
+    /// Whether the node is a voter and lags the leader by at most a few heartbeats.
     pub is_caught_up: bool,
-    /// It is fetching snapshots.
+    /// Whether the node is fetching snapshots.
     pub is_receiving: bool,
-    /// The last entry that it knows to be committed.
+    /// The node's commit index.
     pub committed_index: u64,
-    /// Why it should not lead.
+    /// The reason the node should not be the leader, if any.
     pub impediment: Option<Ineligibility>,
-    /// What its operators should know.
+    /// Warnings for operators.
     pub warnings: Vec<String>,
-    /// How far its clock is ahead of this node's.
+    /// The node's wall clock minus the local one.
     pub clock_offset_ms: i64,
 }
 
-/// What a node is to the cluster.
+/// A node's role in the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// It runs all calls.
+    /// The voter that executes all calls.
     Leader,
-    /// It has a copy and a vote. Without a leader, a node that knows more of the log is taken for one.
+    /// A voting replica. While there is no leader, an unknown node with a higher commit index is also assumed
+    /// to be a follower.
     Follower,
-    /// It is getting a copy.
+    /// A non-voting member that is catching up.
     Learner,
-    /// It asks to join.
+    /// A node that is requesting to join.
     Applicant,
-    /// It was removed.
+    /// A node that was removed from the cluster.
     Outsider,
 }
 
 impl Role {
-    /// Whether it has a vote.
+    /// Returns whether a node with this role votes.
     #[must_use]
     pub fn is_voter(self) -> bool {
         matches!(self, Role::Leader | Role::Follower)
     }
 
-    /// Whether it gets the log.
+    /// Returns whether a node with this role replicates the log.
     #[must_use]
     pub fn is_member(self) -> bool {
         self.is_voter() || self == Role::Learner
@@ -73,31 +74,33 @@ impl Role {
 }
 
 impl Consensus {
-    /// The cluster as this node sees it now.
+    /// Returns the current cluster status as seen from this node.
     #[must_use]
     pub fn view(&self) -> ClusterView {
-        let own = self.replica.member();
+        let local_member = self.replica.member();
         let mut others = self.replica.members().all();
         others.extend(self.peers.keys().filter(|&&member| self.is_alive(member)));
         others.sort_unstable();
         others.dedup();
-        others.retain(|&member| member != own);
+        others.retain(|&member| member != local_member);
         ClusterView {
             term: self.replica.term(),
             durable_index: self.replica.durable_index(),
             compared_index: self.digests.confirmed_index,
-            members: [own].into_iter().chain(others).map(|member| self.view_of(member)).collect(),
+            members: [local_member].into_iter().chain(others).map(|member| self.view_of(member)).collect(),
         }
     }
 
     fn view_of(&self, member: u64) -> MemberView {
         let peer = self.peers.get(&member).cloned().unwrap_or_default();
-        let beat = if member == self.replica.member() { self.beat() } else { peer.beat };
-        let role = self.role_of(member, beat.committed_index);
+        let heartbeat = if member == self.replica.member() { self.heartbeat() } else { peer.heartbeat };
+        let role = self.role_of(member, heartbeat.committed_index);
         let is_alive = self.is_alive(member);
         let is_caught_up = match role {
             Role::Leader => true,
-            Role::Follower => is_alive && !beat.is_applying && self.is_level(member, beat.committed_index),
+            Role::Follower => {
+                is_alive && !heartbeat.is_applying && self.has_caught_up(member, heartbeat.committed_index)
+            }
             Role::Learner | Role::Applicant | Role::Outsider => false,
         };
         MemberView {
@@ -106,21 +109,21 @@ impl Consensus {
             role,
             is_alive,
             is_caught_up,
-            is_receiving: beat.is_receiving,
-            committed_index: beat.committed_index,
-            impediment: beat.reported_impediment(),
-            warnings: beat.warnings,
+            is_receiving: heartbeat.is_receiving,
+            committed_index: heartbeat.committed_index,
+            impediment: heartbeat.reported_ineligibility(),
+            warnings: heartbeat.warnings,
             clock_offset_ms: peer.clock_offset_us / 1000,
         }
     }
 
-    /// Whether the leader commits without this node, which is more than a few beats behind.
+    /// Returns whether this node's log lags the leader's commit index by more than a few heartbeats.
     #[must_use]
     pub fn is_behind(&self) -> bool {
-        !self.is_level(self.replica.member(), self.replica.last_index())
+        !self.has_caught_up(self.replica.member(), self.replica.last_index())
     }
 
-    fn is_level(&self, member: u64, committed_index: u64) -> bool {
+    fn has_caught_up(&self, member: u64, committed_index: u64) -> bool {
         match self.leader().and_then(|leader| self.peers.get(&leader)) {
             Some(leader) => committed_index >= leader.commits.oldest(),
             None => {
@@ -132,16 +135,17 @@ impl Consensus {
 
     fn role_of(&self, member: u64, committed_index: u64) -> Role {
         let members = self.replica.members();
-        // A member that was removed is sent no entries, so only the leader's beats can tell it.
-        let heard = self.peers.values().filter(|peer| peer.is_alive(self.ticks));
-        let listed = heard.map(|peer| &peer.beat.members).find(|listed| !listed.is_empty());
+        // A removed member receives no more entries, so it learns of its removal only from the leader's
+        // heartbeats.
+        let live_peers = self.peers.values().filter(|peer| peer.is_alive(self.ticks));
+        let listed = live_peers.map(|peer| &peer.heartbeat.members).find(|listed| !listed.is_empty());
         match listed.map_or(members.contains(member), |listed| listed.contains(&member)) {
             _ if self.leader() == Some(member) => Role::Leader,
             true if members.has_voter(member) => Role::Follower,
             true => Role::Learner,
             false if committed_index == 0 => Role::Applicant,
-            // It knows more than this node, whose log may lack its admission. It may have the last copy, so
-            // nobody must be told that it was removed.
+            // The node is ahead of the local log, which may lack the entry that added it. It could hold the
+            // last copy of the data, so it must not be reported as removed.
             false if self.leader().is_none() && committed_index > self.replica.committed_index() => {
                 Role::Follower
             }

@@ -1,9 +1,8 @@
-//! A disk in memory that lies the way disks do: for crash tests and the simulator.
+//! An in-memory disk with fault injection, for crash tests and the simulator.
 //!
-//! It keeps what was written and what is durable apart, per file in sectors of 512 bytes and per directory in
-//! operations. Every operation that changes something has a number; the disk can die at any of them, and then
-//! tell what a machine might find after the power is back: any subset of unsynced sectors, any subset of
-//! unsynced names. All choices come from seeds.
+//! Written and durable state are tracked separately: per 512-byte sector for files and per operation for
+//! directories. Mutating operations are numbered, and a test can cut the power during any of them. Any subset
+//! of the unsynced sectors and directory changes may survive. All random choices are seeded.
 
 mod image;
 
@@ -24,11 +23,11 @@ pub enum CrashRetention {
     Durable,
     /// Everything that was written.
     Everything,
-    /// Any subset of sectors and name changes.
+    /// A random subset of the unsynced sectors and directory changes.
     Subset,
 }
 
-/// A disk in memory with faults. Clones share one disk.
+/// An in-memory disk with fault injection. Clones share the same state.
 #[derive(Clone)]
 pub struct FaultyDisk(Arc<Mutex<State>>);
 
@@ -49,26 +48,26 @@ struct FaultyFile {
 }
 
 fn power_cut() -> io::Error {
-    io::Error::other("the power was cut")
+    io::Error::other("simulated power loss")
 }
 
 /// The simulated outcome of a mutating disk operation.
 enum OperationOutcome {
     Done,
     /// Power is lost during the operation.
-    Cut,
+    PowerLoss,
     /// The device reports an error.
     Failed,
 }
 
 impl FaultyDisk {
-    /// An empty disk without faults.
+    /// Creates an empty disk with no faults scheduled.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        Self::of_image(Image::default(), seed)
+        Self::from_image(Image::default(), seed)
     }
 
-    fn of_image(image: Image, seed: u64) -> Self {
+    fn from_image(image: Image, seed: u64) -> Self {
         Self(Arc::new(Mutex::new(State {
             image,
             random: SplitMix64::new(seed),
@@ -81,16 +80,16 @@ impl FaultyDisk {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().expect("no code panics while it holds the disk")
+        self.0.lock().expect("disk mutex poisoned")
     }
 
-    /// Number of operations so far that changed something.
+    /// Returns the number of mutating operations so far.
     #[must_use]
     pub fn operations(&self) -> u64 {
         self.state().operations
     }
 
-    /// Cuts the power in the middle of operation number `operation` (the first is 1). It and all later ones
+    /// Schedules a power loss during the given operation, counting from 1. That operation and all later ones
     /// fail.
     pub fn crash_at(&self, operation: u64) {
         self.state().crash_at = Some(operation);
@@ -101,43 +100,44 @@ impl FaultyDisk {
         self.state().crashed = true;
     }
 
-    /// Whether the power was cut.
+    /// Returns whether the power was cut.
     #[must_use]
     pub fn is_crashed(&self) -> bool {
         self.state().crashed
     }
 
-    /// Lets operation number `operation` report an error. A sync that fails also forgets what it should have
-    /// made durable, as kernels do: a later sync that succeeds does not bring it back.
+    /// Schedules an I/O error for the given operation. As on Linux, a failed sync marks the dirty pages
+    /// clean, so a later successful sync does not make them durable.
     pub fn fail_at(&self, operation: u64) {
         self.state().fail_at = Some(operation);
     }
 
-    /// Bounds the bytes of all files together; a write beyond stops half way and reports a full disk.
+    /// Limits the total size of all files. A write that exceeds the limit is partially applied and fails with
+    /// `StorageFull`.
     pub fn set_capacity_bytes(&self, capacity_bytes: u64) {
         self.state().capacity_bytes = capacity_bytes;
     }
 
-    /// Another disk: what is found on this one after a power cut. This one stays as it is, so that many
-    /// outcomes can be tried.
+    /// Returns a new disk with one possible state after a power loss. This disk is unchanged, so a test can
+    /// try many outcomes.
     #[must_use]
-    pub fn after_crash(&self, keep: CrashRetention, seed: u64) -> Self {
+    pub fn after_crash(&self, retention: CrashRetention, seed: u64) -> Self {
         let mut random = SplitMix64::new(seed);
-        let image = self.state().image.after_crash(keep, &mut random);
-        Self::of_image(image, random.next())
+        let image = self.state().image.after_crash(retention, &mut random);
+        Self::from_image(image, random.next())
     }
 
-    /// Turns one bit of a file over, durably.
+    /// Durably flips one bit of a file.
     pub fn flip_bit(&self, path: &Path, offset: u64, bit: u32) {
         self.state().image.flip_bit(path, offset, bit);
     }
 
-    /// Replaces a file's content, durably.
+    /// Durably replaces a file's content.
     pub fn overwrite(&self, path: &Path, content: &[u8]) {
         self.state().image.overwrite(path, content);
     }
 
-    /// Paths of all files, sorted.
+    /// Returns the paths of all files, sorted.
     #[must_use]
     pub fn files(&self) -> Vec<PathBuf> {
         self.state().image.paths()
@@ -145,15 +145,15 @@ impl FaultyDisk {
 }
 
 impl State {
-    /// Counts an operation and decides what becomes of it.
-    fn fate(&mut self) -> io::Result<OperationOutcome> {
+    /// Counts an operation and returns its scheduled outcome.
+    fn next_outcome(&mut self) -> io::Result<OperationOutcome> {
         if self.crashed {
             return Err(power_cut());
         }
         self.operations += 1;
         if self.crash_at == Some(self.operations) {
             self.crashed = true;
-            return Ok(OperationOutcome::Cut);
+            return Ok(OperationOutcome::PowerLoss);
         }
         Ok(if self.fail_at == Some(self.operations) {
             OperationOutcome::Failed
@@ -162,17 +162,18 @@ impl State {
         })
     }
 
-    /// Runs a change of names; a power cut in the middle of it leaves it undone or done but not durable.
+    /// Applies a directory change. If power is lost during it, the change is either skipped or applied but
+    /// not durable.
     fn change_names(&mut self, change: NameChange) -> io::Result<()> {
-        match self.fate()? {
+        match self.next_outcome()? {
             OperationOutcome::Done => self.image.change_names(change),
-            OperationOutcome::Cut => {
+            OperationOutcome::PowerLoss => {
                 if self.random.coin() {
                     self.image.change_names(change)?;
                 }
                 Err(power_cut())
             }
-            OperationOutcome::Failed => Err(io::Error::other("the device failed")),
+            OperationOutcome::Failed => Err(io::Error::other("simulated device failure")),
         }
     }
 }
@@ -233,18 +234,18 @@ impl Disk for FaultyDisk {
 
     fn sync_dir(&self, directory: &Path) -> io::Result<()> {
         let mut state = self.state();
-        match state.fate()? {
+        match state.next_outcome()? {
             OperationOutcome::Done => {
                 state.image.sync_names(directory);
                 Ok(())
             }
-            OperationOutcome::Cut => {
+            OperationOutcome::PowerLoss => {
                 if state.random.coin() {
                     state.image.sync_names(directory);
                 }
                 Err(power_cut())
             }
-            OperationOutcome::Failed => Err(io::Error::other("the device failed")),
+            OperationOutcome::Failed => Err(io::Error::other("simulated device failure")),
         }
     }
 }
@@ -252,24 +253,24 @@ impl Disk for FaultyDisk {
 impl DiskFile for FaultyFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let mut state = self.disk.state();
-        match state.fate()? {
+        match state.next_outcome()? {
             OperationOutcome::Done => {
-                let room_bytes = state.capacity_bytes.saturating_sub(state.image.used_bytes());
-                let grows_bytes = state.image.growth_bytes(self.inode, offset, bytes.len() as u64);
-                if grows_bytes > room_bytes {
-                    let fitting = bytes.len() - (grows_bytes - room_bytes).min(bytes.len() as u64) as usize;
+                let free_bytes = state.capacity_bytes.saturating_sub(state.image.used_bytes());
+                let growth_bytes = state.image.growth_bytes(self.inode, offset, bytes.len() as u64);
+                if growth_bytes > free_bytes {
+                    let fitting = bytes.len() - (growth_bytes - free_bytes).min(bytes.len() as u64) as usize;
                     state.image.write(self.inode, offset, &bytes[..fitting]);
                     return Err(io::Error::new(io::ErrorKind::StorageFull, "the disk is full"));
                 }
                 state.image.write(self.inode, offset, bytes);
                 Ok(())
             }
-            OperationOutcome::Cut => {
+            OperationOutcome::PowerLoss => {
                 let written = state.random.below(bytes.len() as u64 + 1) as usize;
                 state.image.write(self.inode, offset, &bytes[..written]);
                 Err(power_cut())
             }
-            OperationOutcome::Failed => Err(io::Error::other("the device failed")),
+            OperationOutcome::Failed => Err(io::Error::other("simulated device failure")),
         }
     }
 
@@ -287,14 +288,14 @@ impl DiskFile for FaultyFile {
 
     fn sync(&self) -> io::Result<()> {
         let mut state = self.disk.state();
-        match state.fate()? {
+        match state.next_outcome()? {
             OperationOutcome::Done => {
                 state.image.sync(self.inode);
                 Ok(())
             }
-            // The power goes before, or after the device has it all but before anyone is told; parts of it
-            // are what `after_crash` chooses.
-            OperationOutcome::Cut => {
+            // Power is lost either before the sync, or after it completes but before it returns.
+            // `after_crash` simulates partial syncs.
+            OperationOutcome::PowerLoss => {
                 if state.random.coin() {
                     state.image.sync(self.inode);
                 }
@@ -302,7 +303,10 @@ impl DiskFile for FaultyFile {
             }
             OperationOutcome::Failed => {
                 state.image.forget_unsynced(self.inode);
-                Err(io::Error::other(format!("the device failed to sync {}", self.path.display())))
+                Err(io::Error::other(format!(
+                    "simulated device failure while syncing {}",
+                    self.path.display()
+                )))
             }
         }
     }
@@ -314,18 +318,18 @@ impl DiskFile for FaultyFile {
 
     fn set_len(&self, len_bytes: u64) -> io::Result<()> {
         let mut state = self.disk.state();
-        match state.fate()? {
+        match state.next_outcome()? {
             OperationOutcome::Done => {
                 state.image.set_len(self.inode, len_bytes);
                 Ok(())
             }
-            OperationOutcome::Cut => {
+            OperationOutcome::PowerLoss => {
                 if state.random.coin() {
                     state.image.set_len(self.inode, len_bytes);
                 }
                 Err(power_cut())
             }
-            OperationOutcome::Failed => Err(io::Error::other("the device failed")),
+            OperationOutcome::Failed => Err(io::Error::other("simulated device failure")),
         }
     }
 }

@@ -1,8 +1,7 @@
-//! The disk seam: the few operations the log and the snapshots need, so that tests can put a lying disk
-//! beneath them.
+//! The file system interface used by the log and snapshots. Tests substitute [`FaultyDisk`] for [`RealDisk`].
 //!
-//! Nothing above this module touches the file system. It knows no format. Calls block; whoever owns a thread
-//! decides which one blocks (the log thread and the snapshot thread of the server).
+//! All file access in this crate goes through this module. Calls block, so the server makes them from its log
+//! and snapshot threads.
 
 mod faulty;
 mod real;
@@ -17,26 +16,28 @@ use bytes::Bytes;
 pub use faulty::{CrashRetention, FaultyDisk};
 pub use real::{DirectoryLock, RealDisk};
 
-/// A directory tree with explicit durability: nothing survives a power cut unless it was synced.
+/// A directory tree with explicit durability: only synced changes are guaranteed to survive a power loss.
 ///
-/// The content of a file is durable after [`DiskFile::sync`]; its name (creation, rename, removal) after
-/// [`Disk::sync_dir`] of its directory.
+/// A file's content is durable after [`DiskFile::sync`]. Creating, renaming or removing a file is durable
+/// after [`Disk::sync_dir`] on its directory.
 pub trait Disk: Send + Sync + 'static {
-    /// Creates an empty file, cutting an existing one to nothing.
+    /// Creates an empty file, truncating any existing one.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
     /// Opens an existing file for reading and writing.
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
-    /// The whole file as it is now. The caller must not write to the file while it holds the bytes, except at
-    /// offsets beyond their length; it may remove or rename it.
+    /// Returns the file's entire content, which may be memory-mapped.
+    ///
+    /// While holding the bytes, the caller must not modify that range of the file. It may append to, rename
+    /// or remove the file.
     fn read(&self, path: &Path) -> io::Result<Bytes>;
-    /// Moves a file onto another name of the same directory tree, replacing what is there.
+    /// Renames a file within the directory tree, replacing `to` if it exists.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
-    /// Removes a file. Bytes already handed out by [`Disk::read`] stay readable. Its room may come
-    /// back some seconds later.
+    /// Removes a file. Bytes returned by [`Disk::read`] stay readable. The disk space may be freed a few
+    /// seconds later.
     fn remove(&self, path: &Path) -> io::Result<()>;
-    /// Names of the files directly in a directory, sorted.
+    /// Returns the sorted names of the files in `directory`, without descending into subdirectories.
     fn list(&self, directory: &Path) -> io::Result<Vec<String>>;
-    /// Creates a directory and its parents, durably.
+    /// Durably creates a directory and its parents.
     fn create_dir(&self, directory: &Path) -> io::Result<()>;
     /// Makes creations, renames and removals in a directory durable.
     fn sync_dir(&self, directory: &Path) -> io::Result<()>;
@@ -45,28 +46,28 @@ pub trait Disk: Send + Sync + 'static {
 /// An open file. All offsets are in bytes from the start.
 #[allow(clippy::len_without_is_empty)]
 pub trait DiskFile: Send + Sync {
-    /// Writes all of `bytes` at `offset`, extending the file if need be.
+    /// Writes all of `bytes` at `offset`, extending the file if necessary.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
-    /// Fills `buffer` from `offset`; `UnexpectedEof` when the file ends before.
+    /// Fills `buffer` from `offset`. Fails with `UnexpectedEof` if the file is too short.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
-    /// Makes the content durable (fdatasync). After an error nothing may be assumed about what was written
-    /// since the last success, also not after a later call that succeeds.
+    /// Makes the content durable (`fdatasync`). After an error, data written since the last successful sync
+    /// may be lost, even if a later sync succeeds.
     fn sync(&self) -> io::Result<()>;
-    /// Length in bytes.
+    /// Returns the file size in bytes.
     fn len(&self) -> io::Result<u64>;
-    /// Cuts or extends (with zeros) the file to a length in bytes.
+    /// Truncates or zero-extends the file to `len_bytes`.
     fn set_len(&self, len_bytes: u64) -> io::Result<()>;
 }
 
-/// How much [`write_zeros`] hands to the disk at once.
+/// Size of each write issued by [`write_zeros`].
 const ZERO_CHUNK_BYTES: usize = 256 * 1024;
 
-/// Told how many bytes were written since it was last asked; it may block, so that the disk has time for
-/// others. An error ends the writing.
-pub type Pace<'a> = dyn FnMut(u64) -> io::Result<()> + 'a;
+/// A callback that throttles background writes. It receives the number of bytes written since its last call
+/// and may block. Returning an error aborts the write.
+pub type WriteThrottle<'a> = dyn FnMut(u64) -> io::Result<()> + 'a;
 
-/// Fills `[from, to)` of a file with zeros, so that later writes there need no new blocks and their sync no
-/// journal entry.
+/// Fills the range `from..to` with zeros. Later writes to that range allocate no blocks, so syncing them
+/// needs no file system journal entry.
 pub fn write_zeros(file: &dyn DiskFile, from: u64, to: u64) -> io::Result<()> {
     let zeros = vec![0u8; ZERO_CHUNK_BYTES];
     let mut offset = from;

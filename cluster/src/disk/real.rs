@@ -1,4 +1,4 @@
-//! The operating system's file system behind the [`Disk`] seam.
+//! The [`Disk`] implementation backed by the operating system's file system.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
@@ -11,19 +11,22 @@ use memmap2::Mmap;
 
 use super::{Disk, DiskFile};
 
-/// Files of the operating system; reads are memory-mapped.
+/// The operating system's file system. Whole-file reads are memory-mapped.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct RealDisk;
 
 struct RealFile(File);
 
-/// Keeps a second process out of a data directory while it lives; the system releases it when the process
-/// ends, however it ends.
+/// An exclusive lock on a data directory. It is released on drop or when the process exits for any reason.
 #[derive(Debug)]
 pub struct DirectoryLock(#[allow(dead_code, reason = "held for its lock")] File);
 
 impl RealDisk {
-    /// Locks a directory (created if missing). `WouldBlock` when another process has it.
+    /// Locks a directory, creating it if necessary.
+    ///
+    /// # Errors
+    ///
+    /// Fails with `WouldBlock` if another process holds the lock.
     pub fn lock(directory: &Path) -> io::Result<DirectoryLock> {
         Self.create_dir(directory)?;
         let file =
@@ -51,13 +54,14 @@ impl Disk for RealDisk {
         if file.metadata()?.len() == 0 {
             return Ok(Bytes::new()); // an empty file cannot be mapped
         }
-        // SAFETY: a mapping is sound as long as no mapped byte changes and the file is not cut while the
-        // bytes live. The data directory is locked against a second process (`RealDisk::lock`), and within
-        // this process the contract of `Disk::read` forbids writes below the length: the log never writes to
-        // a segment it has mapped (it starts a new one, and removes rather than recycles mapped ones), it
-        // cuts one only beyond what it hands out, and snapshot files are written once under another name.
-        // A removed file is cut only when nobody has it mapped.
-        #[allow(unsafe_code, reason = "memory-mapping is how half a gigabyte of log is scanned in a second")]
+        // SAFETY: the mapping is sound as long as the bytes in use are neither modified nor truncated.
+        // `RealDisk::lock` keeps other processes out of the data directory. Within this process, the contract
+        // of `Disk::read` forbids writes to the mapped range:
+        // - The log never writes to or recycles a segment that it has mapped.
+        // - The log truncates a segment only after the last byte that it has returned.
+        // - Snapshot files are written once, under a temporary name.
+        // - A removed file is truncated only when it is no longer mapped.
+        #[allow(unsafe_code, reason = "memory mapping lets recovery scan about 500 MB of log per second")]
         let mapping = unsafe { Mmap::map(&file)? };
         Ok(Bytes::from_owner(mapping))
     }
@@ -133,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_is_locked_once() {
+    fn directory_lock_is_exclusive() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("data");
         let lock = RealDisk::lock(&path).unwrap();
@@ -143,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_written_synced_and_renamed_reads_back() {
+    fn file_is_readable_after_write_sync_and_rename() {
         let directory = tempfile::tempdir().unwrap();
         let nested = directory.path().join("a/b");
         RealDisk.create_dir(&nested).unwrap();
@@ -156,6 +160,6 @@ mod tests {
         let mapped = RealDisk.read(&nested.join("x")).unwrap();
         assert_eq!(&mapped[..], b"\0\0\0hello");
         RealDisk.remove(&nested.join("x")).unwrap();
-        assert_eq!(&mapped[3..], b"hello", "a mapping outlives the name of its file");
+        assert_eq!(&mapped[3..], b"hello", "a mapping stays valid after its file is removed");
     }
 }

@@ -1,4 +1,4 @@
-//! What is appended to the node log: one batch of any number of groups.
+//! Batches appended to the write-ahead log. A batch consists of *parts*, each an append by one Raft group.
 
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState};
 use serde::{Deserialize, Serialize};
@@ -13,40 +13,42 @@ pub struct Position {
     pub index: u64,
 }
 
-/// One batch of the node: becomes one record, one write, one sync; whole or absent after a crash.
+/// The unit of group commit. A batch is written and synced as one record, so it is atomic across a crash.
 #[derive(Debug, Default, Clone)]
 pub struct LogBatch {
-    /// Parts of the groups, in the order their replicas produced them.
+    /// The parts, in the order in which the replicas produced them.
     pub groups: Vec<GroupAppend>,
 }
 
 impl LogBatch {
-    /// Whether there is nothing to write.
+    /// Returns whether there is nothing to write.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.groups.is_empty()
     }
 
-    /// What its replica is answered with, if all parts are of one: the last part may wait for no answer.
+    /// Returns the highest ready number in the batch, or 0 if there is none. This is meaningful only if all
+    /// parts come from one replica.
     #[must_use]
     pub fn ready_number(&self) -> u64 {
         self.groups.iter().map(|part| part.ready_number).max().unwrap_or(0)
     }
 
-    /// Bytes of entries' data, to bound a batch by.
+    /// Returns the total payload size of the entries.
     #[must_use]
     pub fn data_bytes(&self) -> usize {
         self.groups.iter().map(GroupAppend::data_bytes).sum()
     }
 }
 
-/// What one replica wants durable. Made by `Replica::poll`; opaque to the server, which only merges it into a
-/// batch and, once the batch is durable, answers the replica with `persisted(ready_number)`.
+/// State that one replica needs to make durable, produced by `Replica::poll`.
+///
+/// The server adds it to a batch and calls `persisted(ready_number)` once the batch is durable.
 #[derive(Debug, Default, Clone, PartialEq)]
 pub struct GroupAppend {
-    /// The raft group.
+    /// The Raft group ID.
     pub group: u32,
-    /// What to answer the replica with; 0 when it waits for no answer.
+    /// The number to pass to `Replica::persisted`, or 0 if no acknowledgment is needed.
     pub ready_number: u64,
     pub(crate) start: Option<LogStart>,
     pub(crate) entries: Vec<Entry>,
@@ -54,32 +56,32 @@ pub struct GroupAppend {
 }
 
 impl GroupAppend {
-    /// Bytes of the entries' data.
+    /// Returns the total payload size of the entries.
     #[must_use]
     pub fn data_bytes(&self) -> usize {
         self.entries.iter().map(|entry| entry.data.len()).sum()
     }
 
-    /// Where it says that the group's log begins.
+    /// Returns the new start of the group's log, if this part sets one.
     #[must_use]
     pub fn start(&self) -> Option<&LogStart> {
         self.start.as_ref()
     }
 
-    /// First and last index of its entries.
+    /// Returns the indexes of the first and last entries.
     #[must_use]
     pub fn span(&self) -> Option<(u64, u64)> {
         Some((self.entries.first()?.index, self.entries.last()?.index))
     }
 
-    /// Index and data of its blocks: of entries that are neither raft's own nor changes of members.
+    /// Returns the index and payload of each data entry, skipping Raft no-ops and membership changes.
     pub fn blocks(&self) -> impl Iterator<Item = (u64, &bytes::Bytes)> {
         let is_block = |entry: &&Entry| entry.entry_type == EntryType::EntryNormal && !entry.data.is_empty();
         self.entries.iter().filter(is_block).map(|entry| (entry.index, &entry.data))
     }
 
-    /// Its entries between two indexes, if there are any, and nothing else. Changes of members become empty
-    /// entries, for what is restored from them is a node alone.
+    /// Returns a part with only the entries strictly between the two indexes, or `None` if there are none.
+    /// Membership changes become no-ops, because a restore creates a standalone node.
     #[must_use]
     pub fn between(&self, after: u64, before: u64) -> Option<Self> {
         let plain = |entry: &Entry| match entry.entry_type {
@@ -95,16 +97,16 @@ impl GroupAppend {
         (!entries.is_empty()).then(|| Self { group: self.group, entries, ..Self::default() })
     }
 
-    /// Whether it says how the member voted.
+    /// Returns whether the part contains a hard state (term and vote).
     #[must_use]
     pub fn has_vote(&self) -> bool {
         self.hard_state.is_some()
     }
 
-    /// The first part of a group's log that is to begin at `start`, with the vote that this part has: a
-    /// member must not forget in which terms it voted.
+    /// Returns a part that resets the group's log to `start`. It preserves this part's term and vote, so that
+    /// the member cannot vote twice in a term.
     #[must_use]
-    pub fn beginning(&self, start: LogStart) -> Self {
+    pub fn reset_keeping_vote(&self, start: LogStart) -> Self {
         let commit = start.index;
         let hard_state = self.hard_state.clone().map(|state| HardState { commit, ..state });
         Self {
@@ -115,16 +117,16 @@ impl GroupAppend {
         }
     }
 
-    /// A part that voids what the log has of a group, and has it begin at `start`, in that term.
+    /// Creates a part that discards the group's log and restarts it at the index and term of `start`.
     #[must_use]
-    pub fn anew(group: u32, start: LogStart) -> Self {
+    pub fn reset(group: u32, start: LogStart) -> Self {
         let hard_state = HardState { term: start.term, ..HardState::default() };
-        Self { group, hard_state: Some(hard_state), ..Self::default() }.beginning(start)
+        Self { group, hard_state: Some(hard_state), ..Self::default() }.reset_keeping_vote(start)
     }
 
-    /// A part with plain entries, for tools and tests that write a log without a replica.
+    /// Creates a part with data entries, for tools and tests that write a log without a replica.
     #[must_use]
-    pub fn of_blocks(group: u32, term: u64, first_index: u64, blocks: Vec<bytes::Bytes>) -> Self {
+    pub fn from_blocks(group: u32, term: u64, first_index: u64, blocks: Vec<bytes::Bytes>) -> Self {
         let entries = (first_index..)
             .zip(blocks)
             .map(|(index, data)| Entry { index, term, data, ..Entry::default() })
@@ -132,7 +134,7 @@ impl GroupAppend {
         Self { group, entries, ..Self::default() }
     }
 
-    /// Adds "this group's log starts after (index, term)" to the part.
+    /// Sets the position after which the group's log starts.
     #[must_use]
     pub fn with_start(mut self, start: LogStart) -> Self {
         self.start = Some(start);
@@ -140,13 +142,13 @@ impl GroupAppend {
     }
 }
 
-/// A group's log begins after this position.
+/// The position after which a group's log starts.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct LogStart {
-    /// Entries known so far are void: a new group, or a snapshot was installed. Otherwise entries behind
-    /// `index` stay.
+    /// Whether all existing entries are discarded, as for a new group or an installed snapshot. Otherwise,
+    /// entries after `index` are retained.
     pub reset: bool,
-    /// Index of the last entry that is not in the log.
+    /// Index of the entry that precedes the first one in the log.
     pub index: u64,
     /// Term of that entry.
     pub term: u64,
@@ -154,29 +156,29 @@ pub struct LogStart {
     pub members: Membership,
 }
 
-/// Who belongs to a group. Plain unless a membership change is half done (`voters_outgoing` not empty).
+/// The members of a Raft group.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Membership {
     /// Members that vote.
     pub voters: Vec<u64>,
-    /// Members that voted before a change that is not finished.
+    /// Voters of the old configuration during joint consensus, otherwise empty.
     pub voters_outgoing: Vec<u64>,
     /// Members that receive the log but do not vote.
     pub learners: Vec<u64>,
-    /// Voters that become learners when the change is finished.
+    /// Voters that become learners when joint consensus ends.
     pub learners_next: Vec<u64>,
-    /// Whether the group finishes the change by itself.
+    /// Whether the group leaves joint consensus automatically.
     pub auto_leave: bool,
 }
 
 impl Membership {
-    /// A group of these voters and no learners.
+    /// Creates a membership with the given voters and no learners.
     #[must_use]
-    pub fn of_voters(voters: &[u64]) -> Self {
+    pub fn from_voters(voters: &[u64]) -> Self {
         Self { voters: voters.to_vec(), ..Self::default() }
     }
 
-    /// Whether `member` receives this group's log.
+    /// Returns whether `member` is a voter or a learner.
     #[must_use]
     pub fn contains(&self, member: u64) -> bool {
         [&self.voters, &self.voters_outgoing, &self.learners, &self.learners_next]
@@ -184,13 +186,13 @@ impl Membership {
             .any(|set| set.contains(&member))
     }
 
-    /// Whether `member` has a vote.
+    /// Returns whether `member` votes in the current or outgoing configuration.
     #[must_use]
     pub fn has_voter(&self, member: u64) -> bool {
         self.voters.contains(&member) || self.voters_outgoing.contains(&member)
     }
 
-    /// Every member, in order.
+    /// Returns all member IDs, sorted.
     #[must_use]
     pub fn all(&self) -> Vec<u64> {
         let mut all = [&self.voters[..], &self.voters_outgoing, &self.learners].concat();
@@ -199,9 +201,9 @@ impl Membership {
         all
     }
 
-    /// Whether the group has a single member: whatever it holds, it wrote itself.
+    /// Returns whether the group has exactly one member.
     #[must_use]
-    pub fn is_of_one(&self) -> bool {
+    pub fn is_single_member(&self) -> bool {
         self.voters.len() == 1
             && [&self.voters_outgoing, &self.learners, &self.learners_next].iter().all(|set| set.is_empty())
     }
@@ -220,7 +222,7 @@ impl Membership {
     pub(crate) fn from_conf_state(state: &ConfState) -> Self {
         let sorted = |members: &[u64]| {
             let mut members = members.to_vec();
-            members.sort_unstable(); // raft keeps them in hash sets
+            members.sort_unstable(); // raft-rs stores them in hash sets
             members
         };
         Self {

@@ -1,7 +1,9 @@
-//! End-to-end checksums of entries. The leader computes one when it proposes an entry, followers verify it on
-//! receipt, and every log writer verifies it once the record checksum has taken over.
+//! End-to-end checksums of log entries.
 //!
-//! The checksum travels in the entry's `context` field, which earlier versions ignore and leave empty.
+//! The leader computes the checksum when it proposes an entry, and followers verify it on receipt. Each log
+//! writer verifies it again after computing the record checksum, so the data is never unprotected.
+//!
+//! The checksum is sent in the entry's `context` field, which earlier versions ignore and leave empty.
 
 use bytes::Bytes;
 use raft::eraftpb::Entry;

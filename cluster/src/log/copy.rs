@@ -1,7 +1,7 @@
-//! Copies of the log: its files as the writer lends them, and copied segments read back.
+//! Log access for backups: pinned segment files to copy from, and a reader for the copies.
 //!
-//! A copy ends with the last record of its segment, nothing stands behind that. So there is no torn write
-//! here: whatever is no record is damage.
+//! A copied segment ends exactly at its last record. It cannot contain a torn write, so any invalid data is
+//! corruption.
 
 use std::sync::Arc;
 
@@ -12,49 +12,52 @@ use super::format::{self, FORMAT_VERSION, SEGMENT_HEADER_BYTES, SegmentHeader};
 use super::segment::{parse_segment_name, segment_name};
 use crate::disk::DiskFile;
 
-/// A segment's file. Its bytes up to `bytes` stay as they are as long as the [`LogFiles`] live, whatever
-/// becomes of the name.
+/// An open segment file. Its first `bytes` bytes do not change while the [`LogFiles`] value exists, even if
+/// the file is removed.
 pub struct LogFile {
     /// The segment's number.
     pub number: u64,
-    /// Where its last record ends.
+    /// The end offset of the last record.
     pub bytes: u64,
     /// The open file.
     pub file: Arc<dyn DiskFile>,
 }
 
-/// The whole log as it was at one moment, all of it durable: it ends with a record.
+/// A point-in-time view of the durable log, ending at a record boundary.
 pub struct LogFiles {
-    /// Oldest first, without a gap.
+    /// Consecutive segments, oldest first.
     pub segments: Vec<LogFile>,
-    /// By group: the index behind which its log begins.
+    /// Each group's ID and the index after which its log starts.
     pub starts: Vec<(u32, u64)>,
-    /// As long as somebody holds it, the writer uses no file again.
-    pub(super) _lent: Arc<()>,
+    /// Guard that prevents the writer from recycling segment files.
+    pub(super) _pin: Arc<()>,
 }
 
-/// The file name of a segment.
+/// Returns the file name of a segment.
 #[must_use]
 pub fn segment_file_name(number: u64) -> String {
     segment_name(number)
 }
 
-/// The number of the segment that has this file name.
+/// Parses the segment number from a file name.
 #[must_use]
 pub fn segment_of_file(name: &str) -> Option<u64> {
     parse_segment_name(name)
 }
 
-/// Reads copied segments, oldest first, and checks that each continues the one before.
+/// A reader of copied segments that checks that each segment continues the previous one.
 #[derive(Debug, Default)]
 pub struct CopiedLog {
-    /// Number and first sequence of the next segment.
+    /// The expected segment number and first sequence number of the next segment.
     next: Option<(u64, u64)>,
 }
 
 impl CopiedLog {
-    /// Reads one segment and calls `visit` with the sequence and the parts of each record. `Err` says what is
-    /// wrong with it; the records before that place were visited.
+    /// Reads the next segment and calls `visit` with the sequence number and parts of each record.
+    ///
+    /// # Errors
+    ///
+    /// Returns a description of the first problem. All records before it have been visited.
     pub fn read(
         &mut self,
         segment: &Bytes,
@@ -62,21 +65,25 @@ impl CopiedLog {
     ) -> Result<(), String> {
         let header = SegmentHeader::decode(segment)?;
         if header.version != FORMAT_VERSION {
-            return Err(format!("its log format version is {}, known is {FORMAT_VERSION}", header.version));
+            return Err(format!(
+                "unsupported log format version {} (expected {FORMAT_VERSION})",
+                header.version
+            ));
         }
         if let Some((number, sequence)) = self.next
             && (number, sequence) != (header.number, header.first_sequence)
         {
             return Err(format!(
-                "it is segment {} and begins with record {}, segment {number} with record {sequence} was to follow",
+                "found segment {} starting at record {}, expected segment {number} starting at record \
+                 {sequence}",
                 header.number, header.first_sequence
             ));
         }
         let (mut offset, mut sequence) = (SEGMENT_HEADER_BYTES, header.first_sequence);
         while offset < segment.len() as u64 {
             let record = format::decode_record(header.number, segment, offset)
-                .filter(|record| record.place.sequence == sequence)
-                .ok_or_else(|| format!("record {sequence} at offset {offset} is damaged"))?;
+                .filter(|record| record.location.sequence == sequence)
+                .ok_or_else(|| format!("record {sequence} at offset {offset} is corrupt"))?;
             visit(sequence, format::decode_payload(&record.payload)?);
             offset = record.end();
             sequence += 1;

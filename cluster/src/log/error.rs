@@ -1,82 +1,82 @@
-//! What can go wrong with the node log. All of it is fatal for the process that meets it; the text says what
-//! to do.
+//! Write-ahead log errors. All of them are fatal to the process.
 
 use std::io;
 use std::path::PathBuf;
 
 use thiserror::Error;
 
-/// An error of the node log.
+/// An error reading or writing the write-ahead log.
 #[derive(Debug, Error)]
 pub enum LogError {
-    /// An operation of the disk failed. After a failed write or sync nothing may be assumed about the log's
-    /// tail: end the process and start again, recovery finds out.
-    #[error("cannot {what} {path}: {source}; the process must end, a restart recovers what was acknowledged")]
+    /// A disk operation failed. After a failed write or sync, the state of the log's tail is unknown, so the
+    /// process must restart and run recovery.
+    #[error("cannot {operation} {path}: {source}; restart the process to recover all acknowledged writes")]
     Io {
-        /// What was being done.
-        what: &'static str,
-        /// To which file or directory.
+        /// The failed operation, as a verb.
+        operation: &'static str,
+        /// The affected file or directory.
         path: PathBuf,
-        /// The disk's answer.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The writer met an error before and refuses everything since.
-    #[error("the log writer failed before; the process must end")]
+    /// The writer rejects all operations because of an earlier error.
+    #[error("the log writer is unusable after an earlier error; restart the process")]
     Poisoned,
     /// An entry changed in memory after its checksum was computed.
     #[error(
         "entry {0} was corrupted in memory and was not written: check this machine's memory, then restart"
     )]
     CorruptEntry(u64),
-    /// A batch that no record can hold.
-    #[error("a batch of {bytes} bytes exceeds the largest record of {limit_bytes} bytes")]
+    /// A batch exceeds the maximum record size.
+    #[error("batch of {bytes} bytes exceeds the maximum record size of {limit_bytes} bytes")]
     TooLarge {
-        /// Bytes of its payload.
+        /// The payload size.
         bytes: usize,
-        /// The limit.
+        /// The maximum payload size.
         limit_bytes: usize,
     },
-    /// Acknowledged data is damaged or missing.
+    /// Acknowledged data is corrupt or missing.
     #[error(
-        "the log is damaged: {reason} (file {path}, offset {offset}). \
-         Acknowledged data may be lost, so this node must not start. If a majority of its cluster is intact, start \
-         it with an empty data directory; otherwise restore a backup (`tollgate restore`, docs/operations/backup.md)"
+        "the log is corrupt: {reason} (file {path}, offset {offset}). This node cannot start, because \
+         acknowledged data may be lost. If a quorum of the cluster is intact, start the node with an \
+         empty data directory; otherwise restore a backup (`tollgate restore`, docs/operations/backup.md)"
     )]
     Corrupt {
         /// The file.
         path: PathBuf,
-        /// Offset of the damage in it, in bytes.
+        /// The byte offset of the corruption in the file.
         offset: u64,
-        /// What was found.
+        /// A description of the corruption.
         reason: String,
     },
-    /// A segment names another database than the one that is opened.
+    /// A segment belongs to a different database.
     #[error(
-        "{path} belongs to another database than this data directory: if the log is on a disk of its own, mount the \
-         right one"
+        "{path} belongs to a different database than this data directory; if the log is on a separate \
+         disk, check that the correct one is mounted"
     )]
     OtherDatabase {
         /// The file.
         path: PathBuf,
     },
-    /// A segment was written by a newer program.
+    /// A segment was written by a newer release.
     #[error(
-        "{path} has log format version {found}, this program reads versions up to {known}: start a newer program"
+        "{path} has log format version {found}, but this release supports versions up to {known}; upgrade \
+         Tollgate"
     )]
     Version {
         /// The file.
         path: PathBuf,
-        /// Its version.
+        /// The file's format version.
         found: u32,
-        /// The newest version known here.
+        /// The latest supported format version.
         known: u32,
     },
 }
 
 impl LogError {
-    pub(crate) fn io(what: &'static str, path: &std::path::Path) -> impl FnOnce(io::Error) -> Self {
+    pub(crate) fn io(operation: &'static str, path: &std::path::Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_path_buf();
-        move |source| Self::Io { what, path, source }
+        move |source| Self::Io { operation, path, source }
     }
 
     pub(crate) fn corrupt(path: &std::path::Path, offset: u64, reason: impl Into<String>) -> Self {

@@ -1,4 +1,6 @@
-//! The bytes of the node log, version 1 (docs/internals/storage-format.md). Pure: bytes in, values out; any bytes may come in.
+//! Version 1 of the write-ahead log's on-disk format (see `docs/internals/storage-format.md`).
+//!
+//! These functions perform no I/O, and the decoders accept arbitrary input without panicking.
 
 use bytes::Bytes;
 use raft::eraftpb::{Entry, EntryType, HardState};
@@ -14,13 +16,13 @@ pub(super) const SEGMENT_HEADER_BYTES: u64 = 64;
 pub(super) const RECORD_HEADER_BYTES: usize = 32;
 /// Records start at multiples of this.
 pub(super) const RECORD_ALIGN: u64 = 8;
-/// Largest payload of a record; what fits the archive's 32-bit pointers with room to spare.
+/// Maximum payload size of a record, well within the range of rkyv's 32-bit relative pointers.
 pub(super) const PAYLOAD_BYTES_MAX: usize = 1 << 30;
 
 const SEGMENT_MAGIC: [u8; 8] = *b"TOLLGLOG";
 pub(super) const RECORD_MAGIC: [u8; 4] = *b"TGLR";
 
-// The archived types of version 1. Frozen: a change is a new version beside them.
+// The archived types of version 1. Do not modify them: add types for a new version instead.
 
 #[derive(Archive, Serialize)]
 struct BatchV1<'a> {
@@ -71,8 +73,8 @@ struct HardStateV1 {
 const KIND_BLOCK: u8 = 0;
 const KIND_MEMBERSHIP: u8 = 1;
 
-/// Larger segment numbers, sequences and indexes are damage: no log gets there, and whoever adds one to a
-/// smaller one need not think of the end.
+/// Maximum segment number, sequence number or log index. Larger values are treated as corruption, so
+/// incrementing a decoded value cannot overflow.
 pub(super) const COUNT_MAX: u64 = i64::MAX as u64;
 
 /// The header of a segment file.
@@ -97,7 +99,7 @@ impl SegmentHeader {
         bytes
     }
 
-    /// The header at the start of a segment, or what is wrong with it.
+    /// Decodes and validates the header at the start of a segment.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, &'static str> {
         let Some(bytes) = bytes.get(..SEGMENT_HEADER_BYTES as usize) else {
             return Err("the segment is shorter than its header");
@@ -106,14 +108,14 @@ impl SegmentHeader {
             return Err("the segment does not begin with TOLLGLOG");
         }
         if read_u32(bytes, 12) != Self::crc(bytes) {
-            return Err("the checksum of the segment header does not match");
+            return Err("segment header checksum mismatch");
         }
         let (number, first_sequence) = (read_u64(bytes, 16), read_u64(bytes, 24));
         if number > COUNT_MAX {
-            return Err("the segment's number is larger than any");
+            return Err("segment number is out of range");
         }
         if first_sequence == 0 || first_sequence > COUNT_MAX {
-            return Err("the segment's first sequence is none that a record has");
+            return Err("first sequence number is out of range");
         }
         Ok(Self {
             version: read_u32(bytes, 8),
@@ -134,37 +136,38 @@ pub(super) struct RecordLocation {
     pub(super) segment: u64,
     pub(super) offset: u64,
     pub(super) sequence: u64,
-    /// Every record up to this sequence was durable before this one was written.
+    /// The sequence number of the last record that was durable when this one was written.
     pub(super) synced: u64,
 }
 
 /// A record whose checksum matches.
 #[derive(Debug, Clone)]
 pub(super) struct RawRecord {
-    pub(super) place: RecordLocation,
+    pub(super) location: RecordLocation,
     pub(super) payload: Bytes,
 }
 
 impl RawRecord {
-    /// Offset of the next record in the segment.
+    /// Returns the offset of the next record in the segment.
     pub(super) fn end(&self) -> u64 {
-        let end = self.place.offset + (RECORD_HEADER_BYTES + self.payload.len()) as u64;
+        let end = self.location.offset + (RECORD_HEADER_BYTES + self.payload.len()) as u64;
         end.next_multiple_of(RECORD_ALIGN)
     }
 }
 
-/// Writes the record of these groups into `buffer` (cleared first), padded to the alignment.
-/// Returns the payload's length in bytes; `Err` with it when that is too large.
+/// Replaces the content of `buffer` with a padded record that contains `groups`.
+///
+/// Returns the payload size in bytes, as `Err` if it exceeds [`PAYLOAD_BYTES_MAX`].
 pub(super) fn encode_record<'a>(
     groups: impl Iterator<Item = &'a GroupAppend>,
-    place: RecordLocation,
+    location: RecordLocation,
     buffer: &mut Vec<u8>,
 ) -> Result<usize, usize> {
     let batch = BatchV1 { groups: groups.map(archive_group).collect() };
     buffer.clear();
     buffer.resize(RECORD_HEADER_BYTES, 0);
     let filled = rkyv::api::high::to_bytes_in::<_, rancor::Panic>(&batch, std::mem::take(buffer))
-        .expect("writing an archive into a vector has no failure");
+        .expect("serializing into a Vec cannot fail");
     *buffer = filled;
     let payload_bytes = buffer.len() - RECORD_HEADER_BYTES;
     if payload_bytes > PAYLOAD_BYTES_MAX {
@@ -172,41 +175,41 @@ pub(super) fn encode_record<'a>(
     }
     buffer[0..4].copy_from_slice(&RECORD_MAGIC);
     buffer[4..8].copy_from_slice(&(payload_bytes as u32).to_le_bytes());
-    buffer[16..24].copy_from_slice(&place.sequence.to_le_bytes());
-    buffer[24..32].copy_from_slice(&place.synced.to_le_bytes());
-    let crc = record_crc(place.segment, place.offset, buffer);
+    buffer[16..24].copy_from_slice(&location.sequence.to_le_bytes());
+    buffer[24..32].copy_from_slice(&location.synced.to_le_bytes());
+    let crc = record_crc(location.segment, location.offset, buffer);
     buffer[8..12].copy_from_slice(&crc.to_le_bytes());
     let padded = buffer.len().next_multiple_of(RECORD_ALIGN as usize);
     buffer.resize(padded, 0);
     Ok(payload_bytes)
 }
 
-/// The record at `offset` of a segment, if a valid one stands there. `segment_bytes` is the whole segment.
+/// Decodes the record at `offset`, or returns `None` if it is invalid. `segment_bytes` is the whole segment.
 pub(super) fn decode_record(segment: u64, segment_bytes: &Bytes, offset: u64) -> Option<RawRecord> {
     let at = usize::try_from(offset).ok()?;
     let header = segment_bytes.get(at..at.checked_add(RECORD_HEADER_BYTES)?)?;
-    let record_bytes = record_len(header.try_into().expect("as many bytes were sliced"))?;
+    let record_bytes = record_len(header.try_into().expect("slice has the header's length"))?;
     let end = at.checked_add(record_bytes)?;
     if end > segment_bytes.len() {
         return None;
     }
-    decode_record_alone(segment, offset, &segment_bytes.slice(at..end))
+    decode_record_exact(segment, offset, &segment_bytes.slice(at..end))
 }
 
-/// The same for bytes that hold nothing but the record, without its padding, as read from `offset` of the
-/// segment.
-pub(super) fn decode_record_alone(segment: u64, offset: u64, record: &Bytes) -> Option<RawRecord> {
+/// Decodes a record that was read from `offset` of a segment. `record` must contain exactly the header and
+/// payload, without padding.
+pub(super) fn decode_record_exact(segment: u64, offset: u64, record: &Bytes) -> Option<RawRecord> {
     let header: &[u8; RECORD_HEADER_BYTES] = record.get(..RECORD_HEADER_BYTES)?.try_into().ok()?;
     if record_len(header)? != record.len() || read_u32(header, 8) != record_crc(segment, offset, record) {
         return None;
     }
-    let place =
+    let location =
         RecordLocation { segment, offset, sequence: read_u64(header, 16), synced: read_u64(header, 24) };
-    Some(RawRecord { place, payload: record.slice(RECORD_HEADER_BYTES..) })
+    Some(RawRecord { location, payload: record.slice(RECORD_HEADER_BYTES..) })
 }
 
-/// Bytes of the record whose first [`RECORD_HEADER_BYTES`] are `header`, as far as the header can be
-/// believed.
+/// Returns the record length declared by `header`, or `None` if the header is implausible. Does not verify
+/// the checksum.
 pub(super) fn record_len(header: &[u8; RECORD_HEADER_BYTES]) -> Option<usize> {
     let payload_bytes = read_u32(header, 4) as usize;
     (header[0..4] == RECORD_MAGIC && payload_bytes <= PAYLOAD_BYTES_MAX)
@@ -214,7 +217,7 @@ pub(super) fn record_len(header: &[u8; RECORD_HEADER_BYTES]) -> Option<usize> {
 }
 
 /// Returns whether `bytes` begin with the remains of record `sequence`, as opposed to unused space or a stale
-/// record in a recycled segment. The answer survives corruption of any one header field.
+/// record in a recycled segment. The result is correct even if one header field is corrupt.
 pub(super) fn is_remnant_of(sequence: u64, bytes: &[u8]) -> bool {
     let has_magic = bytes.starts_with(&RECORD_MAGIC);
     if bytes.len() < RECORD_HEADER_BYTES {
@@ -225,7 +228,7 @@ pub(super) fn is_remnant_of(sequence: u64, bytes: &[u8]) -> bool {
     if has_magic { !is_stale } else { (found, synced) == (sequence, sequence - 1) }
 }
 
-/// The groups in a record's payload. Entries' data are slices of the payload, not copies.
+/// Decodes the parts in a record's payload. Entry data references the payload without copying.
 pub(super) fn decode_payload(payload: &Bytes) -> Result<Vec<GroupAppend>, String> {
     let batch = rkyv::access::<ArchivedBatchV1<'static>, rancor::Error>(payload)
         .map_err(|error| format!("the record's payload is not a BatchV1: {error}"))?;
@@ -273,11 +276,11 @@ fn restore_group(group: &ArchivedGroupV1<'static>, payload: &Bytes) -> Result<Gr
     let numbers = |members: &rkyv::vec::ArchivedVec<rkyv::rend::unaligned::u64_ule>| {
         members.iter().map(|member| member.to_native()).collect::<Vec<u64>>()
     };
-    let reachable = |index: u64| {
-        if index <= COUNT_MAX { Ok(index) } else { Err(format!("index {index} is larger than any")) }
+    let check_range = |index: u64| {
+        if index <= COUNT_MAX { Ok(index) } else { Err(format!("index {index} is out of range")) }
     };
     if let Some(start) = group.start.as_ref() {
-        reachable(start.index.to_native())?;
+        check_range(start.index.to_native())?;
     }
     let start = group.start.as_ref().map(|start| LogStart {
         reset: start.reset,
@@ -296,11 +299,11 @@ fn restore_group(group: &ArchivedGroupV1<'static>, payload: &Bytes) -> Result<Gr
         let entry_type = match entry.kind {
             KIND_BLOCK => EntryType::EntryNormal,
             KIND_MEMBERSHIP => EntryType::EntryConfChangeV2,
-            other => return Err(format!("EntryV1.kind is {other}, known are 0 and 1")),
+            other => return Err(format!("invalid EntryV1.kind {other} (expected 0 or 1)")),
         };
         let data = if entry.data.is_empty() { Bytes::new() } else { payload.slice_ref(&entry.data) };
         entries.push(Entry {
-            index: reachable(entry.index.to_native())?,
+            index: check_range(entry.index.to_native())?,
             term: entry.term.to_native(),
             entry_type,
             data,
@@ -316,7 +319,7 @@ fn restore_group(group: &ArchivedGroupV1<'static>, payload: &Bytes) -> Result<Gr
     Ok(GroupAppend { group: group.group.to_native(), ready_number: 0, start, entries, hard_state })
 }
 
-/// CRC of a record that stands at `offset` of `segment`; `record` is header and payload without padding.
+/// Computes the CRC of a record, including its location. `record` is the header and payload without padding.
 fn record_crc(segment: u64, offset: u64, record: &[u8]) -> u32 {
     let crc = crc32c::crc32c(&segment.to_le_bytes());
     let crc = crc32c::crc32c_append(crc, &offset.to_le_bytes());
@@ -325,11 +328,11 @@ fn record_crc(segment: u64, offset: u64, record: &[u8]) -> u32 {
 }
 
 pub(super) fn read_u32(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes were sliced"))
+    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("slice has 4 bytes"))
 }
 
 pub(super) fn read_u64(bytes: &[u8], at: usize) -> u64 {
-    u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes were sliced"))
+    u64::from_le_bytes(bytes[at..at + 8].try_into().expect("slice has 8 bytes"))
 }
 
 #[cfg(test)]

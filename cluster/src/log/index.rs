@@ -1,6 +1,7 @@
-//! Where on disk each entry of each group stands: written by the log thread, read by executors whose view no
-//! longer holds an entry in memory. The only state the two threads share; the lock is held for a few
-//! instructions.
+//! An index from log entries to the records that contain them on disk.
+//!
+//! The log thread updates it, and a `LogView` uses it to read entries that are no longer cached. This is the
+//! only state that they share, and the lock is never held during I/O.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -13,14 +14,14 @@ use rustc_hash::FxHashMap;
 use super::format::{self, RECORD_HEADER_BYTES};
 use crate::disk::DiskFile;
 
-/// The record an entry is in.
+/// The location of a record on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Location {
     pub(super) segment: u64,
     pub(super) offset: u64,
 }
 
-/// Entries of one group from `first_index` up to the next run stand in one record.
+/// Consecutive entries of one group stored in the same record, from `first_index` up to the next run.
 #[derive(Debug, Clone, Copy)]
 struct Run {
     first_index: u64,
@@ -45,14 +46,14 @@ pub(crate) struct LogIndex(Mutex<Inner>);
 
 impl LogIndex {
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().expect("no code panics while it holds the index")
+        self.0.lock().expect("log index mutex poisoned")
     }
 
     pub(super) fn add_segment(&self, segment: u64, file: Arc<dyn DiskFile>) {
         self.inner().files.insert(segment, file);
     }
 
-    /// The file of a segment that is there.
+    /// Returns the open file of a segment, if the segment exists.
     pub(super) fn file(&self, segment: u64) -> Option<Arc<dyn DiskFile>> {
         self.inner().files.get(&segment).cloned()
     }
@@ -61,7 +62,7 @@ impl LogIndex {
         self.inner().files.remove(&segment);
     }
 
-    /// Entries from `first_index` on now stand at `location`; what was known at or behind that index is void.
+    /// Records that entries from `first_index` onward are at `location`, replacing their previous locations.
     pub(super) fn add(&self, group: u32, first_index: u64, location: Location) {
         let mut inner = self.inner();
         let runs = inner.groups.entry(group).or_default();
@@ -71,7 +72,7 @@ impl LogIndex {
         runs.push_back(Run { first_index, location });
     }
 
-    /// Forgets entries up to `index`.
+    /// Removes the runs that contain no entry after `index`.
     pub(super) fn compact(&self, group: u32, index: u64) {
         let mut inner = self.inner();
         let Some(runs) = inner.groups.get_mut(&group) else { return };
@@ -80,13 +81,13 @@ impl LogIndex {
         }
     }
 
-    /// Forgets all entries of a group.
+    /// Removes all entries of a group.
     pub(super) fn clear(&self, group: u32) {
         self.inner().groups.remove(&group);
     }
 
-    /// The record of an entry, and the indexes for which it is the right one: entries in it beyond were
-    /// replaced later.
+    /// Returns the record that contains an entry, and the range of its indexes that later records have not
+    /// overwritten.
     fn locate(&self, group: u32, index: u64) -> Option<EntryLocation> {
         let inner = self.inner();
         let runs = inner.groups.get(&group)?;
@@ -97,24 +98,26 @@ impl LogIndex {
         Some(EntryLocation { location: run.location, file, indexes: run.first_index..end })
     }
 
-    /// Reads the record that holds an entry and returns that group's entries that are valid in it, or why
-    /// that failed.
+    /// Reads the record that contains entry `index` and returns the group's entries in it, except overwritten
+    /// ones.
     pub(super) fn read(&self, group: u32, index: u64) -> Result<Vec<Entry>, String> {
         let EntryLocation { location, file, indexes } = self
             .locate(group, index)
-            .ok_or_else(|| format!("entry {index} of group {group} has no place in the log"))?;
-        let at = |what: &str| format!("{what} (segment {}, offset {})", location.segment, location.offset);
+            .ok_or_else(|| format!("entry {index} of group {group} not found in the log"))?;
+        let with_location =
+            |problem: &str| format!("{problem} (segment {}, offset {})", location.segment, location.offset);
         let mut header = [0u8; RECORD_HEADER_BYTES];
-        file.read_at(location.offset, &mut header).map_err(|error| at(&error.to_string()))?;
-        let record_bytes = format::record_len(&header).ok_or_else(|| at("there is no record"))?;
+        file.read_at(location.offset, &mut header).map_err(|error| with_location(&error.to_string()))?;
+        let record_bytes =
+            format::record_len(&header).ok_or_else(|| with_location("invalid record header"))?;
         let mut record = vec![0u8; record_bytes];
-        file.read_at(location.offset, &mut record).map_err(|error| at(&error.to_string()))?;
-        let record = format::decode_record_alone(location.segment, location.offset, &Bytes::from(record))
-            .ok_or_else(|| at("the record's checksum does not match"))?;
+        file.read_at(location.offset, &mut record).map_err(|error| with_location(&error.to_string()))?;
+        let record = format::decode_record_exact(location.segment, location.offset, &Bytes::from(record))
+            .ok_or_else(|| with_location("record checksum mismatch"))?;
         let mut entries: Vec<Entry> = Vec::new();
         for part in format::decode_payload(&record.payload)?.into_iter().filter(|part| part.group == group) {
             if let Some(first) = part.entries.first() {
-                entries.retain(|entry| entry.index < first.index); // the later part of a record replaces
+                entries.retain(|entry| entry.index < first.index); // later parts overwrite earlier ones
             }
             entries.extend(part.entries);
         }

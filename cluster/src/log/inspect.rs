@@ -1,5 +1,4 @@
-//! Describes a log directory for people, without changing it: `tollgate log inspect` and `tollgate log
-//! verify`.
+//! Read-only inspection of a log directory, for `tollgate log inspect` and `tollgate log verify`.
 
 use std::path::Path;
 
@@ -8,62 +7,62 @@ use raft::eraftpb::EntryType;
 use super::batch::GroupAppend;
 use super::error::LogError;
 use super::format::{self, RawRecord};
-use super::recover::{GroupsRead, RecoveredGroup};
+use super::recover::{LogReplay, RecoveredGroup};
 use super::scan::{self, SegmentFile};
 use super::segment::segment_name;
 use crate::disk::Disk;
 
-/// A segment file.
+/// A summary of a segment file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SegmentSummary {
-    /// Its file name.
+    /// The file name.
     pub file: String,
-    /// Its number.
+    /// The segment number.
     pub number: u64,
-    /// Sequence of its first record.
+    /// The sequence number of the first record.
     pub first_sequence: u64,
-    /// Bytes of the file.
+    /// The file size.
     pub bytes: u64,
 }
 
-/// A record: one batch of the node.
+/// A summary of a record, which holds one batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordSummary {
     /// File name of its segment.
     pub file: String,
     /// Offset in the segment, in bytes.
     pub offset: u64,
-    /// Its sequence.
+    /// The sequence number.
     pub sequence: u64,
-    /// Bytes of its payload.
+    /// The payload size.
     pub payload_bytes: usize,
-    /// Its parts.
+    /// The parts of the batch.
     pub groups: Vec<GroupSummary>,
 }
 
 /// A group's part of a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupSummary {
-    /// The group.
+    /// The Raft group ID.
     pub group: u32,
-    /// (reset, index, term) when the part moves the start of the group's log.
+    /// `(reset, index, term)`, if the part sets the start of the group's log.
     pub start: Option<(bool, u64, u64)>,
-    /// (term, vote, commit) when the part carries a hard state.
+    /// `(term, vote, commit)`, if the part contains a hard state.
     pub hard_state: Option<(u64, u64, u64)>,
-    /// Its entries.
+    /// The entries in the part.
     pub entries: Vec<EntrySummary>,
 }
 
-/// An entry.
+/// A summary of a log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EntrySummary {
     /// Index in the group's log.
     pub index: u64,
-    /// Term of the leader that made it.
+    /// Term of the leader that proposed the entry.
     pub term: u64,
-    /// Whether it changes the group's members rather than carry a block.
+    /// Whether the entry is a membership change.
     pub membership: bool,
-    /// Bytes of its data.
+    /// The payload size.
     pub data_bytes: usize,
 }
 
@@ -72,11 +71,11 @@ pub struct EntrySummary {
 pub struct LogReport {
     /// The segments, oldest first.
     pub segments: Vec<SegmentSummary>,
-    /// Valid records.
+    /// The number of valid records.
     pub records: u64,
-    /// Entries in them.
+    /// The number of entries in those records.
     pub entries: u64,
-    /// File name and offset of an unacknowledged write behind the end of the log.
+    /// File name and offset of a torn write after the last valid record.
     pub torn: Option<(String, u64)>,
 }
 
@@ -88,17 +87,24 @@ pub struct ValidLog {
     pub groups: Vec<RecoveredGroup>,
 }
 
-/// Calls `visit` for each record in order, then returns the totals. Stops at damage with the error that
-/// recovery would stop with.
+/// Calls `visit` for each record in order, then returns the totals.
+///
+/// # Errors
+///
+/// Fails with the same error as recovery if the log is corrupt or unreadable.
 pub fn inspect(
     disk: &dyn Disk,
     directory: &Path,
     visit: &mut dyn FnMut(RecordSummary),
 ) -> Result<LogReport, LogError> {
-    read(disk, directory, visit).map(|sound| sound.report)
+    read(disk, directory, visit).map(|log| log.report)
 }
 
-/// Reads the whole log and checks all that recovery checks.
+/// Reads the whole log and runs the same checks as recovery.
+///
+/// # Errors
+///
+/// Fails if the log is corrupt or unreadable.
 pub fn verify(disk: &dyn Disk, directory: &Path) -> Result<ValidLog, LogError> {
     read(disk, directory, &mut |_| ())
 }
@@ -121,14 +127,14 @@ fn read(
             .collect(),
         ..LogReport::default()
     };
-    let mut groups = GroupsRead::default();
+    let mut groups = LogReplay::default();
     let tail = scan::scan(&segments, &mut |segment, record| {
         let parts = format::decode_payload(&record.payload)
-            .map_err(|reason| LogError::corrupt(&segment.path, record.place.offset, reason))?;
+            .map_err(|reason| LogError::corrupt(&segment.path, record.location.offset, reason))?;
         let summary = summarize(segment, &record, &parts);
         report.records += 1;
         report.entries += parts.iter().map(|part| part.entries.len() as u64).sum::<u64>();
-        groups.apply(parts, segment, record.place.offset)?;
+        groups.apply(parts, segment, record.location.offset)?;
         visit(summary);
         Ok(())
     })?;
@@ -158,8 +164,8 @@ fn summarize(segment: &SegmentFile, record: &RawRecord, parts: &[GroupAppend]) -
         .collect();
     RecordSummary {
         file: segment_name(segment.header.number),
-        offset: record.place.offset,
-        sequence: record.place.sequence,
+        offset: record.location.offset,
+        sequence: record.location.sequence,
         payload_bytes: record.payload.len(),
         groups,
     }

@@ -12,21 +12,20 @@ use super::batch::{GroupAppend, LogStart};
 use super::format::SEGMENT_HEADER_BYTES;
 use super::index::{Location, LogIndex};
 
-/// What is remembered of a group, to restate it at the head of each segment.
+/// The latest state of a group, which is repeated at the start of each segment.
 #[derive(Debug, Clone, Default)]
 pub(super) struct GroupState {
     pub(super) start: Option<LogStart>,
     pub(super) hard_state: Option<HardState>,
 }
 
-/// What is remembered of a segment.
 #[derive(Debug, Clone)]
 pub(super) struct SegmentState {
-    /// Bytes up to the end of its last record.
+    /// The end offset of the last record.
     pub(super) used_bytes: u64,
-    /// Highest index of each group that has entries in it.
+    /// The highest entry index in this segment, per group.
     last_index: FxHashMap<u32, u64>,
-    /// Whether its bytes were handed out by recovery: then it must never be written again.
+    /// Whether recovery memory-mapped the segment. If so, it must never be written again.
     pub(super) mapped: bool,
 }
 
@@ -46,18 +45,18 @@ impl LogMetadata {
     pub(super) fn add_segment(&mut self, number: u64, mapped: bool) {
         let state =
             SegmentState { used_bytes: SEGMENT_HEADER_BYTES, last_index: FxHashMap::default(), mapped };
-        let known = self.segments.insert(number, state);
-        assert!(known.is_none(), "segment {number} is added once");
+        let previous = self.segments.insert(number, state);
+        assert!(previous.is_none(), "segment {number} was added twice");
     }
 
-    /// Notes a record that stands at `location` and ends at `end`.
+    /// Registers a record that starts at `location` and ends at offset `end`.
     pub(super) fn add_record(&mut self, location: Location, sequence: u64, end: u64) {
-        let segment = self.segments.get_mut(&location.segment).expect("a record's segment was added before");
+        let segment = self.segments.get_mut(&location.segment).expect("the record's segment is registered");
         segment.used_bytes = end;
         self.last_sequence = sequence;
     }
 
-    /// Notes one part of the record at `location`. Returns whether the part may have freed segments.
+    /// Registers one part of the record at `location`. Returns whether segments may have become obsolete.
     pub(super) fn add_part(&mut self, part: &GroupAppend, location: Location) -> bool {
         let state = self.groups.entry(part.group).or_default();
         if let Some(hard_state) = &part.hard_state {
@@ -65,7 +64,7 @@ impl LogMetadata {
         }
         let mut moved = false;
         if let Some(start) = &part.start {
-            moved = start.reset || state.start.as_ref().is_none_or(|known| known.index < start.index);
+            moved = start.reset || state.start.as_ref().is_none_or(|previous| previous.index < start.index);
             state.start = Some(start.clone());
             if start.reset {
                 self.index.clear(part.group);
@@ -79,22 +78,22 @@ impl LogMetadata {
         if let (Some(first), Some(last)) = (part.entries.first(), part.entries.last()) {
             self.index.add(part.group, first.index, location);
             let segment =
-                self.segments.get_mut(&location.segment).expect("a record's segment was added before");
+                self.segments.get_mut(&location.segment).expect("the record's segment is registered");
             let highest = segment.last_index.entry(part.group).or_default();
             *highest = (*highest).max(last.index);
         }
         moved
     }
 
-    /// Whether a part has another term or vote than the log knows of its group.
+    /// Returns whether `part` changes its group's term or vote.
     pub(super) fn is_new_vote(&self, part: &GroupAppend) -> bool {
         let vote = |state: &HardState| (state.term, state.vote);
-        let known = self.groups.get(&part.group).and_then(|group| group.hard_state.as_ref()).map(vote);
-        part.hard_state.as_ref().is_some_and(|state| Some(vote(state)) != known)
+        let previous = self.groups.get(&part.group).and_then(|group| group.hard_state.as_ref()).map(vote);
+        part.hard_state.as_ref().is_some_and(|state| Some(vote(state)) != previous)
     }
 
-    /// The oldest segment, if it is older than `open` and no group needs an entry in it.
-    pub(super) fn oldest_unneeded(&self, open: u64) -> Option<u64> {
+    /// Returns the oldest segment if it precedes segment `open` and no group needs its entries.
+    pub(super) fn oldest_obsolete(&self, open: u64) -> Option<u64> {
         let (&number, segment) = self.segments.first_key_value()?;
         let needed = segment.last_index.iter().any(|(group, &last)| {
             self.groups
@@ -105,8 +104,8 @@ impl LogMetadata {
         (number < open && !needed).then_some(number)
     }
 
-    /// Every group as it stands, to be restated at the head of a segment.
-    pub(super) fn restate(&self) -> Vec<GroupAppend> {
+    /// Returns parts with the current start and hard state of every group, to begin a new segment with.
+    pub(super) fn state_checkpoint(&self) -> Vec<GroupAppend> {
         self.groups
             .iter()
             .map(|(&group, state)| GroupAppend {

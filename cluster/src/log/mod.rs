@@ -1,9 +1,19 @@
-//! The node log: one durable log for all raft groups of a node (docs/internals/storage-format.md, "Node log").
+//! The write-ahead log (WAL), shared by all Raft groups of a node. Entry payloads are opaque to it. See
+//! `docs/internals/storage-format.md` for the file format.
 //!
-//! In reading order: `batch` is what is appended, `format` how it looks on disk, `segment` the files,
-//! `writer` appends and recycles, `recover` reads everything back at start, `view` shows one group's
-//! part to raft, `copy` is for backups, `inspect` for people. It never knows what the data of an entry means.
-//! `checksum`, `receipt` and `repair` deal with corruption in transit, at the tail and in obsolete records.
+//! Submodules, in reading order:
+//!
+//! - `batch`: the unit of appending.
+//! - `format`: the on-disk encoding.
+//! - `segment`: segment files and preallocation.
+//! - `writer`: appending and segment recycling.
+//! - `recover`: reading the log at startup.
+//! - `view`: one group's log as Raft storage.
+//! - `copy`: access for backups.
+//! - `inspect`: read-only inspection for the CLI.
+//! - `checksum`: detection of corruption in memory and in transit.
+//! - `receipt`: detection of a lost log tail.
+//! - `repair`: removal of corrupt records that are obsolete.
 
 mod batch;
 pub(crate) mod checksum;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use super::batch::{GroupAppend, Position};
 use super::error::LogError;
 use super::format::{read_u32, read_u64};
-use super::recover::GroupRead;
+use super::recover::GroupReplay;
 use crate::disk::{Disk, DiskFile};
 
 const FILE: &str = "receipt";
@@ -77,7 +77,7 @@ impl ReceiptFile {
     /// durable. Must be called before a torn tail is truncated, because that destroys the evidence.
     pub(super) fn recover(
         &mut self,
-        log: Option<&mut GroupRead>,
+        log: Option<&mut GroupReplay>,
         sequence: u64,
         is_torn: bool,
     ) -> Result<(), LogError> {
@@ -98,7 +98,7 @@ impl ReceiptFile {
         } else {
             (is_torn || decoded.is_none()).then_some(Position { term, index: u64::MAX })
         };
-        // The member may have voted and acknowledged entries in its last term, so it leaves that term.
+        // The member may have voted and acknowledged entries in its last term, so it advances to the next.
         let term = term + u64::from(lost.is_some());
         if term > log.hard_state.term {
             (log.hard_state.term, log.hard_state.vote) = (term, 0);

@@ -1,5 +1,5 @@
-//! Reads the node log back at start: every durable record into the state of its groups, entries' data without
-//! a copy.
+//! Startup recovery: rebuilds the state of each Raft group from the write-ahead log, without copying entry
+//! payloads.
 //!
 //! An invalid last record is truncated. Any other corruption is an error that names its location.
 
@@ -23,83 +23,82 @@ use std::{
     sync::Arc,
 };
 
-/// What the log holds of one group.
+/// The recovered log of one Raft group.
 #[derive(Clone)]
 pub struct RecoveredGroup {
-    /// The group.
+    /// The Raft group ID.
     pub group: u32,
-    pub(crate) state: GroupRead,
+    pub(crate) state: GroupReplay,
     pub(crate) index: Arc<LogIndex>,
 }
 
 impl RecoveredGroup {
-    /// Where the group's log begins; `None` for a group the log has never heard of.
+    /// Returns the start of the group's log, or `None` for a new group.
     #[must_use]
     pub fn start(&self) -> Option<&LogStart> {
         self.state.start.as_ref()
     }
 
-    /// Index of the last entry, or of the start.
+    /// Returns the index of the last entry, or the start index if the log is empty.
     #[must_use]
     pub fn last_index(&self) -> u64 {
         self.state.last_index()
     }
 
-    /// Index of the last entry that is known to be committed; later ones may be, too.
+    /// Returns the stored commit index. Later entries may also be committed.
     #[must_use]
     pub fn committed_index(&self) -> u64 {
         self.state.hard_state.commit
     }
 
-    /// The term of an entry, or of the start.
+    /// Returns the term at `index`, or `None` if that is neither an entry nor the log start.
     #[must_use]
     pub fn term_of(&self, index: u64) -> Option<u64> {
         self.state.term_of(index)
     }
 
-    /// (index, data) of each block behind the start, in order: of entries that are neither raft's own nor
-    /// changes of members.
+    /// Returns the index and payload of each data entry in order, skipping Raft no-ops and membership
+    /// changes.
     pub fn blocks(&self) -> impl Iterator<Item = (u64, &Bytes)> {
         let is_block = |entry: &&Entry| entry.entry_type == EntryType::EntryNormal && !entry.data.is_empty();
         self.state.entries.iter().filter(is_block).map(|entry| (entry.index, &entry.data))
     }
 
-    /// (index, term, data) of each entry behind the start, in order. A replica hands out the committed ones
-    /// itself; this is for tools and tests.
+    /// Returns the index, term and payload of every entry in order, including uncommitted ones. Intended for
+    /// tools and tests.
     pub fn entries(&self) -> impl Iterator<Item = (u64, u64, &Bytes)> {
         self.state.entries.iter().map(|entry| (entry.index, entry.term, &entry.data))
     }
 }
 
-/// A group's state as the records tell it.
+/// The state of a group, rebuilt by replaying records.
 #[derive(Debug, Default, Clone)]
-pub(crate) struct GroupRead {
+pub(crate) struct GroupReplay {
     pub(crate) start: Option<LogStart>,
     pub(crate) hard_state: HardState,
-    /// All entries behind `start`, in order.
+    /// All entries after `start`, in order.
     pub(crate) entries: VecDeque<Entry>,
     /// Upper bound of the entries that may have been acknowledged and then lost with a truncated tail.
     pub(crate) vote_floor: Option<Position>,
 }
 
-impl GroupRead {
+impl GroupReplay {
     pub(crate) fn last_index(&self) -> u64 {
         let start = self.start.as_ref().map_or(0, |start| start.index);
         self.entries.back().map_or(start, |entry| entry.index)
     }
 
-    /// The term of an entry, or of the start.
+    /// Returns the term at `index`, or `None` if that is neither an entry nor the log start.
     pub(crate) fn term_of(&self, index: u64) -> Option<u64> {
         let start = self.start.as_ref()?;
         if index == start.index {
             return Some(start.term);
         }
-        let place = index.checked_sub(start.index + 1)?;
-        self.entries.get(usize::try_from(place).ok()?).map(|entry| entry.term)
+        let position = index.checked_sub(start.index + 1)?;
+        self.entries.get(usize::try_from(position).ok()?).map(|entry| entry.term)
     }
 
-    /// Whether everything between the start, the first entry and the commit index is there; `Err` says what
-    /// is not.
+    /// Checks that the entries begin directly after the log start and reach the commit index.
     pub(super) fn check(&self) -> Result<(), String> {
         let start = self.start.as_ref().map_or(0, |start| start.index);
         if let Some(first) = self.entries.front().filter(|first| first.index != start + 1) {
@@ -107,12 +106,12 @@ impl GroupRead {
         }
         let (commit, last_index) = (self.hard_state.commit, self.last_index());
         if commit > last_index {
-            return Err(format!("entries up to {commit} are committed, the log ends at {last_index}"));
+            return Err(format!("entries up to {commit} are committed, but the log ends at {last_index}"));
         }
         Ok(())
     }
 
-    /// Applies one part of a record; `Err` says what does not fit together.
+    /// Applies one part of a record. Fails if an entry is at or before the log start.
     pub(super) fn apply(&mut self, part: GroupAppend) -> Result<(), String> {
         if let Some(start) = part.start {
             while self.entries.front().is_some_and(|entry| start.reset || entry.index <= start.index) {
@@ -123,14 +122,14 @@ impl GroupRead {
         let start_index = self.start.as_ref().map_or(0, |start| start.index);
         for entry in part.entries {
             if entry.index <= start_index {
-                return Err(format!("entry {} is not behind the start at {start_index}", entry.index));
+                return Err(format!("entry {} is not after the log start at {start_index}", entry.index));
             }
             while self.entries.back().is_some_and(|last| last.index >= entry.index) {
                 self.entries.pop_back();
             }
             if entry.index != self.last_index() + 1 {
-                // What is missing was in a segment that went, because a start that is still to come made it
-                // needless.
+                // The missing entries were in a removed segment. A later record moves the log start past this
+                // gap.
                 self.entries.clear();
             }
             self.entries.push_back(entry);
@@ -142,12 +141,12 @@ impl GroupRead {
     }
 }
 
-/// All groups, as the records tell it.
+/// The replayed state of all groups.
 #[derive(Default)]
-pub(super) struct GroupsRead(BTreeMap<u32, GroupRead>);
+pub(super) struct LogReplay(BTreeMap<u32, GroupReplay>);
 
-impl GroupsRead {
-    /// All of them, to be looked at: nothing is read back from their files.
+impl LogReplay {
+    /// Returns the groups for inspection. Their index is empty, so they cannot read entries from disk.
     pub(super) fn into_recovered(self) -> Vec<RecoveredGroup> {
         let recovered = |(group, state)| RecoveredGroup { group, state, index: Arc::default() };
         self.0.into_iter().map(recovered).collect()
@@ -172,7 +171,7 @@ impl GroupsRead {
     /// Checks each group once all records are read.
     pub(super) fn check(&self, segments: &[SegmentFile]) -> Result<(), LogError> {
         for (number, group) in &self.0 {
-            let first_segment = segments.first().expect("groups come from records in segments");
+            let first_segment = segments.first().expect("a log with groups has at least one segment");
             group.check().map_err(|reason| {
                 LogError::corrupt(&first_segment.path, 0, format!("group {number}: {reason}"))
             })?;
@@ -181,7 +180,7 @@ impl GroupsRead {
     }
 }
 
-/// What recovery found, for one log line and for metrics.
+/// Recovery statistics, for logging and metrics.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RecoveryReport {
     /// Segments read.
@@ -190,78 +189,82 @@ pub struct RecoveryReport {
     pub records: u64,
     /// Bytes of segments read.
     pub bytes: u64,
-    /// File name and offset of an unacknowledged write that was cut off.
+    /// File name and offset of a torn write that was truncated.
     pub torn: Option<(String, u64)>,
 }
 
-/// An opened log: the writer for the log thread and each group's past for its replica.
+/// An open log: its writer and the recovered state of each group.
 pub struct OpenedLog {
-    /// For the log thread.
+    /// The writer, to be moved to the log thread.
     pub writer: LogWriter,
-    /// What was found.
+    /// Recovery statistics.
     pub report: RecoveryReport,
-    groups: GroupsRead,
+    groups: LogReplay,
     index: Arc<LogIndex>,
 }
 
 impl OpenedLog {
-    /// Groups the log knows and that were not taken yet.
+    /// Returns the IDs of the recovered groups that have not been taken yet.
     #[must_use]
     pub fn groups(&self) -> Vec<u32> {
         self.groups.0.keys().copied().collect()
     }
 
-    /// Takes a group's past out, an empty one if the log has never heard of it.
+    /// Removes and returns a group's recovered state, which is empty for a new group.
     pub fn take_group(&mut self, group: u32) -> RecoveredGroup {
         let state = self.groups.0.remove(&group).unwrap_or_default();
         RecoveredGroup { group, state, index: self.index.clone() }
     }
 }
 
-/// Opens the node log in `directory` (created if missing), recovering what is there.
+/// Opens and recovers the write-ahead log in `directory`, creating the directory if necessary.
+///
+/// # Errors
+///
+/// Fails on I/O errors, corruption, an unsupported format version, or segments of another database.
 pub fn open(disk: Arc<dyn Disk>, directory: &Path, config: LogConfig) -> Result<OpenedLog, LogError> {
     disk.create_dir(directory).map_err(LogError::io("create", directory))?;
     let segments = scan::read_segments(&*disk, directory)?;
     if let Some(segment) =
-        segments.iter().find(|segment| segment.header.database.contradicts(config.database))
+        segments.iter().find(|segment| segment.header.database.conflicts_with(config.database))
     {
         return Err(LogError::OtherDatabase { path: segment.path.clone() });
     }
     let index = Arc::new(LogIndex::default());
-    let mut groups = GroupsRead::default();
-    let mut ledger = LogMetadata::new(index.clone());
+    let mut groups = LogReplay::default();
+    let mut metadata = LogMetadata::new(index.clone());
     for segment in &segments {
-        ledger.add_segment(segment.header.number, true);
+        metadata.add_segment(segment.header.number, true);
     }
     let tail = scan::scan(&segments, &mut |segment, record| {
-        let place = record.place;
+        let position = record.location;
         let parts = format::decode_payload(&record.payload)
-            .map_err(|reason| LogError::corrupt(&segment.path, place.offset, reason))?;
-        let location = Location { segment: place.segment, offset: place.offset };
-        ledger.add_record(location, place.sequence, record.end());
+            .map_err(|reason| LogError::corrupt(&segment.path, position.offset, reason))?;
+        let location = Location { segment: position.segment, offset: position.offset };
+        metadata.add_record(location, position.sequence, record.end());
         for part in &parts {
-            ledger.add_part(part, location);
+            metadata.add_part(part, location);
         }
-        groups.apply(parts, segment, place.offset)
+        groups.apply(parts, segment, position.offset)
     })?;
     groups.check(&segments)?;
     if let Some(last) = segments.last() {
-        ledger.last_sequence = ledger.last_sequence.max(last.header.first_sequence - 1);
+        metadata.last_sequence = metadata.last_sequence.max(last.header.first_sequence - 1);
     }
     let report = RecoveryReport {
         segments: segments.len(),
-        records: ledger.last_sequence,
+        records: metadata.last_sequence,
         bytes: segments.iter().map(|segment| segment.bytes.len() as u64).sum(),
         torn: tail.as_ref().filter(|tail| tail.torn).map(|tail| (segment_name(tail.segment), tail.offset)),
     };
     let open_receipt = |group| {
         let mut receipt = ReceiptFile::open(&*disk, directory, group)?;
         receipt
-            .recover(groups.0.get_mut(&group), ledger.last_sequence, report.torn.is_some())
+            .recover(groups.0.get_mut(&group), metadata.last_sequence, report.torn.is_some())
             .map(|()| receipt)
     };
     let receipt = config.replicated_group.map(open_receipt).transpose()?;
-    keep_segments(&*disk, &segments, tail.as_ref(), &index)?;
+    reopen_segments(&*disk, &segments, tail.as_ref(), &index)?;
     drop(segments);
     let spares = Arc::new(SparePool::new(disk.clone(), directory.to_path_buf()));
     for name in disk.list(directory).map_err(LogError::io("list", directory))? {
@@ -272,14 +275,15 @@ pub fn open(disk: Arc<dyn Disk>, directory: &Path, config: LogConfig) -> Result<
     while spares.ready_count() < config.spares_at_open {
         spares.begin(config.segment_bytes)?.fill()?;
     }
-    let writer = LogWriter::new(config, ledger, spares, receipt);
+    let writer = LogWriter::new(config, metadata, spares, receipt);
     Ok(OpenedLog { writer, report, groups, index })
 }
 
-/// Hands the segments over to the writer, cutting the last one where the log ends: that gives back its unused
-/// part and removes a torn write. (Nothing depends on the cut: the next segment's header says where the log
-/// went on.)
-fn keep_segments(
+/// Opens the segments, adds them to the index, and truncates the last one at the end of the log.
+///
+/// Truncation frees unused space and removes a torn write. It is not required for correctness, because the
+/// next segment's header records where the log continues.
+fn reopen_segments(
     disk: &dyn Disk,
     segments: &[SegmentFile],
     tail: Option<&Tail>,
@@ -291,7 +295,7 @@ fn keep_segments(
         if let Some(tail) =
             tail.filter(|tail| tail.segment == number && tail.offset < segment.bytes.len() as u64)
         {
-            file.set_len(tail.offset).map_err(LogError::io("cut", &segment.path))?;
+            file.set_len(tail.offset).map_err(LogError::io("truncate", &segment.path))?;
             file.sync().map_err(LogError::io("sync", &segment.path))?;
         }
         index.add_segment(number, file);

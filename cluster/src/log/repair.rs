@@ -11,7 +11,7 @@ use raft::eraftpb::HardState;
 use super::batch::{GroupAppend, LogStart};
 use super::error::LogError;
 use super::format::{self, FORMAT_VERSION, RawRecord, RecordLocation, SEGMENT_HEADER_BYTES, SegmentHeader};
-use super::recover::GroupRead;
+use super::recover::GroupReplay;
 use super::scan::next_valid_record;
 use super::segment::{parse_segment_name, segment_name};
 use super::view::SnapshotMeta;
@@ -70,18 +70,18 @@ impl<'a> Repair<'a> {
 
     /// Replaces a segment file atomically, adding `extra` to its last record.
     fn rewrite(&self, segment: &Segment, extra: Option<&GroupAppend>) -> Result<(), LogError> {
-        let (number, first_sequence) = (segment.number, segment.records[0].place.sequence);
+        let (number, first_sequence) = (segment.number, segment.records[0].location.sequence);
         let (path, draft) = (self.directory.join(segment_name(number)), self.directory.join("repair.tmp"));
         let header =
             SegmentHeader { version: FORMAT_VERSION, number, first_sequence, database: self.database };
         let (mut content, mut buffer) = (header.encode().to_vec(), Vec::new());
         for (count, record) in (1..).zip(&segment.records) {
             let parts = format::decode_payload(&record.payload)
-                .map_err(|reason| LogError::corrupt(&path, record.place.offset, reason))?;
+                .map_err(|reason| LogError::corrupt(&path, record.location.offset, reason))?;
             let parts = parts.iter().chain(extra.filter(|_| count == segment.records.len()));
             format::encode_record(
                 parts,
-                RecordLocation { offset: content.len() as u64, ..record.place },
+                RecordLocation { offset: content.len() as u64, ..record.location },
                 &mut buffer,
             )
             .map_err(|bytes| LogError::TooLarge { bytes, limit_bytes: format::PAYLOAD_BYTES_MAX })?;
@@ -111,7 +111,8 @@ fn valid_suffix(disk: &dyn Disk, directory: &Path, database: DatabaseId) -> Resu
         let path = directory.join(segment_name(number));
         let bytes = disk.read(&path).map_err(LogError::io("read", &path))?;
         let header = SegmentHeader::decode(&bytes).ok();
-        if header.is_some_and(|found| found.version != FORMAT_VERSION || found.database.contradicts(database))
+        if header
+            .is_some_and(|found| found.version != FORMAT_VERSION || found.database.conflicts_with(database))
         {
             return Ok(Vec::new());
         }
@@ -121,11 +122,11 @@ fn valid_suffix(disk: &dyn Disk, directory: &Path, database: DatabaseId) -> Resu
         }
         let (mut records, mut offset) = (Vec::new(), SEGMENT_HEADER_BYTES);
         while let Some(record) = next_valid_record(number, &bytes, offset) {
-            if record.place.sequence != next_sequence {
+            if record.location.sequence != next_sequence {
                 suffix.clear();
                 records.clear();
             }
-            (offset, next_sequence) = (record.end(), record.place.sequence.wrapping_add(1));
+            (offset, next_sequence) = (record.end(), record.location.sequence.wrapping_add(1));
             records.push(record);
         }
         if !records.is_empty() {
@@ -138,7 +139,7 @@ fn valid_suffix(disk: &dyn Disk, directory: &Path, database: DatabaseId) -> Resu
 
 /// Returns the part that turns `suffix` into a complete log, or `None` if something would be missing.
 fn compaction(suffix: &[Segment], group: u32, snapshot: &SnapshotMeta) -> Option<GroupAppend> {
-    let (mut log, mut is_end_known, mut is_vote_known) = (GroupRead::default(), false, false);
+    let (mut log, mut is_end_known, mut is_vote_known) = (GroupReplay::default(), false, false);
     for record in suffix.iter().flat_map(|segment| &segment.records) {
         for part in
             format::decode_payload(&record.payload).ok()?.into_iter().filter(|part| part.group == group)

@@ -1,8 +1,6 @@
-//! Walks the segments of a log directory and decides what is a record, what is a torn tail and what is
-//! damage.
+//! Scans log segments for valid records and distinguishes a torn tail from corruption.
 //!
-//! Shared by recovery, which keeps what it finds, and by inspection, which describes it. Only reads. Accepts
-//! any bytes.
+//! Recovery and inspection share this code. It never writes, and accepts arbitrary input without panicking.
 
 use std::path::{Path, PathBuf};
 
@@ -20,13 +18,13 @@ pub(super) struct SegmentFile {
     pub(super) bytes: Bytes,
 }
 
-/// What stands behind the last record of the log.
+/// The end of the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Tail {
     pub(super) segment: u64,
-    /// Where the log ends.
+    /// The end offset of the last valid record.
     pub(super) offset: u64,
-    /// Whether a torn or corrupt record stands there.
+    /// Whether a torn or corrupt record follows.
     pub(super) torn: bool,
 }
 
@@ -42,7 +40,14 @@ pub(super) fn read_segments(disk: &dyn Disk, directory: &Path) -> Result<Vec<Seg
             return Err(LogError::Version { path, found: header.version, known: FORMAT_VERSION });
         }
         if header.number != number {
-            return Err(LogError::corrupt(&path, 16, format!("the header says segment {}", header.number)));
+            return Err(LogError::corrupt(
+                &path,
+                16,
+                format!(
+                    "the header has segment number {}, which does not match the file name",
+                    header.number
+                ),
+            ));
         }
         if let Some(previous) = segments.last() {
             if previous.header.number + 1 != number {
@@ -53,7 +58,7 @@ pub(super) fn read_segments(disk: &dyn Disk, directory: &Path) -> Result<Vec<Seg
                 return Err(LogError::corrupt(
                     &path,
                     24,
-                    "its first record is older than the previous segment's",
+                    "the segment starts at a lower sequence number than the previous segment",
                 ));
             }
         }
@@ -62,8 +67,7 @@ pub(super) fn read_segments(disk: &dyn Disk, directory: &Path) -> Result<Vec<Seg
     Ok(segments)
 }
 
-/// Calls `visit` for each record of the log in order, with its segment. Returns where the log ends, `None`
-/// without segments.
+/// Calls `visit` for each record in order. Returns the end of the log, or `None` if there are no segments.
 pub(super) fn scan(
     segments: &[SegmentFile],
     visit: &mut dyn FnMut(&SegmentFile, RawRecord) -> Result<(), LogError>,
@@ -86,7 +90,7 @@ fn scan_segment(
     let mut expected = segment.header.first_sequence;
     while next_first.is_none_or(|next| expected < next) {
         match format::decode_record(number, &segment.bytes, offset) {
-            Some(record) if record.place.sequence == expected => {
+            Some(record) if record.location.sequence == expected => {
                 offset = record.end();
                 expected += 1;
                 visit(segment, record)?;
@@ -96,9 +100,8 @@ fn scan_segment(
     }
     if let Some(next) = next_first {
         if expected < next {
-            let reason = format!(
-                "record {expected} is not valid, but the log goes on with record {next} in the next segment"
-            );
+            let reason =
+                format!("record {expected} is invalid, but the next segment starts at record {next}");
             return Err(LogError::corrupt(&segment.path, offset, reason));
         }
         return Ok(Tail { segment: number, offset, torn: false });
@@ -107,18 +110,18 @@ fn scan_segment(
     Ok(Tail { segment: number, offset, torn })
 }
 
-/// Looks behind the end of the last segment for proof that the record missing there had been durable. Returns
-/// whether anything at all stands there.
+/// Returns whether a torn write of record `missing` starts at offset `end`. Fails if a later record proves
+/// that the missing one was durable, which means that the log is corrupt.
 fn check_tail(segment: &SegmentFile, end: u64, missing: u64) -> Result<bool, LogError> {
     let bytes = &segment.bytes;
     let mut from = end;
     while let Some(record) = next_valid_record(segment.header.number, bytes, from) {
         from = record.end();
-        if record.place.synced >= missing {
-            let offset = record.place.offset;
+        if record.location.synced >= missing {
+            let offset = record.location.offset;
             let reason = format!(
-                "record {missing} is not valid, but record {} at offset {offset} says that it had been durable",
-                record.place.sequence
+                "record {missing} is invalid, but record {} at offset {offset} shows that it was durable",
+                record.location.sequence
             );
             return Err(LogError::corrupt(&segment.path, end, reason));
         }

@@ -1,4 +1,4 @@
-//! Segment files: their names, and the pool of spare ones.
+//! Segment file names, and the pool of *spares*: preallocated or recycled files that become new segments.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -28,15 +28,14 @@ pub(super) fn parse_spare_name(name: &str) -> Option<u64> {
 
 #[derive(Default)]
 struct Pool {
-    /// Fully written spares by the number in their name.
+    /// File numbers of the spares that are ready for use.
     ready: Vec<u64>,
-    /// Spares that may hold old records, and wait to be removed.
+    /// Spares awaiting removal because they may contain old records.
     discarded: Vec<u64>,
     next_number: u64,
 }
 
-/// Spare segment files of one log directory; shared by the log thread, which uses and returns them, and by
-/// whoever makes new ones.
+/// The spare segment files of one log directory, shared by the log thread and the preallocator.
 pub(super) struct SparePool {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
@@ -49,7 +48,7 @@ impl SparePool {
     }
 
     fn pool(&self) -> MutexGuard<'_, Pool> {
-        self.pool.lock().expect("no code panics while it holds the pool")
+        self.pool.lock().expect("spare pool mutex poisoned")
     }
 
     pub(super) fn ready_count(&self) -> usize {
@@ -66,11 +65,11 @@ impl SparePool {
         pool.next_number
     }
 
-    /// Takes over a spare found at start, or removes it if it was not finished.
+    /// Adds a spare found at startup to the pool, or removes it if it has the wrong size.
     pub(super) fn adopt(&self, number: u64, segment_bytes: u64) -> Result<(), LogError> {
         let path = self.path(number);
         let file = self.disk.open(&path).map_err(LogError::io("open", &path))?;
-        let file_bytes = file.len().map_err(LogError::io("measure", &path))?;
+        let file_bytes = file.len().map_err(LogError::io("stat", &path))?;
         let mut pool = self.pool();
         pool.next_number = pool.next_number.max(number);
         if file_bytes == segment_bytes {
@@ -88,7 +87,7 @@ impl SparePool {
         Ok(NewSpare { spares: self.clone(), number, file, unwritten: 0..segment_bytes })
     }
 
-    /// Turns a spare, or a new empty file if there is none, into the named segment. Durable on return.
+    /// Durably creates a segment from a spare, or from a new empty file if no spare is ready.
     pub(super) fn start_segment(&self, header: SegmentHeader) -> Result<Arc<dyn DiskFile>, LogError> {
         assert_eq!(header.version, FORMAT_VERSION, "only the newest version is written");
         let spare = self.pool().ready.pop();
@@ -112,7 +111,7 @@ impl SparePool {
         Ok(file)
     }
 
-    /// Turns a segment no group needs into a spare. Durable on return.
+    /// Durably turns an obsolete segment into a spare.
     pub(super) fn recycle(&self, segment: u64) -> Result<(), LogError> {
         let number = self.new_number();
         let path = self.directory.join(segment_name(segment));
@@ -122,13 +121,13 @@ impl SparePool {
         Ok(())
     }
 
-    /// No segment is made of the spares that there are now.
+    /// Marks all current spares for removal, so that none of them becomes a segment.
     pub(super) fn discard_all(&self) {
         let Pool { ready, discarded, .. } = &mut *self.pool();
         discarded.append(ready);
     }
 
-    /// Durable on return.
+    /// Durably removes the discarded spares.
     pub(super) fn remove_discarded(&self) -> Result<(), LogError> {
         loop {
             let Some(number) = self.pool().discarded.last().copied() else { return self.sync_directory() };
@@ -138,7 +137,7 @@ impl SparePool {
         }
     }
 
-    /// Removes a segment no group needs. Durable on return.
+    /// Durably removes an obsolete segment.
     pub(super) fn remove(&self, segment: u64) -> Result<(), LogError> {
         let path = self.directory.join(segment_name(segment));
         self.disk.remove(&path).map_err(LogError::io("remove", &path))?;
@@ -154,7 +153,7 @@ impl SparePool {
     }
 }
 
-/// A spare that is being filled with zeros. If it is dropped before it is full, nothing is left of it.
+/// A spare segment that is being filled with zeros. Dropping it before it is complete removes the file.
 pub struct NewSpare {
     spares: Arc<SparePool>,
     number: u64,
@@ -163,16 +162,16 @@ pub struct NewSpare {
 }
 
 impl NewSpare {
-    /// So much is written and synced at once, so that no single sync holds up the log's own for long.
+    /// Bytes written and synced per step. Small steps avoid delaying log syncs.
     pub const STEP_BYTES: u64 = 512 << 10;
 
-    /// How much more of the disk it will take.
+    /// Returns the number of bytes left to write.
     #[must_use]
-    pub fn missing_bytes(&self) -> u64 {
+    pub fn remaining_bytes(&self) -> u64 {
         self.unwritten.end - self.unwritten.start
     }
 
-    /// Fills all that is left of it.
+    /// Fills the rest of the spare and adds it to the pool.
     pub fn fill(mut self) -> Result<(), LogError> {
         while let Some(unfinished) = self.fill_step()? {
             self = unfinished;
@@ -180,7 +179,7 @@ impl NewSpare {
         Ok(())
     }
 
-    /// Fills one more step, and answers the spare unless it is full and has joined the pool.
+    /// Fills the next step. Returns `None` once the spare is complete and has been added to the pool.
     pub fn fill_step(mut self) -> Result<Option<NewSpare>, LogError> {
         let (path, Range { start, end }) = (self.spares.path(self.number), self.unwritten.clone());
         let to = end.min(start + Self::STEP_BYTES);
@@ -198,7 +197,7 @@ impl NewSpare {
 impl Drop for NewSpare {
     fn drop(&mut self) {
         if !self.unwritten.is_empty() {
-            // If it can't be removed, the next start does it.
+            // If removal fails, the next startup removes the file.
             let _ = self.spares.disk.remove(&self.spares.path(self.number));
         }
     }
@@ -209,9 +208,9 @@ mod tests {
     use super::*;
     use crate::disk::FaultyDisk;
 
-    /// Or a full disk would get one more file with every try.
+    /// Otherwise, every attempt on a full disk would leave another file behind.
     #[test]
-    fn a_spare_that_is_given_up_leaves_nothing() {
+    fn dropping_incomplete_spare_removes_its_file() {
         let (disk, directory) = (Arc::new(FaultyDisk::new(1)), Path::new("/log"));
         disk.create_dir(directory).unwrap();
         let pool = Arc::new(SparePool::new(disk.clone(), directory.to_path_buf()));
@@ -224,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn names_parse_back_and_nothing_else_does() {
+    fn file_names_round_trip_and_invalid_names_are_rejected() {
         assert_eq!(parse_segment_name(&segment_name(0xabc)), Some(0xabc));
         assert_eq!(parse_spare_name(&spare_name(7)), Some(7));
         for name in ["1.log", "spare-0000000000000007.log", "00000000000000zz.log", "+000000000000007.log"] {

@@ -1,8 +1,7 @@
-//! One group's part of the log as raft wants to see it: recent entries in memory, older ones read back from
-//! their record.
+//! The Raft `Storage` implementation for one group. Recent entries are cached in memory, and older ones are
+//! read from disk.
 //!
-//! It changes only by what its replica tells it; the disk follows, through the
-//! log thread.
+//! Only the replica modifies the view. The log thread persists the same changes asynchronously.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -15,13 +14,13 @@ use raft::{Error, GetEntriesContext, RaftState, Result, Storage, StorageError};
 use super::batch::{LogStart, Membership};
 use super::index::LogIndex;
 
-/// What an entry costs in memory besides its data.
+/// Memory used by a cached entry in addition to its payload.
 const ENTRY_OVERHEAD_BYTES: usize = 160;
 
-/// A state machine's snapshot that a lagging member can be brought up with.
+/// The Raft metadata of a state machine snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotMeta {
-    /// Index of the last entry in it.
+    /// Index of the last entry included in the snapshot.
     pub index: u64,
     /// Term of that entry.
     pub term: u64,
@@ -29,34 +28,34 @@ pub struct SnapshotMeta {
     pub members: Membership,
 }
 
-/// A group's log, as raft's storage.
+/// One group's log, exposed as Raft storage.
 pub(crate) struct LogView {
     group: u32,
-    /// The log begins behind this position.
+    /// The index after which the log starts.
     start_index: u64,
     start_term: u64,
     last_index: u64,
-    /// (first index, term) of each run of entries of one term.
+    /// The first index and the term of each run of entries with the same term.
     terms: VecDeque<(u64, u64)>,
-    /// The youngest entries, up to `last_index`.
+    /// The most recent entries, ending at `last_index`.
     recent: VecDeque<Entry>,
     recent_bytes: usize,
     recent_bytes_limit: usize,
-    /// Data of entries up to this index lie in a mapping and cost no memory of ours.
+    /// Payloads up to this index are memory-mapped and do not count toward `recent_bytes`.
     mapped_through: u64,
     hard_state: HardState,
-    /// Members as of the applied position the replica starts from.
+    /// The membership at the applied index from which the replica starts.
     conf_state: ConfState,
     snapshot: Option<Snapshot>,
     index: Arc<LogIndex>,
-    /// The record read back last.
+    /// The entries of the record most recently read from disk.
     read_back: RefCell<Vec<Entry>>,
-    /// What is left of [`READ_BACK_BYTES_MAX`].
+    /// The unused part of [`READ_BACK_BYTES_MAX`].
     read_back_budget: Cell<usize>,
 }
 
 impl LogView {
-    /// A view of a group's recovered log. `entries` directly follow `start`.
+    /// Creates a view of a recovered log. `entries` must directly follow `start`.
     pub(crate) fn new(
         group: u32,
         start: &LogStart,
@@ -87,13 +86,13 @@ impl LogView {
         view
     }
 
-    /// Appends entries; the first may replace one that is there, and all behind it.
+    /// Appends entries, replacing any existing entries at or after the first new index.
     pub(crate) fn append(&mut self, entries: impl IntoIterator<Item = Entry>) {
         let mut entries = entries.into_iter().peekable();
         let Some(first) = entries.peek() else { return };
         assert!(
             self.start_index < first.index && first.index <= self.last_index + 1,
-            "entry {} does not fit a log of {}..={}",
+            "cannot append entry {} to a log with range {}..={}",
             first.index,
             self.start_index + 1,
             self.last_index
@@ -110,14 +109,14 @@ impl LogView {
         }
     }
 
-    /// Voids entries from `from_index` on.
+    /// Removes the entries at and after `from_index`.
     fn truncate(&mut self, from_index: u64) {
         if from_index > self.last_index {
             return;
         }
         self.read_back.borrow_mut().clear();
         while self.recent.back().is_some_and(|entry| entry.index >= from_index) {
-            let entry = self.recent.pop_back().expect("it was just seen");
+            let entry = self.recent.pop_back().expect("checked by the loop condition");
             self.recent_bytes -= self.cost(&entry);
         }
         while self.terms.back().is_some_and(|&(first, _)| first >= from_index) {
@@ -127,28 +126,29 @@ impl LogView {
         self.mapped_through = self.mapped_through.min(self.last_index);
     }
 
-    /// Entries up to `applied` may leave memory when there is too much of it; they are durable by then.
+    /// Evicts cached entries while the cache exceeds its limit. Only entries up to `applied` are evicted,
+    /// because they are known to be durable.
     pub(crate) fn evict(&mut self, applied: u64) {
         while self.recent_bytes > self.recent_bytes_limit
             && self.recent.front().is_some_and(|entry| entry.index <= applied)
         {
-            let entry = self.recent.pop_front().expect("it was just seen");
+            let entry = self.recent.pop_front().expect("checked by the loop condition");
             self.recent_bytes -= self.cost(&entry);
         }
     }
 
-    /// Drops entries up to `index`, which a durable snapshot holds.
+    /// Drops entries up to `index`, which must be covered by a durable snapshot.
     pub(crate) fn compact(&mut self, index: u64) {
         assert!(
             self.start_index <= index && index <= self.last_index,
-            "cannot compact to {index} a log of {}..={}",
+            "compaction index {index} is outside the log range {}..={}",
             self.start_index + 1,
             self.last_index
         );
         self.start_term = self.term_of(index).expect("the index was checked");
         self.start_index = index;
         while self.recent.front().is_some_and(|entry| entry.index <= index) {
-            let entry = self.recent.pop_front().expect("it was just seen");
+            let entry = self.recent.pop_front().expect("checked by the loop condition");
             self.recent_bytes -= self.cost(&entry);
         }
         while self.terms.get(1).is_some_and(|&(first, _)| first <= index + 1) {
@@ -157,7 +157,7 @@ impl LogView {
         self.read_back.borrow_mut().clear();
     }
 
-    /// Restarts the log behind an installed snapshot.
+    /// Clears the log and restarts it after an installed snapshot.
     pub(crate) fn reset(&mut self, meta: &SnapshotMeta) {
         self.start_index = meta.index;
         self.start_term = meta.term;
@@ -192,7 +192,7 @@ impl LogView {
         self.start_index
     }
 
-    /// The snapshot offered last.
+    /// Returns the metadata of the most recently offered snapshot.
     pub(crate) fn offered_snapshot(&self) -> Option<SnapshotMeta> {
         self.snapshot.as_ref().map(|snapshot| {
             let metadata = snapshot.get_metadata();
@@ -220,12 +220,12 @@ impl LogView {
         ENTRY_OVERHEAD_BYTES + data_bytes
     }
 
-    /// Says whether followers may be sent some more entries from the disk.
+    /// Refills or clears the budget for reading entries from disk for followers.
     pub(crate) fn allow_read_back(&self, is_allowed: bool) {
         self.read_back_budget.set(if is_allowed { READ_BACK_BYTES_MAX } else { 0 });
     }
 
-    /// An entry that left memory, from its record on disk.
+    /// Reads an evicted entry from disk.
     fn read_back(&self, index: u64) -> Result<Entry> {
         let mut cached = self.read_back.borrow_mut();
         let find = |entries: &[Entry]| {
@@ -239,7 +239,7 @@ impl LogView {
         let entry =
             find(&cached).ok_or_else(|| other_error(format!("entry {index} is not in its record")))?;
         if self.term_of(index) != Some(entry.term) {
-            return Err(other_error(format!("entry {index} in the log has term {}", entry.term)));
+            return Err(other_error(format!("entry {index} on disk has unexpected term {}", entry.term)));
         }
         Ok(entry)
     }
@@ -266,7 +266,7 @@ impl Storage for LogView {
         }
         assert!(
             high <= self.last_index + 1,
-            "entries up to {high} asked of a log that ends at {}",
+            "requested entries up to {high}, but the log ends at {}",
             self.last_index
         );
         let bytes_limit = max_size.into().unwrap_or(u64::MAX);
@@ -284,7 +284,7 @@ impl Storage for LogView {
                     .update(|left| left.saturating_sub(READ_OVERHEAD_BYTES + entry.data.len()));
                 entry
             } else if entries.is_empty() {
-                // Raft asks again when that follower next answers an append or a heartbeat.
+                // Raft retries when the follower next responds to an append or heartbeat.
                 return Err(Error::Store(StorageError::LogTemporarilyUnavailable));
             } else {
                 break;
@@ -315,8 +315,8 @@ impl Storage for LogView {
     }
 
     fn snapshot(&self, request_index: u64, to: u64) -> Result<Snapshot> {
-        // A snapshot whose members do not include the receiver would be dropped by it, and it would stay
-        // paused for ever.
+        // A follower ignores a snapshot whose membership does not include it, which would pause its
+        // replication forever.
         self.snapshot
             .as_ref()
             .filter(|snapshot| {
@@ -330,14 +330,14 @@ impl Storage for LogView {
     }
 }
 
-/// Followers that were away get so much from the disk at a time. Raft would fill their whole windows, and
-/// nothing is committed meanwhile.
+/// Maximum bytes read from disk for lagging followers per poll. Without a limit, Raft would fill their whole
+/// in-flight windows, and commits would stall during the reads.
 const READ_BACK_BYTES_MAX: usize = 2 << 20;
 
-/// To read an entry takes about as long as to copy so many bytes more.
+/// The fixed cost of reading an entry from disk, expressed in bytes of the budget.
 const READ_OVERHEAD_BYTES: usize = 4 << 10;
 
-/// What an entry costs in a message besides its data, at most.
+/// Upper bound on an entry's encoded size in a message, excluding its payload.
 const ENTRY_WIRE_OVERHEAD_BYTES: usize = 32;
 
 #[cfg(test)]

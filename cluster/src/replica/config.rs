@@ -2,24 +2,25 @@
 
 use raft::{Config, ReadOnlyOption};
 
-/// Index and term every founding member's log starts at, before the first entry. Not 0, so that a member that
-/// joins later, at 0, is always brought in by a snapshot: raft replicates the log, not the state a group was
-/// founded with.
+/// The index after which a founding member's log starts.
+///
+/// It is above 0 so that a member that joins later, at index 0, always receives a snapshot. The log alone
+/// does not contain the group's initial state.
 pub const FOUNDING_INDEX: u64 = 1;
 /// Term of [`FOUNDING_INDEX`].
 pub const FOUNDING_TERM: u64 = 1;
 
-/// Settings of one group's replica. Times are in ticks; the caller decides how long a tick is (50 to 100 ms).
+/// Settings of one group's replica. Durations are in ticks, whose length the caller chooses.
 #[derive(Debug, Clone)]
 pub struct GroupConfig {
-    /// The group.
+    /// The Raft group ID.
     pub group: u32,
-    /// This member's id, not 0, unique in the group's history: never reused after data was lost.
+    /// This member's ID. It must be nonzero and must never be reused after data loss.
     pub member: u64,
-    /// Founding voters, the same on each. Empty for a member that joins later and gets everything by
-    /// snapshot. Ignored once the log knows the group.
+    /// The initial voters, identical on all founding members. Empty for a member that joins later. Ignored if
+    /// the log already contains the group.
     pub voters: Vec<u64>,
-    /// Founding learners.
+    /// The initial learners.
     pub learners: Vec<u64>,
     /// Ticks without a leader after which an election starts, drawn from `election_tick..2 * election_tick`.
     pub election_tick: usize,
@@ -27,20 +28,20 @@ pub struct GroupConfig {
     pub heartbeat_tick: usize,
     /// A voter rejects a candidate of lower priority unless its log is longer.
     pub priority: i64,
-    /// Bytes of proposals that may wait for their commit; beyond, `propose` answers busy.
+    /// Maximum size of uncommitted proposals. Above it, `propose` returns `ProposeError::Busy`.
     pub uncommitted_bytes_max: u64,
-    /// Bytes of entries in one message to a peer.
+    /// Maximum size of the entries in one message.
     pub message_bytes_max: u64,
-    /// Messages in flight to one peer.
+    /// Maximum number of messages in flight to one peer.
     pub messages_in_flight_max: usize,
-    /// Bytes of committed entries handed out by one poll.
+    /// Maximum size of the committed entries delivered by one poll.
     pub committed_bytes_per_poll: u64,
-    /// Bytes of applied entries kept in memory for followers.
+    /// Maximum size of the applied entries cached in memory for followers.
     pub recent_bytes_max: usize,
 }
 
 impl GroupConfig {
-    /// The usual settings for a group founded by `voters`.
+    /// Returns the default settings for a group whose initial voters are `voters`.
     #[must_use]
     pub fn new(group: u32, member: u64, voters: Vec<u64>) -> Self {
         Self {
@@ -59,7 +60,7 @@ impl GroupConfig {
         }
     }
 
-    /// The raft crate's settings; `applied` is the index of the state machine's snapshot.
+    /// Converts the settings for raft-rs. `applied` is the index of the state machine's snapshot.
     pub(super) fn to_raft(&self, applied: u64) -> Config {
         Config {
             id: self.member,
@@ -67,8 +68,8 @@ impl GroupConfig {
             election_tick: self.election_tick,
             heartbeat_tick: self.heartbeat_tick,
             priority: self.priority,
-            // Together: a member cut off from the others neither stays leader nor disturbs them when it comes
-            // back.
+            // An isolated leader steps down (check quorum), and a member that reconnects does not disrupt the
+            // others (pre-vote).
             check_quorum: true,
             pre_vote: true,
             max_size_per_msg: self.message_bytes_max,
@@ -77,7 +78,8 @@ impl GroupConfig {
             max_committed_size_per_ready: self.committed_bytes_per_poll,
             read_only_option: ReadOnlyOption::Safe,
             batch_append: false, // commands are batched into blocks already
-            // The next append or heartbeat carries the commit index; half the messages for a lone entry.
+            // The next append or heartbeat carries the commit index. This halves the messages for a single
+            // entry.
             skip_bcast_commit: true,
             ..Config::default()
         }

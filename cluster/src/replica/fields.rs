@@ -1,23 +1,23 @@
-//! Looks a message's bytes over before the protobuf library reads them: every length must lie within the
-//! bytes, and groups are refused. The library would reserve memory for lengths that lie, and follows groups
-//! by recursion as deep as a peer likes. Knows protobuf's encoding and which fields of raft's messages are
-//! messages themselves.
+//! Validates the wire format of a Raft message before the protobuf library parses it.
+//!
+//! The library allocates memory based on untrusted lengths and recurses into protobuf groups without a limit.
+//! This check therefore rejects groups and any length that exceeds the input.
 
-/// The fields of a message that are messages.
+/// The numbers of the fields that contain nested messages, each with its own nested fields.
 struct Nested(&'static [(u64, Nested)]);
 
-const NOTHING: Nested = Nested(&[]);
-/// Snapshot.metadata.conf_state
-const SNAPSHOT: Nested = Nested(&[(2, Nested(&[(1, NOTHING)]))]);
-/// Message.entries and Message.snapshot
-const MESSAGE: Nested = Nested(&[(7, NOTHING), (9, SNAPSHOT)]);
+const LEAF: Nested = Nested(&[]);
+/// `Snapshot.metadata.conf_state`.
+const SNAPSHOT: Nested = Nested(&[(2, Nested(&[(1, LEAF)]))]);
+/// `Message.entries` and `Message.snapshot`.
+const MESSAGE: Nested = Nested(&[(7, LEAF), (9, SNAPSHOT)]);
 
 const WIRE_VARINT: u64 = 0;
 const WIRE_FIXED_64: u64 = 1;
 const WIRE_BYTES: u64 = 2;
 const WIRE_FIXED_32: u64 = 5;
 
-/// Looks over what should be an `eraftpb.Message`.
+/// Validates an encoded `eraftpb.Message`.
 pub(super) fn check_message(bytes: &[u8]) -> Result<(), &'static str> {
     check(bytes, &MESSAGE)
 }
@@ -36,7 +36,7 @@ fn check(mut bytes: &[u8], message: &Nested) -> Result<(), &'static str> {
                     check(content, nested)?;
                 }
             }
-            _ => return Err("a field has a wire type that raft's messages do not use"),
+            _ => return Err("unsupported protobuf wire type"),
         }
     }
     Ok(())
@@ -45,14 +45,14 @@ fn check(mut bytes: &[u8], message: &Nested) -> Result<(), &'static str> {
 fn varint(bytes: &mut &[u8]) -> Result<u64, &'static str> {
     let mut number = 0;
     for shift in (0..64).step_by(7) {
-        let (&byte, rest) = bytes.split_first().ok_or("a number is cut short")?;
+        let (&byte, rest) = bytes.split_first().ok_or("truncated varint")?;
         *bytes = rest;
         number |= u64::from(byte & 0x7f) << shift;
         if byte < 0x80 {
             return Ok(number);
         }
     }
-    Err("a number is longer than 64 bits")
+    Err("varint is longer than 64 bits")
 }
 
 fn take<'a>(bytes: &mut &'a [u8], length: u64) -> Result<&'a [u8], &'static str> {
@@ -67,15 +67,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lengths_that_lie_and_groups_are_refused() {
+    fn invalid_lengths_and_groups_are_rejected() {
         let longer = Err("a field is longer than the message");
         assert_eq!(check_message(&[0x3a, 1]), longer, "an entry");
         assert_eq!(check_message(&[0x3a, 2, 0x22, 1]), longer, "an entry's data");
         assert_eq!(check_message(&[0x4a, 4, 0x12, 2, 0x0a, 1]), longer, "the members in a snapshot");
         assert_eq!(check_message(&[0x62, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1]), longer);
-        assert_eq!(check_message(&[0x08]), Err("a number is cut short"));
-        assert_eq!(check_message(&[0xff; 20]), Err("a number is longer than 64 bits"));
-        let group = Err("a field has a wire type that raft's messages do not use");
+        assert_eq!(check_message(&[0x08]), Err("truncated varint"));
+        assert_eq!(check_message(&[0xff; 20]), Err("varint is longer than 64 bits"));
+        let group = Err("unsupported protobuf wire type");
         assert_eq!(check_message(&[0x0b; 100_000]), group);
         assert_eq!(check_message(&[0x3a, 1, 0x0b]), group);
         assert_eq!(check_message(&[0x08, 3, 0x22, 1, 0xff, 0x09, 1, 2, 3, 4, 5, 6, 7, 8]), Ok(()));

@@ -1,4 +1,5 @@
-//! Raft's messages between members, as the transport sees them: opaque bytes with a sender and a receiver.
+//! Encoding and validation of Raft messages. To the transport, a message is opaque bytes with a sender and a
+//! recipient.
 
 use bytes::Bytes;
 use protobuf::Message as _;
@@ -8,44 +9,44 @@ use thiserror::Error;
 use super::fields;
 use crate::log::{Membership, SnapshotMeta, checksum};
 
-/// No log gets there: one can be added to an index that is not beyond it.
+/// Maximum accepted log index. The limit ensures that index arithmetic cannot overflow.
 const INDEX_MAX: u64 = i64::MAX as u64;
 
 /// A message from one member of a group to another.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RaftMessage(pub(super) Message);
 
-/// Why a message was not accepted.
+/// The reason a Raft message was rejected.
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum MessageError {
-    /// The bytes are no message.
-    #[error("the bytes are not a raft message: {0}")]
+    /// The message cannot be decoded.
+    #[error("malformed Raft message: {0}")]
     Malformed(String),
-    /// The message is not of a kind that members send each other, or contradicts itself.
-    #[error("a raft message from member {from} was refused: {reason}")]
-    Refused {
-        /// Who sent it.
+    /// The message has an unexpected type or inconsistent fields.
+    #[error("rejected a Raft message from member {from}: {reason}")]
+    Rejected {
+        /// The sender's member ID.
         from: u64,
-        /// What is wrong with it.
+        /// A description of the problem.
         reason: &'static str,
     },
-    /// The group believes that this member has entries which it does not have.
+    /// This member no longer has entries that it acknowledged.
     #[error(
-        "the group counts on entries up to {commit} of this member, its log ends at {last_index}: it lost \
-         acknowledged data and must not go on under this member id; remove its data and join under a new id"
+        "this member lost acknowledged data: the leader expects entries up to {commit}, but the log ends \
+         at {last_index}; remove its data and rejoin under a new member ID"
     )]
     LostEntries {
         /// The commit index the leader sent.
         commit: u64,
-        /// The last index here.
+        /// The index of the last entry in the local log.
         last_index: u64,
     },
-    /// The leader has another entry in the place of one that this member knows to be committed. Only a
-    /// member that forgot what it had acknowledged can have elected it.
+    /// The leader's log conflicts with an entry that this member knows to be committed. This is possible only
+    /// if a member that lost acknowledged entries voted for that leader.
     #[error(
-        "the leader has replaced entry {index}, which was committed: some member was started on an old or damaged copy of \
-         its data, and the cluster has lost decisions that this node still has. Keep this data directory, and start \
-         the node with an empty one"
+        "the leader has replaced entry {index}, which was committed: a member was started on an old or \
+         corrupt copy of its data, and the cluster has lost decisions that this node still has. Save this \
+         data directory and restart the node with an empty one"
     )]
     ReplacedEntry {
         /// The entry's index.
@@ -54,19 +55,19 @@ pub enum MessageError {
 }
 
 impl RaftMessage {
-    /// The member it goes to.
+    /// Returns the recipient's member ID.
     #[must_use]
     pub fn to(&self) -> u64 {
         self.0.to
     }
 
-    /// The member it comes from.
+    /// Returns the sender's member ID.
     #[must_use]
     pub fn from(&self) -> u64 {
         self.0.from
     }
 
-    /// Whether it may carry entries, and so be long. Such messages have to keep their order.
+    /// Returns whether this is an append. Appends can be large and must be delivered in order.
     #[must_use]
     pub fn is_append(&self) -> bool {
         self.0.msg_type == MessageType::MsgAppend
@@ -86,7 +87,7 @@ impl RaftMessage {
         self.0.entries.iter_mut().for_each(checksum::add);
     }
 
-    /// Whether the leader asks its receiver to take over.
+    /// Returns whether this message requests that the recipient take over as leader.
     #[must_use]
     pub fn is_handover(&self) -> bool {
         self.0.msg_type == MessageType::MsgTimeoutNow
@@ -94,10 +95,14 @@ impl RaftMessage {
 
     /// Appends the message's bytes to `buffer`.
     pub fn encode(&self, buffer: &mut Vec<u8>) {
-        self.0.write_to_vec(buffer).expect("writing a message into a vector has no failure");
+        self.0.write_to_vec(buffer).expect("serializing into a Vec cannot fail");
     }
 
-    /// A message from bytes a peer sent; entries share them instead of copying.
+    /// Decodes a message from a peer. Entry payloads reference `bytes` without copying.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`MessageError::Malformed`] if the encoding is invalid.
     pub fn decode(bytes: &Bytes) -> Result<Self, MessageError> {
         fields::check_message(bytes).map_err(|reason| MessageError::Malformed(reason.to_owned()))?;
         Message::parse_from_carllerche_bytes(bytes)
@@ -105,8 +110,10 @@ impl RaftMessage {
             .map_err(|error| MessageError::Malformed(error.to_string()))
     }
 
-    /// The snapshot this message announces. The sender transfers the snapshot's state beside raft and reports
-    /// the outcome; the receiver steps the message only once that state is durable on its own disk.
+    /// Returns the metadata and manifest of the snapshot that this message announces, if any.
+    ///
+    /// The sender transfers the snapshot data outside Raft and reports the outcome. The recipient must not
+    /// pass the message to `Replica::step` until that data is durable on its disk.
     #[must_use]
     pub fn snapshot(&self) -> Option<(SnapshotMeta, Bytes)> {
         (self.0.msg_type == MessageType::MsgSnapshot).then(|| {
@@ -115,7 +122,7 @@ impl RaftMessage {
         })
     }
 
-    /// The entries that the sender's log has, as far as the message tells: index and term of each.
+    /// Returns the index and term of each entry that this message shows to be in the sender's log.
     pub(super) fn claimed_entries(&self) -> impl Iterator<Item = (u64, u64)> {
         let message = self.is_append().then_some(&self.0).into_iter();
         message.flat_map(|message| {
@@ -124,22 +131,24 @@ impl RaftMessage {
         })
     }
 
-    /// Whether members send each other such a message at all. Proposals and reads are answered by the
-    /// leader's own clients, never forwarded: a forwarded proposal could commit after its fate was reported.
+    /// Validates a message received by `member`.
+    ///
+    /// Forwarded proposals and reads are rejected, because a forwarded proposal could commit after it was
+    /// reported as failed.
     pub(super) fn check(&self, member: u64, term: u64, last_index: u64) -> Result<(), MessageError> {
         let message = &self.0;
-        let refuse = |reason| Err(MessageError::Refused { from: message.from, reason });
+        let reject = |reason| Err(MessageError::Rejected { from: message.from, reason });
         if message.to != member || message.from == member || message.from == 0 {
-            return refuse("it is not for this member");
+            return reject("invalid sender or recipient");
         }
         if message.term == 0 {
-            return refuse("it has no term"); // raft would take it for one of its own
+            return reject("the term is missing"); // raft-rs would treat it as a local message
         }
         if message.index > INDEX_MAX {
-            return refuse("its index is larger than any");
+            return reject("the index is out of range");
         }
         if message.entries.iter().any(checksum::is_corrupt) {
-            return refuse("an entry does not match its checksum; check the network and both nodes' memory");
+            return reject("an entry does not match its checksum; check the network and both nodes' memory");
         }
         match message.msg_type {
             MessageType::MsgAppend => {
@@ -150,15 +159,15 @@ impl RaftMessage {
                     message.entries.iter().all(|entry| entry.entry_type != EntryType::EntryConfChange);
                 match (consecutive, known_kinds) {
                     (true, true) => Ok(()),
-                    (false, _) => refuse("its entries are not consecutive"),
-                    (_, false) => refuse("it has an entry of a kind that is never proposed"),
+                    (false, _) => reject("its entries are not consecutive"),
+                    (_, false) => reject("unsupported entry type"),
                 }
             }
             MessageType::MsgHeartbeat if message.term >= term && message.commit > last_index => {
                 Err(MessageError::LostEntries { commit: message.commit, last_index })
             }
             MessageType::MsgSnapshot if message.get_snapshot().get_metadata().index == 0 => {
-                refuse("its snapshot has no index")
+                reject("its snapshot has no index")
             }
             MessageType::MsgAppendResponse
             | MessageType::MsgRequestVote
@@ -169,7 +178,7 @@ impl RaftMessage {
             | MessageType::MsgHeartbeat
             | MessageType::MsgHeartbeatResponse
             | MessageType::MsgTimeoutNow => Ok(()),
-            _ => refuse("members do not send each other this kind"),
+            _ => reject("unexpected message type"),
         }
     }
 }

@@ -1,8 +1,8 @@
-//! The driver of one raft group: calls in, an [`Outbox`] out. No IO, no clock, no entropy but its seed.
+//! The driver of one Raft group, built on raft-rs. It is deterministic and returns all work in an [`Outbox`].
 //!
-//! The consensus owns it and is its only caller. It keeps raft's rules about what must be durable before
-//! what may leave: whoever carries out the outbox needs no knowledge of raft, only to append in order and to
-//! answer with `persisted`. It never looks into a block.
+//! The replica holds back messages and entries until the state that they depend on is durable. Its caller
+//! therefore only has to write the appends in order and acknowledge them with `persisted`. Entry payloads are
+//! opaque to the replica.
 
 mod backoff;
 mod config;
@@ -30,48 +30,48 @@ pub use message::{MessageError, RaftMessage};
 pub use outbox::{CommittedEntry, EntryKind, Outbox, ReadReady, RoleChange, SnapshotToInstall};
 pub use start::{StartError, check};
 
-/// Why a proposal was not taken. It is certain that it will not commit.
+/// The reason a proposal was rejected. A rejected proposal never commits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum ProposeError {
-    /// This member does not lead the group.
-    #[error("this member does not lead the group")]
+    /// This member is not the leader.
+    #[error("this member is not the leader")]
     NotLeader {
-        /// Who does, as far as it knows.
+        /// The current leader, if known.
         leader: Option<u64>,
     },
-    /// Too much waits for its commit, or leadership is being handed over.
-    #[error("the group takes no more proposals at the moment")]
+    /// Too many proposals are uncommitted, or a leadership transfer is in progress.
+    #[error("the group is temporarily not accepting proposals")]
     Busy,
-    /// A change of members is under way.
-    #[error("another change of members is not finished")]
+    /// A membership change is in progress.
+    #[error("another membership change is in progress")]
     MembersChanging,
 }
 
-/// A change of one member, see [`Replica::propose_members`].
+/// One step of a membership change. See [`Replica::propose_members`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemberChange {
-    /// Let a member vote; add it if need be.
+    /// Adds a voter or promotes a learner.
     AddVoter(u64),
-    /// Let a member receive the log without a vote.
+    /// Adds a non-voting member.
     AddLearner(u64),
-    /// Remove a member.
+    /// Removes a member.
     Remove(u64),
 }
 
-/// How far a peer has come, as the leader knows it.
+/// A peer's replication progress, as tracked by the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PeerProgress {
-    /// The peer.
+    /// The peer's member ID.
     pub member: u64,
-    /// The last index known to be durable there.
+    /// The last index known to be durable on the peer.
     pub matched: u64,
-    /// The next entry it will be sent.
+    /// The index of the next entry to send.
     pub next_index: u64,
-    /// It was offered a snapshot, and gets nothing else meanwhile.
+    /// Whether replication is paused until the peer has installed a snapshot.
     pub awaits_snapshot: bool,
 }
 
-/// One member's part of one group.
+/// One member's Raft state for one group.
 pub struct Replica {
     group: u32,
     member: u64,
@@ -79,143 +79,142 @@ pub struct Replica {
     timeouts: ElectionTimeouts,
     backoff: backoff::ElectionBackoff,
     outstanding: Outstanding,
-    /// Released by `persisted`, to go out with the next poll.
+    /// Messages and entries released by `persisted`, to be returned by the next poll.
     released: Unpersisted,
-    /// A new start of the log, to go with the next append.
+    /// A new log start to include in the next append.
     new_start: Option<LogStart>,
-    /// (term, vote) as last handed to the log.
+    /// The term and vote most recently sent to the log.
     logged_vote: (u64, u64),
     /// Number of the append that carries `logged_vote`, until it is durable.
     vote_unpersisted: Option<u64>,
-    /// The term this member leads in, as last reported.
+    /// The term of the last reported `BecameLeader`, until `SteppedDown` is reported.
     reported_leader_term: Option<u64>,
-    /// The term in which an entry of this member as leader was applied.
+    /// The last term in which this member, as leader, applied an entry of that term.
     led_and_applied_term: u64,
-    /// The last entry that the caller was given.
-    handed_out_index: u64,
-    /// The last of those that raft gave out too, which it does only when they are durable here.
-    durable_handed_out_index: u64,
-    /// What the caller reported as applied; raft is told as far as it is durable.
+    /// The index of the last committed entry delivered to the caller.
+    delivered_index: u64,
+    /// The index of the last committed entry delivered by raft-rs, which waits until it is durable locally.
+    durable_delivered_index: u64,
+    /// The applied index reported by the caller. raft-rs only sees the part that is durable locally.
     reported_applied_index: u64,
-    /// The highest term of a member that has asked for a pre-vote. Raft takes over its commit index, and not
-    /// its term.
+    /// The highest term of any member that has requested a pre-vote. raft-rs adopts such a member's commit
+    /// index without adopting its term.
     pre_voters_term: u64,
     members: Membership,
     appended_bytes: u64,
 }
 
 impl Replica {
-    /// The group.
+    /// Returns the Raft group ID.
     #[must_use]
     pub fn group(&self) -> u32 {
         self.group
     }
 
-    /// This member's id.
+    /// Returns this member's ID.
     #[must_use]
     pub fn member(&self) -> u64 {
         self.member
     }
 
-    /// Whether this member leads the group, as far as it knows.
+    /// Returns whether this member considers itself the leader.
     #[must_use]
     pub fn is_leader(&self) -> bool {
         self.node.raft.state == StateRole::Leader
     }
 
-    /// Whether it leads and an entry of its term was applied here: only then is its state that of all former
-    /// leaders.
+    /// Returns whether this member is the leader and has applied an entry of its term. Only then does its
+    /// state include everything that earlier leaders committed.
     #[must_use]
     pub fn ready_to_lead(&self) -> bool {
         self.is_leader() && self.led_and_applied_term == self.term()
     }
 
-    /// Whether this member alone decides: no other could know better.
+    /// Returns whether this member is the only voter.
     #[must_use]
     pub fn is_sole_voter(&self) -> bool {
         self.members.voters == [self.member] && self.members.voters_outgoing.is_empty()
     }
 
-    /// The current term.
+    /// Returns the current term.
     #[must_use]
     pub fn term(&self) -> u64 {
         self.node.raft.term
     }
 
-    /// The member that leads the group, as far as this one knows.
+    /// Returns the leader's member ID, if known.
     #[must_use]
     pub fn leader(&self) -> Option<u64> {
         Some(self.node.raft.leader_id).filter(|&leader| leader != 0)
     }
 
-    /// Members of the group as of the last entry handed out.
+    /// Returns the membership as of the last delivered entry.
     #[must_use]
     pub fn members(&self) -> &Membership {
         &self.members
     }
 
-    /// Index of the last entry in the log, committed or not.
+    /// Returns the index of the last entry in the log, committed or not.
     #[must_use]
     pub fn last_index(&self) -> u64 {
         self.node.raft.raft_log.last_index()
     }
 
-    /// Index of the last committed entry.
+    /// Returns the index of the last committed entry.
     #[must_use]
     pub fn committed_index(&self) -> u64 {
         self.node.raft.raft_log.committed
     }
 
-    /// Index of the last entry that is durable here.
+    /// Returns the index of the last entry that is durable locally.
     #[must_use]
     pub fn durable_index(&self) -> u64 {
         self.node.raft.raft_log.persisted
     }
 
-    /// Index of the last entry that the caller was given to apply.
+    /// Returns the index of the last committed entry delivered to the caller.
     #[must_use]
-    pub fn handed_out_index(&self) -> u64 {
-        self.handed_out_index
+    pub fn delivered_index(&self) -> u64 {
+        self.delivered_index
     }
 
-    /// Whether an append waits for the log's answer.
+    /// Returns whether any append has not been acknowledged by the log yet.
     #[must_use]
     pub fn waits_for_disk(&self) -> bool {
         !self.outstanding.is_empty()
     }
 
-    /// Whether leadership is being handed to another member.
+    /// Returns whether a leadership transfer is in progress.
     #[must_use]
     pub fn is_transferring(&self) -> bool {
         self.node.raft.lead_transferee.is_some()
     }
 
-    /// Index the caller reported as applied, as far as it is durable here.
+    /// Returns the index of the last entry that is both applied and durable locally.
     #[must_use]
     pub fn applied_index(&self) -> u64 {
         self.node.raft.raft_log.applied
     }
 
-    /// Index behind which the log begins.
+    /// Returns the index after which the log starts.
     #[must_use]
     pub fn start_index(&self) -> u64 {
         self.node.store().start_index()
     }
 
-    /// Term of an entry in the log, or of its start.
+    /// Returns the term at `index`, or `None` if that is neither an entry nor the log start.
     #[must_use]
     pub fn term_of(&self, index: u64) -> Option<u64> {
         self.node.raft.raft_log.term(index).ok().filter(|&term| term != 0)
     }
 
-    /// Bytes of entries' data since this replica was made, recovered ones included. Only grows; compare it
-    /// with its value at the last snapshot.
+    /// Returns the total payload size of all entries recovered or appended since startup. It never decreases.
     #[must_use]
     pub fn appended_bytes(&self) -> u64 {
         self.appended_bytes
     }
 
-    /// On a leader, how far each other member has come.
+    /// Returns the replication progress of the other members. The result is empty except on the leader.
     #[must_use]
     pub fn peers(&self) -> Vec<PeerProgress> {
         if !self.is_leader() {
@@ -238,17 +237,28 @@ impl Replica {
         peers
     }
 
-    /// Puts a block into the log. The position is its identity: it commits there or never. The caller checks
-    /// [`Self::ready_to_lead`].
+    /// Proposes an entry. If it commits, it commits at the returned position. The caller must check
+    /// [`Self::ready_to_lead`] first.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this member is not the leader or is busy.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `data` is empty.
     pub fn propose(&mut self, data: Bytes) -> Result<Position, ProposeError> {
-        assert!(!data.is_empty(), "an empty entry is raft's own");
-        // Whoever proposes has calls to run, and must not wait for the disk.
+        assert!(!data.is_empty(), "empty entries are reserved for Raft");
+        // Proposals come from executors, which must not block on disk reads.
         self.node.store().allow_read_back(false);
         self.propose_entry(Entry { data, ..Entry::default() })
     }
 
-    /// Changes the members. One change at a time; several at once go through joint consensus and finish by
-    /// themselves.
+    /// Proposes a membership change. Multiple `changes` use joint consensus, which ends automatically.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this member is not the leader or is busy, or another membership change is in progress.
     pub fn propose_members(&mut self, changes: &[MemberChange]) -> Result<Position, ProposeError> {
         if self.is_leader() && self.node.raft.has_pending_conf() {
             return Err(ProposeError::MembersChanging);
@@ -265,17 +275,17 @@ impl Replica {
             single.node_id = member;
             change.changes.push(single);
         }
-        let data = change.write_to_bytes().expect("writing a message into a vector has no failure").into();
+        let data = change.write_to_bytes().expect("serializing into a Vec cannot fail").into();
         self.propose_entry(Entry { data, entry_type: EntryType::EntryConfChangeV2, ..Entry::default() })
     }
 
     fn propose_entry(&mut self, mut entry: Entry) -> Result<Position, ProposeError> {
-        // A follower would forward the proposal, and its fate would be unknown.
+        // A follower would forward the proposal, and its outcome would be unknown.
         if !self.is_leader() {
             return Err(ProposeError::NotLeader { leader: self.leader() });
         }
         // On a single node the entry goes straight into a checksummed record.
-        if !self.members.is_of_one() {
+        if !self.members.is_single_member() {
             (entry.term, entry.index) = (self.term(), self.last_index() + 1);
             checksum::add(&mut entry);
         }
@@ -288,35 +298,42 @@ impl Replica {
         match self.node.raft.step(message) {
             Ok(()) => Ok(Position { term: self.term(), index: self.last_index() }),
             Err(raft::Error::ProposalDropped) => Err(ProposeError::Busy),
-            Err(error) => unreachable!("a leader's own proposal: {error}"),
+            Err(error) => unreachable!("unexpected error proposing on the leader: {error}"),
         }
     }
 
-    /// Takes a message from another member. A refused message changes nothing.
+    /// Processes a message from another member.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the message is invalid or reveals data loss. The Raft state is then unchanged.
     pub fn step(&mut self, message: RaftMessage) -> Result<(), MessageError> {
         message.check(self.member, self.term(), self.last_index())?;
         if message.0.msg_type == MessageType::MsgRequestPreVote {
             self.pre_voters_term = self.pre_voters_term.max(message.0.term - 1);
         }
-        // A deposed leader may well have other entries. Raft itself takes the committed ones for granted.
+        // raft-rs assumes that committed entries match, so verify it here. Skip deposed leaders, whose logs
+        // may legitimately differ.
         if message.0.term >= self.term().max(self.pre_voters_term) {
             let mut committed =
                 message.claimed_entries().take_while(|&(index, _)| index <= self.committed_index());
-            let is_other = |&(index, term): &(u64, u64)| self.term_of(index).is_some_and(|own| own != term);
-            if let Some((index, _)) = committed.find(is_other) {
+            let conflicts = |&(index, term): &(u64, u64)| {
+                self.term_of(index).is_some_and(|local_term| local_term != term)
+            };
+            if let Some((index, _)) = committed.find(conflicts) {
                 return Err(MessageError::ReplacedEntry { index });
             }
         }
         match self.node.step(message.0) {
-            // A response of a member that is no longer, or not yet, in the group is normal noise.
+            // Responses from non-members are expected around membership changes.
             Ok(()) | Err(raft::Error::StepPeerNotFound | raft::Error::ProposalDropped) => {}
-            Err(error) => unreachable!("raft takes every checked message: {error}"),
+            Err(error) => unreachable!("unexpected error processing a validated message: {error}"),
         }
         self.after_step();
         Ok(())
     }
 
-    /// One tick of the group's logical clock has passed.
+    /// Advances the group's logical clock by one tick.
     pub fn tick(&mut self) {
         self.back_off_election_timer();
         self.node.tick();
@@ -325,40 +342,44 @@ impl Replica {
 
     /// Starts an election now.
     pub fn campaign(&mut self) {
-        // The only error is that proposals were dropped, which a campaign is not.
+        // The only possible error is `ProposalDropped`, which does not apply to a campaign.
         let _ = self.node.campaign();
         self.after_step();
     }
 
-    /// Stops believing in the leader, this member included, so that it votes without waiting for a timeout.
-    /// Term and vote stay, so nothing is lost if the leader is well after all.
+    /// Becomes a follower with no known leader, so that this member can vote without waiting for a timeout.
+    /// The term and vote are preserved, so this is safe even if the leader is healthy.
     pub fn forget_leader(&mut self) {
         let term = self.term();
         self.node.raft.become_follower(term, raft::INVALID_ID);
         self.after_step();
     }
 
-    /// Hands leadership to another member; meanwhile proposals answer busy. Gives up after an election
-    /// timeout.
+    /// Starts transferring leadership to `member`. Proposals fail with [`ProposeError::Busy`] during the
+    /// transfer, which is aborted after an election timeout.
     pub fn transfer_leader(&mut self, member: u64) {
         self.node.transfer_leader(member);
         self.after_step();
     }
 
-    /// A message to this member could not be sent.
+    /// Reports that a message to `member` could not be sent.
     pub fn report_unreachable(&mut self, member: u64) {
         self.node.report_unreachable(member);
     }
 
-    /// How the transfer of a snapshot's state ended that a message announced. Must be called for each such
-    /// message, or the member gets nothing more.
+    /// Reports the outcome of a snapshot transfer. Call it for every snapshot message, or replication to
+    /// `member` stays paused.
     pub fn report_snapshot(&mut self, member: u64, received: bool) {
         let status = if received { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
         self.node.report_snapshot(member, status);
     }
 
-    /// Asks for proof that this member still leads, for reads that wait. One request can serve any number of
-    /// them; `context` must not be in use. Answered in [`Outbox::reads`], or never when leadership is lost.
+    /// Requests confirmation of leadership for any number of pending reads. `context` must be unique among
+    /// pending requests. The result appears in [`Outbox::reads`], unless leadership is lost first.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this member is not the leader or has not committed an entry in its term.
     pub fn read_index(&mut self, context: u64) -> Result<(), ProposeError> {
         if !self.is_leader() {
             return Err(ProposeError::NotLeader { leader: self.leader() });
@@ -367,7 +388,7 @@ impl Replica {
         let before = raft.pending_read_count() + raft.ready_read_count();
         self.node.read_index(context.to_le_bytes().to_vec());
         let raft = &self.node.raft;
-        // Raft drops the request without a word when the leader has not committed in its term.
+        // raft-rs silently drops the request if the leader has not committed an entry in its term.
         if raft.pending_read_count() + raft.ready_read_count() > before {
             Ok(())
         } else {
@@ -375,12 +396,12 @@ impl Replica {
         }
     }
 
-    /// The log confirmed the append of this number, and so all before it.
+    /// Records that all appends up to and including `ready_number` are durable.
     pub fn persisted(&mut self, ready_number: u64) {
         while let Some(unpersisted) = self.outstanding.pop_up_to(ready_number) {
             self.node.on_persist_ready(unpersisted.up_to);
             if let Some(index) = unpersisted.snapshot_index {
-                self.durable_handed_out_index = self.durable_handed_out_index.max(index);
+                self.durable_delivered_index = self.durable_delivered_index.max(index);
                 self.advance_applied(index);
             }
             self.released.messages.extend(unpersisted.messages);
@@ -389,7 +410,7 @@ impl Replica {
         self.vote_unpersisted = self.vote_unpersisted.filter(|&number| number > ready_number);
     }
 
-    /// The state machine has applied everything up to `index`.
+    /// Records that the state machine has applied all entries up to `index`.
     pub fn applied_to(&mut self, index: u64) {
         self.reported_applied_index = index;
         self.advance_applied(index);
@@ -405,22 +426,30 @@ impl Replica {
     }
 
     fn advance_applied(&mut self, index: u64) {
-        // An installed snapshot counts only once the log has it too; `persisted` comes back to it.
-        let index = index.min(self.durable_index()).min(self.durable_handed_out_index);
+        // An installed snapshot counts as applied only once the log has recorded it. `persisted` then calls
+        // this again.
+        let index = index.min(self.durable_index()).min(self.durable_delivered_index);
         if index > self.applied_index() {
             self.node.advance_apply_to(index);
         }
     }
 
-    /// Offers a durable snapshot to members that need entries the log no longer has. `manifest` is small and
-    /// opaque: what the receiver's caller needs to fetch the state.
+    /// Offers a durable snapshot to members that need compacted entries. `manifest` is a small opaque value
+    /// that the recipient uses to fetch the data.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the snapshot is ahead of the applied index.
     pub fn set_snapshot(&mut self, meta: &SnapshotMeta, manifest: Bytes) {
         assert!(meta.index <= self.applied_index(), "a snapshot holds applied entries only");
         self.node.mut_store().set_snapshot(meta, manifest);
     }
 
-    /// Drops entries up to a durable snapshot's from the log, by the next append. That one or a newer one
-    /// must have been offered.
+    /// Drops the entries covered by a durable snapshot. The next append persists the new log start.
+    ///
+    /// # Panics
+    ///
+    /// Panics unless this snapshot or a newer one was passed to [`Self::set_snapshot`].
     pub fn compact(&mut self, snapshot: &SnapshotMeta) {
         let &SnapshotMeta { index, term, ref members } = snapshot;
         let view = self.node.mut_store();
@@ -434,7 +463,7 @@ impl Replica {
         self.new_start = Some(LogStart { reset: false, index, term, members: members.clone() });
     }
 
-    /// Replaces the election timeout that raft drew from the system's entropy by one drawn from the seed.
+    /// Replaces the election timeout that raft-rs chose at random with one derived from the seed.
     fn after_step(&mut self) {
         let raft = &mut self.node.raft;
         let timeout = self.timeouts.current(raft.term, raft.state);
@@ -443,7 +472,7 @@ impl Replica {
         }
     }
 
-    /// A lone voter needs no timeout to know that nobody else leads.
+    /// Starts an election immediately if this member is the only voter.
     fn campaign_if_alone(&mut self) {
         if self.is_sole_voter() && !self.is_leader() && self.applied_index() == self.committed_index() {
             self.campaign();

@@ -1,81 +1,80 @@
-//! What a replica wants done: the only way anything leaves it.
+//! The output of a replica: log appends, messages and committed entries.
 
 use bytes::Bytes;
 
 use super::message::RaftMessage;
 use crate::log::{GroupAppend, Membership, Position, SnapshotMeta};
 
-/// Collects what [`super::Replica::poll`] wants done. The caller empties the vectors; a replica only adds to
-/// them.
+/// Work produced by [`super::Replica::poll`]. The replica appends to the lists, and the caller drains them.
 #[derive(Debug, Default)]
 pub struct Outbox {
-    /// To be made durable, in this order; then `persisted(ready_number)`.
+    /// Log writes to make durable in order. Afterward, call `persisted(ready_number)`.
     pub appends: Vec<GroupAppend>,
-    /// To be sent now; losing some is allowed.
+    /// Messages to send now. Delivery need not be reliable.
     pub messages: Vec<RaftMessage>,
-    /// Committed entries, in log order, without gap: to be applied, then `applied_to(index)`.
+    /// Consecutive committed entries to apply. Afterward, call `applied_to(index)`.
     pub committed: Vec<CommittedEntry>,
     /// Changes of this member's role, in order.
     pub role_changes: Vec<RoleChange>,
-    /// A snapshot whose state replaces the state machine's, before an entry of `committed` behind it is
-    /// applied; entries at or below its index are in it.
+    /// A snapshot that replaces the state machine's state. Install it before applying any later entry in
+    /// `committed`. It already includes the entries up to its index.
     pub snapshot_to_install: Option<SnapshotToInstall>,
     /// Reads that are now known to be linearizable at an index.
     pub reads: Vec<ReadReady>,
 }
 
-/// An entry that every future leader has: it is durable on a quorum, though perhaps not yet here.
+/// An entry that is durable on a quorum, though not necessarily on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommittedEntry {
-    /// Where it stands.
+    /// The entry's term and index.
     pub position: Position,
-    /// The block; empty for the other kinds.
+    /// The payload, which is empty unless the kind is [`EntryKind::Block`].
     pub data: Bytes,
-    /// What it is.
+    /// The entry type.
     pub kind: EntryKind,
 }
 
-/// What a committed entry is.
+/// The type of a committed entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EntryKind {
     /// A block proposed by a leader.
     Block,
-    /// The entry with which a leader begins its term.
+    /// The no-op entry with which a leader begins its term.
     Empty,
-    /// A change of the group's members, already in force; these are the members from here on.
+    /// A membership change that the replica has already applied, with the resulting membership.
     Members(Membership),
 }
 
 /// A change of this member's role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RoleChange {
-    /// It leads the group in this term. It may propose once `ready_to_lead()`.
+    /// This member became the leader. It may propose once `ready_to_lead()` returns true.
     BecameLeader {
         /// The term.
         term: u64,
     },
-    /// It no longer leads in `term`. Proposals of that term may still commit under a successor: watch the
-    /// positions.
+    /// This member is no longer the leader. Its proposals may still commit under a successor, so compare
+    /// their positions with those of committed entries.
     SteppedDown {
-        /// The term it led in.
+        /// The term in which it was the leader.
         term: u64,
     },
 }
 
-/// A snapshot received from the leader, its state already durable here (see [`RaftMessage::snapshot`]).
+/// A snapshot from the leader whose data is already durable locally (see [`RaftMessage::snapshot`]).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotToInstall {
-    /// Where it stands.
+    /// The snapshot's position and membership.
     pub meta: SnapshotMeta,
-    /// What the leader's caller gave to `set_snapshot`.
+    /// The manifest that the leader passed to `set_snapshot`.
     pub manifest: Bytes,
 }
 
-/// A read may be answered from a state that has applied `index`.
+/// A confirmed read index request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReadReady {
-    /// What the caller gave to `read_index`.
+    /// The value passed to `read_index`.
     pub context: u64,
-    /// The index.
+    /// The index that must be applied before the read is served.
     pub index: u64,
 }

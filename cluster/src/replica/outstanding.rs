@@ -1,27 +1,26 @@
-//! What waits for the disk: messages that promise something durable, and entries that may not be handed out
-//! before their commit index is.
+//! Tracks appends that are not durable yet, with the messages and committed entries that must wait for them.
 
 use std::collections::VecDeque;
 
 use raft::eraftpb::{Entry, Message};
 
-/// One append that the log has not confirmed, and all that waits for it.
+/// An unacknowledged append and the work that depends on it.
 #[derive(Debug, Default)]
 pub(super) struct Unpersisted {
-    /// Number of the append.
+    /// The append's ready number.
     pub(super) number: u64,
-    /// Number of the last ready that rides on it: readies without data of their own wait for the one before
-    /// them.
+    /// The last ready number that this append covers. A `Ready` with nothing to write waits for the previous
+    /// append.
     pub(super) up_to: u64,
-    /// To be sent once it is durable.
+    /// Messages to send once the append is durable.
     pub(super) messages: Vec<Message>,
-    /// To be handed out once it is durable.
+    /// Entries to deliver once the append is durable.
     pub(super) committed: Vec<Entry>,
-    /// Index of an installed snapshot that counts as applied once it is durable.
+    /// Index of an installed snapshot that counts as applied once the append is durable.
     pub(super) snapshot_index: Option<u64>,
 }
 
-/// Unconfirmed appends, oldest first.
+/// Unacknowledged appends, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Outstanding(VecDeque<Unpersisted>);
 
@@ -29,7 +28,7 @@ impl Outstanding {
     pub(super) fn push(&mut self, unpersisted: Unpersisted) {
         assert!(
             self.0.back().is_none_or(|last| last.up_to < unpersisted.number),
-            "readies are numbered in order"
+            "ready numbers must increase"
         );
         self.0.push_back(unpersisted);
     }
@@ -42,19 +41,19 @@ impl Outstanding {
         self.0.back_mut()
     }
 
-    /// Whether committed entries wait; later ones must then wait behind them.
+    /// Returns whether committed entries are being held back. If so, later entries must also wait.
     pub(super) fn holds_committed(&self) -> bool {
         self.0.iter().any(|unpersisted| !unpersisted.committed.is_empty())
     }
 
-    /// Forgets the committed entries that wait.
+    /// Discards the committed entries that are being held back.
     pub(super) fn drop_committed(&mut self) {
         for unpersisted in &mut self.0 {
             unpersisted.committed.clear();
         }
     }
 
-    /// The oldest append if its number is at most `number`, which the log confirmed.
+    /// Removes and returns the oldest append if its ready number is at most `number`.
     pub(super) fn pop_up_to(&mut self, number: u64) -> Option<Unpersisted> {
         if self.0.front()?.number <= number { self.0.pop_front() } else { None }
     }

@@ -1,7 +1,7 @@
-//! Turning what raft wants done into an [`Outbox`], in the order that keeps its promises.
+//! Converts each `Ready` from raft-rs into work in an [`Outbox`].
 //!
-//! Raft hands out numbered "readies". What promises something durable waits for the append of its ready; the
-//! rest leaves at once.
+//! Messages that depend on durable state, such as votes and acknowledgments, wait for the corresponding
+//! append. Other messages are released immediately.
 
 use bytes::Bytes;
 use protobuf::Message as _;
@@ -14,55 +14,56 @@ use super::{RaftMessage, Replica, message, start};
 use crate::log::{GroupAppend, LogStart, Membership, Position};
 
 impl Replica {
-    /// Adds to `out` what is to be done. Returns false when there is nothing more; call it until then after
-    /// any other call.
+    /// Appends pending work to `out` and returns whether there was any. After any input, call it until it
+    /// returns `false`.
     pub fn poll(&mut self, out: &mut Outbox) -> bool {
         self.node.store().allow_read_back(true);
         let mut progress = self.release(out);
         if self.node.has_ready() {
             let ready = self.node.ready();
-            self.take_ready(ready, out);
+            self.handle_ready(ready, out);
             progress = true;
         } else if let Some(start) = self.new_start.take() {
-            out.appends.push(self.append_of(0, Some(start), Vec::new()));
+            out.appends.push(self.build_append(0, Some(start), Vec::new()));
             progress = true;
         } else {
-            progress |= self.hand_out_ahead_of_disk(out);
+            progress |= self.deliver_before_local_sync(out);
         }
         self.report_role(out);
         progress
     }
 
-    /// Hands out what a quorum of other members has made durable while this one's disk is still at it, so
-    /// that one slow disk is in nobody's latency. A change of members waits for the disk, see `take_ready`.
-    fn hand_out_ahead_of_disk(&mut self, out: &mut Outbox) -> bool {
-        let (from, committed) = (self.handed_out_index, self.committed_index());
+    /// Delivers entries that a quorum of other members has synced before the local sync completes, so that
+    /// one slow disk does not add latency. Membership changes still wait for the local disk (see
+    /// `handle_ready`).
+    fn deliver_before_local_sync(&mut self, out: &mut Outbox) -> bool {
+        let (from, committed) = (self.delivered_index, self.committed_index());
         if committed <= from || from < self.durable_index() {
             return false;
         }
         let log = &self.node.raft.raft_log;
         let entries = log.slice(from + 1, committed + 1, None, GetEntriesContext::empty(false));
         let entries = entries.expect("entries that are not durable are in memory").into_iter();
-        self.hand_out_new(entries.take_while(|entry| entry.entry_type == EntryType::EntryNormal), out);
-        self.handed_out_index > from
+        self.deliver_new(entries.take_while(|entry| entry.entry_type == EntryType::EntryNormal), out);
+        self.delivered_index > from
     }
 
-    /// Hands out what waited for the disk.
+    /// Outputs the messages and entries whose appends have become durable.
     fn release(&mut self, out: &mut Outbox) -> bool {
         if self.released.messages.is_empty() && self.released.committed.is_empty() {
             return false;
         }
         out.messages.extend(self.released.messages.drain(..).map(RaftMessage));
         let committed = std::mem::take(&mut self.released.committed);
-        self.hand_out(committed, out);
+        self.deliver(committed, out);
         true
     }
 
-    fn take_ready(&mut self, mut ready: Ready, out: &mut Outbox) {
+    fn handle_ready(&mut self, mut ready: Ready, out: &mut Outbox) {
         let number = ready.number();
         let mut snapshot_index = None;
         if !ready.snapshot().is_empty() {
-            snapshot_index = Some(self.take_snapshot(&ready, out));
+            snapshot_index = Some(self.install_snapshot(&ready, out));
         }
         out.reads.extend(ready.take_read_states().iter().map(read_ready));
         if let Some(hard_state) = ready.hs() {
@@ -74,15 +75,15 @@ impl Replica {
         let committed = ready.take_committed_entries();
         let messages = ready.take_messages();
         let persisted_messages = ready.take_persisted_messages();
-        // The new members may decide by themselves from the moment a change is in force, so a restart must
-        // not forget that it was committed: its commit index goes to the disk first.
+        // Once a membership change is active, the new members can form a quorum by themselves. Persist its
+        // commit index first, so that a restart cannot revert to the old membership.
         let first_change = committed.iter().position(|entry| entry.entry_type != EntryType::EntryNormal);
         let must_append = ready.must_sync() || first_change.is_some() || self.new_start.is_some();
         self.node.advance_append_async(ready);
 
         if must_append {
             let start = self.new_start.take();
-            out.appends.push(self.append_of(number, start, entries));
+            out.appends.push(self.build_append(number, start, entries));
             self.outstanding.push(Unpersisted {
                 number,
                 up_to: number,
@@ -95,49 +96,51 @@ impl Replica {
         let Some(last) = self.outstanding.last_mut() else {
             self.node.on_persist_ready(number);
             out.messages.extend(messages.into_iter().chain(persisted_messages).map(RaftMessage));
-            self.hand_out(committed, out);
+            self.deliver(committed, out);
             return;
         };
         last.up_to = number;
-        // The answer to a heartbeat promises no entry, so a slow disk does not look like a dead member.
-        let is_free =
+        // A heartbeat response acknowledges no entries. Send it immediately, so that a slow disk does not
+        // look like a failed member.
+        let can_send_now =
             |message: &Message| !hold_messages && message.msg_type == MessageType::MsgHeartbeatResponse;
-        let (free, promises): (Vec<_>, Vec<_>) = persisted_messages.into_iter().partition(is_free);
-        out.messages.extend(free.into_iter().map(RaftMessage));
-        last.messages.extend(promises);
+        let (immediate, deferred): (Vec<_>, Vec<_>) = persisted_messages.into_iter().partition(can_send_now);
+        out.messages.extend(immediate.into_iter().map(RaftMessage));
+        last.messages.extend(deferred);
         if hold_messages {
-            // A lone voter leads before its vote is durable; what it sends to learners must not outrun that.
+            // A sole voter becomes leader before its vote is durable. Its messages to learners must wait for
+            // the vote.
             last.messages.extend(messages);
         } else {
             out.messages.extend(messages.into_iter().map(RaftMessage));
         }
-        let mut now = committed;
+        let mut deliverable = committed;
         if hold_committed {
-            last.committed.append(&mut now);
+            last.committed.append(&mut deliverable);
         } else if let Some(first) = first_change {
-            last.committed = now.split_off(first);
+            last.committed = deliverable.split_off(first);
         }
-        self.hand_out(now, out);
+        self.deliver(deliverable, out);
     }
 
-    /// A snapshot replaces the log: everything before is void.
-    fn take_snapshot(&mut self, ready: &Ready, out: &mut Outbox) -> u64 {
+    /// Replaces the log with a received snapshot and returns the snapshot's index.
+    fn install_snapshot(&mut self, ready: &Ready, out: &mut Outbox) -> u64 {
         let snapshot = ready.snapshot();
         let meta = message::snapshot_meta(snapshot.get_metadata());
         self.node.mut_store().reset(&meta);
         self.new_start = Some(start::start_at(&meta));
         self.members = meta.members.clone();
-        self.outstanding.drop_committed(); // all of it is in the snapshot
+        self.outstanding.drop_committed(); // the snapshot includes these entries
         self.released.committed.clear();
         let index = meta.index;
-        self.handed_out_index = index;
+        self.delivered_index = index;
         out.snapshot_to_install = Some(SnapshotToInstall { meta, manifest: snapshot.data.clone() });
         index
     }
 
-    /// The part of the node's next record; always with the hard state, which so never needs a record of its
-    /// own for a commit index.
-    fn append_of(&mut self, number: u64, start: Option<LogStart>, entries: Vec<Entry>) -> GroupAppend {
+    /// Builds this group's part of the next record. It always includes the hard state, so the commit index is
+    /// persisted without a separate write.
+    fn build_append(&mut self, number: u64, start: Option<LogStart>, entries: Vec<Entry>) -> GroupAppend {
         let hard_state = self.node.store().hard_state().clone();
         if self.logged_vote != (hard_state.term, hard_state.vote) {
             self.logged_vote = (hard_state.term, hard_state.vote);
@@ -146,18 +149,18 @@ impl Replica {
         GroupAppend { group: self.group, ready_number: number, start, entries, hard_state: Some(hard_state) }
     }
 
-    /// Hands out what raft gave, unless the caller has it already.
-    fn hand_out(&mut self, committed: Vec<Entry>, out: &mut Outbox) {
+    /// Delivers committed entries from raft-rs, skipping those that were delivered early.
+    fn deliver(&mut self, committed: Vec<Entry>, out: &mut Outbox) {
         let Some(last) = committed.last() else { return };
-        self.durable_handed_out_index = last.index;
+        self.durable_delivered_index = last.index;
         self.advance_applied(self.reported_applied_index);
-        let known = self.handed_out_index;
-        self.hand_out_new(committed.into_iter().filter(|entry| entry.index > known), out);
+        let delivered = self.delivered_index;
+        self.deliver_new(committed.into_iter().filter(|entry| entry.index > delivered), out);
     }
 
-    fn hand_out_new(&mut self, committed: impl Iterator<Item = Entry>, out: &mut Outbox) {
+    fn deliver_new(&mut self, committed: impl Iterator<Item = Entry>, out: &mut Outbox) {
         for entry in committed {
-            self.handed_out_index = entry.index;
+            self.delivered_index = entry.index;
             let position = Position { term: entry.term, index: entry.index };
             let entry = match entry.entry_type {
                 EntryType::EntryNormal if entry.data.is_empty() => {
@@ -179,8 +182,8 @@ impl Replica {
         }
     }
 
-    /// Puts a committed change of members in force. One that makes no sense (every member sees the same one,
-    /// and judges it the same way) changes nothing.
+    /// Applies a committed membership change. An invalid change is ignored, which is safe because every
+    /// member ignores it.
     fn change_members(&mut self, data: &[u8]) {
         let mut change = ConfChangeV2::default();
         if change.merge_from_bytes(data).is_err() {
@@ -192,22 +195,21 @@ impl Replica {
     }
 
     fn report_role(&mut self, out: &mut Outbox) {
-        let leads = self.is_leader().then(|| self.term());
-        if leads == self.reported_leader_term {
+        let leader_term = self.is_leader().then(|| self.term());
+        if leader_term == self.reported_leader_term {
             return;
         }
         if let Some(term) = self.reported_leader_term {
             out.role_changes.push(RoleChange::SteppedDown { term });
         }
-        if let Some(term) = leads {
+        if let Some(term) = leader_term {
             out.role_changes.push(RoleChange::BecameLeader { term });
         }
-        self.reported_leader_term = leads;
+        self.reported_leader_term = leader_term;
     }
 }
 
 fn read_ready(state: &ReadState) -> ReadReady {
-    let context =
-        state.request_ctx.as_slice().try_into().expect("read_index made the context of eight bytes");
+    let context = state.request_ctx.as_slice().try_into().expect("read index contexts have 8 bytes");
     ReadReady { context: u64::from_le_bytes(context), index: state.index }
 }

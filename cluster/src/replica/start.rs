@@ -1,4 +1,4 @@
-//! How a replica begins: from nothing, or from what the log and the newest snapshot hold.
+//! Replica startup, either as a new member or from the recovered log and the latest snapshot.
 
 use raft::{RawNode, StateRole};
 use slog::{Discard, Logger, o};
@@ -9,79 +9,85 @@ use super::{FOUNDING_INDEX, FOUNDING_TERM, GroupConfig, Replica};
 use crate::log::{LogStart, LogView, Membership, RecoveredGroup, SnapshotMeta};
 use crate::random::SplitMix64;
 
-/// Why a replica cannot start from what is on disk.
+/// The reason a replica cannot start from the data on disk.
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum StartError {
-    /// The log no longer has entries that no snapshot holds.
+    /// Entries are missing between the latest snapshot and the start of the log.
     #[error(
-        "group {group}: the log begins behind entry {log_start}, the newest valid snapshot holds entries \
-         up to {snapshot}: restore a backup (`tollgate restore`, docs/operations/backup.md), or remove the data and join \
-         under a new member id"
+        "group {group}: the log starts after entry {log_start}, but the newest valid snapshot only covers \
+         entries up to {snapshot}; restore a backup (`tollgate restore`, docs/operations/backup.md), or \
+         remove the data and rejoin under a new member ID"
     )]
     SnapshotMissing {
-        /// The group.
+        /// The Raft group ID.
         group: u32,
-        /// Where the log begins.
+        /// The index after which the log starts.
         log_start: u64,
-        /// Where the snapshot stands, 0 without one.
+        /// The snapshot's index, or 0 if there is none.
         snapshot: u64,
     },
-    /// There is a snapshot of a group that the log knows nothing about.
+    /// A snapshot exists, but the log has no record of its group.
     #[error(
-        "group {group}: there is a snapshot at {snapshot}, but the log has no record of the group: the log was \
-         lost, so this member must not go on under its id; restore a backup (`tollgate restore`, \
-         docs/operations/backup.md), or remove the data and join under a new member id"
+        "group {group}: the log was lost: there is a snapshot at index {snapshot}, but the log has no \
+         record of the group; restore a backup (`tollgate restore`, docs/operations/backup.md), or remove \
+         the data and rejoin under a new member ID"
     )]
     LogMissing {
-        /// The group.
+        /// The Raft group ID.
         group: u32,
-        /// Where the snapshot stands.
+        /// The snapshot's index.
         snapshot: u64,
     },
-    /// The snapshot of a group with a single member holds more than its log. The member wrote both, the log
-    /// first: one of them is of another moment.
+    /// The snapshot of a single-member group is ahead of its log. Such a member always writes the log first,
+    /// so the files must be from different points in time.
     #[error(
-        "group {group}: the snapshot holds entries up to {snapshot}, the log ends at {log_end}: part of the log \
-         is missing, or these are files of different moments, as in a copy of a running node's directory. \
-         Nothing was changed. Copy a directory only while its node is stopped, back up a running one with \
-         `tollgate backup`, and restore that with `tollgate restore` (docs/operations/backup.md)"
+        "group {group}: the snapshot covers entries up to {snapshot}, but the log ends at {log_end}. \
+         Either part of the log is missing, or the files are from different points in time, as in a copy \
+         of a running node's directory. Nothing was changed. Stop a node before copying its directory, or \
+         use `tollgate backup` and `tollgate restore` (docs/operations/backup.md)"
     )]
     SnapshotAhead {
-        /// The group.
+        /// The Raft group ID.
         group: u32,
-        /// Where the snapshot stands.
+        /// The snapshot's index.
         snapshot: u64,
-        /// Where the log ends.
+        /// The index of the last log entry.
         log_end: u64,
     },
-    /// Log and snapshot disagree.
+    /// The log and the snapshot have different terms for the same entry.
     #[error(
-        "group {group}: entry {index} has term {log_term} in the log and {snapshot_term} in the snapshot: these \
-         are files of different nodes or moments; restore a backup (`tollgate restore`, docs/operations/backup.md)"
+        "group {group}: entry {index} has term {log_term} in the log and {snapshot_term} in the snapshot, \
+         so the files are from different nodes or points in time; restore a backup (`tollgate restore`, \
+         docs/operations/backup.md)"
     )]
     TermsDiffer {
-        /// The group.
+        /// The Raft group ID.
         group: u32,
-        /// The entry.
+        /// The entry's index.
         index: u64,
         /// Its term in the log.
         log_term: u64,
         /// Its term in the snapshot.
         snapshot_term: u64,
     },
-    /// The settings make no sense.
+    /// The configuration is invalid.
     #[error("group {group}: {reason}")]
     Config {
-        /// The group.
+        /// The Raft group ID.
         group: u32,
-        /// What is wrong.
+        /// A description of the problem.
         reason: String,
     },
 }
 
-/// Whether a group's log and its newest snapshot belong together and nothing is missing between them. Only a
-/// member of several can have a snapshot that is ahead of its log: installed, when the power went before the
-/// log said so.
+/// Checks that a group's log is consistent with its latest snapshot.
+///
+/// In a group with several members, the snapshot may be ahead of the log: the node may have crashed after
+/// installing a snapshot but before logging it.
+///
+/// # Errors
+///
+/// Fails if the two conflict or entries are missing between them.
 pub fn check(recovered: &RecoveredGroup, snapshot: Option<&SnapshotMeta>) -> Result<(), StartError> {
     let (group, state) = (recovered.group, &recovered.state);
     let Some(start) = &state.start else {
@@ -94,41 +100,46 @@ pub fn check(recovered: &RecoveredGroup, snapshot: Option<&SnapshotMeta>) -> Res
     }
     let Some(snapshot) = snapshot else { return Ok(()) };
     let (index, snapshot_term, log_end) = (snapshot.index, snapshot.term, state.last_index());
-    if index > log_end && snapshot.members.is_of_one() {
+    if index > log_end && snapshot.members.is_single_member() {
         return Err(StartError::SnapshotAhead { group, snapshot: index, log_end });
     }
-    // A deposed leader's tail gives way to a snapshot that its successor sent.
-    let may_give_way = !snapshot.members.is_of_one() && index > state.hard_state.commit;
-    match state.term_of(index).filter(|&log_term| log_term != snapshot_term && !may_give_way) {
+    // A snapshot from a new leader may replace a deposed leader's uncommitted entries.
+    let may_be_replaced = !snapshot.members.is_single_member() && index > state.hard_state.commit;
+    match state.term_of(index).filter(|&log_term| log_term != snapshot_term && !may_be_replaced) {
         Some(log_term) => Err(StartError::TermsDiffer { group, index, log_term, snapshot_term }),
         None => Ok(()),
     }
 }
 
-/// Where the state machine stands: at its snapshot, or where the group was founded.
+/// Returns the state machine's initial applied index: that of the snapshot, or else the founding index.
 fn applied_index(start: &LogStart, snapshot: Option<&SnapshotMeta>) -> u64 {
     snapshot.map_or(start.index.min(FOUNDING_INDEX), |snapshot| snapshot.index)
 }
 
 impl Replica {
-    /// Starts a replica from what the log recovered and from the state machine's newest snapshot, if there is
-    /// one. The state machine must stand at exactly that snapshot (at the empty state without one): all
-    /// entries behind it are handed out again.
+    /// Starts a replica from the recovered log and the state machine's latest snapshot, if any.
     ///
-    /// A lone voter leads at once. `seed` decides the election timeouts; give each member and group its own.
+    /// The state machine must be at exactly that snapshot, or empty if there is none, because all later
+    /// entries are delivered again. A sole voter becomes leader immediately. `seed` determines the election
+    /// timeouts and should differ for each member and group.
+    ///
+    /// # Errors
+    ///
+    /// Fails if [`check`] fails or the configuration is invalid.
     pub fn new(
         config: &GroupConfig,
         recovered: RecoveredGroup,
         snapshot: Option<&SnapshotMeta>,
         seed: u64,
     ) -> Result<Self, StartError> {
-        let begin = InitialState::from(config, recovered, snapshot)?;
-        let members = begin.members.clone();
-        let logged_vote = (begin.view.hard_state().term, begin.view.hard_state().vote);
+        let initial = InitialState::from(config, recovered, snapshot)?;
+        let members = initial.members.clone();
+        let logged_vote = (initial.view.hard_state().term, initial.view.hard_state().vote);
         let config_error =
             |error: raft::Error| StartError::Config { group: config.group, reason: error.to_string() };
         let logger = Logger::root(Discard, o!());
-        let node = RawNode::new(&config.to_raft(begin.applied), begin.view, &logger).map_err(config_error)?;
+        let node =
+            RawNode::new(&config.to_raft(initial.applied), initial.view, &logger).map_err(config_error)?;
         let mut replica = Self {
             group: config.group,
             member: config.member,
@@ -137,17 +148,17 @@ impl Replica {
             backoff: Default::default(),
             outstanding: Outstanding::default(),
             released: Unpersisted::default(),
-            new_start: begin.new_start,
+            new_start: initial.new_start,
             logged_vote,
             vote_unpersisted: None,
             reported_leader_term: None,
             led_and_applied_term: 0,
             pre_voters_term: 0,
-            handed_out_index: begin.applied,
-            durable_handed_out_index: begin.applied,
-            reported_applied_index: begin.applied,
+            delivered_index: initial.applied,
+            durable_delivered_index: initial.applied,
+            reported_applied_index: initial.applied,
             members,
-            appended_bytes: begin.entry_bytes,
+            appended_bytes: initial.entry_bytes,
         };
         replica.after_step();
         replica.campaign_if_alone();
@@ -171,13 +182,13 @@ impl InitialState {
         snapshot: Option<&SnapshotMeta>,
     ) -> Result<Self, StartError> {
         let group = config.group;
-        assert_eq!(recovered.group, group, "the recovered state is that of another group");
+        assert_eq!(recovered.group, group, "the recovered state belongs to another group");
         check(&recovered, snapshot)?;
         let mut state = recovered.state;
         let mut new_start = None;
         if state.start.is_none() {
             if !state.entries.is_empty() {
-                let reason = "the log has entries of the group but not its start".to_owned();
+                let reason = "the log has entries for the group, but no start position".to_owned();
                 return Err(StartError::Config { group, reason });
             }
             let start = founding_start(config);
@@ -189,7 +200,7 @@ impl InitialState {
         let mut start = state.start.clone().expect("it was set above");
         let applied = applied_index(&start, snapshot);
         if let Some(snapshot) = snapshot.filter(|meta| state.term_of(meta.index) != Some(meta.term)) {
-            // A snapshot was installed, and the power went before the log said so.
+            // The node crashed after installing a snapshot but before logging it.
             start = start_at(snapshot);
             new_start = Some(start.clone());
             state.entries.clear();
@@ -198,7 +209,7 @@ impl InitialState {
                 state.hard_state.vote = 0;
             }
         }
-        // The commit index is written lazily; what a snapshot holds was committed.
+        // The commit index is written lazily, but every entry in a snapshot is committed.
         state.hard_state.commit = state.hard_state.commit.max(applied);
         let members = snapshot.map_or_else(|| start.members.clone(), |snapshot| snapshot.members.clone());
         let entry_bytes = state.entries.iter().map(|entry| entry.data.len() as u64).sum();
@@ -215,18 +226,18 @@ impl InitialState {
     }
 }
 
-/// A log that begins, empty, behind a snapshot.
+/// Returns the start of an empty log that follows `snapshot`.
 pub(super) fn start_at(snapshot: &SnapshotMeta) -> LogStart {
     LogStart { reset: true, index: snapshot.index, term: snapshot.term, members: snapshot.members.clone() }
 }
 
-/// Where a group's log begins that the log has never heard of.
+/// Returns the log start of a new group.
 fn founding_start(config: &GroupConfig) -> LogStart {
     if config.voters.is_empty() {
-        // Joins later: knows nothing, not even who is in the group, until a snapshot arrives.
+        // A joining member has no state, not even the membership, until it receives a snapshot.
         return LogStart { reset: true, ..LogStart::default() };
     }
-    let mut members = Membership::of_voters(&config.voters);
+    let mut members = Membership::from_voters(&config.voters);
     members.learners.clone_from(&config.learners);
     LogStart { reset: true, index: FOUNDING_INDEX, term: FOUNDING_TERM, members }
 }
@@ -244,7 +255,7 @@ impl ElectionTimeouts {
         Self { random: SplitMix64::new(seed), election_tick, drawn_for: None, timeout: election_tick }
     }
 
-    /// The timeout for this term and role, in ticks; drawn anew whenever either changed.
+    /// Returns the timeout in ticks. A new value is drawn whenever the term or role changes.
     pub(super) fn current(&mut self, term: u64, role: StateRole) -> usize {
         if self.drawn_for != Some((term, role)) {
             self.drawn_for = Some((term, role));

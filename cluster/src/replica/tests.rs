@@ -1,4 +1,4 @@
-//! The driver's rules one by one, on members that stand side by side without a network between them.
+//! Unit tests of the Raft driver. Messages are passed directly between members.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::log::{LogBatch, LogConfig, LogWriter, RecoveredGroup, open};
 
 const GROUP: u32 = 3;
 
-/// A member whose disk is as slow as the test wants.
+/// A member whose disk writes are triggered by the test.
 struct Peer {
     replica: Replica,
     writer: LogWriter,
@@ -28,14 +28,14 @@ fn open_log(disk: &FaultyDisk) -> (LogWriter, RecoveredGroup) {
 }
 
 impl Peer {
-    fn of(config: &GroupConfig, disk: FaultyDisk) -> Self {
+    fn with_config(config: &GroupConfig, disk: FaultyDisk) -> Self {
         let (writer, recovered) = open_log(&disk);
         let replica = Replica::new(config, recovered, None, config.member).unwrap();
         Self { replica, writer, disk, out: Outbox::default(), applied: Vec::new() }
     }
 
     fn new(member: u64, voters: &[u64]) -> Self {
-        Self::of(&GroupConfig::new(GROUP, member, voters.to_vec()), FaultyDisk::new(member))
+        Self::with_config(&GroupConfig::new(GROUP, member, voters.to_vec()), FaultyDisk::new(member))
     }
 
     /// Polls and applies, but writes nothing.
@@ -47,7 +47,7 @@ impl Peer {
         }
     }
 
-    /// Lets the disk catch up.
+    /// Writes and acknowledges all pending appends.
     fn write(&mut self) {
         while !self.out.appends.is_empty() {
             let batch = LogBatch { groups: std::mem::take(&mut self.out.appends) };
@@ -96,8 +96,8 @@ fn exchange(peers: &mut [Peer]) {
     }
 }
 
-/// Three members, the first of which leads.
-fn trio() -> Vec<Peer> {
+/// Creates three members and elects the first.
+fn three_members() -> Vec<Peer> {
     let mut peers: Vec<Peer> = (1..=3).map(|member| Peer::new(member, &[1, 2, 3])).collect();
     peers[0].replica.campaign();
     exchange(&mut peers);
@@ -110,7 +110,7 @@ fn block(text: &'static str) -> Bytes {
 }
 
 #[test]
-fn a_lone_voter_leads_at_once_and_commits_only_what_is_durable() {
+fn sole_voter_leads_immediately_and_commits_only_durable_entries() {
     let mut peer = Peer::new(1, &[1]);
     assert!(peer.replica.is_leader() && !peer.replica.ready_to_lead());
     peer.poll();
@@ -128,7 +128,7 @@ fn a_lone_voter_leads_at_once_and_commits_only_what_is_durable() {
 }
 
 #[test]
-fn a_vote_and_an_acknowledgement_leave_only_when_durable() {
+fn votes_and_acknowledgments_are_sent_only_when_durable() {
     let mut peers = [Peer::new(1, &[1, 2]), Peer::new(2, &[1, 2])];
     for peer in &mut peers {
         peer.settle(); // the founding record
@@ -136,12 +136,12 @@ fn a_vote_and_an_acknowledgement_leave_only_when_durable() {
     let [candidate, voter] = &mut peers;
     candidate.replica.campaign();
     candidate.settle();
-    let ask = candidate.out.messages.pop().unwrap();
-    voter.replica.step(ask).unwrap();
+    let request = candidate.out.messages.pop().unwrap();
+    voter.replica.step(request).unwrap();
     voter.settle();
-    candidate.replica.step(voter.out.messages.pop().unwrap()).unwrap(); // a pre-vote promises nothing
+    candidate.replica.step(voter.out.messages.pop().unwrap()).unwrap(); // pre-votes need no sync
     candidate.poll();
-    assert!(candidate.out.messages.is_empty(), "it may not ask before its own vote is durable");
+    assert!(candidate.out.messages.is_empty(), "vote requests wait until the candidate's vote is durable");
     candidate.write();
     voter.replica.step(candidate.out.messages.pop().unwrap()).unwrap();
     voter.poll();
@@ -150,7 +150,7 @@ fn a_vote_and_an_acknowledgement_leave_only_when_durable() {
     candidate.replica.step(voter.out.messages.pop().unwrap()).unwrap();
     assert!(candidate.replica.is_leader());
     candidate.poll();
-    let append = candidate.out.messages.pop().expect("a leader sends before its own disk is done");
+    let append = candidate.out.messages.pop().expect("a leader replicates before its local sync");
     voter.replica.step(append).unwrap();
     voter.poll();
     assert!(voter.out.messages.is_empty(), "the entry is not durable");
@@ -159,9 +159,9 @@ fn a_vote_and_an_acknowledgement_leave_only_when_durable() {
 }
 
 #[test]
-fn what_a_lone_voter_sends_to_learners_waits_for_its_vote() {
+fn sole_voter_sends_to_learners_only_after_vote_is_durable() {
     let config = GroupConfig { learners: vec![9], ..GroupConfig::new(GROUP, 1, vec![1]) };
-    let mut peer = Peer::of(&config, FaultyDisk::new(1));
+    let mut peer = Peer::with_config(&config, FaultyDisk::new(1));
     assert!(peer.replica.is_leader());
     peer.poll();
     assert!(peer.out.messages.is_empty(), "a restart could use the same term for other entries");
@@ -170,12 +170,12 @@ fn what_a_lone_voter_sends_to_learners_waits_for_its_vote() {
 }
 
 #[test]
-fn three_members_commit_and_a_successor_keeps_what_was_committed() {
-    let mut peers = trio();
+fn committed_entries_survive_leadership_transfer() {
+    let mut peers = three_members();
     let position = peers[0].replica.propose(block("a")).unwrap();
     exchange(&mut peers);
     peers[0].replica.transfer_leader(2);
-    assert_eq!(peers[0].replica.propose(block("x")), Err(ProposeError::Busy), "while leadership moves");
+    assert_eq!(peers[0].replica.propose(block("x")), Err(ProposeError::Busy), "transfer in progress");
     exchange(&mut peers);
     assert!(peers[1].replica.ready_to_lead());
     assert_eq!(peers[0].replica.propose(block("x")), Err(ProposeError::NotLeader { leader: Some(2) }));
@@ -184,7 +184,7 @@ fn three_members_commit_and_a_successor_keeps_what_was_committed() {
     assert!(next.term > position.term);
     exchange(&mut peers);
     peers[1].replica.tick();
-    peers[1].replica.tick(); // the heartbeat tells the others of the commit
+    peers[1].replica.tick(); // the heartbeat carries the commit index
     exchange(&mut peers);
     for peer in &peers {
         assert_eq!(peer.blocks(), [b"a", b"b"]);
@@ -192,26 +192,26 @@ fn three_members_commit_and_a_successor_keeps_what_was_committed() {
 }
 
 #[test]
-fn a_read_waits_for_proof_of_leadership() {
+fn read_waits_for_leadership_confirmation() {
     let mut peer = Peer::new(1, &[1]);
-    assert_eq!(peer.replica.read_index(7), Err(ProposeError::Busy), "nothing of its term is committed");
+    assert_eq!(peer.replica.read_index(7), Err(ProposeError::Busy), "no commit in this term yet");
     peer.settle();
     peer.replica.read_index(7).unwrap();
     peer.settle();
     assert_eq!(peer.out.reads, [ReadReady { context: 7, index: peer.replica.committed_index() }]);
 
-    let mut peers = trio();
+    let mut peers = three_members();
     assert_eq!(peers[1].replica.read_index(8), Err(ProposeError::NotLeader { leader: Some(1) }));
     peers[0].replica.read_index(8).unwrap();
     peers[0].settle();
-    assert!(peers[0].out.reads.is_empty(), "no other member answered yet");
+    assert!(peers[0].out.reads.is_empty(), "no follower has responded yet");
     exchange(&mut peers);
     assert_eq!(peers[0].out.reads, [ReadReady { context: 8, index: peers[0].replica.committed_index() }]);
     assert_eq!(peers[0].replica.read_index(9), Ok(()));
 }
 
 #[test]
-fn a_change_of_members_is_in_force_only_when_its_commit_is_durable() {
+fn membership_change_applies_only_when_commit_is_durable() {
     let mut peer = Peer::new(1, &[1]);
     peer.settle();
     peer.replica.propose_members(&[MemberChange::AddVoter(2)]).unwrap();
@@ -225,25 +225,25 @@ fn a_change_of_members_is_in_force_only_when_its_commit_is_durable() {
     peer.writer.append(&LogBatch { groups: entries.clone() }).unwrap();
     peer.replica.persisted(entries[0].ready_number);
     peer.poll();
-    assert!(peer.blocks().is_empty(), "what is behind the change waits with it");
+    assert!(peer.blocks().is_empty(), "later entries wait for the membership change");
     assert_eq!(peer.replica.members().voters, [1]);
     let commit = peer.out.appends.first().and_then(|part| part.hard_state.clone()).unwrap();
-    assert!(commit.commit >= peer.replica.last_index() - 1, "the commit index is on its way to the disk");
+    assert!(commit.commit >= peer.replica.last_index() - 1, "the pending append includes the commit index");
     peer.write();
     assert_eq!(peer.replica.members().voters, [1, 2]);
     assert_eq!(peer.blocks(), [b"behind"]);
 
-    // After a restart the member knows that it may not decide alone.
+    // After a restart, the member must not act as the sole voter.
     let disk = peer.disk.after_crash(CrashRetention::Durable, 0);
-    let mut again = Peer::of(&GroupConfig::new(GROUP, 1, vec![1]), disk);
-    assert!(!again.replica.is_leader());
-    again.settle();
-    assert_eq!(again.replica.members().voters, [1, 2]);
-    assert!(!again.replica.is_leader());
+    let mut restarted = Peer::with_config(&GroupConfig::new(GROUP, 1, vec![1]), disk);
+    assert!(!restarted.replica.is_leader());
+    restarted.settle();
+    assert_eq!(restarted.replica.members().voters, [1, 2]);
+    assert!(!restarted.replica.is_leader());
 }
 
 #[test]
-fn a_new_member_is_brought_in_by_snapshot_and_then_votes() {
+fn new_member_catches_up_by_snapshot_and_becomes_voter() {
     let mut peers = vec![Peer::new(1, &[1])];
     peers[0].settle();
     for text in ["a", "b", "c"] {
@@ -276,19 +276,19 @@ fn a_new_member_is_brought_in_by_snapshot_and_then_votes() {
     assert_eq!(peers[1].blocks(), [b"d"]);
     assert_eq!(peers[1].replica.peers().len(), 1);
 
-    // Without its log, the member refuses to go on from the snapshot alone.
-    let (_, nothing) = open_log(&FaultyDisk::new(5));
+    // A member with a snapshot but no log fails to start.
+    let (_, empty_log) = open_log(&FaultyDisk::new(5));
     let config = GroupConfig::new(GROUP, 2, vec![]);
-    let error = Replica::new(&config, nothing, Some(&SnapshotMeta { index, term: 2, ..meta_of(&[1]) }), 1);
+    let error = Replica::new(&config, empty_log, Some(&SnapshotMeta { index, term: 2, ..meta_of(&[1]) }), 1);
     assert_eq!(error.map(|_| ()), Err(StartError::LogMissing { group: GROUP, snapshot: index }));
 }
 
 fn meta_of(voters: &[u64]) -> SnapshotMeta {
-    SnapshotMeta { index: 1, term: 1, members: Membership::of_voters(voters) }
+    SnapshotMeta { index: 1, term: 1, members: Membership::from_voters(voters) }
 }
 
 #[test]
-fn a_restart_needs_the_snapshot_the_log_was_cut_for() {
+fn restart_requires_snapshot_consistent_with_compacted_log() {
     let mut peer = Peer::new(1, &[1]);
     peer.settle();
     for text in ["a", "b", "c"] {
@@ -299,7 +299,7 @@ fn a_restart_needs_the_snapshot_the_log_was_cut_for() {
     let meta = SnapshotMeta { index, term: 2, ..meta_of(&[1]) };
     peer.replica.set_snapshot(&meta, Bytes::new());
     peer.replica.compact(&SnapshotMeta { index: index - 1, ..meta.clone() });
-    assert!(!peer.replica.node.has_ready(), "an idle group still hands its new start to the log");
+    assert!(!peer.replica.node.has_ready(), "the new log start must be written even without a Ready");
     peer.settle();
     let config = GroupConfig::new(GROUP, 1, vec![1]);
     let start = |snapshot: Option<&SnapshotMeta>| {
@@ -316,24 +316,24 @@ fn a_restart_needs_the_snapshot_the_log_was_cut_for() {
     assert_eq!(start(Some(&meta)).unwrap().applied_index(), index);
     let newer = SnapshotMeta { index: index + 1, ..meta.clone() };
     let ahead = StartError::SnapshotAhead { group: GROUP, snapshot: index + 1, log_end: index };
-    assert_eq!(start(Some(&newer)).map(|_| ()), Err(ahead), "a lone member wrote its log first");
-    let newer = SnapshotMeta { index: index + 5, members: Membership::of_voters(&[1, 2]), ..meta };
-    assert_eq!(start(Some(&newer)).unwrap().start_index(), index + 5, "installed, then the power went");
+    assert_eq!(start(Some(&newer)).map(|_| ()), Err(ahead), "a sole member writes its log first");
+    let newer = SnapshotMeta { index: index + 5, members: Membership::from_voters(&[1, 2]), ..meta };
+    assert_eq!(start(Some(&newer)).unwrap().start_index(), index + 5, "crash after snapshot install");
 }
 
 #[test]
-fn proposals_beyond_the_bound_are_refused_until_something_commits() {
+fn proposals_over_uncommitted_limit_are_rejected() {
     let config = GroupConfig {
         uncommitted_bytes_max: 1000,
         message_bytes_max: 500,
         ..GroupConfig::new(GROUP, 1, vec![1])
     };
-    let mut peer = Peer::of(&config, FaultyDisk::new(1));
+    let mut peer = Peer::with_config(&config, FaultyDisk::new(1));
     peer.settle();
     let data = Bytes::from(vec![1; 400]);
-    let taken =
+    let accepted =
         std::iter::repeat_with(|| peer.replica.propose(data.clone())).take(5).filter(Result::is_ok).count();
-    assert_eq!(taken, 2);
+    assert_eq!(accepted, 2);
     assert_eq!(peer.replica.propose(data.clone()), Err(ProposeError::Busy));
     peer.settle();
     assert_eq!(peer.blocks().len(), 2);
@@ -341,12 +341,12 @@ fn proposals_beyond_the_bound_are_refused_until_something_commits() {
 }
 
 #[test]
-fn messages_that_members_never_send_each_other_are_refused() {
-    let mut peers = trio();
-    let of = |kind: MessageType| {
+fn invalid_messages_are_rejected() {
+    let mut peers = three_members();
+    let message_of = |kind: MessageType| {
         RaftMessage(Message { msg_type: kind, from: 2, to: 1, term: 2, ..Message::default() })
     };
-    let refused = |peer: &mut Peer, message: RaftMessage| {
+    let rejected = |peer: &mut Peer, message: RaftMessage| {
         let (term, last) = (peer.replica.term(), peer.replica.last_index());
         let error = peer.replica.step(message).unwrap_err();
         assert_eq!((peer.replica.term(), peer.replica.last_index()), (term, last));
@@ -363,43 +363,44 @@ fn messages_that_members_never_send_each_other_are_refused() {
         MessageType::MsgCheckQuorum,
     ] {
         assert!(
-            matches!(refused(&mut peers[0], of(kind)), MessageError::Refused { from: 2, .. }),
+            matches!(rejected(&mut peers[0], message_of(kind)), MessageError::Rejected { from: 2, .. }),
             "{kind:?}"
         );
     }
-    let mut no_term = of(MessageType::MsgAppend);
+    let mut no_term = message_of(MessageType::MsgAppend);
     no_term.0.term = 0;
-    let mut elsewhere = of(MessageType::MsgHeartbeat);
-    elsewhere.0.to = 2;
-    let mut gap = of(MessageType::MsgAppend);
+    let mut misaddressed = message_of(MessageType::MsgHeartbeat);
+    misaddressed.0.to = 2;
+    let mut gap = message_of(MessageType::MsgAppend);
     gap.0.entries = vec![Entry { index: 9, ..Entry::default() }].into();
-    let mut endless = of(MessageType::MsgAppend);
-    endless.0.index = u64::MAX;
-    endless.0.entries = vec![Entry::default()].into();
-    for message in [no_term, elsewhere, gap, endless] {
-        assert!(matches!(refused(&mut peers[0], message), MessageError::Refused { .. }));
+    let mut overflowing = message_of(MessageType::MsgAppend);
+    overflowing.0.index = u64::MAX;
+    overflowing.0.entries = vec![Entry::default()].into();
+    for message in [no_term, misaddressed, gap, overflowing] {
+        assert!(matches!(rejected(&mut peers[0], message), MessageError::Rejected { .. }));
     }
-    let mut beyond = of(MessageType::MsgHeartbeat);
+    let mut beyond = message_of(MessageType::MsgHeartbeat);
     beyond.0.commit = 1000;
     let last_index = peers[0].replica.last_index();
-    assert_eq!(refused(&mut peers[0], beyond), MessageError::LostEntries { commit: 1000, last_index });
+    assert_eq!(rejected(&mut peers[0], beyond), MessageError::LostEntries { commit: 1000, last_index });
 }
 
 #[test]
-fn only_a_leader_that_has_to_know_a_committed_entry_is_held_to_it() {
-    let mut peers = trio();
+fn replaced_entry_check_ignores_deposed_leaders() {
+    let mut peers = three_members();
     let replica = &mut peers[0].replica;
     let (term, index) = (replica.term(), replica.committed_index());
-    let of = |msg_type, term| Message { msg_type, from: 2, to: 1, term, ..Message::default() };
-    let other_entry = |term| RaftMessage(Message { index, log_term: 99, ..of(MessageType::MsgAppend, term) });
-    assert_eq!(replica.step(other_entry(term - 1)), Ok(()), "it was deposed");
+    let message_of = |msg_type, term| Message { msg_type, from: 2, to: 1, term, ..Message::default() };
+    let other_entry =
+        |term| RaftMessage(Message { index, log_term: 99, ..message_of(MessageType::MsgAppend, term) });
+    assert_eq!(replica.step(other_entry(term - 1)), Ok(()), "the sender was deposed");
     assert_eq!(replica.step(other_entry(term + 1)), Err(MessageError::ReplacedEntry { index }));
-    replica.step(RaftMessage(of(MessageType::MsgRequestPreVote, term + 3))).unwrap();
+    replica.step(RaftMessage(message_of(MessageType::MsgRequestPreVote, term + 3))).unwrap();
     assert_eq!(replica.step(other_entry(term + 1)), Ok(()), "a later leader may have committed it");
 }
 
 #[test]
-fn a_replica_can_move_to_another_thread() {
+fn replica_is_send() {
     fn is_send<T: Send>() {}
     is_send::<Replica>();
     is_send::<Outbox>();
@@ -416,7 +417,7 @@ proptest! {
     }
 
     #[test]
-    fn a_changed_message_is_refused_or_read_but_never_panics(
+    fn corrupt_message_never_panics(
         changes in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
     ) {
         let entries = vec![Entry { index: 5, term: 2, data: block("data"), ..Entry::default() }];
@@ -436,44 +437,45 @@ proptest! {
 }
 
 #[test]
-fn two_followers_commit_while_the_leader_s_disk_stands_still() {
-    let mut peers = trio();
+fn followers_commit_while_leader_disk_is_stalled() {
+    let mut peers = three_members();
     let position = peers[0].replica.propose(block("a")).unwrap();
     peers[0].poll();
     for message in std::mem::take(&mut peers[0].out.messages) {
-        assert!(peers[0].blocks().is_empty(), "one disk is no quorum");
+        assert!(peers[0].blocks().is_empty(), "one follower is not a quorum");
         let follower = &mut peers[message.to() as usize - 1];
         follower.replica.step(message).unwrap();
         follower.settle();
-        for answer in std::mem::take(&mut follower.out.messages) {
-            peers[0].replica.step(answer).unwrap();
+        for response in std::mem::take(&mut follower.out.messages) {
+            peers[0].replica.step(response).unwrap();
         }
         peers[0].poll();
     }
     assert_eq!(peers[0].blocks(), [b"a"]);
-    assert!(peers[0].replica.applied_index() < position.index, "the log may not be cut there yet");
+    assert!(peers[0].replica.applied_index() < position.index, "the entry is not durable locally yet");
     peers[0].write();
-    assert_eq!(peers[0].blocks(), [b"a"], "it is handed out once");
+    assert_eq!(peers[0].blocks(), [b"a"], "the entry is delivered once");
     assert_eq!(peers[0].replica.applied_index(), position.index);
 }
 
 #[test]
-fn a_vote_survives_a_power_cut_with_async_durability() {
+fn vote_survives_power_loss_with_async_durability() {
     let disk = FaultyDisk::new(2);
     let durability = crate::log::Durability::Async;
     let config = LogConfig { spares_at_open: 0, segment_bytes: 1 << 16, durability, ..LogConfig::default() };
-    let mut peers = [Peer::new(1, &[1, 2, 3]), Peer::of(&GroupConfig::new(GROUP, 2, vec![1, 2, 3]), disk)];
+    let mut peers =
+        [Peer::new(1, &[1, 2, 3]), Peer::with_config(&GroupConfig::new(GROUP, 2, vec![1, 2, 3]), disk)];
     peers[1].writer = open(Arc::new(peers[1].disk.clone()), Path::new("log"), config).unwrap().writer;
     peers[0].replica.campaign();
     exchange(&mut peers);
     let (_, recovered) = open_log(&peers[1].disk.after_crash(CrashRetention::Durable, 1));
-    let kept = recovered.state.hard_state;
-    assert_eq!((kept.term, kept.vote), (peers[0].replica.term(), 1));
+    let stored = recovered.state.hard_state;
+    assert_eq!((stored.term, stored.vote), (peers[0].replica.term(), 1));
 }
 
 #[test]
-fn a_received_snapshot_replaces_a_deposed_leader_s_tail_after_a_power_cut() {
-    let mut peers = trio();
+fn received_snapshot_replaces_deposed_leader_tail_after_crash() {
+    let mut peers = three_members();
     for text in ["a", "b", "c", "d"] {
         peers[0].replica.propose(block(text)).unwrap();
         peers[0].settle();
@@ -488,11 +490,11 @@ fn a_received_snapshot_replaces_a_deposed_leader_s_tail_after_a_power_cut() {
 }
 
 #[test]
-fn survivors_that_forget_the_leader_elect_without_a_tick() {
-    let mut peers = trio().split_off(1);
+fn forget_leader_allows_election_without_timeout() {
+    let mut peers = three_members().split_off(1);
     peers[0].replica.campaign();
     exchange(&mut peers);
-    assert!(!peers[0].replica.is_leader(), "the other still believes in the leader");
+    assert!(!peers[0].replica.is_leader(), "the other member still follows the old leader");
     peers.iter_mut().for_each(|peer| peer.replica.forget_leader());
     peers[0].replica.campaign();
     exchange(&mut peers);

@@ -1,4 +1,4 @@
-//! Verifies a snapshot that comes in order, byte after byte, for who has it elsewhere than in one file.
+//! Streaming snapshot verification, for snapshots that are not available as a single local file.
 
 use std::io::{self, Read};
 
@@ -9,18 +9,21 @@ use super::format::{
     self, ALIGN, FILE_HEADER_BYTES, FOOTER_BYTES, SECTION_HEADER_BYTES, SnapshotFormatError,
 };
 
-/// Read of a section at once.
+/// Size of the buffer for reading sections.
 const CHUNK_BYTES: usize = 256 * 1024;
 
-/// Reads a snapshot to its end and verifies every checksum in it; returns what it is of. The inner `Err` says
-/// what is wrong with it.
+/// Reads a whole snapshot, verifies every checksum, and returns the header.
+///
+/// # Errors
+///
+/// The outer error is a read failure. The inner error describes why the snapshot is invalid.
 pub fn check(source: &mut dyn Read) -> io::Result<Result<SnapshotHeader, String>> {
     let mut stream = Stream { source, offset: 0, chunk: vec![0; CHUNK_BYTES] };
     match stream.check() {
         Ok(head) => Ok(Ok(head)),
-        Err(Failure::Flaw(reason)) => Ok(Err(reason)),
+        Err(Failure::Invalid(reason)) => Ok(Err(reason)),
         Err(Failure::Io(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
-            Ok(Err("it is cut short".to_owned()))
+            Ok(Err("the file is truncated".to_owned()))
         }
         Err(Failure::Io(error)) => Err(error),
     }
@@ -28,7 +31,7 @@ pub fn check(source: &mut dyn Read) -> io::Result<Result<SnapshotHeader, String>
 
 enum Failure {
     Io(io::Error),
-    Flaw(String),
+    Invalid(String),
 }
 
 impl From<io::Error> for Failure {
@@ -38,9 +41,9 @@ impl From<io::Error> for Failure {
 }
 
 impl From<SnapshotFormatError> for Failure {
-    fn from(flaw: SnapshotFormatError) -> Self {
-        Self::Flaw(match flaw {
-            SnapshotFormatError::Version(version) => format!("its format version is {version}"),
+    fn from(error: SnapshotFormatError) -> Self {
+        Self::Invalid(match error {
+            SnapshotFormatError::Version(version) => format!("unsupported format version {version}"),
             SnapshotFormatError::Reason(reason) => reason,
         })
     }
@@ -57,7 +60,7 @@ impl Stream<'_> {
         let header = self.array::<FILE_HEADER_BYTES>()?;
         let sections_at = (FILE_HEADER_BYTES + format::head_bytes(&header)).next_multiple_of(ALIGN as usize);
         let mut file = header.to_vec();
-        // What is said to be there is believed when it comes.
+        // The declared length is untrusted, so allocate only as the data arrives.
         let head_bytes = (sections_at - FILE_HEADER_BYTES) as u64;
         self.offset += (&mut *self.source).take(head_bytes).read_to_end(&mut file)? as u64;
         let (head, _) = format::decode_head(&Bytes::from(file))?;
@@ -72,13 +75,13 @@ impl Stream<'_> {
                 return if self.source.read(&mut [0])? == 0 {
                     Ok(head)
                 } else {
-                    Err(SnapshotFormatError::from("something follows its footer").into())
+                    Err(SnapshotFormatError::from("unexpected data after the footer").into())
                 };
             }
             let at = self.offset - SECTION_HEADER_BYTES as u64;
             let section = format::decode_section_header(&start, at)?;
             if self.crc(section.data_bytes)? != section.data_crc {
-                return Err(section.damaged(at).into());
+                return Err(section.checksum_error(at).into());
             }
             sections += 1;
             headers_crc = crc32c::crc32c_append(headers_crc, &start);
@@ -97,15 +100,16 @@ impl Stream<'_> {
         Ok(bytes)
     }
 
-    /// The checksum of so many bytes that follow; skips the padding behind them.
+    /// Returns the checksum of the next `data_bytes` bytes and skips the padding after them.
     fn crc(&mut self, data_bytes: u64) -> io::Result<u32> {
-        let (mut crc, mut left) = (0, data_bytes);
-        while left > 0 {
-            let now = usize::try_from(left).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
-            self.source.read_exact(&mut self.chunk[..now])?;
-            crc = crc32c::crc32c_append(crc, &self.chunk[..now]);
-            left -= now as u64;
-            self.offset += now as u64;
+        let (mut crc, mut remaining) = (0, data_bytes);
+        while remaining > 0 {
+            let chunk_len =
+                usize::try_from(remaining).map_or(CHUNK_BYTES, |remaining| remaining.min(CHUNK_BYTES));
+            self.source.read_exact(&mut self.chunk[..chunk_len])?;
+            crc = crc32c::crc32c_append(crc, &self.chunk[..chunk_len]);
+            remaining -= chunk_len as u64;
+            self.offset += chunk_len as u64;
         }
         let padding = (self.offset.next_multiple_of(ALIGN) - self.offset) as usize;
         self.fill(&mut [0; ALIGN as usize][..padding])?;

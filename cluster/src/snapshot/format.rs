@@ -1,4 +1,7 @@
-//! The bytes of a snapshot file, version 1. Pure: bytes in, values out; any bytes may come in.
+//! Version 1 of the snapshot file format: a fixed file header, a metadata block (the *head*), sections and a
+//! footer.
+//!
+//! These functions perform no I/O, and the decoders accept arbitrary input without panicking.
 
 use bytes::Bytes;
 use rkyv::rancor;
@@ -19,7 +22,7 @@ const FILE_MAGIC: [u8; 8] = *b"TOLLSNAP";
 const SECTION_MAGIC: [u8; 4] = *b"TSEC";
 const FOOTER_MAGIC: [u8; 8] = *b"TOLLDONE";
 
-// The archived types of version 1. Frozen: a change is a new version beside them.
+// The archived types of version 1. Do not modify them: add types for a new version instead.
 
 #[derive(Archive, Serialize)]
 struct SnapshotHeadV1<'a> {
@@ -54,7 +57,7 @@ impl<T: Into<String>> From<T> for SnapshotFormatError {
     }
 }
 
-/// File header and head, padded.
+/// Encodes the file header and the metadata, padded to [`ALIGN`].
 pub(super) fn encode_head(head: &SnapshotHeader) -> Vec<u8> {
     let members = &head.meta.members;
     let archive = SnapshotHeadV1 {
@@ -73,14 +76,14 @@ pub(super) fn encode_head(head: &SnapshotHeader) -> Vec<u8> {
         manifest: &head.manifest,
     };
     let mut bytes = rkyv::api::high::to_bytes_in::<_, rancor::Panic>(&archive, vec![0u8; FILE_HEADER_BYTES])
-        .expect("writing an archive into a vector has no failure");
+        .expect("serializing into a Vec cannot fail");
     let head_bytes = u32::try_from(bytes.len() - FILE_HEADER_BYTES).expect("a manifest is small");
     bytes[0..8].copy_from_slice(&FILE_MAGIC);
     bytes[8..12].copy_from_slice(&FORMAT_VERSION.to_le_bytes());
     bytes[12..16].copy_from_slice(&head_bytes.to_le_bytes());
     let crc = crc32c::crc32c_append(crc32c::crc32c(&bytes[0..16]), &bytes[FILE_HEADER_BYTES..]);
     bytes[16..20].copy_from_slice(&crc.to_le_bytes());
-    // The checksum of the footer covers it.
+    // The database ID is covered by the footer's checksum.
     bytes[20..24].copy_from_slice(&head.database.0.to_le_bytes());
     let padded = bytes.len().next_multiple_of(ALIGN as usize);
     bytes.resize(padded, 0);
@@ -98,7 +101,7 @@ pub(super) fn encode_section_header(kind: u32, data_bytes: u64, data_crc: u32) -
     header
 }
 
-/// The footer; `headers_crc` is the CRC of the file header and of all section headers.
+/// Encodes the footer. `headers_crc` is the CRC of the file header and all section headers.
 pub(super) fn encode_footer(sections: u64, file_bytes: u64, headers_crc: u32) -> [u8; FOOTER_BYTES] {
     let mut footer = [0u8; FOOTER_BYTES];
     footer[0..8].copy_from_slice(&FOOTER_MAGIC);
@@ -109,13 +112,14 @@ pub(super) fn encode_footer(sections: u64, file_bytes: u64, headers_crc: u32) ->
     footer
 }
 
-/// A whole file, every checksum verified.
+/// Decodes a whole file and verifies every checksum.
 pub(super) fn decode_file(file: &Bytes) -> Result<(SnapshotHeader, Vec<Section>), SnapshotFormatError> {
     let (head, mut offset) = decode_head(file)?;
-    let end = file.len().checked_sub(FOOTER_BYTES).filter(|&end| end >= offset).ok_or("it is cut short")?;
+    let end =
+        file.len().checked_sub(FOOTER_BYTES).filter(|&end| end >= offset).ok_or("the file is truncated")?;
     let footer = &file[end..];
     if !is_footer(footer) {
-        return Err("it has no footer".into());
+        return Err("the footer is missing".into());
     }
     let mut headers_crc = crc32c::crc32c(&file[..FILE_HEADER_BYTES]);
     let mut sections = Vec::new();
@@ -126,18 +130,18 @@ pub(super) fn decode_file(file: &Bytes) -> Result<(SnapshotHeader, Vec<Section>)
         offset = next;
     }
     if offset != end {
-        return Err("its footer is not where its last section ends".into());
+        return Err("the footer does not directly follow the last section".into());
     }
     check_footer(footer, file.len() as u64, sections.len() as u64, headers_crc)?;
     Ok((head, sections))
 }
 
-/// Whether these bytes, which stand where a section may begin, are the footer.
+/// Returns whether the bytes at a section boundary are the start of the footer.
 pub(super) fn is_footer(bytes: &[u8]) -> bool {
     bytes.starts_with(&FOOTER_MAGIC)
 }
 
-/// Whether the footer belongs to a file of that length, with these sections.
+/// Checks the footer against the file's actual length, section count and header checksum.
 pub(super) fn check_footer(
     footer: &[u8],
     file_bytes: u64,
@@ -145,39 +149,39 @@ pub(super) fn check_footer(
     headers_crc: u32,
 ) -> Result<(), SnapshotFormatError> {
     if read_u64(footer, 16) != file_bytes {
-        return Err("its footer states another length".into());
+        return Err("the file length does not match the footer".into());
     }
     if sections != read_u64(footer, 8) {
-        return Err("its footer states another number of sections".into());
+        return Err("the section count does not match the footer".into());
     }
     if crc32c::crc32c_append(headers_crc, &footer[0..24]) != read_u32(footer, 24) {
-        return Err("the checksum of its footer does not match".into());
+        return Err("footer checksum mismatch".into());
     }
     Ok(())
 }
 
-/// Length of the head behind a file header, as it says.
+/// Returns the metadata length declared in the file header, without validating it.
 pub(super) fn head_bytes(header: &[u8]) -> usize {
     read_u32(header, 12) as usize
 }
 
-/// The head, and the offset of the first section.
+/// Decodes the metadata and returns it with the offset of the first section.
 pub(super) fn decode_head(file: &Bytes) -> Result<(SnapshotHeader, usize), SnapshotFormatError> {
-    let header = file.get(..FILE_HEADER_BYTES).ok_or("it is shorter than its header")?;
+    let header = file.get(..FILE_HEADER_BYTES).ok_or("the file header is truncated")?;
     if header[0..8] != FILE_MAGIC {
-        return Err("it does not begin with TOLLSNAP".into());
+        return Err("the file does not begin with TOLLSNAP".into());
     }
     let end = FILE_HEADER_BYTES + head_bytes(header);
-    let head = file.get(FILE_HEADER_BYTES..end).ok_or("it is shorter than its head")?;
+    let head = file.get(FILE_HEADER_BYTES..end).ok_or("the metadata is truncated")?;
     if crc32c::crc32c_append(crc32c::crc32c(&header[0..16]), head) != read_u32(header, 16) {
-        return Err("the checksum of its head does not match".into());
+        return Err("metadata checksum mismatch".into());
     }
     let version = read_u32(header, 8);
     if version != FORMAT_VERSION {
         return Err(SnapshotFormatError::Version(version));
     }
     let archive = rkyv::access::<ArchivedSnapshotHeadV1<'static>, rancor::Error>(head)
-        .map_err(|error| format!("its head is not a SnapshotHeadV1: {error}"))?;
+        .map_err(|error| format!("the metadata is not a valid SnapshotHeadV1: {error}"))?;
     let numbers = |members: &rkyv::vec::ArchivedVec<rkyv::rend::unaligned::u64_ule>| {
         members.iter().map(|member| member.to_native()).collect::<Vec<u64>>()
     };
@@ -197,16 +201,16 @@ pub(super) fn decode_head(file: &Bytes) -> Result<(SnapshotHeader, usize), Snaps
         },
         created_us: archive.created_us.to_native(),
         state_us: archive.state_us.to_native(),
-        manifest: Bytes::copy_from_slice(&archive.manifest), // small, and so it does not pin the mapping
+        manifest: Bytes::copy_from_slice(&archive.manifest), // copied to avoid pinning the mapping
     };
     Ok((head, end.next_multiple_of(ALIGN as usize)))
 }
 
-/// The section at `offset`, and the offset of the next.
+/// Decodes the section at `offset` and returns it with the offset of the next one.
 fn decode_section(file: &Bytes, offset: usize, end: usize) -> Result<(Section, usize), SnapshotFormatError> {
     let data_at = offset + SECTION_HEADER_BYTES;
     if data_at > end {
-        return Err(format!("the section at offset {offset} is cut short").into());
+        return Err(format!("the section at offset {offset} is truncated").into());
     }
     let header = decode_section_header(&file[offset..data_at], offset as u64)?;
     let kind = header.kind;
@@ -217,12 +221,11 @@ fn decode_section(file: &Bytes, offset: usize, end: usize) -> Result<(Section, u
         .ok_or_else(|| format!("the section of kind {kind} at offset {offset} is longer than the file"))?;
     let data = file.slice(data_at..data_end);
     if crc32c::crc32c(&data) != header.data_crc {
-        return Err(header.damaged(offset as u64));
+        return Err(header.checksum_error(offset as u64));
     }
     Ok((Section { kind, data }, data_end.next_multiple_of(ALIGN as usize)))
 }
 
-/// What a section's header says of it.
 pub(super) struct SectionHeader {
     kind: u32,
     pub(super) data_bytes: u64,
@@ -230,31 +233,31 @@ pub(super) struct SectionHeader {
 }
 
 impl SectionHeader {
-    /// That its data are not what was written.
-    pub(super) fn damaged(&self, offset: u64) -> SnapshotFormatError {
+    /// Returns the error for a checksum mismatch in this section's data.
+    pub(super) fn checksum_error(&self, offset: u64) -> SnapshotFormatError {
         let kind = self.kind;
-        format!("the checksum of the section of kind {kind} at offset {offset} does not match").into()
+        format!("checksum mismatch in the section of kind {kind} at offset {offset}").into()
     }
 }
 
-/// The header of the section at `offset` of a file.
+/// Decodes and verifies a section header. `offset` is used in the error message.
 pub(super) fn decode_section_header(
     header: &[u8],
     offset: u64,
 ) -> Result<SectionHeader, SnapshotFormatError> {
     if header[0..4] != SECTION_MAGIC || crc32c::crc32c(&header[0..20]) != read_u32(header, 20) {
-        return Err(format!("there is no section at offset {offset}").into());
+        return Err(format!("invalid section header at offset {offset}").into());
     }
     let (kind, data_bytes) = (read_u32(header, 4), read_u64(header, 8));
     Ok(SectionHeader { kind, data_bytes, data_crc: read_u32(header, 16) })
 }
 
 fn read_u32(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes were sliced"))
+    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("slice has 4 bytes"))
 }
 
 fn read_u64(bytes: &[u8], at: usize) -> u64 {
-    u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes were sliced"))
+    u64::from_le_bytes(bytes[at..at + 8].try_into().expect("slice has 8 bytes"))
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
-//! The file in which the state of one group is kept (docs/internals/storage-format.md, "Snapshot file").
+//! Snapshot files, which store the state of one group as a sequence of opaque sections. See
+//! `docs/internals/storage-format.md` for the format.
 //!
-//! A container: it knows that there are sections, never what is in them. Runs on the snapshot thread; calls
-//! block on the disk, and the writer calls back after each chunk so that the thread can go slow.
+//! Calls block on disk I/O and run on the snapshot thread. The writer invokes a callback after each chunk, so
+//! that the caller can throttle it.
 
 pub mod check;
 mod format;
@@ -37,86 +38,87 @@ pub struct SnapshotHeader {
     pub created_us: i64,
     /// The transaction time of the last included block, in microseconds since the Unix epoch.
     pub state_us: i64,
-    /// Opaque to this crate.
+    /// Application data, which is opaque to this crate.
     pub manifest: Bytes,
 }
 
-/// One section.
+/// A section of a snapshot file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Section {
-    /// What it holds, as the server numbers it.
+    /// The section type, defined by the caller.
     pub kind: u32,
-    /// Its data, a slice of the mapped file.
+    /// The section's data, as a slice of the mapped file.
     pub data: Bytes,
 }
 
-/// A snapshot whose every checksum was verified.
+/// An open snapshot with all checksums verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Snapshot {
-    /// Where it is.
+    /// The file's path.
     pub path: PathBuf,
-    /// What it is of.
+    /// The snapshot's metadata.
     pub head: SnapshotHeader,
-    /// Its sections, in the order written.
+    /// The sections, in the order written.
     pub sections: Vec<Section>,
     /// Length of the file in bytes.
     pub file_bytes: u64,
 }
 
-/// Why a snapshot could not be written or read.
+/// An error reading or writing a snapshot.
 #[derive(Debug, Error)]
 pub enum SnapshotError {
-    /// An operation of the disk failed.
-    #[error("cannot {what} {path}: {source}")]
+    /// A disk operation failed.
+    #[error("cannot {operation} {path}: {source}")]
     Io {
-        /// What was being done.
-        what: &'static str,
-        /// To which file or directory.
+        /// The failed operation, as a verb.
+        operation: &'static str,
+        /// The affected file or directory.
         path: PathBuf,
-        /// The disk's answer.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The file is not a whole snapshot.
+    /// The file is corrupt or incomplete.
     #[error("{path} is not a valid snapshot: {reason}")]
     Invalid {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// A description of the problem.
         reason: String,
     },
-    /// The file was written by a newer program.
+    /// The file was written by a newer release.
     #[error(
-        "{path} has snapshot format version {found}, this program reads versions up to {known}: start a newer program"
+        "{path} has snapshot format version {found}, but this release supports versions up to {known}; \
+         upgrade Tollgate"
     )]
     Version {
         /// The file.
         path: PathBuf,
-        /// Its version.
+        /// The file's format version.
         found: u32,
-        /// The newest version known here.
+        /// The latest supported format version.
         known: u32,
     },
 }
 
 impl SnapshotError {
-    fn io(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
+    fn io(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_path_buf();
-        move |source| Self::Io { what, path, source }
+        move |source| Self::Io { operation, path, source }
     }
 }
 
 const SUFFIX: &str = ".snapshot";
 const UNFINISHED_SUFFIX: &str = ".snapshot.tmp";
 
-/// The name of a snapshot's file.
+/// Returns the file name of a group's snapshot at a log index.
 #[must_use]
 pub fn file_name(group: u32, index: u64) -> String {
     format!("{group:08x}-{index:016x}{SUFFIX}")
 }
 
-/// Group and index of the snapshot that has this file name.
+/// Parses the group and log index from a snapshot file name.
 #[must_use]
-pub fn of_file_name(name: &str) -> Option<(u32, u64)> {
+pub fn parse_file_name(name: &str) -> Option<(u32, u64)> {
     parse_name(name, SUFFIX).filter(|&(group, index)| file_name(group, index) == name)
 }
 
@@ -126,13 +128,13 @@ fn parse_name(name: &str, suffix: &str) -> Option<(u32, u64)> {
     (group.len() == 8 && index.len() == 16).then_some(parsed)
 }
 
-/// Indexes of a group's snapshot files, newest first.
+/// Returns the log indexes of a group's snapshot files, newest first.
 fn list_indexes(disk: &dyn Disk, directory: &Path, group: u32) -> Result<Vec<u64>, SnapshotError> {
     let names = disk.list(directory).map_err(SnapshotError::io("list", directory))?;
     let mut indexes: Vec<u64> = names
         .iter()
         .filter_map(|name| parse_name(name, SUFFIX))
-        .filter(|&(of_group, _)| of_group == group)
+        .filter(|&(file_group, _)| file_group == group)
         .map(|(_, index)| index)
         .collect();
     indexes.sort_unstable_by(|left, right| right.cmp(left));

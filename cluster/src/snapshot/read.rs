@@ -1,4 +1,4 @@
-//! Finding and opening the newest snapshot that is whole.
+//! Finds and opens the newest valid snapshot.
 
 use std::path::Path;
 
@@ -6,17 +6,21 @@ use super::format::{self, FORMAT_VERSION, SnapshotFormatError};
 use super::{Snapshot, SnapshotError, file_name, list_indexes};
 use crate::disk::Disk;
 
-/// What a directory holds of a group.
+/// The result of [`open_latest`].
 #[derive(Debug, Default)]
 pub struct Latest {
     /// The newest valid snapshot.
     pub snapshot: Option<Snapshot>,
-    /// Newer ones that are not valid, newest first: each is worth a warning.
+    /// Errors for newer snapshots that are invalid, newest first. The caller should log them as warnings.
     pub invalid: Vec<SnapshotError>,
 }
 
-/// Opens the newest valid snapshot of a group whose index is lower than `below` (`u64::MAX`: any); the
-/// directory is created if missing. Reads all of the file, once.
+/// Opens and verifies a group's newest valid snapshot with an index less than `below`. Pass `u64::MAX` for no
+/// limit. Creates the directory if necessary.
+///
+/// # Errors
+///
+/// Fails on I/O errors and unsupported format versions. Corrupt files are skipped.
 pub fn open_latest(
     disk: &dyn Disk,
     directory: &Path,
@@ -31,7 +35,7 @@ pub fn open_latest(
             if (snapshot.head.group, snapshot.head.meta.index) == (group, index) {
                 return Ok(snapshot);
             }
-            let reason = "its head is of another group or index than its name".to_owned();
+            let reason = "the group or index in the metadata does not match the file name".to_owned();
             Err(SnapshotError::Invalid { path: snapshot.path, reason })
         });
         match opened {

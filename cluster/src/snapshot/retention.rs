@@ -19,44 +19,44 @@ pub struct RetainedSnapshots {
     snapshots: Vec<SnapshotMeta>,
 }
 
-const KEPT_MAX: usize = 2;
+const RETAINED_MAX: usize = 2;
 
 impl RetainedSnapshots {
-    /// Of a group that was recovered from this snapshot, or from none. Older files were not looked at, newer
-    /// ones are damaged: none of them counts.
+    /// Creates the state for a group that was recovered from `snapshot`, if any. Other files do not count as
+    /// retained: older ones are unverified, and newer ones are corrupt.
     #[must_use]
     pub fn recovered(group: u32, snapshot: Option<SnapshotMeta>) -> Self {
         Self { group, snapshots: snapshot.into_iter().collect() }
     }
 
-    /// Index of the newest.
+    /// Returns the log index of the newest snapshot.
     #[must_use]
     pub fn newest_index(&self) -> Option<u64> {
         self.snapshots.first().map(|newest| newest.index)
     }
 
-    /// A snapshot was finished. Removes the group's files that are not kept any more, and what unfinished
-    /// writes left: not to be called while another of the group is being written.
+    /// Records a finished snapshot, then removes the group's obsolete and unfinished files. Must not be
+    /// called while another snapshot of the group is being written.
     ///
-    /// Returns the snapshot that the log may be cut for: the one before the newest, if it still has its file.
-    /// `None`: the log has to stay as it is.
+    /// Returns the second newest snapshot, up to which the log may be compacted. Returns `None` if there is
+    /// none or its file is missing.
     pub fn finished(
         &mut self,
         disk: &dyn Disk,
         directory: &Path,
         finished: SnapshotMeta,
     ) -> Result<Option<SnapshotMeta>, SnapshotError> {
-        // One at the index of another replaced its file; what is older is needed as before.
-        let replaced = self.snapshots.iter().position(|kept| kept.index == finished.index);
+        // A snapshot at an existing index overwrote that file, so the older files are still needed.
+        let replaced = self.snapshots.iter().position(|meta| meta.index == finished.index);
         match replaced {
-            Some(place) => self.snapshots[place] = finished,
+            Some(position) => self.snapshots[position] = finished,
             None => self.snapshots.push(finished),
         }
-        self.snapshots.sort_by_key(|kept| std::cmp::Reverse(kept.index));
-        self.snapshots.truncate(KEPT_MAX);
+        self.snapshots.sort_by_key(|meta| std::cmp::Reverse(meta.index));
+        self.snapshots.truncate(RETAINED_MAX);
         let names = disk.list(directory).map_err(SnapshotError::io("list", directory))?;
         let mut removed = false;
-        for name in names.iter().filter(|name| self.is_old(name, replaced.is_some())) {
+        for name in names.iter().filter(|name| self.is_obsolete(name, replaced.is_some())) {
             let path = directory.join(name);
             disk.remove(&path).map_err(SnapshotError::io("remove", &path))?;
             removed = true;
@@ -64,19 +64,19 @@ impl RetainedSnapshots {
         if removed {
             disk.sync_dir(directory).map_err(SnapshotError::io("sync", directory))?;
         }
-        let before = self.snapshots.get(1);
-        Ok(before.filter(|before| names.contains(&file_name(self.group, before.index))).cloned())
+        let previous = self.snapshots.get(1);
+        Ok(previous.filter(|previous| names.contains(&file_name(self.group, previous.index))).cloned())
     }
 
-    /// Whether a file of the group is not needed any more. `all_whole`: no file with a snapshot's name may
-    /// go.
-    fn is_old(&self, name: &str, all_whole: bool) -> bool {
+    /// Returns whether a file belongs to this group and can be removed. With `keep_finished`, only unfinished
+    /// files qualify.
+    fn is_obsolete(&self, name: &str, keep_finished: bool) -> bool {
         if let Some((group, _)) = parse_name(name, UNFINISHED_SUFFIX) {
             return group == self.group;
         }
         parse_name(name, SUFFIX).is_some_and(|(group, index)| {
-            let kept = self.snapshots.iter().any(|kept| kept.index == index);
-            group == self.group && !kept && !all_whole
+            let is_retained = self.snapshots.iter().any(|meta| meta.index == index);
+            group == self.group && !is_retained && !keep_finished
         })
     }
 }

@@ -1,5 +1,5 @@
-//! Writing a snapshot: in chunks, slowly if the caller wants, and under its final name only when it was read
-//! back whole.
+//! Writes a snapshot in throttled chunks. The file gets its final name only after it has been read back and
+//! verified.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,22 +8,22 @@ use super::format::{self, ALIGN, FILE_HEADER_BYTES, SECTION_HEADER_BYTES};
 use super::{
     SUFFIX, Snapshot, SnapshotError, SnapshotHeader, UNFINISHED_SUFFIX, file_name, open_file, parse_name,
 };
-use crate::disk::{Disk, DiskFile, Pace};
+use crate::disk::{Disk, DiskFile, WriteThrottle};
 
-/// Bytes handed to the disk at once, and between two calls of `pace`.
+/// Size of each write. The throttle is called after each one.
 const CHUNK_BYTES: usize = 256 * 1024;
 /// Bytes after which the file is synced, so that the log's sync never waits behind a whole snapshot of dirty
 /// pages.
 const SYNC_BYTES: u64 = 4 << 20;
 
-/// Writes one snapshot file. One that is not finished is removed: on a full disk it would keep the room that
-/// the log needs.
+/// The writer of one snapshot file. Dropping it before it finishes removes the file, so that a failed
+/// snapshot does not occupy disk space that the log needs.
 pub struct SnapshotWriter<'a> {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
     path: PathBuf,
     unfinished_path: PathBuf,
-    is_named: bool,
+    is_renamed: bool,
     file: Arc<dyn DiskFile>,
     /// Offset of the first byte in `buffer`.
     offset: u64,
@@ -32,7 +32,7 @@ pub struct SnapshotWriter<'a> {
     section: Option<OpenSection>,
     sections: u64,
     headers_crc: u32,
-    pace: &'a mut Pace<'a>,
+    throttle: &'a mut WriteThrottle<'a>,
 }
 
 struct OpenSection {
@@ -43,17 +43,18 @@ struct OpenSection {
 }
 
 impl<'a> SnapshotWriter<'a> {
-    /// Begins a snapshot in `directory` (created if missing). `pace` is called after each chunk.
+    /// Starts a snapshot in `directory`, creating the directory if necessary. `throttle` is called after each
+    /// chunk.
     pub fn create(
         disk: Arc<dyn Disk>,
         directory: &Path,
         head: &SnapshotHeader,
-        pace: &'a mut Pace<'a>,
+        throttle: &'a mut WriteThrottle<'a>,
     ) -> Result<Self, SnapshotError> {
         disk.create_dir(directory).map_err(SnapshotError::io("create", directory))?;
         let path = directory.join(file_name(head.group, head.meta.index));
         let name = file_name(head.group, head.meta.index);
-        let stem = name.strip_suffix(SUFFIX).expect("the name was just made with it");
+        let stem = name.strip_suffix(SUFFIX).expect("snapshot file names end with the suffix");
         let unfinished_path = directory.join(format!("{stem}{UNFINISHED_SUFFIX}"));
         let file = disk.create(&unfinished_path).map_err(SnapshotError::io("create", &unfinished_path))?;
         let buffer = format::encode_head(head);
@@ -63,7 +64,7 @@ impl<'a> SnapshotWriter<'a> {
             directory: directory.to_path_buf(),
             path,
             unfinished_path,
-            is_named: false,
+            is_renamed: false,
             file,
             offset: 0,
             buffer,
@@ -71,11 +72,11 @@ impl<'a> SnapshotWriter<'a> {
             section: None,
             sections: 0,
             headers_crc,
-            pace,
+            throttle,
         })
     }
 
-    /// Begins a section, ending the one before.
+    /// Ends the current section, if any, and starts a new one.
     pub fn section(&mut self, kind: u32) -> Result<(), SnapshotError> {
         self.end_section()?;
         let header_at = self.offset + self.buffer.len() as u64;
@@ -84,28 +85,34 @@ impl<'a> SnapshotWriter<'a> {
         Ok(())
     }
 
-    /// Appends to the section that was begun last.
+    /// Appends bytes to the current section.
+    ///
+    /// # Panics
+    ///
+    /// Panics if no section has been started.
     pub fn write(&mut self, mut bytes: &[u8]) -> Result<(), SnapshotError> {
-        let section = self.section.as_mut().expect("a section was begun");
+        let section = self.section.as_mut().expect("a section is open");
         section.data_bytes += bytes.len() as u64;
         section.data_crc = crc32c::crc32c_append(section.data_crc, bytes);
         while self.buffer.len() + bytes.len() >= CHUNK_BYTES {
-            let (now, later) = bytes.split_at(CHUNK_BYTES.saturating_sub(self.buffer.len()).min(bytes.len()));
-            self.buffer.extend_from_slice(now);
-            bytes = later;
+            let (chunk, rest) =
+                bytes.split_at(CHUNK_BYTES.saturating_sub(self.buffer.len()).min(bytes.len()));
+            self.buffer.extend_from_slice(chunk);
+            bytes = rest;
             self.flush()?;
         }
         self.buffer.extend_from_slice(bytes);
         Ok(())
     }
 
-    /// Bytes written so far.
+    /// Returns the number of bytes written so far, including buffered ones.
     #[must_use]
     pub fn written_bytes(&self) -> u64 {
         self.offset + self.buffer.len() as u64
     }
 
-    /// Ends the file, makes it durable, reads it back, gives it its name and returns it opened.
+    /// Writes the footer, syncs and verifies the file, and renames it to its final name. Returns the open
+    /// snapshot.
     pub fn finish(mut self) -> Result<Snapshot, SnapshotError> {
         self.end_section()?;
         let file_bytes = self.written_bytes() + format::FOOTER_BYTES as u64;
@@ -117,7 +124,7 @@ impl<'a> SnapshotWriter<'a> {
         self.disk
             .rename(&self.unfinished_path, &self.path)
             .map_err(SnapshotError::io("rename", &self.unfinished_path))?;
-        self.is_named = true;
+        self.is_renamed = true;
         self.disk.sync_dir(&self.directory).map_err(SnapshotError::io("sync", &self.directory))?;
         Ok(Snapshot { path: std::mem::take(&mut self.path), ..written })
     }
@@ -150,7 +157,7 @@ impl<'a> SnapshotWriter<'a> {
         if self.unsynced_bytes >= SYNC_BYTES {
             self.sync()?;
         }
-        (self.pace)(chunk_bytes).map_err(SnapshotError::io("write", &self.unfinished_path))
+        (self.throttle)(chunk_bytes).map_err(SnapshotError::io("write", &self.unfinished_path))
     }
 
     fn sync(&mut self) -> Result<(), SnapshotError> {
@@ -161,14 +168,14 @@ impl<'a> SnapshotWriter<'a> {
 
 impl Drop for SnapshotWriter<'_> {
     fn drop(&mut self) {
-        if !self.is_named {
-            // If the disk refuses that, too, the next start removes it.
+        if !self.is_renamed {
+            // If removal fails, the next startup removes the file.
             let _ = self.disk.remove(&self.unfinished_path);
         }
     }
 }
 
-/// Removes what snapshots that were cut off have left, of all groups. Not to be called while one is written.
+/// Removes the unfinished snapshot files of all groups. Must not be called while a snapshot is being written.
 pub fn remove_unfinished(disk: &dyn Disk, directory: &Path) -> Result<(), SnapshotError> {
     let names = disk.list(directory).map_err(SnapshotError::io("list", directory))?;
     for name in names.iter().filter(|name| parse_name(name, UNFINISHED_SUFFIX).is_some()) {

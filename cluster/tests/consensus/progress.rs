@@ -26,7 +26,7 @@ impl Node {
     fn step_under_load(&mut self) {
         let Node { consensus, faults, actions, .. } = self;
         faults.now_ms += TICK_MS;
-        consensus.set_time(Now { steady_us: faults.now_ms * 1_000, wall_us: 0 });
+        consensus.set_time(Now { monotonic_us: faults.now_ms * 1_000, wall_us: 0 });
         match faults.stalled {
             Some(Component::Peers) => {}
             Some(Component::Scheduler) if faults.now_ms.is_multiple_of(2 * TICK_MS) => {}
@@ -34,13 +34,13 @@ impl Node {
         }
         if faults.now_ms.is_multiple_of(PROGRESS_CHECK_MS) {
             consensus.check_progress(&MONITORED.map(|it| (it, faults.stalled != Some(it))));
-            if let Some(tenure) = consensus.tenure() {
-                consensus.prove(tenure);
-                consensus.propose(tenure, "a round".into());
+            if let Some(leader_epoch) = consensus.leader_epoch() {
+                consensus.request_read_index(leader_epoch);
+                consensus.propose(leader_epoch, "a round".into());
             }
         }
-        if consensus.tenure().is_some() && consensus.outage() == Some(Outage::NotServing) {
-            consensus.note_serving();
+        if consensus.leader_epoch().is_some() && consensus.outage() == Some(Outage::NotServing) {
+            consensus.record_serving();
         }
         if let Some((_, number)) = faults.sync.take_if(|sync| sync.0 <= faults.now_ms) {
             consensus.persisted(number);
@@ -75,9 +75,9 @@ fn leader_is_replaced_whichever_component_stalls() {
         let mut nodes = Nodes::three();
         nodes.0[0].faults.stalled = Some(component);
         nodes.load(if component == Component::Peers { 2 } else { 6 });
-        assert!(nodes.0[1..].iter().any(|node| node.consensus.tenure().is_some()), "{component:?}");
+        assert!(nodes.0[1..].iter().any(|node| node.consensus.leader_epoch().is_some()), "{component:?}");
         nodes.load(1);
-        assert_eq!(nodes.0[0].consensus.tenure(), None, "{component:?}");
+        assert_eq!(nodes.0[0].consensus.leader_epoch(), None, "{component:?}");
         assert!(nodes.0[0].consensus.progress_problem().is_some(), "{component:?}");
         let term = nodes.term();
         nodes.0[0].faults.stalled = None;
@@ -138,7 +138,7 @@ fn slow_disks_keep_their_leader_and_can_elect_another() {
         }
         nodes.load(90);
         assert_eq!((nodes.term(), nodes.leader()), (term, Some(0)), "{sync_ms} ms");
-        nodes.0[0].is_cut_off = true;
+        nodes.0[0].is_isolated = true;
         nodes.load(20 * sync_ms / 1_000);
         assert_eq!(nodes.outages(), [Some(Outage::NoLeader), None, None], "{sync_ms} ms");
     }
@@ -149,7 +149,7 @@ fn followers_report_that_the_leader_rejects_writes() {
     let mut nodes = Nodes::three();
     nodes.0[1..].iter_mut().for_each(|node| node.consensus.drain());
     nodes.exchange();
-    nodes.0[0].consensus.set_short_of_space(true);
+    nodes.0[0].consensus.set_low_on_space(true);
     nodes.load(1);
     assert_eq!(nodes.outages(), [Some(Outage::WritesRejected); 3]);
 }
@@ -159,7 +159,7 @@ fn election_timeout_is_configurable() {
     let mut nodes = Nodes(Vec::new());
     ["a", "b", "c"].into_iter().for_each(|name| nodes.add_with_timeout(name, 5_000));
     nodes.run(5 * SECOND);
-    nodes.0[0].is_cut_off = true;
+    nodes.0[0].is_isolated = true;
     nodes.run(4 * SECOND);
     assert_eq!(nodes.0[1].consensus.leader(), Some(1));
     nodes.run(7 * SECOND);

@@ -1,5 +1,5 @@
-//! Three members of a group over a network that loses, doubles, delays and reorders, on disks that lose what
-//! was not synced: raft's promises hold for the driver and the log around it, and one seed gives one history.
+//! Deterministic simulation of a three-voter group, which checks Raft's safety properties for the driver and
+//! the log. The network drops, duplicates, delays and reorders messages, and the disks lose unsynced writes.
 
 mod node;
 mod oracle;
@@ -7,7 +7,7 @@ mod world;
 
 use world::World;
 
-/// Steps of faults, then of peace.
+/// Runs `chaos_steps` steps with faults, then lets the cluster recover.
 fn run(seed: u64, chaos_steps: usize) -> World {
     let mut world = World::new(seed, 3);
     for _ in 0..chaos_steps {
@@ -18,7 +18,7 @@ fn run(seed: u64, chaos_steps: usize) -> World {
 }
 
 #[test]
-fn raft_keeps_its_promises_through_crashes_partitions_and_lossy_messages() {
+fn raft_is_safe_under_crashes_partitions_and_message_loss() {
     let (mut committed, mut crashes, mut installed, mut leaders) = (0, 0, 0, 0);
     for seed in 0..30 {
         let world = run(seed, 1500);
@@ -27,23 +27,24 @@ fn raft_keeps_its_promises_through_crashes_partitions_and_lossy_messages() {
         crashes += world.crashes;
         installed += world.installed_snapshots;
     }
-    // The faults really happen, and the group makes progress between them.
+    // Verify that faults occurred and that the group made progress between them.
     assert!(committed > 2000, "{committed} entries committed");
     assert!(crashes > 200, "{crashes} crashes");
     assert!(installed > 10, "{installed} snapshots installed");
     assert!(leaders > 100, "{leaders} leaders");
 }
 
-/// The first never converged; in the second a deposed leader lost power right after it received a snapshot.
+/// Seed 1149 used to fail to converge. With seed 2423, a deposed leader crashes just after receiving a
+/// snapshot.
 #[test]
-fn seeds_that_once_failed() {
+fn regression_seeds() {
     for seed in [1149, 2423] {
         run(seed, 1500);
     }
 }
 
 #[test]
-fn one_seed_gives_one_history() {
+fn simulation_is_deterministic() {
     for seed in [3, 4] {
         let first = run(seed, 800);
         assert_eq!(first.history, run(seed, 800).history);

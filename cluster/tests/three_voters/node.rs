@@ -1,4 +1,5 @@
-//! One member: a replica, its log on a faulty disk, and a state machine that remembers everything it applied.
+//! A simulated member: a replica, its log on a faulty disk, and a state machine that records every applied
+//! block.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -14,21 +15,21 @@ use super::oracle::Oracle;
 
 const GROUP: u32 = 1;
 
-/// What a member has while it runs.
+/// The in-memory state of a running member.
 pub(crate) struct Running {
     pub(crate) replica: Replica,
     writer: LogWriter,
-    /// Rounds on their way to the disk.
+    /// Batches waiting to be written.
     unwritten: VecDeque<LogBatch>,
     pub(crate) applied_index: u64,
     /// Blocks applied since the group was founded.
     pub(crate) applied: Vec<Bytes>,
     committed_index: u64,
-    kept: RetainedSnapshots,
+    retained: RetainedSnapshots,
 }
 
 fn log_config() -> LogConfig {
-    LogConfig { segment_bytes: 4096, spares_kept: 1, spares_at_open: 0, ..LogConfig::default() }
+    LogConfig { segment_bytes: 4096, spares_max: 1, spares_at_open: 0, ..LogConfig::default() }
 }
 
 fn encode_state(blocks: &[Bytes]) -> Bytes {
@@ -49,31 +50,32 @@ fn decode_state(mut state: Bytes) -> Vec<Bytes> {
     blocks
 }
 
-/// The snapshot that the log may be cut for.
-type Cut = Option<SnapshotMeta>;
+/// The snapshot up to which the log may be compacted.
+type CompactionPoint = Option<SnapshotMeta>;
 
-/// Makes a state durable as a snapshot file; `None` when the power goes.
+/// Writes `state` as a snapshot file. Returns `None` on power loss.
 fn write_snapshot(
     disk: &FaultyDisk,
-    kept: &mut RetainedSnapshots,
+    retained: &mut RetainedSnapshots,
     meta: &SnapshotMeta,
     state: &Bytes,
-) -> Option<Cut> {
-    let head = crate::plain_head(GROUP, meta);
+) -> Option<CompactionPoint> {
+    let head = crate::minimal_header(GROUP, meta);
     let directory = Path::new("snap");
-    let mut pace = |_| Ok(());
-    let written =
-        SnapshotWriter::create(Arc::new(disk.clone()), directory, &head, &mut pace).and_then(|mut writer| {
+    let mut throttle = |_| Ok(());
+    let written = SnapshotWriter::create(Arc::new(disk.clone()), directory, &head, &mut throttle).and_then(
+        |mut writer| {
             writer.section(1)?;
             writer.write(state)?;
             writer.finish()?;
-            kept.finished(disk, directory, meta.clone())
-        });
+            retained.finished(disk, directory, meta.clone())
+        },
+    );
     written.ok()
 }
 
 impl Running {
-    /// Starts from the disk; `None` when the power goes meanwhile.
+    /// Recovers a member from its disk. Returns `None` on power loss.
     pub(crate) fn start(disk: &FaultyDisk, member: u64, voters: &[u64], seed: u64) -> Option<Self> {
         let latest = open_latest(disk, Path::new("snap"), GROUP, u64::MAX).ok()?;
         let opened = log::open(Arc::new(disk.clone()), Path::new("log"), log_config());
@@ -94,7 +96,7 @@ impl Running {
             writer: opened.writer,
             unwritten: VecDeque::new(),
             applied: Vec::new(),
-            kept: RetainedSnapshots::recovered(GROUP, meta.cloned()),
+            retained: RetainedSnapshots::recovered(GROUP, meta.cloned()),
         };
         if let Some((meta, state)) = snapshot {
             running.applied = decode_state(state.clone());
@@ -103,7 +105,7 @@ impl Running {
         Some(running)
     }
 
-    /// Carries out what the replica wants, up to handing its appends to the disk. Returns messages to send.
+    /// Polls the replica, applies committed entries and queues appends. Returns the messages to send.
     pub(crate) fn process(&mut self, oracle: &mut Oracle) -> Vec<RaftMessage> {
         let mut out = Outbox::default();
         while self.replica.poll(&mut out) {}
@@ -115,8 +117,8 @@ impl Running {
             if entry.position.index <= self.applied_index {
                 continue;
             }
-            assert_eq!(entry.position.index, self.applied_index + 1, "no entry is left out");
-            oracle.commits(entry.position, &entry.data);
+            assert_eq!(entry.position.index, self.applied_index + 1, "entries must be consecutive");
+            oracle.check_commit(entry.position, &entry.data);
             self.applied_index = entry.position.index;
             if entry.kind == EntryKind::Block {
                 self.applied.push(entry.data);
@@ -127,7 +129,7 @@ impl Running {
             if let RoleChange::BecameLeader { term } = change
                 && self.replica.is_leader()
             {
-                oracle.leads(&self.replica, term);
+                oracle.check_leader(&self.replica, term);
             }
         }
         assert!(self.replica.committed_index() >= self.committed_index, "a commit index never decreases");
@@ -138,10 +140,10 @@ impl Running {
         out.messages
     }
 
-    /// Writes up to `rounds` rounds as one record; false when the power goes.
-    pub(crate) fn write(&mut self, rounds: usize) -> bool {
-        let rounds = rounds.min(self.unwritten.len());
-        let groups: Vec<_> = self.unwritten.drain(..rounds).flat_map(|batch| batch.groups).collect();
+    /// Writes up to `batches` queued batches as one record. Returns `false` on power loss.
+    pub(crate) fn write(&mut self, batches: usize) -> bool {
+        let batches = batches.min(self.unwritten.len());
+        let groups: Vec<_> = self.unwritten.drain(..batches).flat_map(|batch| batch.groups).collect();
         let batch = LogBatch { groups };
         if self.writer.append(&batch).is_err() {
             return false;
@@ -150,8 +152,8 @@ impl Running {
         true
     }
 
-    /// Takes a snapshot and drops the log before it, or before the snapshot before; false when the power
-    /// goes.
+    /// Takes a snapshot and compacts the log, up to that snapshot if `to_newest` is set and up to the
+    /// previous one otherwise. Returns `false` on power loss.
     pub(crate) fn snapshot(&mut self, disk: &FaultyDisk, to_newest: bool) -> bool {
         let index = self.applied_index;
         if self.replica.applied_index() != index || index <= self.replica.start_index() {
@@ -160,23 +162,23 @@ impl Running {
         let term = self.replica.term_of(index).unwrap();
         let meta = SnapshotMeta { index, term, members: self.replica.members().clone() };
         let state = encode_state(&self.applied);
-        let Some(before) = write_snapshot(disk, &mut self.kept, &meta, &state) else { return false };
+        let Some(previous) = write_snapshot(disk, &mut self.retained, &meta, &state) else { return false };
         self.replica.set_snapshot(&meta, state);
-        if let Some(cut) = if to_newest { Some(meta) } else { before } {
-            self.replica.compact(&cut);
+        if let Some(compact_to) = if to_newest { Some(meta) } else { previous } {
+            self.replica.compact(&compact_to);
         }
         true
     }
 
-    /// Takes a message; false when the power goes.
+    /// Processes a message. Returns `false` on power loss.
     pub(crate) fn receive(&mut self, disk: &FaultyDisk, message: RaftMessage) -> bool {
         if let Some((meta, state)) = message.snapshot()
             && meta.index > self.applied_index
-            && write_snapshot(disk, &mut self.kept, &meta, &state).is_none()
+            && write_snapshot(disk, &mut self.retained, &meta, &state).is_none()
         {
             return false;
         }
-        // Over the wire and back, as a transport would.
+        // Encode and decode the message, as the transport would.
         let mut bytes = Vec::new();
         message.encode(&mut bytes);
         let decoded = RaftMessage::decode(&Bytes::from(bytes)).unwrap();

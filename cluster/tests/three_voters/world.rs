@@ -1,4 +1,4 @@
-//! The members, the network between them, and one generator that decides everything that happens.
+//! The simulated cluster: its members, its network, and the seeded generator that drives all events.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -21,16 +21,16 @@ pub(crate) struct World {
     members: Vec<Member>,
     voters: Vec<u64>,
     network: Vec<RaftMessage>,
-    /// `cut[from][to]`: nothing gets through.
-    cut: Vec<Vec<bool>>,
+    /// `blocked[from][to]` is set if messages in that direction are dropped.
+    blocked: Vec<Vec<bool>>,
     pub(crate) oracle: Oracle,
-    /// A hash of everything that happened, after each step.
+    /// A hash of the cluster's state after each step.
     pub(crate) history: Vec<u64>,
     pub(crate) crashes: usize,
     pub(crate) installed_snapshots: usize,
     proposals: u64,
-    /// How likely faults are in this run.
-    faults: f64,
+    /// The multiplier for fault probabilities in this run.
+    fault_rate: f64,
 }
 
 impl World {
@@ -39,26 +39,26 @@ impl World {
         let voters: Vec<u64> = (1..=count as u64).collect();
         let members =
             voters.iter().map(|&id| Member { disk: FaultyDisk::new(seed ^ id), running: None }).collect();
-        let faults = random.random_range(0.2..1.5);
+        let fault_rate = random.random_range(0.2..1.5);
         let mut world = Self {
             random,
             members,
             voters,
             network: Vec::new(),
-            cut: vec![vec![false; count]; count],
+            blocked: vec![vec![false; count]; count],
             oracle: Oracle::default(),
             history: Vec::new(),
             crashes: 0,
             installed_snapshots: 0,
             proposals: 0,
-            faults,
+            fault_rate,
         };
         (0..count).for_each(|member| world.start(member));
         world
     }
 
     fn chance(&mut self, probability: f64) -> bool {
-        let probability = (probability * self.faults).min(1.0);
+        let probability = (probability * self.fault_rate).min(1.0);
         self.random.random_bool(probability)
     }
 
@@ -71,15 +71,15 @@ impl World {
         }
     }
 
-    /// The process and the machine's power are gone; what the disk keeps of unsynced writes is drawn.
+    /// Crashes a member. A random subset of its unsynced writes survives.
     fn power_cut(&mut self, member: usize) {
         self.crashes += 1;
-        let keep = [CrashRetention::Durable, CrashRetention::Everything, CrashRetention::Subset]
+        let retention = [CrashRetention::Durable, CrashRetention::Everything, CrashRetention::Subset]
             [self.random.random_range(0..3)];
         let seed = self.random.random();
         let Member { disk, running } = &mut self.members[member];
         *running = None;
-        *disk = disk.after_crash(keep, seed);
+        *disk = disk.after_crash(retention, seed);
     }
 
     pub(crate) fn chaos_step(&mut self) {
@@ -88,10 +88,10 @@ impl World {
                 self.random.random_range(0..self.members.len()),
                 self.random.random_range(0..self.members.len()),
             );
-            self.cut[from][to] ^= true;
+            self.blocked[from][to] ^= true;
         }
         if self.chance(0.005) {
-            self.cut.iter_mut().flatten().for_each(|cut| *cut = false);
+            self.blocked.iter_mut().flatten().for_each(|blocked| *blocked = false);
         }
         for member in 0..self.members.len() {
             self.chaos_member(member);
@@ -122,8 +122,8 @@ impl World {
         }
         self.process(member);
         if self.random.random_bool(0.5) {
-            let rounds = self.random.random_range(1..4);
-            self.write(member, rounds);
+            let batches = self.random.random_range(1..4);
+            self.write(member, batches);
         }
         if self.random.random_bool(0.01) {
             let to_newest = self.random.random_bool(0.5);
@@ -150,36 +150,36 @@ impl World {
         }
     }
 
-    fn write(&mut self, member: usize, rounds: usize) {
+    fn write(&mut self, member: usize, batches: usize) {
         let running = self.members[member].running.as_mut().unwrap();
-        if !running.write(rounds) {
+        if !running.write(batches) {
             self.power_cut(member);
         }
     }
 
-    /// Delivers some of the messages under way, in any order; loses and doubles some.
-    fn deliver(&mut self, faults: f64) {
+    /// Delivers some in-flight messages in random order, occasionally dropping or duplicating one.
+    fn deliver(&mut self, fault_rate: f64) {
         for _ in 0..self.random.random_range(0..8) {
             if self.network.is_empty() {
                 return;
             }
             let position = self.random.random_range(0..self.network.len());
-            if self.chance(faults) {
-                self.lost(position);
-            } else if self.chance(faults / 2.0) {
+            if self.chance(fault_rate) {
+                self.drop_message(position);
+            } else if self.chance(fault_rate / 2.0) {
                 let message = self.network[position].clone();
-                self.hand_over(message);
+                self.deliver_message(message);
             } else {
                 let message = self.network.swap_remove(position);
-                self.hand_over(message);
+                self.deliver_message(message);
             }
         }
         while self.network.len() > 200 {
-            self.lost(0);
+            self.drop_message(0);
         }
     }
 
-    fn lost(&mut self, position: usize) {
+    fn drop_message(&mut self, position: usize) {
         let message = self.network.swap_remove(position);
         let sender = self.members[message.from() as usize - 1].running.as_mut();
         if let (Some(sender), true) = (sender, message.snapshot().is_some()) {
@@ -187,10 +187,10 @@ impl World {
         }
     }
 
-    fn hand_over(&mut self, message: RaftMessage) {
+    fn deliver_message(&mut self, message: RaftMessage) {
         let (from, to) = (message.from() as usize - 1, message.to() as usize - 1);
         let is_snapshot = message.snapshot().is_some();
-        let reachable = !self.cut[from][to] && self.members[to].running.is_some();
+        let reachable = !self.blocked[from][to] && self.members[to].running.is_some();
         let mut received = false;
         if reachable {
             let Member { disk, running } = &mut self.members[to];
@@ -212,13 +212,13 @@ impl World {
         }
     }
 
-    /// Checks what must hold now, and notes what happened.
+    /// Checks log matching and appends the state's hash to the history.
     fn check(&mut self) {
         let running: Vec<&Running> =
             self.members.iter().filter_map(|member| member.running.as_ref()).collect();
         for (position, left) in running.iter().enumerate() {
             for right in &running[position + 1..] {
-                Oracle::logs_match(&left.replica, &right.replica);
+                Oracle::check_log_matching(&left.replica, &right.replica);
             }
         }
         let mut hasher = DefaultHasher::new();
@@ -234,10 +234,11 @@ impl World {
         self.history.push(hasher.finish());
     }
 
-    /// No more faults: every member comes up, and all reach one state that holds everything ever committed.
+    /// Stops injecting faults, restarts crashed members, and checks that all members converge on a state with
+    /// every committed entry.
     pub(crate) fn heal(&mut self) {
-        self.faults = 0.0;
-        self.cut.iter_mut().flatten().for_each(|cut| *cut = false);
+        self.fault_rate = 0.0;
+        self.blocked.iter_mut().flatten().for_each(|blocked| *blocked = false);
         for member in 0..self.members.len() {
             if self.members[member].disk.is_crashed() {
                 self.power_cut(member);
@@ -261,7 +262,7 @@ impl World {
                 self.process(member);
             }
             for message in std::mem::take(&mut self.network) {
-                self.hand_over(message);
+                self.deliver_message(message);
             }
             self.check();
         }

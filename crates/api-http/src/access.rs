@@ -1,6 +1,7 @@
-//! Who sends a request, and what each path takes of him (docs/operations/security.md). A path that is not named here
-//! takes ADMIN, so a new route is closed until somebody has thought about it. The node that answers a request
-//! asks here; one that passes it on only says where it came from. It never knows: what a request does.
+//! Authentication of HTTP requests, and the permission that each path requires (docs/operations/security.md).
+//!
+//! Unlisted paths require ADMIN, so new routes are restricted by default. The node that executes a request
+//! performs these checks. A node that forwards it only reports the client's identity.
 
 use crate::{HttpContext, error::ApiError, schemas, volt_json};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
@@ -26,40 +27,41 @@ pub(crate) const SESSION_COOKIE: &str = "tollgate_session";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Requirement {
     /// No authentication is attempted.
-    Nothing,
+    Public,
     /// A client without credentials proceeds anonymously.
-    Nobody,
+    OptionalLogin,
     /// Any authenticated user. The handler may check further permissions.
     Login,
     Read(Permission),
-    /// Requires the permission, and is recorded in the audit trail.
+    /// Requires the permission, and is recorded in the audit log.
     Change(Permission),
 }
 
-pub(crate) fn need(method: &Method, path: &str) -> Requirement {
+/// Returns the access requirement of a method and path.
+pub(crate) fn requirement(method: &Method, path: &str) -> Requirement {
     use {Permission::*, Requirement::*};
     let is_read = matches!(*method, Method::GET | Method::HEAD);
     // The schema registry ignores trailing slashes.
-    let path = if schemas::is_at(path) { path.trim_end_matches('/') } else { path };
+    let path = if schemas::is_registry_path(path) { path.trim_end_matches('/') } else { path };
     let parts: Vec<&str> = path.split('/').skip(1).collect();
     let ["api", "v1", parts @ ..] = &parts[..] else {
         return match parts[..] {
-            [""] | ["console", ..] => Nothing,
+            [""] | ["console", ..] => Public,
             ["metrics"] => Read(Monitor),
             ["mcp"] => Read(SqlRead),
             ["openapi.json"] => Login,
-            // Its fields may have the user and the password.
-            _ if volt_json::is_at(path) => Nobody,
+            // The credentials may be in the query string or the form body.
+            _ if volt_json::is_api_path(path) => OptionalLogin,
             ["subjects", _, "versions"] if *method == Method::POST => Change(StreamWrite),
             ["subjects", _] | ["compatibility", ..] if *method == Method::POST => Login,
-            _ if schemas::is_at(path) && is_read => Login,
+            _ if schemas::is_registry_path(path) && is_read => Login,
             _ => Change(Admin),
         };
     };
     match (is_read, parts) {
-        (_, ["health"] | ["session", "oidc", ..]) => Nothing,
-        (_, ["session"]) if *method == Method::POST => Nothing,
-        (_, ["session"]) => Nobody,
+        (_, ["health"] | ["session", "oidc", ..]) => Public,
+        (_, ["session"]) if *method == Method::POST => Public,
+        (_, ["session"]) => OptionalLogin,
         (_, ["session", "password"] | ["procedures", _] | ["streams", ..]) => Login,
         (true, ["cluster" | "exports" | "status"] | ["admin", "backup"]) => Read(Monitor),
         (_, ["cluster", _] | ["admin", "accept-clock" | "drain" | "snapshot"]) => Change(Operate),
@@ -79,19 +81,21 @@ pub(crate) fn need(method: &Method, path: &str) -> Requirement {
         }
         (true, ["lists", ..] | ["packs", _, "ledgers" | "policies", ..]) => Read(Review),
         (false, ["lists", ..] | ["packs", _, "ledgers" | "policies", ..]) => Change(Review),
-        // Whoever can have every number's token made can tell each token's number.
+        // A caller who can tokenize arbitrary numbers can reverse tokens by brute force.
         (_, ["tokens"]) => Read(Personal),
-        // Each statement is checked and recorded where it is run.
+        // The SQL service authorizes and audits each statement.
         (_, ["sql"]) => Read(SqlRead),
         (_, ["audit"]) => Read(Audit),
-        // Their changes are recorded by their own transactions.
+        // Account changes write their audit records in their own transactions.
         (_, ["users" | "roles", ..]) => Read(Admin),
         _ => Change(Admin),
     }
 }
 
-/// A request as the audit trail names it. Auditors may see no personal value, and nothing says whose key a
-/// refused request has, so every key is masked where some are personal.
+/// A request as shown in the audit log.
+///
+/// Auditors must not see personal data, and the path does not identify the kind of entity that a key belongs
+/// to. All keys are therefore masked if any policy has a personal key.
 pub(crate) struct Action<'a> {
     pub(crate) context: &'a HttpContext,
     pub(crate) method: &'a Method,
@@ -101,7 +105,7 @@ pub(crate) struct Action<'a> {
 impl fmt::Display for Action<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let parts: Vec<&str> = self.path.split('/').take(10).collect();
-        let key_at = match parts[..] {
+        let key_index = match parts[..] {
             ["", "api", "v1", "decisions", "summary"] => None,
             ["", "api", "v1", "decisions", "about", _, ..] => Some(5),
             ["", "api", "v1", "decisions", _, ..] => Some(4),
@@ -110,21 +114,26 @@ impl fmt::Display for Action<'_> {
         };
         let has_tokens =
             || self.context.router.registry().policies().iter().any(|policy| policy.has_tokens());
-        let token_at = key_at.filter(|at| *at != 4 && has_tokens());
-        let key_at = key_at.filter(|_| {
+        let token_index = key_index.filter(|at| *at != 4 && has_tokens());
+        let key_index = key_index.filter(|_| {
             let registry = self.context.router.registry();
             registry
                 .policies()
                 .iter()
                 .any(|policy| masking::has_personal_key_or_id(policy, registry.catalog()))
         });
-        let shown = |(at, part): (usize, &&str)| match key_at == Some(at) {
+        let format_segment = |(at, part): (usize, &&str)| match key_index == Some(at) {
             true => mask::text(part),
             // A tokenized value can be shorter than a card number, such as a phone number.
-            false if token_at == Some(at) && may_be_untokenized(part) => mask::text(part),
+            false if token_index == Some(at) && may_be_untokenized(part) => mask::text(part),
             false => format!("{:.100}", subject::redact(format!("{part:.300}"))),
         };
-        write!(f, "{} {}", self.method, parts.iter().enumerate().map(shown).collect::<Vec<_>>().join("/"))
+        write!(
+            f,
+            "{} {}",
+            self.method,
+            parts.iter().enumerate().map(format_segment).collect::<Vec<_>>().join("/")
+        )
     }
 }
 
@@ -132,7 +141,7 @@ fn may_be_untokenized(key: &str) -> bool {
     !model::is_token(key) && key.bytes().filter(u8::is_ascii_digit).count() >= 7
 }
 
-fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+fn header_str<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     std::str::from_utf8(headers.get(name)?.as_bytes()).ok()
 }
 
@@ -141,59 +150,66 @@ pub(crate) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> 
     lines.flat_map(|line| line.split(';')).find_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix('='))
 }
 
-fn is_proxy(proxy: &ProxyConfig, voucher: &ClientIdentity) -> bool {
-    proxy.addresses.contains(&voucher.address.ip().to_canonical())
+fn is_proxy(proxy: &ProxyConfig, identity: &ClientIdentity) -> bool {
+    proxy.addresses.contains(&identity.address.ip().to_canonical())
 }
 
-/// A trusted proxy has put its client last; what stands before that, the client may have made up.
-pub(crate) fn origin(context: &HttpContext, headers: &HeaderMap, voucher: &ClientIdentity) -> Origin {
+/// Returns the origin of a request. Behind a trusted proxy, this is the last `X-Forwarded-For` address,
+/// because the client can forge the earlier ones.
+pub(crate) fn origin(context: &HttpContext, headers: &HeaderMap, identity: &ClientIdentity) -> Origin {
     let forwarded = || {
         let line = headers.get_all("x-forwarded-for").into_iter().next_back()?;
         line.to_str().ok()?.rsplit(',').next()?.trim().parse().ok()
     };
-    let client = is_proxy(&context.config.security.proxy, voucher).then(forwarded).flatten();
-    Origin::new("http", client.unwrap_or(voucher.address.ip()))
+    let client = is_proxy(&context.config.security.proxy, identity).then(forwarded).flatten();
+    Origin::new("http", client.unwrap_or(identity.address.ip()))
 }
 
-/// By the first of these that a request has: a proxy's word, `Authorization`, a session, a certificate.
-/// `None`: it has none.
+/// Authenticates a request with the first credential that it has: a proxy header, `Authorization`, a session
+/// cookie or a client certificate. Returns `None` if it has no credentials.
 pub(crate) async fn identify(
     context: &HttpContext,
     headers: &HeaderMap,
-    voucher: &ClientIdentity,
+    identity: &ClientIdentity,
 ) -> Result<Option<Caller>, ApiError> {
     let (security, proxy) = (&context.security, &context.config.security.proxy);
-    let origin = origin(context, headers, voucher);
+    let origin = origin(context, headers, identity);
     let caller = if !proxy.user_header.is_empty() && headers.contains_key(&proxy.user_header) {
-        // A proxy that adds its header to the client's has not vouched for the client's.
+        // A repeated header may include a value that the client supplied and the proxy did not verify.
         let is_single = |name: &str| name.is_empty() || headers.get_all(name).iter().count() <= 1;
-        if !(is_proxy(proxy, voucher) && is_single(&proxy.user_header) && is_single(&proxy.groups_header)) {
-            let reason =
-                format!("{} is taken only from security.proxy.addresses, and only once", proxy.user_header);
-            return Err(security.refuse("", origin, &reason).into());
+        if !(is_proxy(proxy, identity) && is_single(&proxy.user_header) && is_single(&proxy.groups_header)) {
+            let reason = format!(
+                "header {} is accepted only from security.proxy.addresses and must not be repeated",
+                proxy.user_header
+            );
+            return Err(security.reject_login("", origin, &reason).into());
         }
-        let groups = text(headers, &proxy.groups_header).unwrap_or_default().split(',').map(str::trim);
+        let groups = header_str(headers, &proxy.groups_header).unwrap_or_default().split(',').map(str::trim);
         security.log_in_external(
-            text(headers, &proxy.user_header).unwrap_or_default(),
+            header_str(headers, &proxy.user_header).unwrap_or_default(),
             groups,
             origin,
             "a proxy",
         )?
-    } else if let Some(credentials) = text(headers, "authorization") {
-        authorize(security, credentials, origin).await?
+    } else if let Some(credentials) = header_str(headers, "authorization") {
+        authenticate_header(security, credentials, origin).await?
     } else if let Some(cookie) = cookie(headers, SESSION_COOKIE) {
         security.resume_session(cookie, origin).await?
-    } else if let Some(simulator) = security.simulator(voucher, origin) {
+    } else if let Some(simulator) = security.simulator(identity, origin) {
         simulator
-    } else if let Some(user) = &voucher.user {
-        security.log_in_vouched(user, voucher.user_id, origin)?
+    } else if let Some(user) = &identity.user {
+        security.log_in_trusted(user, identity.user_id, origin)?
     } else {
         return Ok(None);
     };
     Ok(Some(caller))
 }
 
-async fn authorize(security: &Arc<Security>, credentials: &str, origin: Origin) -> Result<Caller, ApiError> {
+async fn authenticate_header(
+    security: &Arc<Security>,
+    credentials: &str,
+    origin: Origin,
+) -> Result<Caller, ApiError> {
     let (scheme, token) = credentials.split_once(' ').unwrap_or_default();
     if let Some(provider) = security.provider.as_ref().filter(|_| scheme.eq_ignore_ascii_case("bearer")) {
         return sign_on(security, provider.bearer(token.trim()).await, origin, "a bearer token");
@@ -201,8 +217,9 @@ async fn authorize(security: &Arc<Security>, credentials: &str, origin: Origin) 
     let decoded = STANDARD.decode(token.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"));
     let decoded = decoded.and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
     let Some((user, password)) = decoded.split_once(':') else {
-        let reason = "Authorization must be Basic with user:password, or Bearer where [security.oidc] is set";
-        return Err(security.refuse("", origin, reason).into());
+        let reason = "invalid Authorization header; use Basic with user:password, or Bearer if [security.oidc] is \
+             configured";
+        return Err(security.reject_login("", origin, reason).into());
     };
     log_in(security, user, PasswordHash::of(password), origin).await
 }
@@ -220,34 +237,35 @@ pub(crate) async fn log_in(
     Ok(outcome?)
 }
 
-/// Lets in whom the provider of single sign-on has named.
+/// Logs in the user that the single sign-on provider authenticated.
 pub(crate) fn sign_on(
     security: &Arc<Security>,
-    person: Result<OidcUser, SignOnError>,
+    oidc_user: Result<OidcUser, SignOnError>,
     origin: Origin,
     method: &str,
 ) -> Result<Caller, ApiError> {
-    match person {
+    match oidc_user {
         Ok(OidcUser { name, groups }) => {
             Ok(security.log_in_external(&name, groups.iter().map(String::as_str), origin, method)?)
         }
-        Err(SignOnError::Refused(reason)) => Err(security.refuse("", origin, &reason).into()),
+        Err(SignOnError::Refused(reason)) => Err(security.reject_login("", origin, &reason).into()),
         Err(error) => Err(ApiError::unavailable("unavailable", error.to_string())),
     }
 }
 
 pub(crate) fn login_required(security: &Security, origin: Origin) -> ApiError {
-    security.refuse("", origin, "a request without a login");
-    let text = "this node asks for a login: send a user and a password, as by `curl --user`; the tollgate command takes \
-                them from TOLLGATE_USER and TOLLGATE_PASSWORD";
+    security.reject_login("", origin, "request has no credentials");
+    let text = "authentication required; send a user name and password (`curl --user`), or set TOLLGATE_USER and \
+         TOLLGATE_PASSWORD for the tollgate command";
     ApiError::new(StatusCode::UNAUTHORIZED, "login_required", text)
 }
 
-/// What makes programs send their password. A browser would put a dialog of its own before the console's.
+/// Returns the `WWW-Authenticate` challenge for a request. Requests from web pages get none, because the
+/// browser would show its own login dialog instead of the console's.
 pub(crate) fn challenge(headers: &HeaderMap) -> Option<HeaderValue> {
-    let is_of_page =
-        headers.contains_key(header::REFERER) || text(headers, "sec-fetch-dest") == Some("empty");
-    (!is_of_page).then(|| HeaderValue::from_static("Basic realm=\"Tollgate\", charset=\"UTF-8\""))
+    let is_from_page =
+        headers.contains_key(header::REFERER) || header_str(headers, "sec-fetch-dest") == Some("empty");
+    (!is_from_page).then(|| HeaderValue::from_static("Basic realm=\"Tollgate\", charset=\"UTF-8\""))
 }
 
 #[cfg(test)]
@@ -255,22 +273,22 @@ mod tests {
     use super::{super::openapi::ENDPOINTS, *};
 
     #[test]
-    fn only_health_the_console_and_the_login_are_open_to_strangers() {
+    fn only_health_console_and_login_are_public() {
         let open = ENDPOINTS.iter().filter(|(method, path, _)| {
             matches!(
-                need(&method.to_uppercase().parse().unwrap(), path),
-                Requirement::Nothing | Requirement::Nobody
+                requirement(&method.to_uppercase().parse().unwrap(), path),
+                Requirement::Public | Requirement::OptionalLogin
             )
         });
         for (_, path, _) in open {
-            let is_meant =
+            let is_expected =
                 ["/", "/console/", "/api/v1/health"].contains(path) || path.starts_with("/api/v1/session");
-            assert!(is_meant || volt_json::is_at(path), "{path}");
+            assert!(is_expected || volt_json::is_api_path(path), "{path}");
         }
         for path in
             ["/api/v1/new", "/api/v1/health/x", "/api/v1/packs/p/erase", "/config", "/api/v1/admin/new"]
         {
-            assert_eq!(need(&Method::POST, path), Requirement::Change(Permission::Admin), "{path}");
+            assert_eq!(requirement(&Method::POST, path), Requirement::Change(Permission::Admin), "{path}");
         }
     }
 }

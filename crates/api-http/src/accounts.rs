@@ -1,8 +1,9 @@
-//! `/api/v1/users`, `/api/v1/roles` and `/api/v1/audit`. No answer has anything of a password.
+//! Handlers for `/api/v1/users`, `/api/v1/roles` and `/api/v1/audit`. Responses never include passwords or
+//! password verifiers.
 
 use crate::{
     HttpContext,
-    arguments::{JsonBody, Options, SecretBody, ok},
+    arguments::{JsonBody, QueryParams, SecretBody, ok},
     error::ApiError,
 };
 use axum::{
@@ -24,10 +25,10 @@ use tollgate_node::{
 use tollgate_procedures::builtin::audit::{self, AuditRead};
 use tollgate_registry::privileges::{Grant, Permission};
 
-const AUDIT_ROWS: u64 = 100;
+const DEFAULT_AUDIT_LIMIT: u64 = 100;
 
-type Node = State<Arc<HttpContext>>;
-type Sender = Extension<Caller>;
+type AppState = State<Arc<HttpContext>>;
+type CurrentCaller = Extension<Caller>;
 
 pub(crate) fn routes() -> Router<Arc<HttpContext>> {
     Router::new()
@@ -35,7 +36,7 @@ pub(crate) fn routes() -> Router<Arc<HttpContext>> {
         .route("/api/v1/users/{name}", post(put_user).delete(remove_user))
         .route("/api/v1/roles", get(roles))
         .route("/api/v1/roles/{name}", post(put_role).delete(remove_role))
-        .route("/api/v1/audit", get(trail))
+        .route("/api/v1/audit", get(audit_log))
 }
 
 fn user(accounts: &Accounts, name: &str) -> Json {
@@ -58,12 +59,12 @@ fn role(accounts: &Accounts, name: &str) -> Json {
     )
 }
 
-async fn users(State(context): Node) -> Result<Response, ApiError> {
+async fn users(State(context): AppState) -> Result<Response, ApiError> {
     let accounts = context.security.accounts();
     ok(&json!({ "users": accounts.users.keys().map(|name| user(&accounts, name)).collect::<Json>() }))
 }
 
-async fn roles(State(context): Node) -> Result<Response, ApiError> {
+async fn roles(State(context): AppState) -> Result<Response, ApiError> {
     let accounts = context.security.accounts();
     ok(&json!({
         "roles": accounts.role_names().map(|name| role(&accounts, name)).collect::<Json>(),
@@ -80,8 +81,8 @@ struct UserChange {
 }
 
 async fn put_user(
-    State(context): Node,
-    Extension(caller): Sender,
+    State(context): AppState,
+    Extension(caller): CurrentCaller,
     Path(name): Path<String>,
     SecretBody(UserChange { password, roles, disabled }): SecretBody<UserChange>,
 ) -> Result<Response, ApiError> {
@@ -89,24 +90,24 @@ async fn put_user(
         Some(password) => Some(security::new_verifier(password).await?),
         None => None,
     };
-    let news = [
+    let changes = [
         Some(
-            if context.security.accounts().users.contains_key(&name) { "changed" } else { "made" }
+            if context.security.accounts().users.contains_key(&name) { "changed" } else { "created" }
                 .to_string(),
         ),
-        verifier.is_some().then(|| "a new password".to_string()),
+        verifier.is_some().then(|| "password set".to_string()),
         roles.as_ref().map(|roles| format!("roles [{}]", roles.join(", "))),
         disabled.map(|is_disabled| if is_disabled { "disabled" } else { "enabled" }.to_string()),
     ];
-    let subject = format!("user {name}: {}", news.into_iter().flatten().collect::<Vec<_>>().join(", "));
+    let subject = format!("user {name}: {}", changes.into_iter().flatten().collect::<Vec<_>>().join(", "));
     let change = Change::PutUser { name: name.clone(), verifier, roles, disabled };
     context.security.administer(&caller, change, subject).await?;
     ok(&user(&context.security.accounts(), &name))
 }
 
 async fn remove_user(
-    State(context): Node,
-    Extension(caller): Sender,
+    State(context): AppState,
+    Extension(caller): CurrentCaller,
     Path(name): Path<String>,
 ) -> Result<Response, ApiError> {
     context
@@ -123,20 +124,20 @@ struct RoleChange {
 }
 
 async fn put_role(
-    State(context): Node,
-    Extension(caller): Sender,
+    State(context): AppState,
+    Extension(caller): CurrentCaller,
     Path(name): Path<String>,
     JsonBody(RoleChange { grants }): JsonBody<RoleChange>,
 ) -> Result<Response, ApiError> {
-    let texts: Vec<String> = grants.iter().cloned().map(String::from).collect();
-    let subject = format!("role {name}: grants [{}]", texts.join(", "));
+    let grant_names: Vec<String> = grants.iter().cloned().map(String::from).collect();
+    let subject = format!("role {name}: grants [{}]", grant_names.join(", "));
     context.security.administer(&caller, Change::PutRole(name.clone(), grants), subject).await?;
     ok(&role(&context.security.accounts(), &name))
 }
 
 async fn remove_role(
-    State(context): Node,
-    Extension(caller): Sender,
+    State(context): AppState,
+    Extension(caller): CurrentCaller,
     Path(name): Path<String>,
 ) -> Result<Response, ApiError> {
     context
@@ -153,13 +154,13 @@ struct Page {
     limit: Option<u64>,
 }
 
-async fn trail(
-    State(context): Node,
-    Extension(caller): Sender,
-    Options(page): Options<Page>,
+async fn audit_log(
+    State(context): AppState,
+    Extension(caller): CurrentCaller,
+    QueryParams(page): QueryParams<Page>,
 ) -> Result<Response, ApiError> {
-    caller.note_personal_read(audit::STREAM);
+    caller.audit_personal_read(audit::STREAM);
     context.security.audit.flush().await;
-    let read = AuditRead { from: page.from, limit: page.limit.unwrap_or(AUDIT_ROWS).max(1) };
+    let read = AuditRead { from: page.from, limit: page.limit.unwrap_or(DEFAULT_AUDIT_LIMIT).max(1) };
     ok(&json!({ "rows": system::call(&context.router, Some(0), read).await? }))
 }

@@ -1,5 +1,7 @@
-//! `POST /api/v1/admin/snapshot`: writes the rows of every partition to disk now, so that a restart is quick.
-//! `POST /api/v1/admin/accept-clock`: makes this node follow a jump of its system clock.
+//! Maintenance endpoints.
+//!
+//! - `POST /api/v1/admin/snapshot` writes a snapshot of every partition, which shortens the next restart.
+//! - `POST /api/v1/admin/accept-clock` makes this node accept a jump of its system clock.
 
 use crate::{AdminContext, error::ApiError};
 use axum::{Json, extract::State};
@@ -7,34 +9,33 @@ use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tollgate_node::{calls::router::AdmissionError, runtime::snapshot_thread::SnapshotReport};
 
-/// Lets one request do a long work at a time.
+/// A lock that limits a long-running operation to one request at a time.
 #[derive(Clone)]
-pub(crate) struct OneAtATime(Arc<Semaphore>);
+pub(crate) struct OperationLock(Arc<Semaphore>);
 
-impl Default for OneAtATime {
-    fn default() -> OneAtATime {
-        OneAtATime(Arc::new(Semaphore::new(1)))
+impl Default for OperationLock {
+    fn default() -> OperationLock {
+        OperationLock(Arc::new(Semaphore::new(1)))
     }
 }
 
-impl OneAtATime {
-    /// The work lasts until the permit is dropped. `busy`: what another request is told meanwhile.
-    pub(crate) fn begin(&self, busy: &str) -> Result<OwnedSemaphorePermit, ApiError> {
-        self.0.clone().try_acquire_owned().map_err(|_| ApiError::unavailable("busy", busy))
+impl OperationLock {
+    /// Acquires the lock until the permit is dropped. Fails with `busy_message` if it is already held.
+    pub(crate) fn begin(&self, busy_message: &str) -> Result<OwnedSemaphorePermit, ApiError> {
+        self.0.clone().try_acquire_owned().map_err(|_| ApiError::unavailable("busy", busy_message))
     }
 }
 
 pub(crate) async fn snapshot(
-    State((context, one)): State<(Arc<AdminContext>, OneAtATime)>,
+    State((context, lock)): State<(Arc<AdminContext>, OperationLock)>,
 ) -> Result<Json<SnapshotReport>, ApiError> {
-    let permit = one.begin("a snapshot is being taken")?;
-    // The snapshot thread answers when it is done, which may take minutes; a caller that hangs up does not
-    // end it.
-    let taken = tokio::task::spawn_blocking(move || {
+    let permit = lock.begin("a snapshot is already in progress")?;
+    // A snapshot can take minutes and continues if the client disconnects, so the task holds the permit.
+    let task = tokio::task::spawn_blocking(move || {
         let _permit = permit;
         context.snapshots.take()
     });
-    match taken.await {
+    match task.await {
         Ok(Ok(Ok(report))) => Ok(Json(report)),
         Ok(Ok(Err(error))) => Err(ApiError::internal(error)),
         Ok(Err(_)) | Err(_) => Err(AdmissionError::Stopping.into()),
@@ -42,7 +43,7 @@ pub(crate) async fn snapshot(
 }
 
 pub(crate) async fn accept_clock(
-    State((context, _)): State<(Arc<AdminContext>, OneAtATime)>,
+    State((context, _)): State<(Arc<AdminContext>, OperationLock)>,
 ) -> Result<Json<serde_json::Value>, ApiError> {
     let accepted =
         tokio::task::spawn_blocking(move || context.clock.accept(context.board.last_timestamp_us()));

@@ -1,4 +1,4 @@
-//! What people say in requests about rules: JSON bodies, and the names, times and lengths of time in them.
+//! Extractors for JSON bodies and query strings, and argument types for authors, timestamps and durations.
 
 use crate::{body, call::to_json, error::ApiError, procedures::json_response};
 use axum::{
@@ -8,10 +8,10 @@ use axum::{
 };
 use serde::{Deserialize, de::DeserializeOwned};
 use tollgate_node::security::Caller;
-use tollgate_rules::length_us;
-use tollgate_schema::value::timestamp::parse_moment;
+use tollgate_rules::parse_duration_us;
+use tollgate_schema::value::timestamp::parse_iso8601;
 
-/// A body; an empty one is `{}`. An error names the member.
+/// A JSON request body. An empty body is treated as `{}`. Errors include the path of the invalid field.
 pub(crate) struct JsonBody<T>(pub(crate) T);
 
 impl<T: DeserializeOwned, S: Sync> FromRequest<S> for JsonBody<T> {
@@ -21,13 +21,13 @@ impl<T: DeserializeOwned, S: Sync> FromRequest<S> for JsonBody<T> {
         let body = body::read(request.into_body()).await?;
         let mut json = serde_json::Deserializer::from_slice(if body.is_empty() { b"{}" } else { &body });
         let read = serde_path_to_error::deserialize(&mut json).map_err(|error| error.to_string());
-        let whole =
+        let result =
             read.and_then(|read| json.end().map(|()| JsonBody(read)).map_err(|error| error.to_string()));
-        whole.map_err(|error| ApiError::malformed(format!("the body: {error}")))
+        result.map_err(|error| ApiError::malformed(format!("invalid request body: {error}")))
     }
 }
 
-/// A body with a password in it. The parser's own words would repeat a value.
+/// A JSON request body that contains a password. Unlike serde's type errors, its errors omit the value.
 pub(crate) struct SecretBody<T>(pub(crate) T);
 
 impl<T: DeserializeOwned, S: Sync> FromRequest<S> for SecretBody<T> {
@@ -37,31 +37,32 @@ impl<T: DeserializeOwned, S: Sync> FromRequest<S> for SecretBody<T> {
         let read = JsonBody::from_request(request, state).await;
         read.map(|JsonBody(read)| SecretBody(read)).map_err(|mut error| {
             if let Some((member, _)) = error.message.split_once("invalid type:") {
-                error.message = format!("{member}it is of another type; texts stand in quotes");
+                error.message = format!("{member}invalid type; strings must be quoted");
             }
             error
         })
     }
 }
 
-/// What stands behind the `?`.
-pub(crate) struct Options<T>(pub(crate) T);
+/// Query string parameters.
+pub(crate) struct QueryParams<T>(pub(crate) T);
 
-impl<T: DeserializeOwned, S: Sync> FromRequestParts<S> for Options<T> {
+impl<T: DeserializeOwned, S: Sync> FromRequestParts<S> for QueryParams<T> {
     type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Options<T>, ApiError> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<QueryParams<T>, ApiError> {
         let Query(options) = Query::try_from_uri(&parts.uri)
             .map_err(|rejection| ApiError::malformed(rejection.body_text()))?;
-        Ok(Options(options))
+        Ok(QueryParams(options))
     }
 }
 
-pub(crate) fn ok(answer: &serde_json::Value) -> Result<Response, ApiError> {
-    json_response(StatusCode::OK, to_json(answer)?)
+/// Returns a 200 response with a JSON body.
+pub(crate) fn ok(value: &serde_json::Value) -> Result<Response, ApiError> {
+    json_response(StatusCode::OK, to_json(value)?)
 }
 
-/// The self-declared author of an action. Only a node without users accepts it.
+/// The self-declared author of an action. It is used only if authentication is disabled.
 #[derive(Deserialize)]
 #[serde(try_from = "String")]
 pub(crate) struct Author(pub(crate) String);
@@ -74,11 +75,11 @@ impl TryFrom<String> for Author {
         (1..=128)
             .contains(&name.len())
             .then(|| Author(name.to_string()))
-            .ok_or("a name has from 1 to 128 bytes")
+            .ok_or("name must be 1 to 128 bytes long")
     }
 }
 
-/// The user who has logged in, or else whom the request names.
+/// Returns the authenticated user, or else the author that the request declares.
 pub(crate) fn author_of(caller: &Caller, claim: Option<Author>) -> Option<String> {
     caller.author(claim.map(|person| person.0))
 }
@@ -92,7 +93,7 @@ impl TryFrom<String> for DurationArg {
     type Error = String;
 
     fn try_from(text: String) -> Result<DurationArg, String> {
-        length_us(&text).map(DurationArg)
+        parse_duration_us(&text).map(DurationArg)
     }
 }
 
@@ -105,8 +106,8 @@ impl TryFrom<String> for TimestampArg {
     type Error = String;
 
     fn try_from(text: String) -> Result<TimestampArg, String> {
-        parse_moment(text.trim())
-            .map(TimestampArg)
-            .ok_or_else(|| format!("'{text}' is no time: 2026-03-02 10:00:00"))
+        parse_iso8601(text.trim()).map(TimestampArg).ok_or_else(|| {
+            format!("invalid timestamp '{text}'; expected a value such as 2026-03-02 10:00:00")
+        })
     }
 }

@@ -1,10 +1,10 @@
-//! `POST /api/v1/admin/backup`: sends the node's files, all of one consistent state, to `tollgate backup`.
-//! `GET` says how the continuous backup is.
+//! Handlers for `/api/v1/admin/backup`. `POST` streams a consistent set of the node's files to `tollgate
+//! backup`, and `GET` returns the status of the continuous backup.
 //!
-//! The files are read on a thread of their own. It waits when this one is busy or the peer is slow: a few
-//! parts of a file are all that is in memory.
+//! A dedicated thread reads the files into a bounded channel, so only a few chunks are in memory even if the
+//! client is slow.
 
-use crate::{AdminContext, admin::OneAtATime, body, error::ApiError};
+use crate::{AdminContext, admin::OperationLock, body, error::ApiError};
 use axum::{
     Json,
     body::{Body, HttpBody},
@@ -27,33 +27,33 @@ use tollgate_node::calls::router::AdmissionError;
 use tollgate_services::backup::{continuous::BackupStatus, protocol::Request, source::Source};
 use tollgate_sys::threads::lower_priority;
 
-/// `status` is null on a node that does not lead, or has no place configured.
+/// Returns the continuous backup status, which is null on followers and if no destination is configured.
 pub(crate) async fn show(
-    State((context, _)): State<(Arc<AdminContext>, OneAtATime)>,
+    State((context, _)): State<(Arc<AdminContext>, OperationLock)>,
 ) -> Json<serde_json::Value> {
     let to = context.config.backup.to.as_ref().map(ToString::to_string);
     Json(serde_json::json!({ "to": to, "status": BackupStatus::gather(&context.status) }))
 }
 
 pub(crate) async fn send(
-    State((context, one)): State<(Arc<AdminContext>, OneAtATime)>,
+    State((context, lock)): State<(Arc<AdminContext>, OperationLock)>,
     uri: axum::http::Uri,
     body: Body,
 ) -> Result<Response, ApiError> {
     let request = body::read(body).await?;
     let request: Request =
         serde_json::from_slice(&request).map_err(|error| ApiError::malformed(error.to_string()))?;
-    let permit = one.begin("another backup is being sent")?;
+    let permit = lock.begin("another backup is in progress")?;
     if let Some(cluster) = &context.cluster
-        && !cluster.wait_until_level(uri.query() != Some("without-leader")).await
+        && !cluster.wait_until_caught_up(uri.query() != Some("without-leader")).await
     {
         return Err(ApiError::unavailable(
             "behind",
-            "this node may lack what the cluster has acknowledged: ask another one, or, if the majority is lost, say --without-leader",
+            "this node may be missing committed transactions; back up another node, or pass \
+             --without-leader if the cluster has lost quorum",
         ));
     }
-    // The net thread sends all of it beside the calls: slower than a snapshot, which it has nothing to do
-    // with.
+    // Unlike a snapshot, a backup shares the network thread with client calls, so its rate limit is lower.
     let bytes_per_second = context.config.snapshot.bytes_per_second.div_ceil(4);
     let opened = tokio::task::spawn_blocking(move || {
         let AdminContext { config, replication, identity, .. } = &*context;
@@ -77,12 +77,12 @@ pub(crate) async fn send(
         source.send(bytes_per_second, &mut |chunk| sender.blocking_send(Bytes::from(chunk)).is_ok());
     };
     let thread = std::thread::Builder::new().name("backup".to_string()).spawn(work);
-    thread.map_err(|error| ApiError::internal(format!("no thread could be started: {error}")))?;
+    thread.map_err(|error| ApiError::internal(format!("cannot start the backup thread: {error}")))?;
     let head = [(header::CONTENT_TYPE, "application/octet-stream")];
     Ok((head, Body::new(Chunks(chunks))).into_response())
 }
 
-/// A body that is sent as it is made.
+/// A response body that is streamed from a channel.
 pub(crate) struct Chunks(pub(crate) mpsc::Receiver<Bytes>);
 
 impl HttpBody for Chunks {

@@ -1,5 +1,7 @@
-//! A message of ISO 8583 or ISO 20022 at a policy's path: its events are judged in their order, and answered
-//! together in its own form. Each event has an id, so a message that failed half way can be sent again.
+//! Handles ISO 8583 and ISO 20022 messages sent to a policy's endpoint.
+//!
+//! The events in a message are evaluated in order, and one response in the same format covers them all. Each
+//! event has an ID, so a partially processed message is safe to retry.
 
 use crate::{
     HttpContext, budget, call,
@@ -19,9 +21,10 @@ use tollgate_sys::clock;
 /// Approximate memory of a pending call and its reply.
 const CALL_BYTES: usize = 2048;
 
-const CHANGED_TWICE: &str =
-    "the event was decided, and its rules were changed twice meanwhile: send it again";
+const CHANGED_TWICE: &str = "the decision was committed, but the rules changed twice before the response was built; resend the \
+     event";
 
+/// Evaluates the events in a message. Events that miss `deadline` get the policy's fallback response.
 pub(crate) async fn decide(
     context: &HttpContext,
     uri: &Uri,
@@ -29,27 +32,27 @@ pub(crate) async fn decide(
     body: &[u8],
     deadline: Option<Instant>,
 ) -> Result<PolicyResponse, ApiError> {
-    let door = policy.trigger.http.as_ref().expect("it was found by its path");
-    let message = door.format.read(body, &door.inputs, &policy.event.parameters);
-    let message = message.map_err(|error| policies::unreadable(policy, error))?;
+    let endpoint = policy.trigger.http.as_ref().expect("the policy was looked up by its HTTP path");
+    let message = endpoint.format.read(body, &endpoint.inputs, &policy.event.parameters);
+    let message = message.map_err(|error| policies::parse_error(policy, error))?;
     // Fields that transactions share are copied into every event, its tokenized form and its fallback row.
     budget::reserve_request(
         body.len() + message.events.iter().map(|event| 3 * event.len() + CALL_BYTES).sum::<usize>(),
     )?;
     let events = message
-        .events_for(policy, context.router.token_key(), clock::wall_us())
+        .tokenized_events(policy, context.router.token_key(), clock::wall_us())
         .map_err(AdmissionError::from)?;
     let mut rows = Vec::new();
     for event in &events {
-        let fallback = decide::fallback_answer(policy, event, clock::wall_us(), PAST_DEADLINE);
+        let fallback = decide::fallback_response(policy, event, clock::wall_us(), PAST_DEADLINE);
         rows.push((policy.clone(), fallback.map_err(AdmissionError::from)?));
     }
     let (procedure, mut calls) = (context.router.admit_id(procedure)?, Vec::new());
-    let patience =
+    let time_left =
         || deadline.map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(clock::now()));
     for parameters in events {
         let call = SingleCall { procedure, parameters, destination: None, identity: None };
-        calls.push(call::submit(context, call, patience()).await?);
+        calls.push(call::submit(context, call, time_left()).await?);
     }
     let mut status = StatusCode::OK;
     for (pending, row) in calls.into_iter().zip(&mut rows) {
@@ -58,21 +61,21 @@ pub(crate) async fn decide(
             None => Some(call::reply(pending).await),
         };
         match reply {
-            Some(reply) => match policies::row_of(context, uri, policy.clone(), &reply?)? {
-                (ReplyShape::Of(policy), values) => *row = (policy, values),
-                (ReplyShape::Former(_), _) => return Err(ApiError::internal(CHANGED_TWICE)),
+            Some(reply) => match policies::decode_reply(context, uri, policy.clone(), &reply?)? {
+                (ReplyShape::Current(policy), values) => *row = (policy, values),
+                (ReplyShape::Historical(_), _) => return Err(ApiError::internal(CHANGED_TWICE)),
             },
             None => status = StatusCode::ACCEPTED,
         }
     }
     let rows: Vec<_> = rows.iter().map(|(policy, row)| (&**policy, &row[..])).collect();
-    let answer = message.answer(door, &rows, clock::wall_us());
-    let is_silent = answer.is_empty() && status == StatusCode::OK;
-    let status = if is_silent { StatusCode::NO_CONTENT } else { status };
+    let response_body = message.encode_response(endpoint, &rows, clock::wall_us());
+    let has_no_content = response_body.is_empty() && status == StatusCode::OK;
+    let status = if has_no_content { StatusCode::NO_CONTENT } else { status };
     Ok(PolicyResponse {
         status,
-        media_type: (!is_silent).then(|| door.format.media_type()),
-        body: answer,
+        media_type: (!has_no_content).then(|| endpoint.format.media_type()),
+        body: response_body,
         is_replayed: false,
     })
 }

@@ -1,4 +1,4 @@
-//! A request's body, bounded in size and in time, and charged to the request memory pool.
+//! Reads request bodies with size and time limits, and charges them to the request memory pool.
 
 use crate::{budget, error::ApiError, revocation};
 use axum::{
@@ -27,13 +27,13 @@ pub(crate) async fn read(body: Body) -> Result<Vec<u8>, ApiError> {
 
 /// Reads the whole body without reserving memory to decode it.
 pub(crate) async fn read_raw(mut body: Body) -> Result<Vec<u8>, ApiError> {
-    let longest = Duration::from_millis(limits::HTTP_BODY_MAX_MS);
-    let read = tokio::time::timeout(longest, read_frames(&mut body)).await.map_err(|_| {
-        let text = format!("the body did not arrive within {} s", longest.as_secs());
+    let timeout = Duration::from_millis(limits::HTTP_BODY_MAX_MS);
+    let read = tokio::time::timeout(timeout, read_frames(&mut body)).await.map_err(|_| {
+        let text = format!("timed out after {} s waiting for the request body", timeout.as_secs());
         ApiError::new(StatusCode::REQUEST_TIMEOUT, "timeout", text)
     })?;
     if read.is_err() {
-        tokio::spawn(tokio::time::timeout(longest, drop_rest(body)));
+        tokio::spawn(tokio::time::timeout(timeout, drain(body)));
     }
     read
 }
@@ -43,10 +43,10 @@ async fn read_frames(body: &mut Body) -> Result<Vec<u8>, ApiError> {
         if length <= limits::HTTP_BODY_BYTES_MAX as u64 {
             return Ok(());
         }
-        let text = format!("a body is at most {} bytes", limits::HTTP_BODY_BYTES_MAX);
+        let text = format!("request body exceeds the limit of {} bytes", limits::HTTP_BODY_BYTES_MAX);
         Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", text))
     };
-    // A length that is announced is believed only to refuse it.
+    // The declared length is untrusted: use it to reject early, but not to allocate.
     check_length(body.size_hint().lower())?;
     let mut bytes = Vec::new();
     while let Some(frame) = body.frame().await {
@@ -82,9 +82,9 @@ pub fn decoded_bytes(body: &[u8]) -> usize {
     bytes
 }
 
-/// Many clients read the answer only after they have sent all, and would see a broken connection if nobody
-/// took it.
-async fn drop_rest(mut body: Body) {
+/// Discards the rest of a rejected body. Many clients read the response only after sending the whole request,
+/// and would otherwise see a broken connection.
+async fn drain(mut body: Body) {
     let mut dropped = 0;
     while let Some(Ok(frame)) = body.frame().await {
         dropped += frame.data_ref().map_or(0, |data| data.len());

@@ -34,7 +34,7 @@ tokio::task_local! {
 /// The resources of one request.
 pub(crate) struct Budget {
     pool: MemoryPool,
-    place: Arc<ConnectionSlot>,
+    slot: Arc<ConnectionSlot>,
     disconnect: Disconnect,
     request: Reservation,
     response: Reservation,
@@ -47,12 +47,12 @@ impl Budget {
     /// Creates the budget of a request that is not authenticated yet.
     pub(crate) fn new(
         pool: &MemoryPool,
-        place: Arc<ConnectionSlot>,
+        slot: Arc<ConnectionSlot>,
         disconnect: Disconnect,
         is_read_only: bool,
     ) -> Budget {
         let (request, response) = (pool.unauthenticated_reservation(), pool.unauthenticated_reservation());
-        Budget { pool: pool.clone(), place, disconnect, request, response, is_read_only, is_offloaded: false }
+        Budget { pool: pool.clone(), slot, disconnect, request, response, is_read_only, is_offloaded: false }
     }
 
     /// Runs a handler under this budget. The response stays charged until the client has received it.
@@ -72,7 +72,7 @@ impl Budget {
         if self.is_read_only {
             return Ok(self.response.try_resize(total)?);
         }
-        // A change is already committed, so its client must not be told to retry.
+        // The change is already committed, so the error must not invite a retry.
         if total <= SMALL_REQUEST_BYTES_MAX {
             self.response.force_resize(total);
             return Ok(());
@@ -94,7 +94,7 @@ fn with<R>(action: impl FnOnce(&mut Budget) -> R) -> Option<R> {
 /// Moves the request from the allowance for unauthenticated clients to the main pool.
 pub(crate) fn set_authenticated() {
     with(|budget| {
-        budget.place.logged_in();
+        budget.slot.record_login();
         budget.pool.authenticate(&mut budget.request);
         budget.pool.authenticate(&mut budget.response);
     });
@@ -127,7 +127,7 @@ pub(crate) fn charge_response(bytes: usize) {
 }
 
 /// Completes once the client has closed its connection.
-pub(crate) async fn client_left() {
+pub(crate) async fn client_disconnected() {
     match with(|budget| budget.disconnect) {
         Some(disconnect) => disconnect.wait().await,
         None => std::future::pending().await,

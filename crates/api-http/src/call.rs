@@ -1,4 +1,4 @@
-//! One call over HTTP: through the router to its executor, and its reply back.
+//! Submits a procedure call to its executor through the router, and awaits the reply.
 
 use crate::{
     HttpContext,
@@ -18,30 +18,30 @@ use tollgate_sys::offload;
 /// The response frame of a call.
 pub(crate) struct Reply {
     frame: Vec<u8>,
-    /// It was stored when the call was done; this time nothing was.
-    pub(crate) is_repeated: bool,
+    /// Whether this is the stored reply to an earlier call with the same idempotency key.
+    pub(crate) is_replayed: bool,
 }
 
 impl Reply {
-    pub(crate) fn of_frame(frame: Vec<u8>) -> Reply {
-        Reply { frame, is_repeated: false }
+    pub(crate) fn from_frame(frame: Vec<u8>) -> Reply {
+        Reply { frame, is_replayed: false }
     }
 
-    /// The response, whatever it says.
+    /// Decodes the response without checking its status.
     pub(crate) fn response(&self) -> Result<Response<'_>, ApiError> {
-        Response::of_frame(&self.frame).map_err(|error| ApiError::internal(error.to_string()))
+        Response::from_frame(&self.frame).map_err(|error| ApiError::internal(error.to_string()))
     }
 
-    /// The response, if it has the call's results.
+    /// Decodes the response, and fails unless its status is success.
     pub(crate) fn success(&self) -> Result<Response<'_>, ApiError> {
         let response = self.response()?;
         ApiError::check(&response)?;
         Ok(response)
     }
 
-    /// What `write` makes of the reply. A large one is written on another thread: this one has other
-    /// connections.
-    pub(crate) async fn written<F>(self, write: F) -> Result<Vec<u8>, ApiError>
+    /// Encodes the reply with `write`. Large replies are encoded on a worker thread so that they do not block
+    /// other connections.
+    pub(crate) async fn encode_with<F>(self, write: F) -> Result<Vec<u8>, ApiError>
     where
         F: FnOnce(&Reply) -> Result<Vec<u8>, ApiError>,
     {
@@ -55,23 +55,24 @@ pub(crate) fn to_json(value: &impl serde::Serialize) -> Result<Vec<u8>, ApiError
     ResponseBuffer::new().fill(|out| serde_json::to_writer(out, value))
 }
 
-/// Runs the call. Waits a bounded time for room in the executor's queue, then as long as the call takes.
+/// Runs a call. The wait for space in the executor's queue has a timeout, but execution does not.
 pub(crate) async fn run(context: &Arc<HttpContext>, call: SingleCall<'_>) -> Result<Reply, CallError> {
     reply(submit(context, call, Duration::MAX).await?).await
 }
 
-/// Hands the call to its executor. Waits a bounded time for room in its queue, and no longer than `patience`.
+/// Submits a call to its executor. Waits for queue space for `max_wait` or `HTTP_ADMISSION_MAX_MS`, whichever
+/// is shorter.
 pub(crate) async fn submit(
     context: &HttpContext,
     call: SingleCall<'_>,
-    patience: Duration,
+    max_wait: Duration,
 ) -> Result<Pending, AdmissionError> {
-    let longest = patience.min(Duration::from_millis(limits::HTTP_ADMISSION_MAX_MS));
-    let submitted = tokio::time::timeout(longest, call.submit(&context.router, &context.latency)).await;
+    let timeout = max_wait.min(Duration::from_millis(limits::HTTP_ADMISSION_MAX_MS));
+    let submitted = tokio::time::timeout(timeout, call.submit(&context.router, &context.latency)).await;
     submitted.unwrap_or(Err(AdmissionError::Busy))
 }
 
 pub(crate) async fn reply(pending: Pending) -> Result<Reply, CallError> {
     let single::Reply { frame, is_repeated } = pending.reply().await?;
-    Ok(Reply { frame, is_repeated })
+    Ok(Reply { frame, is_replayed: is_repeated })
 }

@@ -1,5 +1,6 @@
-//! Connections: each with bounds on how long a request's head may take and how long a peer may leave an
-//! answer untaken. One for which there was no place but an operator's gets one answer, about the node.
+//! HTTP connection handling, with timeouts for slow request headers and for clients that stop reading.
+//!
+//! A connection in a slot reserved for operators serves a single monitoring or administration request.
 
 use crate::{
     budget::Budget,
@@ -40,92 +41,96 @@ use tollgate_sys::{
     tls::Stream,
 };
 
-/// What a request goes through, in this order.
+/// The stages of request processing, in order.
 pub(crate) struct Service {
-    pub(crate) pages: OriginPolicy,
+    pub(crate) origin_policy: OriginPolicy,
     pub(crate) memory_pool: MemoryPool,
-    /// In a cluster.
+    /// `None` on a single node.
     pub(crate) relay: Option<Arc<Relay>>,
     pub(crate) handlers: Handlers,
 }
 
 impl Service {
-    async fn answer(&self, request: Request, voucher: &ClientIdentity) -> Response {
+    async fn handle(&self, request: Request, identity: &ClientIdentity) -> Response {
         let next = |request| async {
             match &self.relay {
                 Some(relay) => {
-                    let request = self.handlers.select_memory_allowance(request, voucher).await;
-                    Box::pin(relay.route(request, voucher, &self.handlers)).await.into_response()
+                    let request = self.handlers.select_memory_allowance(request, identity).await;
+                    Box::pin(relay.route(request, identity, &self.handlers)).await.into_response()
                 }
-                None => self.handlers.answer(request, voucher).await,
+                None => self.handlers.handle(request, identity).await,
             }
         };
-        origins::guard(&self.pages, request, next).await
+        origins::guard(&self.origin_policy, request, next).await
     }
 }
 
-/// Accepts connections until the task is ended.
+/// Accepts connections until the task is canceled.
 pub(crate) async fn accept(listener: TcpListener, service: Arc<Service>, port: Arc<Port>) {
-    let farewells = RejectMessages {
-        no_place: farewell("503 Service Unavailable\r\nRetry-After: 1", "busy", FULL),
-        no_tls: farewell(
+    let reject_messages = RejectMessages {
+        too_many_connections: reject_message(
+            "503 Service Unavailable\r\nRetry-After: 1",
+            "busy",
+            TOO_MANY_CONNECTIONS,
+        ),
+        no_tls: reject_message(
             "400 Bad Request",
             "tls_required",
-            "this port speaks TLS only: ask by https, and give the tollgate command TOLLGATE_CA_FILE",
+            "this port requires TLS; use https, and set TOLLGATE_CA_FILE for the tollgate command",
         ),
     };
-    port.accept(listener, farewells, move |client| connection(client, service.clone())).await;
+    port.accept(listener, reject_messages, move |client| connection(client, service.clone())).await;
 }
 
-const FULL: &str = "every connection that this node takes is in use; try again, or raise limits.connections";
+const TOO_MANY_CONNECTIONS: &str = "too many connections; retry later, or raise limits.connections";
 
-/// What a connection is told that is not served. `status`: with headers behind it, if any.
-fn farewell(status: &str, code: &str, message: &str) -> Bytes {
+/// Builds the raw HTTP response for a rejected connection. `status` may be followed by header lines.
+fn reject_message(status: &str, code: &str, message: &str) -> Bytes {
     let body = serde_json::json!({ "error": { "code": code, "message": message } }).to_string();
     let head = format!("HTTP/1.1 {status}\r\nContent-Type: application/json\r\nConnection: close");
     format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).into()
 }
 
-/// What operators ask for, and get when there are places only for them.
-fn is_for_operators(path: &str) -> bool {
+/// Returns whether a path is served on connection slots that are reserved for operators.
+fn is_operator_path(path: &str) -> bool {
     matches!(path, "/metrics" | "/api/v1/health" | "/api/v1/exports" | "/api/v1/cluster")
         || path.starts_with("/api/v1/admin/")
 }
 
 async fn connection(client: Client, service: Arc<Service>) -> io::Result<()> {
-    let Client { stream, place, voucher, is_relayed, channel } = client;
-    let place = Arc::new(place);
+    let Client { stream, slot, identity, is_relayed, channel } = client;
+    let slot = Arc::new(slot);
     let disconnect = Disconnect::of(&stream);
-    let guarded = Guarded::new(stream, place.clone(), service.memory_pool.clone());
-    let (service, voucher) = (&*service, &voucher);
+    let guarded = GuardedStream::new(stream, slot.clone(), service.memory_pool.clone());
+    let (service, identity) = (&*service, &identity);
     let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
         if let Some(channel) = &channel {
             request.extensions_mut().insert(channel.clone());
         }
-        let (under_way, is_operators) = (place.under_way(), place.is_operators());
-        let is_answered = !is_operators || is_for_operators(request.uri().path());
-        let budget = Budget::new(&service.memory_pool, place.clone(), disconnect, request.method().is_safe());
+        let (in_flight, is_operator_slot) = (slot.begin_request(), slot.is_reserved());
+        let is_allowed = !is_operator_slot || is_operator_path(request.uri().path());
+        let budget = Budget::new(&service.memory_pool, slot.clone(), disconnect, request.method().is_safe());
         async move {
-            let relayed = is_relayed.then(|| relay::voucher_of(request.headers())).flatten();
-            let mut answer = match is_answered {
+            let relayed = is_relayed.then(|| relay::client_identity(request.headers())).flatten();
+            let mut response = match is_allowed {
                 true => {
                     let handler =
-                        pin!(service.answer(request.map(Body::new), relayed.as_ref().unwrap_or(voucher)));
+                        pin!(service.handle(request.map(Body::new), relayed.as_ref().unwrap_or(identity)));
                     budget.scope(handler).await
                 }
-                false => ApiError::unavailable("busy", FULL).into_response(),
+                false => ApiError::unavailable("busy", TOO_MANY_CONNECTIONS).into_response(),
             };
-            if is_operators {
-                answer.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+            if is_operator_slot {
+                response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
-            drop(under_way);
-            Ok::<_, std::convert::Infallible>(answer)
+            drop(in_flight);
+            Ok::<_, std::convert::Infallible>(response)
         }
     });
     http1::Builder::new()
-        // A peer that has sent all it will send still waits for its answer.
+        // A client that has closed its write half still expects the response.
         .half_close(true)
-        // Most answers are short: to copy one costs less than a system call with several buffers.
+        // Most responses are short, so copying them is cheaper than a vectored write.
         .writev(false)
         .timer(TokioTimer::new())
         .header_read_timeout(Duration::from_millis(limits::HTTP_IDLE_MAX_MS))
@@ -135,18 +140,18 @@ async fn connection(client: Client, service: Arc<Service>) -> io::Result<()> {
         .map_err(io::Error::other)
 }
 
-/// A socket whose peer must send a request's head without delay, and take something of what is written from
-/// time to time.
-struct Guarded {
+/// A socket that times out if the client sends request headers too slowly or stops reading responses.
+struct GuardedStream {
     stream: Stream,
-    place: Arc<ConnectionSlot>,
-    /// Until when the head that is being read has to be there.
-    head_end: Option<Pin<Box<Sleep>>>,
-    /// Some of it is.
-    has_begun: bool,
-    /// The place's last call when that was noted: a later one means that the head was whole.
-    after_us: u64,
-    /// Set while a write waits; its connection does not give way meanwhile.
+    slot: Arc<ConnectionSlot>,
+    /// The deadline for receiving the current request's headers.
+    header_deadline: Option<Pin<Box<Sleep>>>,
+    /// Whether any bytes of those headers have arrived.
+    header_started: bool,
+    /// The time of the slot's last request when it was last checked. A change means that the headers were
+    /// complete.
+    last_request_us: u64,
+    /// Set while a write is blocked. The guard protects the connection from eviction.
     stalled: Option<(Pin<Box<Sleep>>, InFlight)>,
     pool: MemoryPool,
     /// The memory of hyper's read buffer, which grows with the largest request on the connection.
@@ -159,14 +164,14 @@ fn sleep_ms(ms: u64) -> Pin<Box<Sleep>> {
     Box::pin(tokio::time::sleep_until(Instant::now() + Duration::from_millis(ms)))
 }
 
-impl Guarded {
-    fn new(stream: Stream, place: Arc<ConnectionSlot>, pool: MemoryPool) -> Guarded {
-        Guarded {
+impl GuardedStream {
+    fn new(stream: Stream, slot: Arc<ConnectionSlot>, pool: MemoryPool) -> GuardedStream {
+        GuardedStream {
             stream,
-            place,
-            head_end: None,
-            has_begun: false,
-            after_us: 0,
+            slot,
+            header_deadline: None,
+            header_started: false,
+            last_request_us: 0,
             stalled: None,
             buffer_memory: pool.unauthenticated_reservation(),
             pool,
@@ -179,41 +184,42 @@ impl Guarded {
         self.request_bytes = (self.request_bytes + bytes).min(limits::HTTP_HEAD_BYTES_MAX);
         let needed = self.buffer_memory.bytes().max(2 * self.request_bytes);
         // A request in flight may be about to authenticate, and its body has a budget of its own.
-        if self.place.has_logged_in() || self.place.is_under_way() {
+        if self.slot.has_logged_in() || self.slot.has_request_in_flight() {
             self.buffer_memory.force_resize(needed);
             return Ok(());
         }
         let charged = self.buffer_memory.try_resize(needed);
-        Ok(charged.inspect_err(|error| self.place.refuse(Reason::Memory, &error.to_string()))?)
+        Ok(charged.inspect_err(|error| self.slot.refuse(Reason::Memory, &error.to_string()))?)
     }
 
-    /// Whether the head at hand takes too long. The first one counts from the start, others from their first
-    /// byte: clients keep connections for later.
-    fn is_late(&mut self, cx: &mut Context<'_>) -> bool {
-        if self.after_us > 0 && !self.has_begun {
+    /// Returns whether the header deadline has passed. The first request is timed from the start of the
+    /// connection. Later ones are timed from their first byte, because clients keep idle connections open.
+    fn header_timed_out(&mut self, cx: &mut Context<'_>) -> bool {
+        if self.last_request_us > 0 && !self.header_started {
             return false;
         }
-        let longest_ms = if self.after_us > 0 { limits::HTTP_HEAD_MAX_MS } else { limits::LOGIN_MAX_MS };
-        let end = self.head_end.get_or_insert_with(|| sleep_ms(longest_ms));
-        end.as_mut().poll(cx).is_ready()
+        let timeout_ms =
+            if self.last_request_us > 0 { limits::HTTP_HEAD_MAX_MS } else { limits::LOGIN_MAX_MS };
+        let deadline = self.header_deadline.get_or_insert_with(|| sleep_ms(timeout_ms));
+        deadline.as_mut().poll(cx).is_ready()
     }
 
-    fn watch<T>(&mut self, cx: &mut Context<'_>, outcome: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+    fn check_stall<T>(&mut self, cx: &mut Context<'_>, outcome: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if outcome.is_ready() {
             self.stalled = None;
             return outcome;
         }
-        let place = &self.place;
-        let (end, _) =
-            self.stalled.get_or_insert_with(|| (sleep_ms(limits::REPLY_STALL_MAX_MS), place.under_way()));
-        match end.as_mut().poll(cx) {
+        let slot = &self.slot;
+        let (deadline, _) =
+            self.stalled.get_or_insert_with(|| (sleep_ms(limits::REPLY_STALL_MAX_MS), slot.begin_request()));
+        match deadline.as_mut().poll(cx) {
             Poll::Ready(()) => Poll::Ready(Err(io::ErrorKind::TimedOut.into())),
             Poll::Pending => Poll::Pending,
         }
     }
 }
 
-impl AsyncRead for Guarded {
+impl AsyncRead for GuardedStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -221,24 +227,24 @@ impl AsyncRead for Guarded {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         let outcome = Pin::new(&mut self.stream).poll_read(cx, buffer);
-        if self.place.has_logged_in() {
-            let Guarded { pool, buffer_memory, .. } = &mut *self;
+        if self.slot.has_logged_in() {
+            let GuardedStream { pool, buffer_memory, .. } = &mut *self;
             pool.authenticate(buffer_memory);
         }
         self.charge(buffer.filled().len() - before)?;
-        if self.place.is_under_way() {
+        if self.slot.has_request_in_flight() {
             return outcome;
         }
-        let called_us = self.place.called_us();
-        if called_us != self.after_us {
-            (self.after_us, self.has_begun, self.head_end) = (called_us, false, None);
+        let called_us = self.slot.last_call_us();
+        if called_us != self.last_request_us {
+            (self.last_request_us, self.header_started, self.header_deadline) = (called_us, false, None);
         }
         match outcome {
-            Poll::Ready(_) => self.has_begun |= buffer.filled().len() > before,
-            Poll::Pending if self.is_late(cx) => {
-                // A client that keeps a connection ready, as browsers do, did nothing wrong.
-                if self.has_begun {
-                    self.place.refuse(Reason::Late, "the line and headers of a request");
+            Poll::Ready(_) => self.header_started |= buffer.filled().len() > before,
+            Poll::Pending if self.header_timed_out(cx) => {
+                // Browsers open connections in advance, so an unused one is not reported as rejected.
+                if self.header_started {
+                    self.slot.refuse(Reason::TimedOut, "incomplete request line or headers");
                 }
                 return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
             }
@@ -248,17 +254,17 @@ impl AsyncRead for Guarded {
     }
 }
 
-impl AsyncWrite for Guarded {
+impl AsyncWrite for GuardedStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.request_bytes = 0;
         let outcome = Pin::new(&mut self.stream).poll_write(cx, bytes);
-        self.watch(cx, outcome)
+        self.check_stall(cx, outcome)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // Only TLS holds bytes back. Without it a flush always succeeds, and says nothing of the peer.
+        // Only TLS buffers writes. A plaintext flush always succeeds, so it must not reset the stall timer.
         let outcome = Pin::new(&mut self.stream).poll_flush(cx);
-        if matches!(self.stream, Stream::Plain(_)) { outcome } else { self.watch(cx, outcome) }
+        if matches!(self.stream, Stream::Plain(_)) { outcome } else { self.check_stall(cx, outcome) }
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -41,7 +41,7 @@ pub struct HttpContext {
     pub schemas: Arc<Schemas>,
     pub sql: Arc<SqlService>,
     pub rules: Arc<RulesService>,
-    pub former_exposures: HistoricalExposures,
+    pub historical_exposures: HistoricalExposures,
 }
 
 /// The components behind the endpoints for monitoring, backups and cluster administration.

@@ -1,9 +1,8 @@
-//! `/api/v1/decisions`: what policies decided lately, what they decided in all, and why one decision was
-//! made.
+//! Handlers for `/api/v1/decisions`: recent decisions, totals per policy, and the explanation of a decision.
 
 use crate::{
     HttpContext,
-    arguments::{Options, ok},
+    arguments::{QueryParams, ok},
     budget,
     error::ApiError,
     histories,
@@ -22,13 +21,13 @@ use tollgate_registry::Registry;
 use tollgate_rules::{
     Policy,
     casework::{
-        decisions::{DECISIONS_MAX, DecisionFind, DecisionsLatest, KeptDecision},
+        decisions::{DECISIONS_MAX, DecisionFind, DecisionsLatest, EncodedDecision},
         explanation,
         histories::{action_of, first_key},
         masking,
     },
     decision_id,
-    model::{DecisionId, iso, outcome_word},
+    model::{DecisionId, iso, outcome_name},
     parse_id,
     runtime::stored_decision::StoredDecision,
 };
@@ -45,52 +44,54 @@ pub(crate) struct DecisionFilter {
     /// A comma-separated list of outcomes: `accept`, `review`, `reject` or `block`.
     outcome: Option<String>,
     policy: Option<String>,
-    /// A rule that must have hit.
+    /// A rule that must have matched.
     rule: Option<String>,
     /// The key of an entity, of any kind, that the decision concerns.
     about: Option<String>,
 }
 
-const LIMIT: usize = 50;
+const DEFAULT_LIMIT: usize = 50;
 
-/// So many decisions are looked at for one answer: a filter that nothing passes ends.
-const LOOKED_AT_MAX: usize = 20_000;
+/// Maximum number of decisions scanned per request, which bounds the cost of a selective filter.
+const SCANNED_MAX: usize = 20_000;
 
-/// The newest decisions that are wanted, the newest first.
+/// Returns the most recent decisions that match the filter, newest first.
 pub(crate) async fn list(
     State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
-    Options(wanted): Options<DecisionFilter>,
+    QueryParams(filter): QueryParams<DecisionFilter>,
 ) -> Result<Response, ApiError> {
     // A filter may decode thousands of decisions.
     budget::offload_handler().await;
-    let mut outcomes = outcomes_of(wanted.outcome.as_deref())?;
-    let limit = wanted.limit.unwrap_or(LIMIT).clamp(1, DECISIONS_MAX);
+    let mut outcomes = parse_outcomes(filter.outcome.as_deref())?;
+    let limit = filter.limit.unwrap_or(DEFAULT_LIMIT).clamp(1, DECISIONS_MAX);
     let (registry, now_us) = (context.router.registry(), clock::wall_us());
-    let (mut found, mut newest_us, mut looked_at) = (Vec::new(), wanted.after.unwrap_or(0), 0);
-    // These are read first, so that their times never move the cursor past a decision that is kept.
-    outcomes.retain(|outcome| wanted.action.as_ref().is_none_or(|action| action == action_of(*outcome)));
-    // Only those that were refused tell their rules.
-    outcomes.retain(|outcome| wanted.rule.is_none() || *outcome != Outcome::Accept);
+    let (mut found, mut newest_us, mut scanned) = (Vec::new(), filter.after.unwrap_or(0), 0);
+    // Read the decisions of compiled procedures first, so that their timestamps cannot move the cursor past
+    // an unread stored decision.
+    outcomes.retain(|outcome| filter.action.as_ref().is_none_or(|action| action == action_of(*outcome)));
+    // Compiled procedures do not record matching rules for accepted events.
+    outcomes.retain(|outcome| filter.rule.is_none() || *outcome != Outcome::Accept);
     let mut recorded =
-        histories::newest(&context, &caller, wanted.about.as_deref(), newest_us, limit, &outcomes).await?;
-    recorded.retain(|(_, summary)| wanted.passes(summary));
+        histories::newest(&context, &caller, filter.about.as_deref(), newest_us, limit, &outcomes).await?;
+    recorded.retain(|(_, summary)| filter.matches(summary));
     let (mut before_us, mut complete_us) = (i64::MAX, i64::MAX);
-    while found.len() < limit && looked_at < LOOKED_AT_MAX {
+    while found.len() < limit && scanned < SCANNED_MAX {
         let Page { decisions: page, next_us, read_us } =
-            page_before(&context, before_us, limit.max(LIMIT)).await?;
+            page_before(&context, before_us, limit.max(DEFAULT_LIMIT)).await?;
         complete_us = complete_us.min(read_us);
-        looked_at += page.len();
+        scanned += page.len();
         for (id, decision) in page {
             newest_us = newest_us.max(decision.decided_us);
-            let policy = policy_of(&registry, &decision);
-            if wanted.after.is_some_and(|after_us| decision.decided_us <= after_us) {
+            let policy = active_policy(&registry, &decision);
+            if filter.after.is_some_and(|after_us| decision.decided_us <= after_us) {
                 before_us = 0;
                 break;
             }
             let mut summary = explanation::summary(&id, &decision, policy.as_ref());
-            if wanted.passes(&summary) && found.len() < limit {
-                let grounds = policy.and_then(|policy| explanation::grounds_by(&policy, &decision));
+            if filter.matches(&summary) && found.len() < limit {
+                let grounds =
+                    policy.and_then(|policy| explanation::effective_reasons_for(&policy, &decision));
                 summary.extend(grounds.map(|grounds| ("grounds".to_string(), json!(grounds))));
                 found.push((decision.decided_us, summary));
             }
@@ -103,26 +104,26 @@ pub(crate) async fn list(
     found.extend(recorded);
     found.sort_by_key(|(at_us, _)| std::cmp::Reverse(*at_us));
     let newest_us = found.first().map_or(newest_us, |(at_us, _)| newest_us.max(*at_us));
-    // A partition that was read early may yet make decisions that are older than the newest one here.
-    let cursor = newest_us.min(complete_us).max(wanted.after.unwrap_or(0));
+    // A partition that was read early can still make decisions older than the newest one in this page.
+    let cursor = newest_us.min(complete_us).max(filter.after.unwrap_or(0));
     let found: Vec<_> = found.into_iter().take(limit).map(|(_, summary)| summary).collect();
-    let mut found = masked_for(&context, &registry, &caller, found.into(), "the newest decisions").await?;
-    // What he asks for has to match what he sees, or he could try every key.
+    let mut found = masked_for(&context, &registry, &caller, found.into(), "recent decisions").await?;
+    // Filter again after masking, so that callers cannot discover masked keys by enumeration.
     if let Json::Array(all) = &mut found {
-        all.retain(|summary| summary.as_object().is_some_and(|summary| wanted.passes(summary)));
+        all.retain(|summary| summary.as_object().is_some_and(|summary| filter.matches(summary)));
     }
     ok(&json!({ "as_of": iso(now_us), "cursor": cursor.to_string(), "decisions": found }))
 }
 
-/// The outcomes that a request names, with commas between them; all if it names none.
-pub(crate) fn outcomes_of(words: Option<&str>) -> Result<Vec<Outcome>, ApiError> {
+/// Parses a comma-separated list of outcomes. Returns all outcomes for `None`.
+pub(crate) fn parse_outcomes(words: Option<&str>) -> Result<Vec<Outcome>, ApiError> {
     let Some(words) = words else { return Ok(Outcome::ALL.to_vec()) };
     let known = || Outcome::ALL.into_iter().skip(1);
     let outcome = |word: &str| {
-        known().find(|outcome| outcome_word(*outcome) == word).ok_or_else(|| {
-            let known = known().map(outcome_word).collect::<Vec<_>>().join(", ");
+        known().find(|outcome| outcome_name(*outcome) == word).ok_or_else(|| {
+            let known = known().map(outcome_name).collect::<Vec<_>>().join(", ");
             ApiError::malformed(format!(
-                "outcome: {word:?} is none; there are {known}, with commas between several"
+                "unknown outcome {word:?}; expected a comma-separated list of: {known}"
             ))
         })
     };
@@ -130,8 +131,8 @@ pub(crate) fn outcomes_of(words: Option<&str>) -> Result<Vec<Outcome>, ApiError>
 }
 
 impl DecisionFilter {
-    fn passes(&self, summary: &Map<String, Json>) -> bool {
-        let is = |member: &str, wanted: &Option<String>| {
+    fn matches(&self, summary: &Map<String, Json>) -> bool {
+        let field_matches = |member: &str, wanted: &Option<String>| {
             wanted.as_ref().is_none_or(|wanted| summary[member].as_str() == Some(wanted))
         };
         let is_outcome = |wanted: &String| wanted.split(',').any(|wanted| summary["outcome"] == wanted);
@@ -144,75 +145,76 @@ impl DecisionFilter {
                 number => number.to_string().eq(wanted),
             })
         };
-        is("action", &self.action)
-            && is("policy", &self.policy)
+        field_matches("action", &self.action)
+            && field_matches("policy", &self.policy)
             && self.rule.as_ref().is_none_or(has_hit)
             && self.outcome.as_ref().is_none_or(is_outcome)
             && self.about.as_ref().is_none_or(is_about)
     }
 }
 
-/// Decisions of all partitions, the newest first.
+/// A page of decisions from all partitions, newest first.
 struct Page {
-    decisions: Vec<Found>,
-    /// There may be more before this moment.
+    decisions: Vec<FoundDecision>,
+    /// The upper time bound of the next page, if there may be one.
     next_us: Option<i64>,
-    /// The earliest moment at which a partition was read.
+    /// The earliest time at which a partition was read.
     read_us: i64,
 }
 
-/// The newest ones before a moment.
+/// Returns the newest decisions made before `before_us`.
 async fn page_before(context: &HttpContext, before_us: i64, limit: usize) -> Result<Page, ApiError> {
     let mut calls = SystemCalls::new(&context.router);
-    let wanted = DecisionsLatest { before_us, limit: limit as i64 };
-    let places = (0..context.router.ring().partitions()).map(|partition| calls.add(Some(partition), &wanted));
-    let places = places.collect::<Result<Vec<_>, _>>()?;
-    let mut answers = calls.run().await?;
+    let call = DecisionsLatest { before_us, limit: limit as i64 };
+    let handles = (0..context.router.ring().partitions()).map(|partition| calls.add(Some(partition), &call));
+    let handles = handles.collect::<Result<Vec<_>, _>>()?;
+    let mut results = calls.run().await?;
     let (mut page, mut from_us, mut read_us) = (Vec::new(), None, i64::MAX);
-    for place in places {
-        let answer = answers.take(place)?;
-        read_us = read_us.min(answer.read_us);
-        let of_partition = answer.decisions.into_iter().map(read).collect::<Result<Vec<_>, _>>()?;
-        // This partition has more behind its last one, so nobody's older ones are complete.
-        if let Some((_, oldest)) = of_partition.last().filter(|_| of_partition.len() == limit) {
+    for handle in handles {
+        let response = results.take(handle)?;
+        read_us = read_us.min(response.read_us);
+        let partition_decisions =
+            response.decisions.into_iter().map(decode).collect::<Result<Vec<_>, _>>()?;
+        // This partition may have more decisions, so the merged page is incomplete before its oldest one.
+        if let Some((_, oldest)) = partition_decisions.last().filter(|_| partition_decisions.len() == limit) {
             from_us = from_us.max(Some(oldest.decided_us));
         }
-        page.extend(of_partition);
+        page.extend(partition_decisions);
     }
     page.retain(|(_, decision)| Some(decision.decided_us) >= from_us);
     page.sort_by_key(|(_, decision)| std::cmp::Reverse(decision.decided_us));
     Ok(Page { decisions: page, next_us: from_us, read_us })
 }
 
-fn read(kept: KeptDecision) -> Result<(DecisionId, StoredDecision<'static>), ApiError> {
-    let decision = StoredDecision::read(&kept.decision);
+fn decode(stored: EncodedDecision) -> Result<(DecisionId, StoredDecision<'static>), ApiError> {
+    let decision = StoredDecision::read(&stored.decision);
     decision
-        .map(|decision| (kept.id, decision.into_owned()))
+        .map(|decision| (stored.id, decision.into_owned()))
         .map_err(|error| ApiError::internal(error.to_string()))
 }
 
-/// The policy as it is now.
-fn policy_of(registry: &Registry, decision: &StoredDecision<'_>) -> Option<Arc<Policy>> {
+/// Returns the active version of the policy that made a decision.
+fn active_policy(registry: &Registry, decision: &StoredDecision<'_>) -> Option<Arc<Policy>> {
     registry
         .policies()
         .get(&decision.pack, &decision.policy)
-        .filter(|policy| policy.keeps_decisions())
+        .filter(|policy| policy.stores_decisions())
         .cloned()
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Choice {
-    /// Which of the decisions that have the id, from 1 and the oldest first.
+pub(crate) struct ExplainParams {
+    /// The 1-based index among decisions that share the ID, oldest first.
     number: Option<usize>,
 }
 
-/// Why a decision was made. `id`: the decision's, or the event's own.
+/// Returns the explanation of a decision. `id` is a decision ID or an event ID.
 pub(crate) async fn explain(
     State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    Options(Choice { number }): Options<Choice>,
+    QueryParams(ExplainParams { number }): QueryParams<ExplainParams>,
 ) -> Result<Response, ApiError> {
     budget::offload_handler().await;
     let registry = context.router.registry();
@@ -221,68 +223,76 @@ pub(crate) async fn explain(
     }
     let mut found = find(&context, &registry, &id).await?;
     let summary =
-        |(id, decision): &_| explanation::summary(id, decision, policy_of(&registry, decision).as_ref());
-    let namesakes: Option<Json> = (found.len() > 1).then(|| found.iter().map(summary).collect());
+        |(id, decision): &_| explanation::summary(id, decision, active_policy(&registry, decision).as_ref());
+    let same_id: Option<Json> = (found.len() > 1).then(|| found.iter().map(summary).collect());
     let (id, decision) = found.swap_remove(choose(&found, &id, number)?);
-    let in_force = policy_of(&registry, &decision);
-    let policy = match in_force.clone().filter(|policy| explanation::can_explain(policy, &decision)) {
+    let active = active_policy(&registry, &decision);
+    let policy = match active.clone().filter(|policy| explanation::can_explain(policy, &decision)) {
         Some(policy) => policy,
-        None => former_policy(&context, &registry, decision.clone()).await?,
+        None => historical_policy(&context, &registry, decision.clone()).await?,
     };
     let mut explained = explanation::explain(&id, &decision, &policy);
-    explained.extend(namesakes.map(|all| ("same_id".to_string(), all)));
-    if let Some(now) = in_force.filter(|now| now.event.table_name == policy.event.table_name)
-        && let Some(key) = first_key(&now.event, &now.sources, &decision)
+    explained.extend(same_id.map(|all| ("same_id".to_string(), all)));
+    if let Some(current) = active.filter(|current| current.event.table_name == policy.event.table_name)
+        && let Some(key) = first_key(&current.event, &current.sources, &decision)
     {
         let times = (decision.at_us, decision.decided_us);
-        let history = histories::up_to(&context, &registry, &now, &key, times).await?;
+        let history = histories::events_up_to(&context, &registry, &current, &key, times).await?;
         explained.insert("history".to_string(), history);
     }
     ok(&masked_for(&context, &registry, &caller, explained.into(), "decision").await?)
 }
 
-/// An answer about decisions as a caller may see it. `source`: what the audit trail calls it.
+/// Masks the personal data in `response` that the caller may not see. `source` names the data in the audit
+/// log.
 pub(crate) async fn masked_for(
     context: &HttpContext,
     registry: &Registry,
     caller: &Caller,
-    answer: Json,
+    response: Json,
     source: &str,
 ) -> Result<Json, ApiError> {
-    if context.security.is_open() {
-        return Ok(answer);
+    if context.security.is_auth_disabled() {
+        return Ok(response);
     }
-    let mut former = Vec::new();
-    for version in masking::former_rulesets(registry.mask_context(), &answer) {
-        former.extend(context.former_exposures.get(&context.router, version).await?);
+    let mut historical = Vec::new();
+    for version in masking::historical_rulesets(registry.mask_context(), &response) {
+        historical.extend(context.historical_exposures.get(&context.router, version).await?);
     }
-    Ok(caller.view_of(|answer| masking::mask(registry.mask_context(), &former, answer), answer, source))
+    Ok(caller.mask_response(
+        |response| masking::mask(registry.mask_context(), &historical, response),
+        response,
+        source,
+    ))
 }
 
-type Found = (DecisionId, StoredDecision<'static>);
+type FoundDecision = (DecisionId, StoredDecision<'static>);
 
-/// The place of the decision that is explained. Most people ask why something was refused, so without a
-/// number it is the strictest.
-fn choose(found: &[Found], id: &str, number: Option<usize>) -> Result<usize, ApiError> {
-    let strictest = (0..found.len()).max_by_key(|place| found[*place].1.judgement.outcome as u8);
+/// Returns the index of the decision to explain. The default is the strictest one, because users usually want
+/// to know why an event was rejected.
+fn choose(found: &[FoundDecision], id: &str, number: Option<usize>) -> Result<usize, ApiError> {
+    let strictest = (0..found.len()).max_by_key(|index| found[*index].1.evaluation.outcome as u8);
     match (strictest, number) {
         (None, _) => Err(ApiError::not_found(format!(
-            "there is no decision {id}: ids are those of decisions and of the events they were made for, and a \
-             decision is kept only as long as its event's row"
+            "decision {id} not found; use a decision ID or an event ID (a decision is retained only as \
+             long as its event's row)"
         ))),
-        (Some(place), None) => Ok(place),
+        (Some(index), None) => Ok(index),
         (_, Some(number)) if (1..=found.len()).contains(&number) => Ok(number - 1),
         (_, Some(number)) => Err(ApiError::not_found(format!(
-            "there is no decision number {number} by the id {id}: they go from 1 to {}",
+            "decision number {number} is out of range for ID {id}; expected 1 to {}",
             found.len()
         ))),
     }
 }
 
-/// All decisions by that id, the oldest first: two tables, or two partitions of one, may each have an event
-/// of it.
-async fn find(context: &HttpContext, registry: &Registry, text: &str) -> Result<Vec<Found>, ApiError> {
-    // A table outlives the policy that judged its events.
+/// Returns all decisions with the given ID, oldest first. Event IDs can repeat across tables and partitions.
+async fn find(
+    context: &HttpContext,
+    registry: &Registry,
+    text: &str,
+) -> Result<Vec<FoundDecision>, ApiError> {
+    // Search all tables, because a table can outlive the policy that evaluated its events.
     let tables = registry
         .catalog()
         .tables
@@ -295,57 +305,60 @@ async fn find(context: &HttpContext, registry: &Registry, text: &str) -> Result<
     ids.sort_unstable();
     ids.dedup();
     let mut calls = SystemCalls::new(&context.router);
-    let mut places = Vec::new();
+    let mut handles = Vec::new();
     for partition in 0..context.router.ring().partitions() {
         for id in &ids {
-            places.push(calls.add(Some(partition), &DecisionFind { id: *id })?);
+            handles.push(calls.add(Some(partition), &DecisionFind { id: *id })?);
         }
     }
-    let mut answers = calls.run().await?;
+    let mut results = calls.run().await?;
     let mut found = Vec::new();
-    for place in places {
-        found.extend(answers.take(place)?.map(read).transpose()?);
+    for handle in handles {
+        found.extend(results.take(handle)?.map(decode).transpose()?);
     }
     found.sort_by_key(|(_, decision)| decision.decided_us);
     Ok(found)
 }
 
-/// The policy as it was when it decided.
-async fn former_policy(
+/// Compiles the version of the policy that made a decision.
+async fn historical_policy(
     context: &HttpContext,
     registry: &Registry,
     decision: StoredDecision<'static>,
 ) -> Result<Arc<Policy>, ApiError> {
-    let (version, today) = ((decision.pack.to_string(), decision.ruleset), registry.catalog().clone());
+    let (version, current_catalog) =
+        ((decision.pack.to_string(), decision.ruleset), registry.catalog().clone());
     let policy = historical_packs::compile(&context.router, version, move |pack| {
-        pack.into_policy_of(&decision, &today)
+        pack.into_policy_of(&decision, &current_catalog)
     });
     let policy = policy.await?.map_err(ApiError::internal)?;
-    policy.map(Arc::new).ok_or_else(|| ApiError::internal("the kept rules lack its policy".to_string()))
+    policy.map(Arc::new).ok_or_else(|| {
+        ApiError::internal("the stored ruleset does not contain the decision's policy".to_string())
+    })
 }
 
-/// What was decided since the server has the policies as they are.
+/// Returns decision totals since the active policies were loaded.
 pub(crate) async fn summary(State(context): State<Arc<HttpContext>>) -> Result<Response, ApiError> {
     let registry = context.router.registry();
     let policies = registry.named().filter_map(|registered| registered.policy.as_ref());
-    let shown =
+    let entries =
         policies.map(|policy| totals(policy, policy.stats.counters.outcomes(), policy.stats.counters.hits()));
-    let policies: Vec<Json> = shown.chain(totals_of_compiled(&context, &registry)).collect();
+    let policies: Vec<Json> = entries.chain(compiled_procedure_totals(&context, &registry)).collect();
     let total: u64 = policies.iter().filter_map(|policy| policy["decisions_total"].as_u64()).sum();
     let latency = context.latency.last_interval(clock::wall_us() / 1000).histogram;
     let ms = |quantile| latency.value_at_quantile(quantile) as f64 / 1000.0;
-    let answer = json!({
+    let response = json!({
         "as_of": iso(clock::wall_us()),
         "decisions_total": total,
         "latency_ms": { "p50": ms(0.5), "p99": ms(0.99) },
         "policies": policies,
     });
-    ok(&answer)
+    ok(&response)
 }
 
 fn totals(policy: &Policy, outcomes: [u64; Outcome::ALL.len()], hits: impl Iterator<Item = u64>) -> Json {
     let named = Outcome::ALL.into_iter().zip(outcomes).skip(1);
-    let named = named.map(|(outcome, count)| (outcome_word(outcome).to_string(), Json::from(count)));
+    let named = named.map(|(outcome, count)| (outcome_name(outcome).to_string(), Json::from(count)));
     let rules = policy.logic.rules.iter().zip(hits);
     let entities = policy.sources.entities.iter();
     let entities = entities.map(|entity| (entity.name.clone(), json!(policy.event.names[entity.value])));
@@ -353,7 +366,7 @@ fn totals(policy: &Policy, outcomes: [u64; Outcome::ALL.len()], hits: impl Itera
         "policy": policy.id.name,
         "pack": policy.id.pack,
         "procedure": policy.trigger.procedure,
-        "compiled": policy.trigger.is_asked,
+        "compiled": policy.trigger.is_custom_procedure,
         "entities": entities.collect::<Map<_, _>>(),
         "ruleset": policy.id.ruleset.to_string(),
         "decisions_total": outcomes.iter().sum::<u64>(),
@@ -362,16 +375,17 @@ fn totals(policy: &Policy, outcomes: [u64; Outcome::ALL.len()], hits: impl Itera
     })
 }
 
-/// Executors count for compiled procedures, since the start. One that has decided nothing is left out: every
-/// node has the metro's, whatever it is used for.
-fn totals_of_compiled(context: &HttpContext, registry: &Registry) -> Vec<Json> {
+/// Returns the totals of compiled procedures since startup, from the executors' counters. Procedures without
+/// decisions are omitted, because every node includes the metro procedures even if it never uses them.
+fn compiled_procedure_totals(context: &HttpContext, registry: &Registry) -> Vec<Json> {
     let mut counters = Counters::default();
-    context.board.counters().iter().for_each(|of_executor| counters.add(of_executor));
-    let shown = registry.procedures().iter().zip(&counters.procedures).filter_map(|(registered, counted)| {
-        let (policy, mut outcomes) = (registered.asked.as_ref()?, counted.outcomes);
-        outcomes[Outcome::None as usize] = 0;
-        let hits = counted.rules.as_deref().copied().unwrap_or_default();
-        outcomes.iter().any(|count| *count > 0).then(|| totals(policy, outcomes, hits.into_iter()))
-    });
-    shown.collect()
+    context.board.counters().iter().for_each(|executor_counters| counters.add(executor_counters));
+    let entries =
+        registry.procedures().iter().zip(&counters.procedures).filter_map(|(registered, counted)| {
+            let (policy, mut outcomes) = (registered.evaluated_policy.as_ref()?, counted.outcomes);
+            outcomes[Outcome::None as usize] = 0;
+            let hits = counted.rules.as_deref().copied().unwrap_or_default();
+            outcomes.iter().any(|count| *count > 0).then(|| totals(policy, outcomes, hits.into_iter()))
+        });
+    entries.collect()
 }

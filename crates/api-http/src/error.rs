@@ -1,4 +1,5 @@
-//! What goes wrong, in the form every error has over HTTP: `{"error":{"code","message","parameter"}}`.
+//! The HTTP error type and conversions from internal errors. Errors are serialized as
+//! `{"error":{"code","message","parameter"}}`.
 
 use axum::{
     http::{HeaderValue, StatusCode, header},
@@ -17,20 +18,20 @@ use tollgate_schema::{
 };
 use tollgate_sys::memory_pool::OutOfMemory;
 
-/// When a caller may try again, in seconds: long enough for a queue to drain or a leader to be there.
+/// The default `Retry-After` in seconds, long enough for a queue to drain or a leader to be elected.
 const RETRY_AFTER_S: u64 = 1;
 
-/// A refusal or a failure. `code` is for programs, `message` for people.
+/// An error response with a machine-readable `code` and a human-readable `message`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ApiError {
     pub(crate) status: StatusCode,
     pub(crate) code: &'static str,
     pub(crate) message: String,
-    /// The parameter, field or header that is wrong.
+    /// The name of the invalid parameter, field or header.
     pub(crate) parameter: Option<String>,
-    /// Where in a text of SQL.
+    /// The position of the error in the SQL text.
     pub(crate) position: Option<Position>,
-    /// It passes by itself, and the caller may try again after so many seconds.
+    /// The `Retry-After` value in seconds, if the error is transient.
     pub(crate) retry_after_s: Option<u64>,
 }
 
@@ -50,7 +51,7 @@ impl ApiError {
         ApiError::new(StatusCode::BAD_REQUEST, "malformed_request", message)
     }
 
-    /// A parameter that does not fit.
+    /// Creates a 422 error for an invalid parameter.
     pub(crate) fn parameter(name: &str, reason: impl Into<String>) -> ApiError {
         let parameter = Some(name.to_string());
         ApiError { parameter, ..ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid_parameter", reason) }
@@ -60,7 +61,7 @@ impl ApiError {
         ApiError::new(StatusCode::NOT_FOUND, "not_found", message)
     }
 
-    /// Passes by itself: the caller is told to try again.
+    /// Creates a 503 error with `Retry-After`, for a transient condition.
     pub(crate) fn unavailable(code: &'static str, message: impl Into<String>) -> ApiError {
         ApiError {
             retry_after_s: Some(RETRY_AFTER_S),
@@ -72,7 +73,7 @@ impl ApiError {
         ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal_error", message)
     }
 
-    /// Fails if a call was done, and what it answered is longer than a response can be.
+    /// Fails if the call was executed but its result exceeds the maximum response size.
     pub(crate) fn check(response: &VoltResponse<'_>) -> Result<(), ApiError> {
         let text = response.status_text.unwrap_or_default();
         match response.status {
@@ -122,13 +123,13 @@ impl From<PermissionDenied> for ApiError {
 }
 
 impl From<LoginError> for ApiError {
-    fn from(refusal: LoginError) -> ApiError {
-        let text = refusal.to_string();
-        match refusal {
+    fn from(error: LoginError) -> ApiError {
+        let text = error.to_string();
+        match error {
             LoginError::Credentials => ApiError::new(StatusCode::UNAUTHORIZED, "login_refused", text),
             LoginError::Other(_) => ApiError::new(StatusCode::UNAUTHORIZED, "login_required", text),
-            LoginError::LockedOut(left) => ApiError {
-                retry_after_s: Some(left.as_secs() + 1),
+            LoginError::LockedOut(remaining) => ApiError {
+                retry_after_s: Some(remaining.as_secs() + 1),
                 ..ApiError::new(StatusCode::TOO_MANY_REQUESTS, "too_many_attempts", text)
             },
         }
@@ -136,8 +137,8 @@ impl From<LoginError> for ApiError {
 }
 
 impl From<AccountsError> for ApiError {
-    fn from(refusal: AccountsError) -> ApiError {
-        match refusal {
+    fn from(error: AccountsError) -> ApiError {
+        match error {
             AccountsError::Invalid(field, reason) => ApiError::parameter(field, reason),
             AccountsError::Unknown(text) => ApiError::not_found(text),
             AccountsError::Conflict(text) => ApiError::new(StatusCode::CONFLICT, "refused", text),
@@ -148,7 +149,7 @@ impl From<AccountsError> for ApiError {
 impl From<ChangeError> for ApiError {
     fn from(error: ChangeError) -> ApiError {
         match error {
-            ChangeError::Refused(refusal) => refusal.into(),
+            ChangeError::Refused(error) => error.into(),
             ChangeError::Revoked(denial) => denial.into(),
             ChangeError::Call(error) => error.into(),
         }
@@ -158,22 +159,23 @@ impl From<ChangeError> for ApiError {
 impl From<CallError> for ApiError {
     fn from(error: CallError) -> ApiError {
         match error {
-            CallError::Refused(refusal) => refusal.into(),
+            CallError::Refused(error) => error.into(),
             CallError::Failed(failure) => failure.into(),
         }
     }
 }
 
 impl From<AdmissionError> for ApiError {
-    fn from(refusal: AdmissionError) -> ApiError {
-        let text = refusal.to_string();
-        match refusal {
+    fn from(error: AdmissionError) -> ApiError {
+        let text = error.to_string();
+        match error {
             AdmissionError::UnknownProcedure { name, hint } => {
                 let text = match name.starts_with('@') {
                     true => format!(
-                        "{name} is not called here: system procedures are at /api/1.0/?Procedure={name}"
+                        "cannot call system procedure {name} at this endpoint; use \
+                         /api/1.0/?Procedure={name}"
                     ),
-                    false => format!("there is no procedure {name}{hint}"),
+                    false => format!("unknown procedure {name}{hint}"),
                 };
                 ApiError::new(StatusCode::NOT_FOUND, "unknown_procedure", text)
             }
@@ -187,12 +189,12 @@ impl From<AdmissionError> for ApiError {
                 ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid_parameter", text)
             }
             AdmissionError::NeedsDestination(name) => {
-                let text = format!("{name} runs in the partition that is named: add ?partition=N");
+                let text = format!("procedure {name} requires a target partition; add ?partition=N");
                 ApiError::parameter("partition", text)
             }
             AdmissionError::NoSuchPartition(_) => ApiError::parameter("partition", text),
             AdmissionError::WritesRefused(reason) => {
-                ApiError::unavailable("writes_refused", format!("writes are refused for now: {reason}"))
+                ApiError::unavailable("writes_refused", format!("writes are temporarily rejected: {reason}"))
             }
             AdmissionError::NoLeader(_) => ApiError::unavailable("unavailable", text),
             AdmissionError::Busy => ApiError::unavailable("busy", text),
@@ -237,19 +239,19 @@ mod tests {
     use tollgate_engine::failure::InvalidParameter;
 
     #[test]
-    fn each_kind_of_failure_has_its_status_and_code() {
+    fn failure_kinds_map_to_status_and_code() {
         let check = |failure: Failure, expected: (u16, &str, &str, Option<&str>)| {
             let error = ApiError::from(failure);
-            let shown =
+            let actual =
                 (error.status.as_u16(), error.code, error.message.as_str(), error.parameter.as_deref());
-            assert_eq!(shown, expected);
+            assert_eq!(actual, expected);
         };
         let aborted = Failure::new(FailureKind::Aborted, "no such card");
         check(aborted, (409, "aborted", "no such card", None));
         let parameter = Some(InvalidParameter { name: "card_id".to_string(), position: 0 });
         let wrong = Failure { parameter, ..Failure::new(FailureKind::Parameter, "must not be NULL") };
         check(wrong, (422, "invalid_parameter", "must not be NULL", Some("card_id")));
-        let text = "CARDS already has a row with this key: PK";
+        let text = "duplicate key in CARDS violates unique constraint PK";
         check(Failure::new(FailureKind::Constraint, text), (409, "constraint_violation", text, None));
         let unavailable = Failure::new(FailureKind::Unavailable, "not applied: x");
         check(unavailable, (503, "unavailable", "not applied: x", None));

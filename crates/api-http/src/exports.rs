@@ -1,4 +1,4 @@
-//! `GET /api/v1/exports`: how far each export has come, partition by partition.
+//! `GET /api/v1/exports`: returns the progress of each export, per partition.
 
 use crate::AdminContext;
 use axum::{Json, extract::State};

@@ -1,5 +1,4 @@
-//! Who answers a request at this node, if its sender may ask: a policy, or else the route of the server's
-//! own.
+//! Authenticates and authorizes a request, then dispatches it to a policy endpoint or a built-in route.
 
 use crate::{
     HttpContext,
@@ -21,6 +20,7 @@ use tollgate_node::{ports::client::ClientIdentity, security::Caller};
 use tollgate_rules::model::is_server_path;
 use tollgate_sys::{clock, memory_pool::GUARANTEED_REQUEST_BYTES};
 
+/// The dispatcher for requests that this node executes.
 pub(crate) struct Handlers {
     context: Arc<HttpContext>,
     routes: TowerToHyperService<Router>,
@@ -31,21 +31,20 @@ impl Handlers {
         Handlers { context, routes: TowerToHyperService::new(routes) }
     }
 
-    /// The paths of policies come and go with deployments, so they are none of the routes.
-    pub(crate) async fn answer(&self, request: Request, voucher: &ClientIdentity) -> Response {
+    /// Handles a request. Policy endpoints change with each deployment, so they bypass the static router.
+    pub(crate) async fn handle(&self, request: Request, identity: &ClientIdentity) -> Response {
         let (challenge, is_registry) =
-            (access::challenge(request.headers()), schemas::is_at(request.uri().path()));
+            (access::challenge(request.headers()), schemas::is_registry_path(request.uri().path()));
         let tracer = self.context.tracer.as_deref();
         let span = tracer.and_then(|tracer| spans::begin(&self.context, tracer, &request));
-        let answer = match is_server_path(request.uri().path()) {
-            true => Box::pin(self.route(request, voucher)).await,
-            false => Box::pin(self.decide(request, voucher)).await,
+        let result = match is_server_path(request.uri().path()) {
+            true => Box::pin(self.route(request, identity)).await,
+            false => Box::pin(self.decide(request, identity)).await,
         };
-        let response =
-            answer.unwrap_or_else(
-                |error| if is_registry { schemas::refusal(&error) } else { error.into_response() },
-            );
-        // Strangers do not choose what is traced.
+        let response = result.unwrap_or_else(|error| {
+            if is_registry { schemas::error_response(&error) } else { error.into_response() }
+        });
+        // Unauthenticated clients must not be able to create traces.
         if let Some((tracer, span)) =
             tracer.zip(span).filter(|_| response.status() != StatusCode::UNAUTHORIZED)
         {
@@ -54,29 +53,29 @@ impl Handlers {
         with_challenge(response, challenge)
     }
 
-    /// Charges a large body to the main pool if its sender has valid credentials. A cluster node buffers the
-    /// body before the leader authenticates the request, which still decides whether it is served.
+    /// Charges a large body to the main pool if the client has valid credentials. This is needed because a
+    /// cluster node buffers the body before the leader authenticates the request. It does not grant access.
     pub(crate) async fn select_memory_allowance(
         &self,
         request: Request,
-        voucher: &ClientIdentity,
+        identity: &ClientIdentity,
     ) -> Request {
         let (head, body) = request.into_parts();
-        if self.context.security.is_open() {
+        if self.context.security.is_auth_disabled() {
             budget::set_authenticated();
         } else if body::length_max(&body) > GUARANTEED_REQUEST_BYTES / 2 {
-            let _ = self.caller(Requirement::Nobody, &head.headers, voucher).await;
+            let _ = self.caller(Requirement::OptionalLogin, &head.headers, identity).await;
         }
         Request::from_parts(head, body)
     }
 
     async fn caller(
         &self,
-        need: Requirement,
+        requirement: Requirement,
         headers: &HeaderMap,
-        voucher: &ClientIdentity,
+        identity: &ClientIdentity,
     ) -> Result<Caller, ApiError> {
-        let caller = self.authenticate(need, headers, voucher).await?;
+        let caller = self.authenticate(requirement, headers, identity).await?;
         if caller.is_admitted() {
             budget::set_authenticated();
         }
@@ -85,19 +84,20 @@ impl Handlers {
 
     async fn authenticate(
         &self,
-        need: Requirement,
+        requirement: Requirement,
         headers: &HeaderMap,
-        voucher: &ClientIdentity,
+        identity: &ClientIdentity,
     ) -> Result<Caller, ApiError> {
-        let (security, origin) = (&self.context.security, access::origin(&self.context, headers, voucher));
-        if need == Requirement::Nothing || security.is_open() {
+        let (security, origin) = (&self.context.security, access::origin(&self.context, headers, identity));
+        if requirement == Requirement::Public || security.is_auth_disabled() {
             return Ok(security.anonymous(origin));
         }
-        match Box::pin(access::identify(&self.context, headers, voucher)).await {
+        match Box::pin(access::identify(&self.context, headers, identity)).await {
             Ok(Some(caller)) => Ok(caller),
-            // A cookie that has ended must not keep its browser from the login.
+            // An expired session cookie must not prevent the browser from logging in again.
             Ok(None) | Err(_)
-                if need == Requirement::Nobody && !headers.contains_key(header::AUTHORIZATION) =>
+                if requirement == Requirement::OptionalLogin
+                    && !headers.contains_key(header::AUTHORIZATION) =>
             {
                 Ok(security.anonymous(origin))
             }
@@ -106,25 +106,27 @@ impl Handlers {
         }
     }
 
-    async fn decide(&self, request: Request, voucher: &ClientIdentity) -> Result<Response, ApiError> {
-        let mut caller = self.caller(Requirement::Login, request.headers(), voucher).await?;
-        let (began, (head, body)) = (clock::now(), request.into_parts());
+    async fn decide(&self, request: Request, identity: &ClientIdentity) -> Result<Response, ApiError> {
+        let mut caller = self.caller(Requirement::Login, request.headers(), identity).await?;
+        let (started, (head, body)) = (clock::now(), request.into_parts());
         let policy = policies::policy_for(&self.context, &head)?;
         let body = body::read(body).await?;
         caller.refresh();
-        Ok(policies::decide(&self.context, &caller, policy, &head, &body, began).await?.into_response())
+        Ok(policies::decide(&self.context, &caller, policy, &head, &body, started).await?.into_response())
     }
 
-    async fn route(&self, mut request: Request, voucher: &ClientIdentity) -> Result<Response, ApiError> {
-        let need = access::need(request.method(), request.uri().path());
-        let caller = self.caller(need, request.headers(), voucher).await?;
+    async fn route(&self, mut request: Request, identity: &ClientIdentity) -> Result<Response, ApiError> {
+        let requirement = access::requirement(request.method(), request.uri().path());
+        let caller = self.caller(requirement, request.headers(), identity).await?;
         let action = Action { context: &self.context, method: request.method(), path: request.uri().path() };
-        if let Requirement::Read(permission) | Requirement::Change(permission) = need {
+        if let Requirement::Read(permission) | Requirement::Change(permission) = requirement {
             caller.require(permission, &action)?;
         }
-        let record = matches!(need, Requirement::Change(_)).then(|| caller.begin_change(action.to_string()));
+        let record =
+            matches!(requirement, Requirement::Change(_)).then(|| caller.begin_change(action.to_string()));
         request.extensions_mut().insert(caller.clone());
-        let is_read = request.method().is_safe() && matches!(need, Requirement::Login | Requirement::Read(_));
+        let is_read =
+            request.method().is_safe() && matches!(requirement, Requirement::Login | Requirement::Read(_));
         let response = self.routes.call(revocation::guard_request(request, &caller)).await.into_response();
         if let Some(record) = record {
             record.finish(response.status().is_success()).await;

@@ -1,5 +1,7 @@
-//! `GET /api/v1/health`: whether this node can do its work. 200 when it leads or keeps up with a leader,
-//! the leader is serving and this node is not drained, else 503.
+//! `GET /api/v1/health`: the readiness check.
+//!
+//! Returns 200 if this node is the leader or an up-to-date follower, the leader is serving, and this node is
+//! not drained. Returns 503 otherwise.
 
 use crate::AdminContext;
 use axum::{Json, extract::State, http::StatusCode};
@@ -32,7 +34,7 @@ pub(crate) struct Health {
     clock_warning: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     recovery: Option<Recovery>,
-    /// Calls that have run for a second and more: others wait for their partitions.
+    /// Calls that have blocked their partitions for at least one second.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     long_calls: Vec<LongCall>,
 }
@@ -40,9 +42,10 @@ pub(crate) struct Health {
 /// The node's clock.
 #[derive(Serialize)]
 struct Time {
-    /// As a decision's answer has it, for callers of the assessment service that this port replaces.
+    /// Formatted as in decision responses, for compatibility with the assessment service that this API
+    /// replaces.
     timestamp: String,
-    /// Microseconds since 1970.
+    /// Microseconds since the Unix epoch.
     timestamp_us: i64,
 }
 
@@ -53,17 +56,17 @@ impl Time {
     }
 }
 
-/// How much of the log had to be applied again, and is.
+/// The progress of WAL replay.
 #[derive(Serialize)]
 struct Recovery {
     applied_bytes: u64,
-    /// 0: the log is still being read.
+    /// Zero while the WAL is still being read.
     total_bytes: u64,
 }
 
 pub(crate) async fn show(State(context): State<Arc<AdminContext>>) -> (StatusCode, Json<Health>) {
     let service = ServiceStatus::gather(&context.status.health);
-    let serves = service.is_ready && service.state != ServiceState::Stopping;
+    let is_serving = service.is_ready && service.state != ServiceState::Stopping;
     let health = Health {
         status: service.state,
         deciding: service.outage.is_none(),
@@ -78,7 +81,7 @@ pub(crate) async fn show(State(context): State<Arc<AdminContext>>) -> (StatusCod
         recovery: None,
         long_calls: service.long_calls,
     };
-    (if serves { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, Json(health))
+    (if is_serving { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, Json(health))
 }
 
 pub(crate) async fn show_recovering(

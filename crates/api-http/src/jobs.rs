@@ -1,13 +1,14 @@
-//! Long work on a pack: a back-test, a report, a run, an erasure. The answer is lines of JSON: `progress`
-//! while it takes, then the result or an `error`.
+//! Endpoints for long-running pack jobs: backtests, reports, scheduled policy runs and erasures.
+//!
+//! The response is newline-delimited JSON: `progress` lines, followed by the result or an `error`.
 
 use crate::{
     HttpContext,
-    admin::OneAtATime,
+    admin::OperationLock,
     arguments::{JsonBody, TimestampArg},
     backup::Chunks,
     error::ApiError,
-    packs::{Files, candidate, known},
+    packs::{Files, candidate, deployed_pack},
 };
 use axum::{
     Router,
@@ -26,10 +27,10 @@ use tollgate_rules::{PolicyName, analysis::Period, casework::masking};
 use tollgate_services::rules::jobs::{Erasure, Job, JobEvent};
 use tollgate_sys::clock;
 
-/// A job that has nothing to tell for so long sends an empty line: clients give up on silence.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// An empty line is sent after this long without output, so that clients do not time out.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
-type Jobs = State<(Arc<HttpContext>, OneAtATime)>;
+type Jobs = State<(Arc<HttpContext>, OperationLock)>;
 
 pub(crate) fn routes(context: &Arc<HttpContext>) -> Router {
     Router::new()
@@ -37,7 +38,7 @@ pub(crate) fn routes(context: &Arc<HttpContext>) -> Router {
         .route("/api/v1/packs/{pack}/report", post(report))
         .route("/api/v1/packs/{pack}/erase", post(erase))
         .route("/api/v1/packs/{pack}/policies/{policy}/run", post(run))
-        .with_state((context.clone(), OneAtATime::default()))
+        .with_state((context.clone(), OperationLock::default()))
 }
 
 fn period(since: Option<TimestampArg>, until: Option<TimestampArg>) -> Period {
@@ -56,16 +57,16 @@ struct Backtest {
 }
 
 async fn backtest(
-    State((context, one)): Jobs,
+    State((context, lock)): Jobs,
     Extension(caller): Extension<Caller>,
     Path(pack): Path<String>,
-    JsonBody(wanted): JsonBody<Backtest>,
+    JsonBody(request): JsonBody<Backtest>,
 ) -> Result<Response, ApiError> {
-    let pack = candidate(known(&context, &pack)?.name, wanted.files)?;
-    // Its rules may ask for any column.
-    caller.note_personal_read(format_args!("a back-test of {}", pack.name));
-    let period = period(wanted.since, wanted.until);
-    answer(&context, &one, caller, move |job| job.backtest(&pack, wanted.reinstate, period)).await
+    let pack = candidate(deployed_pack(&context, &pack)?.name, request.files)?;
+    // The candidate rules can read any column.
+    caller.audit_personal_read(format_args!("a backtest of {}", pack.name));
+    let period = period(request.since, request.until);
+    stream_job(&context, &lock, caller, move |job| job.backtest(&pack, request.reinstate, period)).await
 }
 
 #[derive(Deserialize)]
@@ -76,69 +77,73 @@ struct Report {
 }
 
 async fn report(
-    State((context, one)): Jobs,
+    State((context, lock)): Jobs,
     Extension(caller): Extension<Caller>,
     Path(pack): Path<String>,
-    JsonBody(wanted): JsonBody<Report>,
+    JsonBody(request): JsonBody<Report>,
 ) -> Result<Response, ApiError> {
-    let pack = known(&context, &pack)?.name;
+    let pack = deployed_pack(&context, &pack)?.name;
     let registry = context.router.registry();
-    // It names events, and whom they are about.
+    // A report identifies events and their entities.
     if registry.policies().of_pack(&pack).any(|policy| masking::reads_personal(policy, registry.catalog())) {
-        caller.note_personal_read(format_args!("a report of {pack}"));
+        caller.audit_personal_read(format_args!("a report of {pack}"));
     }
-    answer(&context, &one, caller, move |job| job.report(&pack, &period(wanted.since, wanted.until))).await
+    stream_job(&context, &lock, caller, move |job| job.report(&pack, &period(request.since, request.until)))
+        .await
 }
 
 async fn erase(
-    State((context, one)): Jobs,
+    State((context, lock)): Jobs,
     Extension(caller): Extension<Caller>,
     Path(pack): Path<String>,
-    JsonBody(whom): JsonBody<Erasure>,
+    JsonBody(erasure): JsonBody<Erasure>,
 ) -> Result<Response, ApiError> {
-    answer(&context, &one, caller, move |job| job.erase(&pack, &whom)).await
+    stream_job(&context, &lock, caller, move |job| job.erase(&pack, &erasure)).await
 }
 
 async fn run(
-    State((context, one)): Jobs,
+    State((context, lock)): Jobs,
     Extension(caller): Extension<Caller>,
     Path(policy): Path<PolicyName>,
     _: JsonBody<Json>,
 ) -> Result<Response, ApiError> {
-    answer(&context, &one, caller, move |job| job.run_schedule(&policy, clock::wall_us(), false)).await
+    stream_job(&context, &lock, caller, move |job| job.run_schedule(&policy, clock::wall_us(), false)).await
 }
 
-async fn answer(
+async fn stream_job(
     context: &Arc<HttpContext>,
-    one: &OneAtATime,
+    lock: &OperationLock,
     caller: Caller,
     work: impl FnOnce(&mut Job) -> anyhow::Result<Json> + Send + 'static,
 ) -> Result<Response, ApiError> {
-    let permit = one.begin("another back-test, report, run or erasure is under way")?;
+    let permit = lock.begin("another backtest, report, run or erasure is in progress")?;
     let job = Job::start(&context.rules, Some(caller), move |job| {
         let _permit = permit;
         work(job)
     });
-    let mut news = job.map_err(|error| ApiError::internal(format!("no thread could be started: {error}")))?;
-    let mut next = timeout(SILENCE_MAX / 10, news.recv()).await;
+    let mut events =
+        job.map_err(|error| ApiError::internal(format!("cannot start the job thread: {error}")))?;
+    let mut next = timeout(KEEPALIVE_INTERVAL / 10, events.recv()).await;
     if let Ok(Some(JobEvent::End(Err(error)))) = &next {
         return Err(ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "job_failed", format!("{error:#}")));
     }
     let (lines, body) = mpsc::channel(1);
     tokio::spawn(async move {
-        while let Some(line) = next.map_or(Some(String::new()), |news| news.map(line)) {
+        while let Some(line) = next.map_or(Some(String::new()), |event| event.map(line)) {
             if lines.send(format!("{line}\n").into()).await.is_err() {
                 return;
             }
-            next = timeout(SILENCE_MAX, news.recv()).await;
+            next = timeout(KEEPALIVE_INTERVAL, events.recv()).await;
         }
     });
     Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], Body::new(Chunks(body))).into_response())
 }
 
-fn line(news: JobEvent) -> String {
-    let json = match news {
-        JobEvent::Progress { what, done, of } => json!({ "progress": what, "done": done, "of": of }),
+fn line(event: JobEvent) -> String {
+    let json = match event {
+        JobEvent::Progress { phase, done, total } => {
+            json!({ "progress": phase, "done": done, "of": total })
+        }
         JobEvent::End(Ok(result)) => result,
         JobEvent::End(Err(error)) => {
             json!({ "error": { "code": "job_failed", "message": format!("{error:#}") } })

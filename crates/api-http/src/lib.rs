@@ -65,7 +65,7 @@ use std::sync::Arc;
 use tollgate_procedures::Procedure;
 use tollgate_services::sql::system_procedures::SystemProcedures;
 
-/// Serves until the task is ended.
+/// Serves the HTTP API on `listener` until the task is canceled.
 pub async fn serve(
     listener: tokio::net::TcpListener,
     context: Arc<HttpContext>,
@@ -74,7 +74,7 @@ pub async fn serve(
 ) {
     let relay = |cluster| relay::Relay::new(cluster, context.clone());
     let service = connection::Service {
-        pages: OriginPolicy::new(&context.config),
+        origin_policy: OriginPolicy::new(&context.config),
         memory_pool: context.memory_pool.clone(),
         relay: context.cluster.clone().map(relay),
         handlers: handlers::Handlers::new(context.clone(), router(&context, system, admin)),
@@ -93,8 +93,8 @@ fn router(context: &Arc<HttpContext>, system: Arc<dyn SystemProcedures>, admin: 
         .route("/api/v1/decisions/about/{key}", get(histories::show))
         .route("/api/v1/lists", get(lists::names))
         .route("/api/v1/lists/{name}", get(lists::entries).post(lists::change))
-        .route("/api/v1/tokens", post(tokens::make))
-        .route("/mcp", post(mcp::answer))
+        .route("/api/v1/tokens", post(tokens::tokenize))
+        .route("/mcp", post(mcp::handle))
         .route("/openapi.json", get(document))
         .merge(session::routes())
         .merge(accounts::routes())
@@ -102,7 +102,7 @@ fn router(context: &Arc<HttpContext>, system: Arc<dyn SystemProcedures>, admin: 
         .merge(casework::routes())
         .merge(schemas::routes())
         .merge(console::routes())
-        .fallback(async |uri: Uri| policies::nothing_at(&uri))
+        .fallback(async |uri: Uri| policies::path_not_found(&uri))
         .with_state(context.clone());
     let volt_json = Router::new()
         .route("/api/1.0/", volt_json::routes(volt_json::Form::Arrays))
@@ -115,7 +115,7 @@ fn router(context: &Arc<HttpContext>, system: Arc<dyn SystemProcedures>, admin: 
     let maintenance = Router::new()
         .route("/api/v1/admin/snapshot", post(admin::snapshot))
         .route("/api/v1/admin/accept-clock", post(admin::accept_clock))
-        .with_state((admin.clone(), admin::OneAtATime::default()));
+        .with_state((admin.clone(), admin::OperationLock::default()));
     let monitoring = Router::new()
         .route("/api/v1/exports", get(exports::show))
         .route("/api/v1/health", get(health::show))
@@ -125,7 +125,7 @@ fn router(context: &Arc<HttpContext>, system: Arc<dyn SystemProcedures>, admin: 
         .with_state(admin.clone());
     let backup = Router::new()
         .route("/api/v1/admin/backup", get(backup::show).post(backup::send))
-        .with_state((admin.clone(), admin::OneAtATime::default()));
+        .with_state((admin.clone(), admin::OperationLock::default()));
     let all = calls
         .merge(volt_json)
         .merge(maintenance)
@@ -140,15 +140,15 @@ async fn document(State(context): State<Arc<HttpContext>>) -> Result<Response, A
 }
 
 async fn wrong_method(method: Method, uri: Uri) -> ApiError {
-    let text = format!("{} does not take {method}", uri.path());
+    let text = format!("{} does not support method {method}", uri.path());
     ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", text)
 }
 
-/// For the fuzzers: the body of a call as the procedure's parameter set, or why it is none.
+/// Encodes the JSON body of a call as the procedure's parameter set. Exposed for fuzzing.
 #[doc(hidden)]
 pub fn parameters_of_body(body: &[u8], procedure: &Procedure) -> Result<Vec<u8>, String> {
     let mut parameters = Vec::new();
-    let given = parameters::RawParameters::of_body(body);
-    let written = given.and_then(|given| given.write(procedure, None, &mut parameters));
+    let raw = parameters::RawParameters::from_body(body);
+    let written = raw.and_then(|raw| raw.write(procedure, None, &mut parameters));
     written.map(|()| parameters).map_err(|error| error.message)
 }

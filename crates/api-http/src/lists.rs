@@ -1,8 +1,8 @@
-//! `/api/v1/lists`: the lists that rules ask.
+//! Handlers for `/api/v1/lists`: reads and edits the lists that rules reference, such as blocklists.
 
 use crate::{
     HttpContext,
-    arguments::{JsonBody, Options, ok},
+    arguments::{JsonBody, QueryParams, ok},
     error::ApiError,
 };
 use axum::{
@@ -20,9 +20,9 @@ use tollgate_rules::{
     model::{self, iso},
     runtime::lists::{self, ENTRIES_MAX, EntryText, ListChange, ListEntry, ListNames, ListRead},
 };
-use tollgate_schema::value::timestamp::parse_moment;
+use tollgate_schema::value::timestamp::parse_iso8601;
 
-/// The names of all lists.
+/// Returns the names of all lists.
 pub(crate) async fn names(State(context): State<Arc<HttpContext>>) -> Result<Response, ApiError> {
     let names = system::call(&context.router, Some(0), ListNames {}).await?;
     ok(&json!({ "lists": names }))
@@ -31,23 +31,23 @@ pub(crate) async fn names(State(context): State<Arc<HttpContext>>) -> Result<Res
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Page {
-    /// The last entry of the page before.
+    /// The last entry of the previous page.
     after: Option<String>,
     limit: Option<i64>,
 }
 
-/// Entries of one list, in their order.
+/// Returns a page of a list's entries in sorted order.
 pub(crate) async fn entries(
     State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
     Path(list): Path<String>,
-    Options(page): Options<Page>,
+    QueryParams(page): QueryParams<Page>,
 ) -> Result<Response, ApiError> {
     let limit = page.limit.unwrap_or(1000).clamp(1, ENTRIES_MAX as i64);
-    let wanted = ListRead { list: list.clone(), after: page.after.unwrap_or_default(), limit };
-    let entries = system::call(&context.router, Some(0), wanted).await?;
-    let entries = entries.ok_or_else(|| ApiError::not_found(format!("there is no list {list}")))?;
-    let shown = entries.iter().map(|entry| {
+    let call = ListRead { list: list.clone(), after: page.after.unwrap_or_default(), limit };
+    let entries = system::call(&context.router, Some(0), call).await?;
+    let entries = entries.ok_or_else(|| ApiError::not_found(format!("list {list} does not exist")))?;
+    let rows = entries.iter().map(|entry| {
         json!({
             "entry": entry.entry,
             "until": entry.until_us.map(iso),
@@ -56,11 +56,12 @@ pub(crate) async fn entries(
             "at": iso(entry.at_us),
         })
     });
-    let answer = json!({ "list": list, "entries": shown.collect::<Vec<_>>() });
+    let response = json!({ "list": list, "entries": rows.collect::<Vec<_>>() });
     let writes = |policy: &Policy| policy.sources.lists.iter().any(|known| known.name == list);
-    let mask =
-        |answer: &mut Json| masking::mask_entries(context.router.registry().mask_context(), writes, answer);
-    ok(&caller.view_of(mask, answer, "the reasons of a list's entries"))
+    let mask = |response: &mut Json| {
+        masking::mask_entries(context.router.registry().mask_context(), writes, response)
+    };
+    ok(&caller.mask_response(mask, response, "list entry reasons"))
 }
 
 #[derive(Deserialize)]
@@ -76,13 +77,13 @@ pub(crate) struct Change {
 #[serde(deny_unknown_fields)]
 struct Put {
     entry: EntryText,
-    /// A time; without it, for good.
+    /// The expiration time. The entry is permanent if this is omitted.
     until: Option<String>,
     reason: Option<String>,
     author: Option<String>,
 }
 
-/// Puts entries on a list and takes others off it.
+/// Adds and removes list entries.
 pub(crate) async fn change(
     State(context): State<Arc<HttpContext>>,
     Path(list): Path<String>,
@@ -90,24 +91,27 @@ pub(crate) async fn change(
     JsonBody(Change { put, remove }): JsonBody<Change>,
 ) -> Result<Response, ApiError> {
     if put.len() + remove.len() > ENTRIES_MAX {
-        return Err(ApiError::malformed(format!("more than {ENTRIES_MAX} entries at once")));
+        return Err(ApiError::malformed(format!("too many entries; the limit is {ENTRIES_MAX} per request")));
     }
     let registry = context.router.registry();
     // Reading the list before and after the change would reveal the token of a chosen number.
-    if registry.policies().has_tokens_on(&list)
+    if registry.policies().is_list_tokenized(&list)
         && !put.iter().map(|put| &put.entry).chain(&remove).all(|entry| model::is_token(&entry.0))
     {
         caller
             .require(Permission::Personal, format_args!("send numbers instead of tokens to list {list}"))?;
     }
-    let stored = lists::entry_form(registry.policies(), &list, context.router.token_key());
-    // An entry may have been put there before the list was matched so.
+    let stored = lists::entry_normalizer(registry.policies(), &list, context.router.token_key());
+    // Also remove the raw value, which may have been added before the list's match mode was set.
     let remove =
         remove.into_iter().flat_map(|EntryText(entry)| stored(&entry).into_iter().chain([entry])).collect();
     let entry = |put: Put| -> Result<ListEntry, ApiError> {
         let until_us = put.until.as_deref().map(|until| {
-            parse_moment(until.trim()).ok_or_else(|| {
-                ApiError::parameter("until", format!("'{until}' is no time: 2026-03-02 10:00:00"))
+            parse_iso8601(until.trim()).ok_or_else(|| {
+                ApiError::parameter(
+                    "until",
+                    format!("invalid timestamp '{until}'; expected a value such as 2026-03-02 10:00:00"),
+                )
             })
         });
         Ok(ListEntry {

@@ -1,5 +1,5 @@
-//! `Max-Age-Ms`: a reader says how old the rows may be, so that a follower can answer from its own. The
-//! answer says how old they were. It never knows: what is read.
+//! Bounded-staleness reads. A client sets `Max-Age-Ms` to let a follower serve the request from its local
+//! replica, and the response reports the actual staleness.
 
 use crate::error::ApiError;
 use axum::{
@@ -9,15 +9,15 @@ use axum::{
 use std::time::Duration;
 use tollgate_node::runtime::executors::LocalCopy;
 
-/// How old the rows were that an answer shows, in milliseconds.
+/// The response header with the staleness of the returned rows, in milliseconds.
 pub(crate) const AGE_HEADER: &str = "tollgate-age-ms";
 
-/// What a request's header has come to.
+/// The staleness bound of a request, and the replica selected to serve it.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct MaxAge {
-    /// It has the header, which only requests that read may have.
+    /// The value of `Max-Age-Ms`. The header is valid only on read-only requests.
     pub(crate) limit: Option<Duration>,
-    /// This node answers from that.
+    /// The local replica, if this node serves the request from it.
     pub(crate) copy: Option<LocalCopy>,
 }
 
@@ -29,8 +29,8 @@ impl<S: Sync> FromRequestParts<S> for MaxAge {
     }
 }
 
-/// The limit of a request that a follower may answer.
-pub(crate) fn of_read(request: &Request) -> Option<Duration> {
+/// Returns the staleness bound if the request is eligible for a follower read.
+pub(crate) fn follower_read_limit(request: &Request) -> Option<Duration> {
     let is_read = match *request.method() {
         Method::GET => request.uri().path().starts_with("/api/v1/streams/"),
         _ => request.uri().path() == "/api/v1/sql",

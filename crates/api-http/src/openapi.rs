@@ -1,98 +1,98 @@
-//! `GET /openapi.json`: the HTTP port described in OpenAPI 3.1, with a path for each procedure and its typed
-//! parameters; and `GET /`, a page that lists what there is.
+//! Generates the OpenAPI 3.1 document (`GET /openapi.json`), which has a typed path for each stored
+//! procedure, and the HTML endpoint list (`GET /`).
 
-use crate::{error::ApiError, parameters::may_be_left_out, sql::MEDIA_TYPES};
+use crate::{error::ApiError, parameters::is_optional, sql::MEDIA_TYPES};
 use serde_json::{Map, Value as Json, json};
 use tollgate_config::limits::IDENTITY_BYTES_MAX;
 use tollgate_procedures::{Kind, Procedure, parameter::Parameter};
 use tollgate_registry::Registry;
 use tollgate_schema::types::Type;
 
-/// The fixed endpoints: method, path, what for.
+/// The built-in endpoints, as `(method, path, summary)`.
 pub const ENDPOINTS: &[(&str, &str, &str)] = &[
     ("post", "/api/v1/procedures/{name}", "Call a procedure"),
-    ("post", "/api/v1/sql", "Run SQL; the answer is JSON, CSV, Arrow or Parquet"),
-    ("post", "/mcp", "Tables and queries for assistants, by the Model Context Protocol"),
-    ("get", "/api/v1/streams", "The streams, with their offsets"),
-    ("get", "/api/v1/streams/{name}", "Committed rows of a stream"),
-    ("get", "/api/v1/decisions", "The newest decisions of policies"),
-    ("get", "/api/v1/decisions/summary", "What policies decided in all"),
-    ("get", "/api/v1/decisions/{id}", "Why a decision was made"),
-    ("get", "/api/v1/decisions/about/{key}", "The events of one card, account or device"),
-    ("get", "/api/v1/packs", "The packs of rules that are in force"),
-    ("post", "/api/v1/packs/{pack}", "Put a pack in force, or its new rules"),
-    ("get", "/api/v1/packs/{pack}/rulesets/{ruleset}", "The files of one version"),
+    ("post", "/api/v1/sql", "Run SQL and return JSON, CSV, Arrow or Parquet"),
+    ("post", "/mcp", "Inspect and query tables through the Model Context Protocol"),
+    ("get", "/api/v1/streams", "List streams and their offsets"),
+    ("get", "/api/v1/streams/{name}", "Read committed rows from a stream"),
+    ("get", "/api/v1/decisions", "List recent decisions"),
+    ("get", "/api/v1/decisions/summary", "Get decision totals by policy"),
+    ("get", "/api/v1/decisions/{id}", "Explain a decision"),
+    ("get", "/api/v1/decisions/about/{key}", "Get the event history of a card, account or device"),
+    ("get", "/api/v1/packs", "List active rule packs"),
+    ("post", "/api/v1/packs/{pack}", "Deploy a pack"),
+    ("get", "/api/v1/packs/{pack}/rulesets/{ruleset}", "Get the files of a pack version"),
     ("post", "/api/v1/packs/{pack}/pull", "Get the deployed files and the base of a local copy"),
-    ("post", "/api/v1/packs/{pack}/check", "What is wrong with other files, and where"),
-    ("post", "/api/v1/packs/{pack}/diff", "What other files say otherwise"),
-    ("post", "/api/v1/packs/{pack}/backtest", "What other rules would have decided"),
-    ("post", "/api/v1/packs/{pack}/shadow", "Let other rules judge beside those in force"),
-    ("post", "/api/v1/packs/{pack}/rollback", "Go back to earlier rules"),
-    ("get", "/api/v1/packs/{pack}/history", "Who did what with the rules"),
-    ("post", "/api/v1/packs/{pack}/report", "What each rule has caught and missed"),
-    ("post", "/api/v1/packs/{pack}/erase", "Delete all about somebody"),
-    ("get", "/api/v1/packs/{pack}/ledgers/{ledger}", "The appeals that wait"),
-    ("get", "/api/v1/packs/{pack}/ledgers/{ledger}/{holder}", "A balance and its entries"),
-    ("post", "/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/give", "Give points, or a tag"),
-    ("post", "/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/appeal", "Appeal against entries"),
-    ("post", "/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/uphold", "Turn an appeal down"),
-    ("post", "/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/revoke", "Revoke entries"),
-    ("post", "/api/v1/packs/{pack}/policies/{policy}/suppress", "Let one customer past rules"),
-    ("get", "/api/v1/packs/{pack}/policies/{policy}/suppressions", "Who is let past rules"),
-    ("post", "/api/v1/packs/{pack}/policies/{policy}/labels", "Say what became of events"),
-    ("get", "/api/v1/packs/{pack}/policies/{policy}/reviews", "The review queue"),
+    ("post", "/api/v1/packs/{pack}/check", "Validate pack files without deploying them"),
+    ("post", "/api/v1/packs/{pack}/diff", "Compare pack files with the deployed version"),
+    ("post", "/api/v1/packs/{pack}/backtest", "Backtest rules against past events"),
+    ("post", "/api/v1/packs/{pack}/shadow", "Run rules in shadow mode alongside the active rules"),
+    ("post", "/api/v1/packs/{pack}/rollback", "Roll back to an earlier version"),
+    ("get", "/api/v1/packs/{pack}/history", "Get the deployment history"),
+    ("post", "/api/v1/packs/{pack}/report", "Report the performance of each rule"),
+    ("post", "/api/v1/packs/{pack}/erase", "Erase an entity's data"),
+    ("get", "/api/v1/packs/{pack}/ledgers/{ledger}", "List pending appeals"),
+    ("get", "/api/v1/packs/{pack}/ledgers/{ledger}/{holder}", "Get a balance and its ledger entries"),
+    ("post", "/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/give", "Add points or a tag"),
+    ("post", "/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/appeal", "Appeal ledger entries"),
+    ("post", "/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/uphold", "Reject an appeal"),
+    ("post", "/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/revoke", "Revoke ledger entries"),
+    ("post", "/api/v1/packs/{pack}/policies/{policy}/suppress", "Suppress rules for a customer"),
+    ("get", "/api/v1/packs/{pack}/policies/{policy}/suppressions", "List rule suppressions"),
+    ("post", "/api/v1/packs/{pack}/policies/{policy}/labels", "Label events with their actual outcomes"),
+    ("get", "/api/v1/packs/{pack}/policies/{policy}/reviews", "List the review queue"),
     ("post", "/api/v1/packs/{pack}/policies/{policy}/reviews", "Claim, release or close a review"),
-    ("get", "/api/v1/packs/{pack}/policies/{policy}/links", "Who shares what with whom"),
+    ("get", "/api/v1/packs/{pack}/policies/{policy}/links", "Find linked entities"),
     ("post", "/api/v1/packs/{pack}/policies/{policy}/run", "Run a scheduled policy now"),
-    ("get", "/api/v1/casework", "The review queues, ledgers and lists that packs declare"),
-    ("get", "/api/v1/lists", "The lists that rules ask"),
-    ("get", "/api/v1/lists/{name}", "The entries of a list"),
-    ("post", "/api/v1/lists/{name}", "Put entries on a list, or take them off"),
-    ("get", "/api/v1/exports", "How far each export has come"),
-    ("post", "/api/v1/tokens", "The tokens of card numbers and phones"),
-    ("get", "/api/v1/health", "Whether this node can do its work"),
-    ("get", "/api/v1/status", "All that this node knows of itself"),
-    ("get", "/api/v1/cluster", "The nodes of the cluster, as this one sees them"),
-    ("post", "/api/v1/cluster/transfer", "Have another node lead"),
-    ("post", "/api/v1/cluster/remove", "Take a node out of the cluster"),
-    ("post", "/api/v1/admin/drain", "Have this node hand over and send its clients away"),
+    ("get", "/api/v1/casework", "Get the review queues, ledgers and lists that packs declare"),
+    ("get", "/api/v1/lists", "Get the names of all lists"),
+    ("get", "/api/v1/lists/{name}", "Get the entries of a list"),
+    ("post", "/api/v1/lists/{name}", "Add or remove list entries"),
+    ("get", "/api/v1/exports", "Get the progress of each export"),
+    ("post", "/api/v1/tokens", "Tokenize card or phone numbers"),
+    ("get", "/api/v1/health", "Check the health of this node"),
+    ("get", "/api/v1/status", "Get the detailed status of this node"),
+    ("get", "/api/v1/cluster", "Get the cluster status as seen by this node"),
+    ("post", "/api/v1/cluster/transfer", "Transfer leadership to another node"),
+    ("post", "/api/v1/cluster/remove", "Remove a node from the cluster"),
+    ("post", "/api/v1/admin/drain", "Drain this node: transfer leadership and disconnect clients"),
     ("post", "/api/v1/admin/snapshot", "Take a snapshot now"),
     ("post", "/api/v1/admin/accept-clock", "Accept a jump of this node's system clock"),
-    ("get", "/api/v1/admin/backup", "How the continuous backup is"),
-    ("post", "/api/v1/admin/backup", "The files of a backup, for `tollgate backup`"),
-    ("get", "/api/v1/session", "Who asks, and what he may do"),
-    ("post", "/api/v1/session", "Log a browser in"),
-    ("delete", "/api/v1/session", "Log a browser out"),
-    ("post", "/api/v1/session/password", "Change one's own password"),
-    ("get", "/api/v1/session/oidc", "Begin single sign-on"),
-    ("get", "/api/v1/users", "The users"),
-    ("post", "/api/v1/users/{name}", "Make or change a user"),
+    ("get", "/api/v1/admin/backup", "Get the status of the continuous backup"),
+    ("post", "/api/v1/admin/backup", "Stream backup files to `tollgate backup`"),
+    ("get", "/api/v1/session", "Get the current user and their permissions"),
+    ("post", "/api/v1/session", "Log in and start a browser session"),
+    ("delete", "/api/v1/session", "Log out of a browser session"),
+    ("post", "/api/v1/session/password", "Change your password"),
+    ("get", "/api/v1/session/oidc", "Start single sign-on"),
+    ("get", "/api/v1/users", "List users"),
+    ("post", "/api/v1/users/{name}", "Create or update a user"),
     ("delete", "/api/v1/users/{name}", "Remove a user"),
-    ("get", "/api/v1/roles", "The roles, and the permissions that there are"),
-    ("post", "/api/v1/roles/{name}", "Make a role, or replace its grants"),
+    ("get", "/api/v1/roles", "List roles and available permissions"),
+    ("post", "/api/v1/roles/{name}", "Create a role or replace its grants"),
     ("delete", "/api/v1/roles/{name}", "Remove a role"),
-    ("get", "/api/v1/audit", "Rows of the audit trail"),
-    ("get", "/metrics", "Metrics for Prometheus"),
-    ("get", "/openapi.json", "This interface as an OpenAPI document"),
-    ("get", "/api/1.0/", "VoltDB's JSON interface, tables as arrays"),
-    ("get", "/api/2.0/", "VoltDB's JSON interface, rows as objects"),
-    ("get", "/console/", "The console, pages for people"),
-    ("get", "/", "What there is here; browsers are led to the console"),
+    ("get", "/api/v1/audit", "Read the audit log"),
+    ("get", "/metrics", "Get Prometheus metrics"),
+    ("get", "/openapi.json", "Get the OpenAPI document"),
+    ("get", "/api/1.0/", "Call the VoltDB JSON API, with rows as arrays"),
+    ("get", "/api/2.0/", "Call the VoltDB JSON API, with rows as objects"),
+    ("get", "/console/", "Open the web console"),
+    ("get", "/", "List endpoints, or redirect a browser to the console"),
 ];
 
-/// The document. The server's own procedures, whose names begin with `@`, are left out.
+/// Builds the OpenAPI document. System procedures, whose names start with `@`, are omitted.
 pub(crate) fn document(registry: &Registry) -> Result<Vec<u8>, ApiError> {
     let mut paths = Map::new();
     for registered in registry.named() {
         let procedure = &registered.procedure;
         if !procedure.name.starts_with('@') {
             let path = format!("/api/v1/procedures/{}", procedure.name);
-            paths.insert(path, json!({ "post": call(procedure) }));
+            paths.insert(path, json!({ "post": procedure_operation(procedure) }));
         }
     }
     for &(method, path, summary) in ENDPOINTS {
         if !path.contains("procedures") {
-            paths.entry(path).or_insert(json!({}))[method] = fixed(path, summary);
+            paths.entry(path).or_insert(json!({}))[method] = builtin_operation(path, summary);
         }
     }
     let document = json!({
@@ -108,23 +108,23 @@ pub(crate) fn document(registry: &Registry) -> Result<Vec<u8>, ApiError> {
     serde_json::to_vec_pretty(&document).map_err(|error| ApiError::internal(error.to_string()))
 }
 
-fn call(procedure: &Procedure) -> Json {
+fn procedure_operation(procedure: &Procedure) -> Json {
     let names: Vec<&str> = procedure.parameters.iter().map(|p| p.name.as_str()).collect();
     let items: Vec<Json> = procedure.parameters.iter().map(parameter).collect();
     let properties: Map<String, Json> =
         procedure.parameters.iter().map(|p| (p.name.clone(), parameter(p))).collect();
-    let required = procedure.parameters.iter().filter(|p| !may_be_left_out(p));
+    let required = procedure.parameters.iter().filter(|p| !is_optional(p));
     let required: Vec<&str> = required.map(|p| p.name.as_str()).collect();
     let in_order = json!({
         "type": "array",
-        "description": format!("In order: {}", names.join(", ")),
+        "description": format!("Positional parameters: {}", names.join(", ")),
         "prefixItems": items,
         "items": false,
         "minItems": names.len(),
     });
     let by_name = json!({
         "type": "object",
-        "description": "By name, in any case",
+        "description": "Named parameters (case-insensitive)",
         "properties": properties,
         "required": required,
         "additionalProperties": false,
@@ -134,7 +134,7 @@ fn call(procedure: &Procedure) -> Json {
         headers.push(json!({
             "name": "Idempotency-Key",
             "in": "header",
-            "description": "The call is done once; a repetition gets the stored answer",
+            "description": "Executes the call at most once. A retry with the same key returns the stored response",
             "schema": { "type": "string", "minLength": 1, "maxLength": IDENTITY_BYTES_MAX },
         }));
     }
@@ -171,7 +171,7 @@ fn call(procedure: &Procedure) -> Json {
 }
 
 fn parameter(parameter: &Parameter) -> Json {
-    let mut schema = of_type(parameter.column_type);
+    let mut schema = type_schema(parameter.column_type);
     if parameter.nullable {
         let types = match schema["type"].take() {
             Json::Array(mut types) => {
@@ -186,8 +186,9 @@ fn parameter(parameter: &Parameter) -> Json {
     schema
 }
 
-/// The smallest number of each width is its null, and no value.
-fn of_type(declared: Type) -> Json {
+/// Returns the JSON schema of a SQL type. The minimum of each integer type is excluded, because it represents
+/// NULL.
+fn type_schema(declared: Type) -> Json {
     let integer = |max: i64| json!({ "type": "integer", "minimum": -max, "maximum": max });
     match declared {
         Type::TinyInt => integer(i8::MAX.into()),
@@ -197,7 +198,7 @@ fn of_type(declared: Type) -> Json {
         Type::Float => json!({ "type": "number", "format": "double" }),
         Type::Decimal => json!({
             "type": ["string", "number"],
-            "description": "38 digits, 12 of them behind the point; a string loses none",
+            "description": "38 digits, 12 of them after the decimal point; use a string to preserve precision",
         }),
         Type::Varchar { max, in_bytes: false } => json!({ "type": "string", "maxLength": max }),
         Type::Varchar { max, in_bytes: true } => {
@@ -219,12 +220,13 @@ fn max_age() -> Json {
     json!({
         "name": "Max-Age-Ms",
         "in": "header",
-        "description": "The request only reads, and a follower may answer it from rows that are at most so old",
+        "description": "Marks the request as read-only and lets a follower serve it from data up to this many \
+             milliseconds old",
         "schema": { "type": "integer", "minimum": 0 },
     })
 }
 
-fn fixed(path: &str, summary: &str) -> Json {
+fn builtin_operation(path: &str, summary: &str) -> Json {
     let query = |name: &str, required: bool, schema: Json| json!({ "name": name, "in": "query", "required": required, "schema": schema });
     let integer = || json!({ "type": "integer", "minimum": 0 });
     let parameters = match path {
@@ -251,7 +253,7 @@ fn fixed(path: &str, summary: &str) -> Json {
     let in_path = names
         .map(|name| json!({ "name": name, "in": "path", "required": true, "schema": { "type": "string" } }));
     let parameters: Json = in_path.chain(parameters).collect();
-    json!({ "summary": summary, "parameters": parameters, "responses": { "200": { "description": "As asked" } } })
+    json!({ "summary": summary, "parameters": parameters, "responses": { "200": { "description": "Successful response" } } })
 }
 
 fn sql(summary: &str) -> Json {
@@ -261,7 +263,7 @@ fn sql(summary: &str) -> Json {
         "additionalProperties": false,
         "properties": {
             "sql": { "type": "string" },
-            "parameters": { "type": "array", "description": "The values of ? or of $1, $2, …" },
+            "parameters": { "type": "array", "description": "Values for the placeholders ? or $1, $2, …" },
             "read_only": { "type": "boolean", "default": false },
             "allow_stale": { "type": "boolean", "default": false },
             "timeout_ms": { "type": "integer", "minimum": 0 },
@@ -272,10 +274,10 @@ fn sql(summary: &str) -> Json {
     let formats = json!({ "enum": ["json", "csv", "arrow", "parquet"] });
     json!({
         "summary": summary,
-        "parameters": [{ "name": "format", "in": "query", "description": "Goes before Accept", "schema": formats }, max_age()],
+        "parameters": [{ "name": "format", "in": "query", "description": "Overrides the Accept header", "schema": formats }, max_age()],
         "requestBody": { "required": true, "content": { "application/json": { "schema": body } } },
         "responses": {
-            "200": { "description": "JSON answers each statement, the others the last", "content": content },
+            "200": { "description": "The result of each statement (JSON), or of the last statement (other formats)", "content": content },
             "503": { "$ref": "#/components/responses/Unavailable" },
             "default": { "$ref": "#/components/responses/Error" },
         },
@@ -325,27 +327,27 @@ fn schemas() -> Json {
 }
 
 fn responses() -> Json {
-    let of = |description: &str, schema: &str| {
+    let response = |description: &str, schema: &str| {
         let schema = json!({ "$ref": format!("#/components/schemas/{schema}") });
         json!({ "description": description, "content": { "application/json": { "schema": schema } } })
     };
-    let mut unavailable = of("Busy, or not able to take it now", "Error");
+    let mut unavailable = response("The server is busy or temporarily unavailable", "Error");
     unavailable["headers"] = json!({ "Retry-After": { "schema": { "type": "integer" } } });
     json!({
-        "Results": of("The result tables", "Results"),
-        "Error": of("What was wrong", "Error"),
+        "Results": response("The result tables", "Results"),
+        "Error": response("The error details", "Error"),
         "Unavailable": unavailable,
     })
 }
 
-/// A plain page for whoever opens the port in a browser.
+/// Renders the endpoint list as an HTML page.
 pub(crate) fn page() -> String {
     let rows = ENDPOINTS.iter().map(|(method, path, summary)| {
-        let shown = match *method {
+        let path_html = match *method {
             "get" if !path.contains('{') => format!("<a href=\"{path}\">{path}</a>"),
             _ => path.to_string(),
         };
-        format!("<tr><td>{}</td><td>{shown}</td><td>{summary}</td></tr>\n", method.to_uppercase())
+        format!("<tr><td>{}</td><td>{path_html}</td><td>{summary}</td></tr>\n", method.to_uppercase())
     });
     format!(
         "<!DOCTYPE html>\n<html lang=\"en\"><meta charset=\"utf-8\"><title>Tollgate</title>\n\
@@ -360,17 +362,17 @@ mod tests {
     use super::*;
     use tollgate_rules::model::is_server_path;
 
-    /// Every `$ref` of a document leads somewhere.
-    fn check_references(part: &Json, whole: &Json) {
+    /// Asserts that every `$ref` in `part` resolves within `root`.
+    fn check_references(part: &Json, root: &Json) {
         match part {
             Json::Object(members) => {
                 if let Some(Json::String(reference)) = members.get("$ref") {
-                    let target = whole.pointer(reference.strip_prefix('#').expect("a local reference"));
-                    assert!(target.is_some(), "{reference} leads nowhere");
+                    let target = root.pointer(reference.strip_prefix('#').expect("a local reference"));
+                    assert!(target.is_some(), "unresolved reference {reference}");
                 }
-                members.values().for_each(|value| check_references(value, whole));
+                members.values().for_each(|value| check_references(value, root));
             }
-            Json::Array(items) => items.iter().for_each(|item| check_references(item, whole)),
+            Json::Array(items) => items.iter().for_each(|item| check_references(item, root)),
             _ => {}
         }
     }
@@ -381,12 +383,15 @@ mod tests {
         let document: Json = serde_json::from_slice(&document(&registry).unwrap()).unwrap();
         check_references(&document, &document);
         let paths = document["paths"].as_object().unwrap();
-        assert!(paths.keys().all(|path| !path.contains('@')), "the server's own are left out");
-        assert!(paths.keys().all(|path| is_server_path(path)), "no policy may have one of them");
+        assert!(paths.keys().all(|path| !path.contains('@')), "system procedures must be omitted");
+        assert!(
+            paths.keys().all(|path| is_server_path(path)),
+            "built-in paths must be unavailable to policies"
+        );
         let call = &document["paths"]["/api/v1/procedures/ValidateEntry"]["post"];
         let schema = &call["requestBody"]["content"]["application/json"]["schema"];
         let [in_order, by_name] = &schema["properties"]["parameters"]["oneOf"].as_array().unwrap()[..] else {
-            panic!("in order or by name: {schema}")
+            panic!("expected positional and named forms: {schema}")
         };
         assert_eq!(in_order["prefixItems"].as_array().map(Vec::len), Some(5));
         let activity_code = json!({ "type": "integer", "minimum": -127, "maximum": 127, "title": "TINYINT" });
@@ -395,14 +400,17 @@ mod tests {
         let insert = &insert["content"]["application/json"]["schema"]["properties"]["parameters"]["oneOf"][1];
         assert_eq!(insert["properties"]["name"]["type"], json!(["string", "null"]));
         assert_eq!(insert["required"][0], "card_id");
-        assert!(!insert["required"].as_array().unwrap().contains(&json!("name")), "NULL if left out");
+        assert!(
+            !insert["required"].as_array().unwrap().contains(&json!("name")),
+            "nullable columns are optional"
+        );
         let update = &document["paths"]["/api/v1/procedures/TRAINS.update"]["post"]["requestBody"];
         let update = &update["content"]["application/json"]["schema"]["properties"]["parameters"]["oneOf"][1];
-        assert_eq!(update["required"], json!(["train_id"]), "the key once");
+        assert_eq!(update["required"], json!(["train_id"]), "the key must be listed once");
     }
 
     #[test]
-    fn the_page_lists_every_endpoint() {
+    fn index_page_lists_every_endpoint() {
         let page = page();
         assert!(ENDPOINTS.iter().all(|(_, path, summary)| page.contains(path) && page.contains(summary)));
     }

@@ -33,16 +33,16 @@ pub(crate) struct OriginPolicy {
     jsonp: bool,
 }
 
-/// Answers only whom it may, and tells browsers to keep the answer from other pages.
+/// Runs `next` if the request passes the origin checks, and adds security headers to the response.
 pub(crate) async fn guard<F: Future<Output = Response>>(
-    pages: &OriginPolicy,
+    policy: &OriginPolicy,
     request: Request,
     next: impl FnOnce(Request) -> F,
 ) -> Response {
     let (parts, body) = request.into_parts();
-    let is_shared = pages.is_shared(&parts);
-    let mut response = match pages.judge(&parts) {
-        Err(error) if schemas::is_at(parts.uri.path()) => schemas::refusal(&error),
+    let is_shared = policy.is_shared(&parts);
+    let mut response = match policy.check(&parts) {
+        Err(error) if schemas::is_registry_path(parts.uri.path()) => schemas::error_response(&error),
         Err(error) => error.into_response(),
         Ok(()) => next(Request::from_parts(parts, body)).await,
     };
@@ -52,7 +52,7 @@ pub(crate) async fn guard<F: Future<Output = Response>>(
     response
 }
 
-/// What every answer tells browsers. `is_shared`: any page may have it.
+/// Returns the security headers of every response. `is_shared` allows cross-origin reads.
 fn headers(is_shared: bool) -> [(HeaderName, &'static str); 3] {
     [
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
@@ -64,25 +64,25 @@ fn headers(is_shared: bool) -> [(HeaderName, &'static str); 3] {
 impl OriginPolicy {
     pub(crate) fn new(config: &Config) -> OriginPolicy {
         let names = config.listen.names.iter().chain([&config.cluster.host]).filter(|name| !name.is_empty());
-        let names = names.map(|name| plain(name)).collect();
+        let names = names.map(|name| normalize_host(name)).collect();
         OriginPolicy { names, jsonp: config.http.jsonp }
     }
 
-    fn judge(&self, request: &Parts) -> Result<(), ApiError> {
+    fn check(&self, request: &Parts) -> Result<(), ApiError> {
         self.check_host(&request.headers)?;
         if !self.is_shared(request) {
-            check_page(request)?;
+            check_origin(request)?;
         }
-        check_type(request)
+        check_content_type(request)
     }
 
     fn check_host(&self, headers: &HeaderMap) -> Result<(), ApiError> {
         for host in headers.get_all(header::HOST) {
             let text = host.to_str().unwrap_or_default();
-            if !text.parse::<Authority>().is_ok_and(|host| self.is_own(host.host())) {
+            if !text.parse::<Authority>().is_ok_and(|host| self.is_known_host(host.host())) {
                 let text = format!(
-                    "Host is {text:?}, which is none of this node's names: ask by its address, or add the name to \
-                     listen.names in the configuration"
+                    "unknown host {text:?} in the Host header; use the node's IP address, or add the name \
+                     to listen.names"
                 );
                 let error = ApiError::new(StatusCode::MISDIRECTED_REQUEST, "unknown_host", text);
                 return Err(ApiError { parameter: Some("Host".to_string()), ..error });
@@ -91,48 +91,47 @@ impl OriginPolicy {
         Ok(())
     }
 
-    fn is_own(&self, host: &str) -> bool {
+    fn is_known_host(&self, host: &str) -> bool {
         let address = host.trim_start_matches('[').trim_end_matches(']');
         let is_named = |name: String| name == "localhost" || self.names.contains(&name);
-        address.parse::<IpAddr>().is_ok() || is_named(plain(host))
+        address.parse::<IpAddr>().is_ok() || is_named(normalize_host(host))
     }
 
-    /// Whether any page may have the answer: what `jsonp` is for.
+    /// Returns whether this is an allowed JSONP request, whose response any origin may read.
     fn is_shared(&self, request: &Parts) -> bool {
         let query = request.uri.query().unwrap_or_default().as_bytes();
         self.jsonp
             && request.method == Method::GET
-            && volt_json::is_at(request.uri.path())
+            && volt_json::is_api_path(request.uri.path())
             && form_urlencoded::parse(query).any(|(name, _)| name == "jsonp")
     }
 }
 
-/// A host's name as it is compared.
-fn plain(name: &str) -> String {
+fn normalize_host(name: &str) -> String {
     name.trim_end_matches('.').to_ascii_lowercase()
 }
 
-fn check_page(request: &Parts) -> Result<(), ApiError> {
+fn check_origin(request: &Parts) -> Result<(), ApiError> {
     let text = |name: &str| Some(request.headers.get(name)?.to_str().unwrap_or_default());
     let origin = text("origin");
-    let is_let_in = match (text(SEC_FETCH_SITE), origin) {
-        // `none`: no page asks, but somebody who typed the address.
+    let is_allowed = match (text(SEC_FETCH_SITE), origin) {
+        // `none` means that the user initiated the request, for example by typing the URL.
         (Some("same-origin" | "none"), _) | (None, None) => true,
-        // Following a link from another page, which can't see what is there.
+        // Allow navigation from another site, which cannot read the response.
         (Some(_), _) => {
             is_read(&request.method)
                 && text(SEC_FETCH_DEST) == Some("document")
                 && is_link_target(request.uri.path())
         }
-        (None, Some(origin)) => text("host").is_some_and(|host| is_origin(origin, host)),
+        (None, Some(origin)) => text("host").is_some_and(|host| is_same_origin(origin, host)),
     };
-    if is_let_in {
+    if is_allowed {
         return Ok(());
     }
-    let whose = origin.map_or("another site".to_string(), |origin| format!("{origin:?}"));
+    let source = origin.map_or("another site".to_string(), |origin| format!("{origin:?}"));
     let text = format!(
-        "a web page of {whose} asks, and only pages that come from this node may: open them by its own address, or \
-         have a program ask"
+        "cross-origin request from {source} is not allowed; use a page served by this node, or a \
+         non-browser client"
     );
     Err(ApiError::new(StatusCode::FORBIDDEN, "foreign_page", text))
 }
@@ -145,27 +144,27 @@ fn is_link_target(path: &str) -> bool {
         || path.starts_with("/api/v1/session/oidc")
 }
 
-/// Whether an origin, `scheme://host[:port]`, is the host that is asked.
-fn is_origin(origin: &str, host: &str) -> bool {
+/// Returns whether an origin, `scheme://host[:port]`, matches the `Host` header.
+fn is_same_origin(origin: &str, host: &str) -> bool {
     let Ok(origin) = origin.parse::<Uri>() else { return false };
     let port = if origin.scheme_str() == Some("https") { ":443" } else { ":80" };
-    let asked = host.strip_suffix(port).unwrap_or(host);
-    origin.authority().is_some_and(|own| own.as_str().eq_ignore_ascii_case(asked))
+    let requested = host.strip_suffix(port).unwrap_or(host);
+    origin.authority().is_some_and(|authority| authority.as_str().eq_ignore_ascii_case(requested))
 }
 
 fn is_read(method: &Method) -> bool {
     matches!(*method, Method::GET | Method::HEAD)
 }
 
-fn check_type(request: &Parts) -> Result<(), ApiError> {
+fn check_content_type(request: &Parts) -> Result<(), ApiError> {
     let (headers, path) = (&request.headers, request.uri.path());
-    if is_read(&request.method) || volt_json::is_at(path) {
+    if is_read(&request.method) || volt_json::is_api_path(path) {
         return Ok(());
     }
-    let is_taken = |value: &HeaderValue| {
+    let is_accepted = |value: &HeaderValue| {
         let kind = value.to_str().unwrap_or_default().split(';').next().unwrap_or_default().trim();
         let kind = kind.to_ascii_lowercase();
-        // No form can have these types either.
+        // HTML forms cannot send these content types either.
         let is_message = ["application/octet-stream", "application/xml", "text/xml"].contains(&kind.as_str());
         (is_message && !is_server_path(path))
             || kind == "application/json"
@@ -174,16 +173,19 @@ fn check_type(request: &Parts) -> Result<(), ApiError> {
     let length = headers.get(header::CONTENT_LENGTH);
     let is_empty =
         length.is_none_or(|length| length == "0") && !headers.contains_key(header::TRANSFER_ENCODING);
-    let is_let_in = match headers.get(header::CONTENT_TYPE) {
-        Some(kind) => is_taken(kind),
+    let is_allowed = match headers.get(header::CONTENT_TYPE) {
+        Some(kind) => is_accepted(kind),
         None => is_empty,
     };
-    if is_let_in {
+    if is_allowed {
         return Ok(());
     }
     let text = match is_server_path(path) {
-        true => "a body must be JSON and say so: add the header Content-Type: application/json",
-        false => "add the header Content-Type: application/json, application/xml or application/octet-stream",
+        true => "request body must be JSON; add the header Content-Type: application/json",
+        false => {
+            "missing or unsupported content type; add the header Content-Type: application/json, \
+             application/xml or application/octet-stream"
+        }
     };
     let error = ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported_media_type", text);
     Err(ApiError { parameter: Some("Content-Type".to_string()), ..error })
@@ -193,19 +195,19 @@ fn check_type(request: &Parts) -> Result<(), ApiError> {
 mod tests {
     use super::*;
 
-    /// The status that a request is refused with; 200 if it is let in.
+    /// Returns the status with which a request is rejected, or 200 if it is allowed.
     #[track_caller]
-    fn judged(pages: &OriginPolicy, request: &str, headers: &[(&str, &str)]) -> u16 {
+    fn status_for(policy: &OriginPolicy, request: &str, headers: &[(&str, &str)]) -> u16 {
         let (method, path) = request.split_once(' ').expect("a method and a path");
         let mut request = axum::http::Request::builder().method(method).uri(path);
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
         let (parts, ()) = request.body(()).expect("a request").into_parts();
-        pages.judge(&parts).map_or_else(|error| error.status.as_u16(), |()| 200)
+        policy.check(&parts).map_or_else(|error| error.status.as_u16(), |()| 200)
     }
 
-    fn pages(jsonp: bool) -> OriginPolicy {
+    fn policy(jsonp: bool) -> OriginPolicy {
         OriginPolicy { names: vec!["risk-1.example".to_string()], jsonp }
     }
 
@@ -214,7 +216,7 @@ mod tests {
     const HOST: (&str, &str) = ("host", "127.0.0.1:8080");
 
     #[test]
-    fn a_node_answers_to_its_addresses_and_names() {
+    fn host_must_be_ip_address_or_configured_name() {
         let own = [
             "127.0.0.1:8080",
             "10.1.2.3",
@@ -225,19 +227,19 @@ mod tests {
             "Risk-1.Example.",
         ];
         for host in own {
-            assert_eq!(judged(&pages(false), HEALTH, &[("host", host)]), 200, "{host}");
+            assert_eq!(status_for(&policy(false), HEALTH, &[("host", host)]), 200, "{host}");
         }
         for host in
             ["evil.example:8080", "localhost.evil.example", "127.0.0.1.evil.example", "", "a b", "[x]"]
         {
-            assert_eq!(judged(&pages(false), HEALTH, &[("host", host)]), 421, "{host}");
+            assert_eq!(status_for(&policy(false), HEALTH, &[("host", host)]), 421, "{host}");
         }
-        assert_eq!(judged(&pages(false), HEALTH, &[HOST, ("host", "evil.example")]), 421);
-        assert_eq!(judged(&pages(false), HEALTH, &[]), 200, "HTTP/1.0, which no browser speaks");
+        assert_eq!(status_for(&policy(false), HEALTH, &[HOST, ("host", "evil.example")]), 421);
+        assert_eq!(status_for(&policy(false), HEALTH, &[]), 200, "browsers always send Host");
     }
 
     #[test]
-    fn only_its_own_pages_may_ask() {
+    fn cross_origin_requests_are_rejected() {
         let origin = |scheme: &str, rest: &str| format!("{scheme}://{rest}");
         let own = origin("http", "127.0.0.1:8080");
         let others = [
@@ -251,38 +253,45 @@ mod tests {
         for request in
             [HEALTH, CALL, "GET /metrics", "GET /api/2.0/", "GET /subjects", "GET /nothing", "OPTIONS /"]
         {
-            assert_eq!(judged(&pages(false), request, &[HOST, json]), 200, "a program");
-            assert_eq!(judged(&pages(false), request, &[HOST, json, ("origin", &own)]), 200);
+            assert_eq!(status_for(&policy(false), request, &[HOST, json]), 200, "a non-browser client");
+            assert_eq!(status_for(&policy(false), request, &[HOST, json, ("origin", &own)]), 200);
             for other in &others {
-                assert_eq!(judged(&pages(false), request, &[HOST, json, ("origin", other)]), 403, "{other}");
+                assert_eq!(
+                    status_for(&policy(false), request, &[HOST, json, ("origin", other)]),
+                    403,
+                    "{other}"
+                );
             }
             for (site, status) in
                 [("same-origin", 200), ("none", 200), ("same-site", 403), ("cross-site", 403)]
             {
-                assert_eq!(judged(&pages(false), request, &[HOST, json, (SEC_FETCH_SITE, site)]), status);
+                assert_eq!(
+                    status_for(&policy(false), request, &[HOST, json, (SEC_FETCH_SITE, site)]),
+                    status
+                );
             }
         }
         let https = origin("https", "risk-1.example");
         let host = ("host", "risk-1.example");
         assert_eq!(
-            judged(&pages(false), HEALTH, &[host, ("origin", &https)]),
+            status_for(&policy(false), HEALTH, &[host, ("origin", &https)]),
             200,
             "behind a proxy with TLS"
         );
     }
 
     #[test]
-    fn a_link_leads_here_but_no_frame_and_no_form() {
+    fn cross_site_links_are_allowed_but_not_frames_or_forms() {
         let from = |dest| [HOST, (SEC_FETCH_SITE, "cross-site"), (SEC_FETCH_DEST, dest)];
-        assert_eq!(judged(&pages(false), HEALTH, &from("document")), 200);
-        assert_eq!(judged(&pages(false), HEALTH, &from("iframe")), 403);
-        assert_eq!(judged(&pages(false), CALL, &from("document")), 403);
+        assert_eq!(status_for(&policy(false), HEALTH, &from("document")), 200);
+        assert_eq!(status_for(&policy(false), HEALTH, &from("iframe")), 403);
+        assert_eq!(status_for(&policy(false), CALL, &from("document")), 403);
     }
 
     #[test]
-    fn a_body_is_json_and_says_so() {
+    fn body_requires_json_content_type() {
         let with = |request, kind, length| {
-            judged(&pages(false), request, &[HOST, ("content-type", kind), ("content-length", length)])
+            status_for(&policy(false), request, &[HOST, ("content-type", kind), ("content-length", length)])
         };
         assert_eq!(with(CALL, "Application/JSON; charset=utf-8", "2"), 200);
         assert_eq!(with("PUT /config", "application/vnd.schemaregistry.v1+json", "2"), 200);
@@ -291,23 +300,26 @@ mod tests {
             assert_eq!(
                 with("POST /api/v1/admin/snapshot", kind, "0"),
                 415,
-                "an empty form of an old browser"
+                "an empty form from an old browser"
             );
             assert_eq!(with("POST /api/1.0/", kind, "2"), 200, "VoltDB's clients send forms");
         }
-        assert_eq!(judged(&pages(false), CALL, &[HOST, ("content-length", "2")]), 415);
-        assert_eq!(judged(&pages(false), CALL, &[HOST, ("transfer-encoding", "chunked")]), 415);
-        assert_eq!(judged(&pages(false), "DELETE /subjects/x", &[HOST]), 200, "there is no body");
+        assert_eq!(status_for(&policy(false), CALL, &[HOST, ("content-length", "2")]), 415);
+        assert_eq!(status_for(&policy(false), CALL, &[HOST, ("transfer-encoding", "chunked")]), 415);
+        assert_eq!(status_for(&policy(false), "DELETE /subjects/x", &[HOST]), 200, "there is no body");
     }
 
     #[test]
-    fn jsonp_is_for_every_page_if_the_configuration_says_so() {
+    fn jsonp_allows_cross_origin_reads_when_enabled() {
         let script = [HOST, (SEC_FETCH_SITE, "cross-site"), (SEC_FETCH_DEST, "script")];
         let read = "GET /api/1.0/?Procedure=P&jsonp=f";
-        assert_eq!((judged(&pages(false), read, &script), judged(&pages(true), read, &script)), (403, 200));
+        assert_eq!(
+            (status_for(&policy(false), read, &script), status_for(&policy(true), read, &script)),
+            (403, 200)
+        );
         for other in ["GET /api/1.0/?Procedure=P", "POST /api/1.0/?jsonp=f", "GET /metrics?jsonp=f"] {
-            assert_eq!(judged(&pages(true), other, &script), 403, "{other}");
+            assert_eq!(status_for(&policy(true), other, &script), 403, "{other}");
         }
-        assert_eq!(judged(&pages(true), read, &[("host", "evil.example")]), 421);
+        assert_eq!(status_for(&policy(true), read, &[("host", "evil.example")]), 421);
     }
 }

@@ -1,5 +1,6 @@
-//! `/api/v1/packs`: the packs of rules, to be read, checked, compared, put in the shadow, deployed and rolled
-//! back. With `If-Match` a pack changes only if its ruleset is still the one that is named there.
+//! Handlers for `/api/v1/packs`: read, validate, compare, shadow, deploy and roll back rule packs.
+//!
+//! With an `If-Match` header, a change succeeds only if the active ruleset matches the header.
 
 use crate::{
     HttpContext,
@@ -38,19 +39,19 @@ use tollgate_rules::{
 use tollgate_schema::catalog::PackDef;
 use tollgate_services::rules::{
     conflict::WorkingCopy,
-    deployment::{DeployRequest, Receipt, in_force, ruleset_in_force, version},
+    deployment::{DeployRequest, Receipt, active_pack, active_ruleset, version},
 };
 
-/// Names and texts.
+/// File contents by file name.
 pub(crate) type Files = BTreeMap<String, String>;
 
-type Node = State<Arc<HttpContext>>;
+type AppState = State<Arc<HttpContext>>;
 
 pub(crate) fn routes() -> Router<Arc<HttpContext>> {
     Router::new()
         .route("/api/v1/packs", get(list))
         .route("/api/v1/packs/{pack}", post(deploy))
-        .route("/api/v1/packs/{pack}/rulesets/{ruleset}", get(files_of))
+        .route("/api/v1/packs/{pack}/rulesets/{ruleset}", get(ruleset_files))
         .route("/api/v1/packs/{pack}/pull", post(pull))
         .route("/api/v1/packs/{pack}/check", post(check))
         .route("/api/v1/packs/{pack}/diff", post(diff))
@@ -59,30 +60,30 @@ pub(crate) fn routes() -> Router<Arc<HttpContext>> {
         .route("/api/v1/packs/{pack}/history", get(history))
 }
 
-/// The pack that is in force.
-pub(crate) fn known(context: &HttpContext, name: &str) -> Result<PackDef, ApiError> {
-    Ok(in_force(&context.router.registry(), name)?.clone())
+/// Returns the active version of a pack.
+pub(crate) fn deployed_pack(context: &HttpContext, name: &str) -> Result<PackDef, ApiError> {
+    Ok(active_pack(&context.router.registry(), name)?.clone())
 }
 
-/// The pack that somebody sends.
+/// Builds a pack from uploaded files, rejecting reserved file names.
 pub(crate) fn candidate(name: String, files: Files) -> Result<PackDef, ApiError> {
     if let Some(file) = files.keys().find(|file| tollgate_rules::is_attachment(file)) {
         return Err(ApiError::parameter(
             "files",
-            format!("{file}: names that begin with @ are the server's"),
+            format!("invalid file name {file}: the prefix @ is reserved"),
         ));
     }
     Ok(PackDef { name, files: files.into_iter().collect() })
 }
 
-async fn list(State(context): Node) -> Result<Response, ApiError> {
+async fn list(State(context): AppState) -> Result<Response, ApiError> {
     let registry = context.router.registry();
     let packs = registry.catalog().packs.iter().map(|pack| {
         let policies = registry.policies().of_pack(&pack.name);
         let files = pack.files.iter().filter(|(name, _)| !tollgate_rules::is_attachment(name));
         json!({
             "pack": pack.name,
-            "ruleset": ruleset_in_force(&registry, pack).to_string(),
+            "ruleset": active_ruleset(&registry, pack).to_string(),
             "shadow": tollgate_rules::compile::shadow::pack_of(pack).map(|shadow| tollgate_rules::ruleset(&shadow).to_string()),
             "guards": guards_of(pack),
             "policies": policies.map(|policy| policy.id.name.as_str()).collect::<Json>(),
@@ -90,20 +91,20 @@ async fn list(State(context): Node) -> Result<Response, ApiError> {
         })
     });
     ok(
-        &json!({ "packs": packs.collect::<Json>(), "four_eyes": context.rules.change_control.wants_four_eyes() }),
+        &json!({ "packs": packs.collect::<Json>(), "four_eyes": context.rules.change_control.requires_four_eyes() }),
     )
 }
 
 fn parse_ruleset(parameter: &str, text: &str) -> Result<Ruleset, ApiError> {
-    let reason = || format!("'{text}' is no ruleset: 16 hexadecimal digits");
+    let reason = || format!("invalid ruleset '{text}'; expected 16 hexadecimal digits");
     Ruleset::parse(text).ok_or_else(|| ApiError::parameter(parameter, reason()))
 }
 
-async fn files_of(
-    State(context): Node,
+async fn ruleset_files(
+    State(context): AppState,
     Path((name, ruleset)): Path<(String, String)>,
 ) -> Result<Response, ApiError> {
-    let (pack, ruleset) = (known(&context, &name)?, parse_ruleset("ruleset", &ruleset)?);
+    let (pack, ruleset) = (deployed_pack(&context, &name)?, parse_ruleset("ruleset", &ruleset)?);
     let files: Files = version(&context.rules, &pack, ruleset).await?.files.into_iter().collect();
     ok(&json!({ "pack": pack.name, "ruleset": ruleset.to_string(), "files": files }))
 }
@@ -122,16 +123,16 @@ struct Pull {
 
 /// Returns the active files, and those of the version that the client's copy is based on.
 async fn pull(
-    State(context): Node,
+    State(context): AppState,
     Path(name): Path<String>,
-    JsonBody(wanted): JsonBody<Pull>,
+    JsonBody(request): JsonBody<Pull>,
 ) -> Result<Response, ApiError> {
-    let pack = known(&context, &name)?.name;
+    let pack = deployed_pack(&context, &name)?.name;
     let history = system::call(&context.router, Some(0), DeploymentsRead { pack }).await?;
     let registry = context.router.registry();
-    let pack = in_force(&registry, &name)?;
-    let ruleset = ruleset_in_force(&registry, pack);
-    let base_files = match common_base(&history, ruleset, &parse_bases(&wanted.bases)?) {
+    let pack = active_pack(&registry, &name)?;
+    let ruleset = active_ruleset(&registry, pack);
+    let base_files = match common_base(&history, ruleset, &parse_bases(&request.bases)?) {
         Some(base) => version(&context.rules, pack, base).await?.files.into_iter().collect(),
         None => Files::new(),
     };
@@ -143,7 +144,7 @@ async fn pull(
 }
 
 fn guards_of(pack: &PackDef) -> Json {
-    let of_policy = |(policy, rules): (String, BTreeMap<String, Guard>)| {
+    let policy_guards = |(policy, rules): (String, BTreeMap<String, Guard>)| {
         rules.into_iter().map(move |(rule, guard)| {
             json!({
                 "policy": policy,
@@ -154,41 +155,42 @@ fn guards_of(pack: &PackDef) -> Json {
             })
         })
     };
-    guards::of(pack).into_iter().flat_map(of_policy).collect()
+    guards::of(pack).into_iter().flat_map(policy_guards).collect()
 }
 
-fn order(
+fn deploy_request(
     caller: &Caller,
     headers: &HeaderMap,
     author: Option<Author>,
     note: Option<String>,
 ) -> DeployRequest {
-    let only_over = headers.get(header::IF_MATCH).map(|expected| expected.to_str().unwrap_or_default());
-    let only_over = only_over.map(|expected| expected.trim_matches('"').to_string());
+    let expected_ruleset =
+        headers.get(header::IF_MATCH).map(|expected| expected.to_str().unwrap_or_default());
+    let expected_ruleset = expected_ruleset.map(|expected| expected.trim_matches('"').to_string());
     DeployRequest {
         caller: Some(caller.clone()),
         author: author_of(caller, author),
         note,
-        only_over,
+        expected_ruleset,
         ..DeployRequest::default()
     }
 }
 
-fn answer(
+fn deploy_response(
     context: &HttpContext,
     name: &str,
     before: &Registry,
     receipt: &Receipt,
 ) -> Result<Response, ApiError> {
-    let answer = json!({
+    let body = json!({
         "pack": name,
         "ruleset": receipt.ruleset.to_string(),
-        "before": in_force(before, name).ok().map(|pack| ruleset_in_force(before, pack).to_string()),
+        "before": active_pack(before, name).ok().map(|pack| active_ruleset(before, pack).to_string()),
         "proposal": receipt.is_proposal,
-        "guards": in_force(&context.router.registry(), name).map_or(json!([]), guards_of),
+        "guards": active_pack(&context.router.registry(), name).map_or(json!([]), guards_of),
         "warnings": receipt.warnings,
     });
-    json_response(if receipt.is_proposal { StatusCode::ACCEPTED } else { StatusCode::OK }, to_json(&answer)?)
+    json_response(if receipt.is_proposal { StatusCode::ACCEPTED } else { StatusCode::OK }, to_json(&body)?)
 }
 
 #[derive(Deserialize)]
@@ -210,35 +212,36 @@ struct Deployment {
 #[serde(deny_unknown_fields)]
 struct Guards {
     lasts: DurationArg,
-    /// Declines in a million decisions, as a back-test tells them.
+    /// Expected declines per million decisions for each rule, as measured by a backtest.
     rules: ByRule<u32>,
 }
 
 async fn deploy(
-    State(context): Node,
+    State(context): AppState,
     Path(name): Path<String>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
-    JsonBody(wanted): JsonBody<Deployment>,
+    JsonBody(request): JsonBody<Deployment>,
 ) -> Result<Response, ApiError> {
     if !tollgate_rules::is_name(&name) {
-        let reason = format!("'{name}' is no name for a pack: {}", tollgate_rules::NAME_RULE);
+        let reason = format!("invalid pack name '{name}': {}", tollgate_rules::NAME_RULE);
         return Err(ApiError::parameter("name", reason));
     }
-    if wanted.files.is_empty() {
-        return Err(ApiError::parameter("files", "a pack has at least one file, with a policy"));
+    if request.files.is_empty() {
+        return Err(ApiError::parameter("files", "a pack must contain at least one policy file"));
     }
     let before = context.router.registry();
-    let name = in_force(&before, &name).map_or(name, |pack| pack.name.clone());
-    let guard = wanted.guard.map(|guard| GuardRequest { lasts_us: guard.lasts.0, per_million: guard.rules });
-    let terms = DeploymentTerms { is_rollback: false, guard, reinstates: wanted.reinstate };
-    let mut order = DeployRequest { terms, ..order(&caller, &headers, wanted.author, wanted.note) };
-    if let Some(bases) = wanted.bases {
-        let (bases, author) = (parse_bases(&bases)?, order.author.clone());
-        order.working_copy = Some(WorkingCopy { bases, force: wanted.force, author });
+    let name = active_pack(&before, &name).map_or(name, |pack| pack.name.clone());
+    let guard = request.guard.map(|guard| GuardRequest { lasts_us: guard.lasts.0, per_million: guard.rules });
+    let terms = DeploymentTerms { is_rollback: false, guard, reinstates: request.reinstate };
+    let mut deployment =
+        DeployRequest { terms, ..deploy_request(&caller, &headers, request.author, request.note) };
+    if let Some(bases) = request.bases {
+        let (bases, author) = (parse_bases(&bases)?, deployment.author.clone());
+        deployment.working_copy = Some(WorkingCopy { bases, force: request.force, author });
     }
-    let receipt = order.deploy(&context.rules, candidate(name.clone(), wanted.files)?).await?;
-    answer(&context, &name, &before, &receipt)
+    let receipt = deployment.deploy(&context.rules, candidate(name.clone(), request.files)?).await?;
+    deploy_response(&context, &name, &before, &receipt)
 }
 
 #[derive(Deserialize)]
@@ -250,14 +253,14 @@ struct Candidate {
     note: Option<String>,
 }
 
-/// Compiles files as a deployment would, and changes nothing. Errors in them are a good answer.
+/// Compiles pack files without deploying them. Compile errors are returned with status 200.
 async fn check(
-    State(context): Node,
+    State(context): AppState,
     Path(name): Path<String>,
-    JsonBody(wanted): JsonBody<Candidate>,
+    JsonBody(request): JsonBody<Candidate>,
 ) -> Result<Response, ApiError> {
     let (registry, pack) =
-        (context.router.registry(), candidate(known(&context, &name)?.name, wanted.files)?);
+        (context.router.registry(), candidate(deployed_pack(&context, &name)?.name, request.files)?);
     let checked = analyze(move || {
         let mut costs: Vec<Json> = Vec::new();
         let findings = match check_pack(&registry, &pack) {
@@ -279,11 +282,11 @@ async fn check(
 }
 
 async fn diff(
-    State(context): Node,
+    State(context): AppState,
     Path(name): Path<String>,
-    JsonBody(wanted): JsonBody<Candidate>,
+    JsonBody(request): JsonBody<Candidate>,
 ) -> Result<Response, ApiError> {
-    let (before, after) = (known(&context, &name)?, candidate(name, wanted.files)?);
+    let (before, after) = (deployed_pack(&context, &name)?, candidate(name, request.files)?);
     let differences = analyze(move || tollgate_rules::deploy::diff::between(&before, &after)).await?;
     ok(&json!({ "differences": differences }))
 }
@@ -301,18 +304,18 @@ async fn analyze<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -
 }
 
 async fn shadow(
-    State(context): Node,
+    State(context): AppState,
     Path(name): Path<String>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
-    JsonBody(wanted): JsonBody<Candidate>,
+    JsonBody(request): JsonBody<Candidate>,
 ) -> Result<Response, ApiError> {
-    let (name, is_end) = (known(&context, &name)?.name, wanted.files.is_empty());
-    let receipt = order(&caller, &headers, wanted.author, wanted.note)
-        .shadow(&context.rules, candidate(name.clone(), wanted.files)?)
+    let (name, stops_shadow) = (deployed_pack(&context, &name)?.name, request.files.is_empty());
+    let receipt = deploy_request(&caller, &headers, request.author, request.note)
+        .shadow(&context.rules, candidate(name.clone(), request.files)?)
         .await?;
     ok(
-        &json!({ "pack": name, "ruleset": (!is_end).then(|| receipt.ruleset.to_string()), "warnings": receipt.warnings }),
+        &json!({ "pack": name, "ruleset": (!stops_shadow).then(|| receipt.ruleset.to_string()), "warnings": receipt.warnings }),
     )
 }
 
@@ -325,29 +328,29 @@ struct Rollback {
 }
 
 async fn roll_back(
-    State(context): Node,
+    State(context): AppState,
     Path(name): Path<String>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
-    JsonBody(wanted): JsonBody<Rollback>,
+    JsonBody(request): JsonBody<Rollback>,
 ) -> Result<Response, ApiError> {
     let registry = context.router.registry();
-    let before = in_force(&registry, &name)?;
-    // Whoever sends a key means to send the request again, and each time would go one version further back.
-    if identity(&headers)?.is_some() && wanted.to.is_none() && !headers.contains_key(header::IF_MATCH) {
+    let before = active_pack(&registry, &name)?;
+    // An idempotency key implies retries, and each retry would roll back one more version.
+    if identity(&headers)?.is_some() && request.to.is_none() && !headers.contains_key(header::IF_MATCH) {
         let reason =
-            "a rollback knows no Idempotency-Key: to repeat it safely, name the ruleset to go back to";
+            "rollback does not support Idempotency-Key; specify the target ruleset to make retries safe";
         return Err(ApiError::parameter("to", reason));
     }
-    let to = wanted.to.map(|to| parse_ruleset("to", &to));
-    let receipt = order(&caller, &headers, wanted.author, wanted.note)
+    let to = request.to.map(|to| parse_ruleset("to", &to));
+    let receipt = deploy_request(&caller, &headers, request.author, request.note)
         .roll_back(&context.rules, &before.name, to.transpose()?)
         .await?;
-    answer(&context, &before.name, &registry, &receipt)
+    deploy_response(&context, &before.name, &registry, &receipt)
 }
 
-async fn history(State(context): Node, Path(name): Path<String>) -> Result<Response, ApiError> {
-    let pack = known(&context, &name)?;
+async fn history(State(context): AppState, Path(name): Path<String>) -> Result<Response, ApiError> {
+    let pack = deployed_pack(&context, &name)?;
     let lines = system::call(&context.router, Some(0), DeploymentsRead { pack: pack.name.clone() }).await?;
     ok(
         &json!({ "history": lines.iter().map(|line| line.to_json()).collect::<Json>(), "guards": guards_of(&pack) }),
@@ -355,9 +358,9 @@ async fn history(State(context): Node, Path(name): Path<String>) -> Result<Respo
 }
 
 impl From<SchemaRejection> for ApiError {
-    fn from(refusal: SchemaRejection) -> ApiError {
-        let text = refusal.to_string();
-        match refusal {
+    fn from(rejection: SchemaRejection) -> ApiError {
+        let text = rejection.to_string();
+        match rejection {
             SchemaRejection::Call(error) => error.into(),
             SchemaRejection::Forbidden(_) => ApiError::new(StatusCode::FORBIDDEN, "forbidden", text),
             SchemaRejection::Upgrade(_) => ApiError::new(StatusCode::CONFLICT, "upgrade_under_way", text),

@@ -1,5 +1,6 @@
-//! The parameters of a call, from JSON to a parameter set: in order or by name, each converted to its
-//! declared type here, so that what does not fit is told with its name before anything runs.
+//! Converts positional or named JSON parameters to a binary parameter set.
+//!
+//! Values are converted to their declared types before execution, so errors can name the invalid parameter.
 
 use crate::error::ApiError;
 use serde::{
@@ -23,51 +24,56 @@ struct Body<'a> {
 /// Request parameters whose values are still unparsed JSON.
 #[derive(Debug)]
 pub(crate) enum RawParameters<'a> {
-    InOrder(Vec<&'a RawValue>),
-    ByName(Vec<(String, &'a RawValue)>),
+    Positional(Vec<&'a RawValue>),
+    Named(Vec<(String, &'a RawValue)>),
 }
 
 impl<'a> RawParameters<'a> {
-    /// Reads a body: `{"parameters": [...]}` or `{"parameters": {...}}`. An empty body gives no parameters.
-    pub(crate) fn of_body(body: &'a [u8]) -> Result<RawParameters<'a>, ApiError> {
+    /// Parses `{"parameters": [...]}` or `{"parameters": {...}}`. An empty body means no parameters.
+    pub(crate) fn from_body(body: &'a [u8]) -> Result<RawParameters<'a>, ApiError> {
         if body.trim_ascii().is_empty() {
-            return Ok(RawParameters::InOrder(Vec::new()));
+            return Ok(RawParameters::Positional(Vec::new()));
         }
         if !body.trim_ascii_start().starts_with(b"{") {
-            return Err(ApiError::malformed("the body must be an object with \"parameters\""));
+            return Err(ApiError::malformed(
+                "request body must be a JSON object with a \"parameters\" field",
+            ));
         }
         let body: Body<'a> = serde_json::from_slice(body).map_err(malformed)?;
-        RawParameters::of_json(body.parameters.map_or("[]", RawValue::get))
+        RawParameters::from_json(body.parameters.map_or("[]", RawValue::get))
     }
 
-    /// Reads an array or an object.
-    pub(crate) fn of_json(text: &'a str) -> Result<RawParameters<'a>, ApiError> {
+    /// Parses a JSON array or object.
+    pub(crate) fn from_json(text: &'a str) -> Result<RawParameters<'a>, ApiError> {
         match text.trim_start().as_bytes().first() {
-            Some(b'[') => serde_json::from_str(text).map(RawParameters::InOrder).map_err(malformed),
+            Some(b'[') => serde_json::from_str(text).map(RawParameters::Positional).map_err(malformed),
             Some(b'{') => {
                 let Members(members) = serde_json::from_str(text).map_err(malformed)?;
-                Ok(RawParameters::ByName(members))
+                Ok(RawParameters::Named(members))
             }
-            _ => Err(ApiError::malformed("\"parameters\" must be an array, or an object by name")),
+            _ => Err(ApiError::malformed("\"parameters\" must be an array or an object")),
         }
     }
 
-    /// The values of an array, each of the type that its JSON suggests: for procedures that declare none.
+    /// Returns positional values with types inferred from the JSON, for procedures without declared
+    /// parameters.
     pub(crate) fn untyped(&self) -> Result<Vec<Value>, ApiError> {
-        let RawParameters::InOrder(given) = self else {
-            return Err(ApiError::malformed("this procedure's parameters have no names: give an array"));
+        let RawParameters::Positional(supplied) = self else {
+            return Err(ApiError::malformed(
+                "this procedure does not accept named parameters; pass an array",
+            ));
         };
-        if given.len() > usize::from(u8::MAX) {
-            return Err(ApiError::malformed("this procedure does not take so many parameters"));
+        if supplied.len() > usize::from(u8::MAX) {
+            return Err(ApiError::malformed("too many parameters for this procedure"));
         }
-        let values = given.iter().enumerate().map(|(n, raw)| {
-            json::value_like(raw.get(), "a parameter")
+        let values = supplied.iter().enumerate().map(|(n, raw)| {
+            json::infer_value(raw.get(), "a parameter")
                 .map_err(|reason| ApiError::parameter(&format!("#{n}"), reason))
         });
         values.collect()
     }
 
-    /// Appends the parameter set that the procedure takes.
+    /// Encodes the values as the procedure's parameter set, and appends it to `out`.
     pub(crate) fn write(
         &self,
         procedure: &Procedure,
@@ -82,8 +88,8 @@ impl<'a> RawParameters<'a> {
 
     fn write_values(&self, procedure: &Procedure, out: &mut Vec<u8>) -> Result<(), ApiError> {
         let values = match self {
-            RawParameters::InOrder(given) => in_order(procedure, given)?,
-            RawParameters::ByName(given) => by_name(procedure, given)?,
+            RawParameters::Positional(supplied) => in_order(procedure, supplied)?,
+            RawParameters::Named(supplied) => by_name(procedure, supplied)?,
         };
         let mut writer = ParamWriter::new(out);
         for (parameter, raw) in procedure.parameters.iter().zip(values) {
@@ -107,34 +113,34 @@ impl<'a> RawParameters<'a> {
 }
 
 fn malformed(error: serde_json::Error) -> ApiError {
-    ApiError::malformed(format!("the body is not the JSON that was expected: {error}"))
+    ApiError::malformed(format!("invalid JSON in request body: {error}"))
 }
 
 fn in_order<'a>(
     procedure: &Procedure,
-    given: &[&'a RawValue],
+    supplied: &[&'a RawValue],
 ) -> Result<Vec<Option<&'a RawValue>>, ApiError> {
     let expected = &procedure.parameters;
-    // Whether the last ones may be left out is for the procedure to say, as on the Volt port.
-    if let Some(missing) = expected.iter().skip(given.len()).find(|parameter| !parameter.omittable) {
+    // As on the VoltDB port, the procedure declares which trailing parameters are optional.
+    if let Some(missing) = expected.iter().skip(supplied.len()).find(|parameter| !parameter.omittable) {
         let reason = format!("is missing: {} takes {} parameters", procedure.name, expected.len());
         return Err(ApiError::parameter(&missing.name, reason));
     }
-    if given.len() > expected.len() {
+    if supplied.len() > expected.len() {
         let reason = format!("{} takes {} parameters", procedure.name, expected.len());
         return Err(ApiError::parameter(&format!("#{}", expected.len()), reason));
     }
-    Ok(given.iter().map(|raw| Some(*raw)).collect())
+    Ok(supplied.iter().map(|raw| Some(*raw)).collect())
 }
 
 fn by_name<'a>(
     procedure: &Procedure,
-    given: &[(String, &'a RawValue)],
+    supplied: &[(String, &'a RawValue)],
 ) -> Result<Vec<Option<&'a RawValue>>, ApiError> {
     let mut values: Vec<Option<&'a RawValue>> = vec![None; procedure.parameters.len()];
-    for (name, raw) in given {
-        let place = procedure.parameters.iter().position(|p| p.name.eq_ignore_ascii_case(name));
-        let Some(place) = place else {
+    for (name, raw) in supplied {
+        let index = procedure.parameters.iter().position(|p| p.name.eq_ignore_ascii_case(name));
+        let Some(index) = index else {
             let names = Vec::from_iter(procedure.parameters.iter().map(|p| p.name.as_str()));
             let hint = match did_you_mean(name, names.iter().copied()) {
                 hint if hint.is_empty() && !names.is_empty() => format!("; it takes {}", names.join(", ")),
@@ -143,24 +149,25 @@ fn by_name<'a>(
             let reason = format!("{} has no such parameter{hint}", procedure.name);
             return Err(ApiError::parameter(name, reason));
         };
-        if values[place].replace(raw).is_some() {
-            return Err(ApiError::parameter(name, "is given twice"));
+        if values[index].replace(raw).is_some() {
+            return Err(ApiError::parameter(name, "is specified more than once"));
         }
     }
     for (parameter, value) in procedure.parameters.iter().zip(&values) {
-        if value.is_none() && !may_be_left_out(parameter) {
+        if value.is_none() && !is_optional(parameter) {
             return Err(ApiError::parameter(&parameter.name, "is missing"));
         }
     }
     Ok(values)
 }
 
-/// What is left out is NULL, where that is allowed; a table's own procedure knows better what it means.
-pub(crate) fn may_be_left_out(parameter: &Parameter) -> bool {
+/// Returns whether a named parameter can be omitted. It then becomes NULL, except that a table's default
+/// procedures apply their own defaults.
+pub(crate) fn is_optional(parameter: &Parameter) -> bool {
     parameter.nullable || parameter.omittable
 }
 
-/// An object's members in their order, with those that are given twice.
+/// The members of a JSON object in source order, including duplicates.
 struct Members<'a>(Vec<(String, &'a RawValue)>);
 
 impl<'de> Deserialize<'de> for Members<'de> {
@@ -170,7 +177,7 @@ impl<'de> Deserialize<'de> for Members<'de> {
             type Value = Members<'de>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an object of parameters by name")
+                f.write_str("an object of named parameters")
             }
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Members<'de>, A::Error> {
@@ -216,20 +223,20 @@ mod tests {
         Procedure::single::<Everything, _, 7>("Everything", names, everything)
     }
 
-    fn written(json: &str) -> Result<Vec<Value>, ApiError> {
+    fn encode(json: &str) -> Result<Vec<Value>, ApiError> {
         let mut out = Vec::new();
-        RawParameters::of_body(json.as_bytes())?.write(&procedure(), None, &mut out)?;
+        RawParameters::from_body(json.as_bytes())?.write(&procedure(), None, &mut out)?;
         let reader = ParamReader::new(&out).unwrap();
         Ok(reader.map(|param| param.unwrap().to_value().unwrap()).collect())
     }
 
-    fn refused(json: &str) -> (u16, String, String) {
-        let error = written(json).unwrap_err();
+    fn rejection(json: &str) -> (u16, String, String) {
+        let error = encode(json).unwrap_err();
         (error.status.as_u16(), error.parameter.unwrap_or_default(), error.message)
     }
 
     #[test]
-    fn in_order_and_by_name() {
+    fn positional_and_named_parameters_are_converted() {
         let expected = vec![
             Value::BigInt(9_007_199_254_740_993),
             Value::TinyInt(-1),
@@ -241,22 +248,22 @@ mod tests {
         ];
         let in_order = r#"{"parameters":
             [9007199254740993, -1, 0.1, "1970-01-01T00:00:01.5Z", "\u00e9\n", "c0FF", null]}"#;
-        assert_eq!(written(in_order), Ok(expected.clone()));
+        assert_eq!(encode(in_order), Ok(expected.clone()));
         let by_name = r#"{"parameters": {"ID": "9007199254740993", "tiny": -1.0, "Amount": "0.1",
             "at": 1500000, "text": "é\n", "bytes": "C0FF"}}"#;
-        assert_eq!(written(by_name), Ok(expected));
-        let truth = written(r#"{"parameters": [1, true, 0, 0, "", null, null]}"#).unwrap();
-        assert_eq!(truth[1], Value::TinyInt(1));
+        assert_eq!(encode(by_name), Ok(expected));
+        let with_boolean = encode(r#"{"parameters": [1, true, 0, 0, "", null, null]}"#).unwrap();
+        assert_eq!(with_boolean[1], Value::TinyInt(1));
     }
 
     #[test]
-    fn what_does_not_fit_is_named() {
+    fn errors_name_the_invalid_parameter() {
         let check = |json: &str, status: u16, parameter: &str, message: &str| {
             let expected = (status, parameter.to_string(), message.to_string());
-            assert_eq!(refused(json), expected, "{json}");
+            assert_eq!(rejection(json), expected, "{json}");
         };
-        let fine = r#"1, 2, "3", 4, "5", null, 7"#;
-        check(&format!(r#"{{"parameters": [{fine}, 8]}}"#), 422, "#7", "Everything takes 7 parameters");
+        let valid = r#"1, 2, "3", 4, "5", null, 7"#;
+        check(&format!(r#"{{"parameters": [{valid}, 8]}}"#), 422, "#7", "Everything takes 7 parameters");
         check(r#"{"parameters": [1]}"#, 422, "tiny", "is missing: Everything takes 7 parameters");
         check("", 422, "id", "is missing: Everything takes 7 parameters");
         let unknown = "Everything has no such parameter; it takes id, tiny, amount, at, text, bytes, ratio";
@@ -267,7 +274,7 @@ mod tests {
             "tinny",
             "Everything has no such parameter; did you mean tiny?",
         );
-        check(r#"{"parameters": {"id": 1, "ID": 1}}"#, 422, "ID", "is given twice");
+        check(r#"{"parameters": {"id": 1, "ID": 1}}"#, 422, "ID", "is specified more than once");
         check(r#"{"parameters": {"id": 1}}"#, 422, "tiny", "is missing");
         check(
             r#"{"parameters": [1, 128, 0, 0, "", null, null]}"#,
@@ -279,29 +286,34 @@ mod tests {
             r#"{"parameters": [1.5, 1, 0, 0, "", null, null]}"#,
             422,
             "id",
-            "'1.500000000000' can't be read as BIGINT",
+            "cannot convert '1.500000000000' to BIGINT",
         );
         check(r#"{"parameters": [null, 1, 0, 0, "", null, null]}"#, 422, "id", "must not be null");
-        check(r#"{"parameters": [[1], 1, 0, 0, "", null, null]}"#, 422, "id", "an array is not BIGINT");
-        check(r#"{"parameters": [true, 1, 0, 0, "", null, null]}"#, 422, "id", "true is not BIGINT");
+        check(
+            r#"{"parameters": [[1], 1, 0, 0, "", null, null]}"#,
+            422,
+            "id",
+            "expected BIGINT, found an array",
+        );
+        check(r#"{"parameters": [true, 1, 0, 0, "", null, null]}"#, 422, "id", "expected BIGINT, found true");
         check(
             r#"{"parameters": [1, 1, 0, 0, 5, null, null]}"#,
             422,
             "text",
-            "5 is a number, not VARCHAR(2048): put it in quotes",
+            "expected VARCHAR(2048), found the number 5; put it in quotes",
         );
     }
 
     #[test]
-    fn what_is_no_body() {
+    fn malformed_bodies_return_400() {
         for json in ["{", "[]", "7", r#"{"parameters": 7}"#, r#"{"parms": []}"#, r#"{"parameters": [1,]}"#] {
-            let (status, _, _) = refused(json);
+            let (status, _, _) = rejection(json);
             assert_eq!(status, 400, "{json}");
         }
     }
 
     #[test]
-    fn what_a_table_s_own_procedure_may_do_without() {
+    fn default_procedures_accept_omitted_columns() {
         let registry = Registry::new();
         let ddl = "CREATE TABLE t (a INTEGER NOT NULL, b INTEGER DEFAULT 7, c INTEGER NOT NULL, d FLOAT,
                    PRIMARY KEY (a));
@@ -310,7 +322,7 @@ mod tests {
         let omitted = |name: &str, json: &str| {
             let mut out = Vec::new();
             let procedure = &registry.get(registry.find(name).unwrap()).procedure;
-            RawParameters::of_json(json).unwrap().write(procedure, None, &mut out)?;
+            RawParameters::from_json(json).unwrap().write(procedure, None, &mut out)?;
             let params = ParamReader::new(&out).unwrap();
             Ok(params.map(|param| param.unwrap() == RawParam::Omitted).collect::<Vec<_>>())
         };
@@ -324,10 +336,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_body(text in r#"[{}\[\]",:a-z0-9 .e-]{0,60}|.{0,60}"#) {
-            let _ = written(&text);
-            let _ = written(&format!(r#"{{"parameters": [{text}]}}"#));
-            let _ = written(&format!(r#"{{"parameters": {{{text}}}}}"#));
+        fn arbitrary_bodies_do_not_panic(text in r#"[{}\[\]",:a-z0-9 .e-]{0,60}|.{0,60}"#) {
+            let _ = encode(&text);
+            let _ = encode(&format!(r#"{{"parameters": [{text}]}}"#));
+            let _ = encode(&format!(r#"{{"parameters": {{{text}}}}}"#));
         }
     }
 }

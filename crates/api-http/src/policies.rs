@@ -1,6 +1,7 @@
-//! The paths that policies have: an event comes as the JSON that its policy describes, and the answer has the
-//! members that it names. Calls that are not there by another path end here, so a new policy needs no
-//! restart. A caller who gives a deadline is answered by then, without a score if need be.
+//! The HTTP endpoints that policies declare. Each policy defines its own request and response fields.
+//!
+//! Paths are resolved on each request, so deploying a policy needs no restart. If the caller sets a deadline
+//! and evaluation misses it, the caller gets a fallback response without a score.
 
 use crate::{
     HttpContext, bank_messages,
@@ -34,8 +35,8 @@ use tollgate_rules::{
 use tollgate_schema::value::Value;
 use tollgate_sys::clock;
 
-/// The reason in an answer that could not wait for the rules.
-pub(crate) const PAST_DEADLINE: &str = "Not judged within the deadline";
+/// The reason reported in a fallback response.
+pub(crate) const PAST_DEADLINE: &str = "Not evaluated within the deadline";
 
 static DEADLINE_MS: HeaderName = HeaderName::from_static("deadline-ms");
 
@@ -54,7 +55,7 @@ impl PolicyResponse {
         PolicyResponse { status, media_type: Some("application/json"), body, is_replayed: false }
     }
 
-    /// Its own, as names and values.
+    /// Returns the headers specific to this response, as name-value pairs.
     fn headers(&self) -> impl Iterator<Item = (&'static str, &'static str)> + use<> {
         let media_type = self.media_type.map(|media_type| ("content-type", media_type));
         media_type.into_iter().chain(self.is_replayed.then_some((IDEMPOTENT_REPLAYED, "true")))
@@ -68,88 +69,91 @@ impl IntoResponse for PolicyResponse {
     }
 }
 
-/// The policy that a request asks, if it asks rightly.
+/// Returns the policy at the request's path. Fails if there is none or if the method is not POST.
 pub(crate) fn policy_for(
     context: &HttpContext,
     Parts { method, uri, .. }: &Parts,
 ) -> Result<(ProcedureId, Arc<Policy>), ApiError> {
     let policy = policy_at(context, uri)?;
     if method != Method::POST {
-        let text = format!("{} does not take {method}: it judges what is sent by POST", uri.path());
+        let text = format!("{} does not support method {method}; send events with POST", uri.path());
         return Err(ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", text));
     }
     Ok(policy)
 }
 
-/// `began`: from when the caller's deadline counts.
+/// Evaluates the event in `body`. The caller's deadline is measured from `started`.
 pub(crate) async fn decide(
     context: &Arc<HttpContext>,
     caller: &Caller,
     (mut procedure, mut policy): (ProcedureId, Arc<Policy>),
     Parts { uri, headers, .. }: &Parts,
     body: &[u8],
-    began: Instant,
+    started: Instant,
 ) -> Result<PolicyResponse, ApiError> {
     let identity = identity(headers)?;
-    let deadline = deadline(headers, began)?;
+    let deadline = deadline(headers, started)?;
     loop {
         caller.check_call(&context.router.registry(), procedure)?;
-        if policy.trigger.http.as_ref().is_some_and(|door| !matches!(door.format, Format::Json)) {
-            let answer = Box::pin(bank_messages::decide(context, uri, (procedure, &policy), body, deadline));
-            return answer.await.map_err(|error| as_member(&policy, error));
+        if policy.trigger.http.as_ref().is_some_and(|endpoint| !matches!(endpoint.format, Format::Json)) {
+            let response =
+                Box::pin(bank_messages::decide(context, uri, (procedure, &policy), body, deadline));
+            return response.await.map_err(|error| with_field_name(&policy, error));
         }
-        let error = match judge(context, &policy, procedure, body, identity, deadline).await {
+        let error = match evaluate(context, &policy, procedure, body, identity, deadline).await {
             Ok(Some(reply)) => {
-                let answer = match row_of(context, uri, policy, &reply)? {
-                    (ReplyShape::Of(policy), row) => respond(StatusCode::OK, &policy, &row, began),
-                    (ReplyShape::Former(names), row) => {
-                        PolicyResponse::json(StatusCode::OK, json_response::former_json(&names, &row))
+                let response = match decode_reply(context, uri, policy, &reply)? {
+                    (ReplyShape::Current(policy), row) => respond(StatusCode::OK, &policy, &row, started),
+                    (ReplyShape::Historical(names), row) => {
+                        PolicyResponse::json(StatusCode::OK, json_response::json_from_columns(&names, &row))
                     }
                 };
-                return Ok(PolicyResponse { is_replayed: reply.is_repeated, ..answer });
+                return Ok(PolicyResponse { is_replayed: reply.is_replayed, ..response });
             }
             Ok(None) => {
-                return fallback(context, &policy, body, began).map_err(|error| as_member(&policy, error));
+                return fallback(context, &policy, body, started)
+                    .map_err(|error| with_field_name(&policy, error));
             }
-            Err(error) => as_member(&policy, error),
+            Err(error) => with_field_name(&policy, error),
         };
-        // What was refused by rules that another deployment has replaced may be right by those of now.
-        let now = policy_at(context, uri)?;
-        if !error.status.is_client_error() || Arc::ptr_eq(&now.1, &policy) {
+        // If the policy was redeployed concurrently, retry, because the new version may accept the request.
+        let current = policy_at(context, uri)?;
+        if !error.status.is_client_error() || Arc::ptr_eq(&current.1, &policy) {
             return Err(error);
         }
-        (procedure, policy) = now;
+        (procedure, policy) = current;
     }
 }
 
 pub(crate) fn policy_at(context: &HttpContext, uri: &Uri) -> Result<(ProcedureId, Arc<Policy>), ApiError> {
     let registry = context.router.registry();
     let Some(procedure) = registry.find_path(uri.path()) else {
-        return Err(nothing_at(uri));
+        return Err(path_not_found(uri));
     };
     let policy = registry.get(procedure).policy.clone();
-    Ok((procedure, policy.expect("a path leads to a policy")))
+    Ok((procedure, policy.expect("only policies register paths")))
 }
 
-pub(crate) fn nothing_at(uri: &Uri) -> ApiError {
-    ApiError::not_found(format!("there is nothing at {}", uri.path()))
+pub(crate) fn path_not_found(uri: &Uri) -> ApiError {
+    ApiError::not_found(format!("path {} not found", uri.path()))
 }
 
-/// Until when the caller waits, if it says so.
-fn deadline(headers: &HeaderMap, began: Instant) -> Result<Option<Instant>, ApiError> {
+/// Returns the deadline from the optional `Deadline-Ms` header.
+fn deadline(headers: &HeaderMap, started: Instant) -> Result<Option<Instant>, ApiError> {
     let Some(value) = headers.get(&DEADLINE_MS) else { return Ok(None) };
     match value.to_str().ok().and_then(|text| text.parse::<u32>().ok()) {
-        Some(ms @ 1..) => Ok(Some(began + Duration::from_millis(ms.into()))),
+        Some(ms @ 1..) => Ok(Some(started + Duration::from_millis(ms.into()))),
         _ => {
-            let error =
-                ApiError::malformed("Deadline-Ms must be a whole number of milliseconds above 0, such as 50");
+            let error = ApiError::malformed(
+                "Deadline-Ms must be a positive integer number of milliseconds, such as 50",
+            );
             Err(ApiError { parameter: Some("Deadline-Ms".to_string()), ..error })
         }
     }
 }
 
-/// `None`: the event is on its way, and the deadline has passed.
-async fn judge(
+/// Submits the event and awaits the reply. Returns `None` if the deadline passes after submission.
+async fn evaluate(
     context: &Arc<HttpContext>,
     policy: &Policy,
     procedure: ProcedureId,
@@ -157,7 +161,7 @@ async fn judge(
     identity: Option<&[u8]>,
     deadline: Option<Instant>,
 ) -> Result<Option<Reply>, ApiError> {
-    let parameters = parameters_of(context, policy, body)?;
+    let parameters = encode_event(context, policy, body)?;
     let procedure = context.router.admit_id(procedure)?;
     let call = SingleCall { procedure, parameters, destination: None, identity };
     let Some(deadline) = deadline else { return Ok(Some(call::run(context, call).await?)) };
@@ -165,11 +169,11 @@ async fn judge(
     Ok(tokio::time::timeout_at(deadline.into(), call::reply(pending)).await.ok().transpose()?)
 }
 
-fn parameters_of(context: &HttpContext, policy: &Policy, body: &[u8]) -> Result<Vec<u8>, ApiError> {
-    let http = policy.trigger.http.as_ref().expect("it was found by its path");
+fn encode_event(context: &HttpContext, policy: &Policy, body: &[u8]) -> Result<Vec<u8>, ApiError> {
+    let http = policy.trigger.http.as_ref().expect("the policy was looked up by its HTTP path");
     let mut parameters = Vec::with_capacity(256);
     json_event::read(body, &http.inputs, &policy.event.parameters, &mut parameters)
-        .map_err(|error| unreadable(policy, error))?;
+        .map_err(|error| parse_error(policy, error))?;
     if policy.has_tokens() {
         parameters =
             tokens::tokenize(&policy.event, &policy.trigger, context.router.token_key(), &parameters)
@@ -178,10 +182,10 @@ fn parameters_of(context: &HttpContext, policy: &Policy, body: &[u8]) -> Result<
     Ok(parameters)
 }
 
-pub(crate) fn unreadable(policy: &Policy, error: MessageError) -> ApiError {
+pub(crate) fn parse_error(policy: &Policy, error: MessageError) -> ApiError {
     match error {
         MessageError::Malformed(_) => {
-            ApiError::malformed(tokens::masked(&policy.event, format!("the body: {error}")))
+            ApiError::malformed(tokens::masked(&policy.event, format!("invalid request body: {error}")))
         }
         MessageError::Member { member, reason } => {
             ApiError::parameter(&member, tokens::masked(&policy.event, reason))
@@ -189,58 +193,60 @@ pub(crate) fn unreadable(policy: &Policy, error: MessageError) -> ApiError {
     }
 }
 
-/// The answer without a score. Its status is 202, because it acknowledges nothing: the event is still judged,
-/// so that the windows of later ones count it, unless the node ends first.
+/// Builds the fallback response, which has no score. The status is 202 because the event is not known to be
+/// committed. Unless the node stops first, the event is still evaluated and counts toward later windows.
 fn fallback(
     context: &HttpContext,
     policy: &Policy,
     body: &[u8],
-    began: Instant,
+    started: Instant,
 ) -> Result<PolicyResponse, ApiError> {
-    let row = decide::fallback_answer(
+    let row = decide::fallback_response(
         policy,
-        &parameters_of(context, policy, body)?,
+        &encode_event(context, policy, body)?,
         clock::wall_us(),
         PAST_DEADLINE,
     );
-    Ok(respond(StatusCode::ACCEPTED, policy, &row.map_err(AdmissionError::Parameter)?, began))
+    Ok(respond(StatusCode::ACCEPTED, policy, &row.map_err(AdmissionError::Parameter)?, started))
 }
 
-/// What says which members the values of a reply are.
+/// The source of the field names for a reply's values.
 pub(crate) enum ReplyShape {
-    Of(Arc<Policy>),
-    /// Their names. The version that gave them is gone: the reply may have been kept for its key.
-    Former(Vec<String>),
+    Current(Arc<Policy>),
+    /// The field names of a policy version that has been replaced, such as in a reply stored for an
+    /// idempotency key.
+    Historical(Vec<String>),
 }
 
-/// The one row of the reply. `policy`: as it was when the call was made; the one that decided may have taken
-/// its place since, with other members.
-pub(crate) fn row_of(
+/// Decodes the single row of a reply. `policy` is the version that was active at submission, but a newer
+/// version with different output fields may have made the decision.
+pub(crate) fn decode_reply(
     context: &HttpContext,
     uri: &Uri,
     policy: Arc<Policy>,
     reply: &Reply,
 ) -> Result<(ReplyShape, Vec<Value>), ApiError> {
     let response = reply.success()?;
-    let broken = || ApiError::internal("the procedure's answer is no policy's");
-    let table = response.tables.iter().next().and_then(Result::ok).ok_or_else(broken)?;
+    let malformed = || ApiError::internal("procedure result is not a valid policy decision");
+    let table = response.tables.iter().next().and_then(Result::ok).ok_or_else(malformed)?;
     let names = || table.columns().map(|(name, _)| name);
-    let fits = |policy: &Arc<Policy>| policy.outputs.answers_with(names());
-    let policy = Some(policy).filter(fits).or_else(|| Some(policy_at(context, uri).ok()?.1).filter(fits));
-    let members =
-        policy.map_or_else(|| ReplyShape::Former(names().map(String::from).collect()), ReplyShape::Of);
-    let row = table.rows().next().and_then(|row| row.ok()?.to_values().ok()).ok_or_else(broken)?;
-    Ok((members, row))
+    let matches = |policy: &Arc<Policy>| policy.outputs.has_response_columns(names());
+    let policy =
+        Some(policy).filter(matches).or_else(|| Some(policy_at(context, uri).ok()?.1).filter(matches));
+    let shape = policy
+        .map_or_else(|| ReplyShape::Historical(names().map(String::from).collect()), ReplyShape::Current);
+    let row = table.rows().next().and_then(|row| row.ok()?.to_values().ok()).ok_or_else(malformed)?;
+    Ok((shape, row))
 }
 
-fn respond(status: StatusCode, policy: &Policy, row: &[Value], began: Instant) -> PolicyResponse {
+fn respond(status: StatusCode, policy: &Policy, row: &[Value], started: Instant) -> PolicyResponse {
     let mut json = Vec::with_capacity(512);
-    json_response::write_json(&policy.outputs, row, began.elapsed().as_micros() as f64 / 1000.0, &mut json);
+    json_response::write_json(&policy.outputs, row, started.elapsed().as_micros() as f64 / 1000.0, &mut json);
     PolicyResponse::json(status, json)
 }
 
-/// Callers know members of their JSON, not parameters.
-fn as_member(policy: &Policy, mut error: ApiError) -> ApiError {
+/// Replaces the parameter name in an error with the name of the request field that the caller sent.
+fn with_field_name(policy: &Policy, mut error: ApiError) -> ApiError {
     let names = policy.event.parameters.iter().map(|parameter| &parameter.name);
     let inputs = policy.trigger.http.iter().flat_map(|http| &http.inputs);
     if let Some(parameter) = &mut error.parameter

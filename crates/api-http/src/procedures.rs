@@ -24,7 +24,7 @@ pub(crate) const IDEMPOTENT_REPLAYED: &str = "idempotent-replayed";
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Destination {
-    /// For a directed procedure.
+    /// The target partition of a directed procedure.
     partition: Option<i32>,
 }
 
@@ -45,7 +45,7 @@ pub(crate) async fn call(
     {
         let registry = context.router.registry();
         let registered = registry.get(procedure);
-        RawParameters::of_body(&body)?.write(
+        RawParameters::from_body(&body)?.write(
             &registered.procedure,
             registered.policy.as_deref(),
             &mut parameters,
@@ -54,28 +54,28 @@ pub(crate) async fn call(
     budget::set_read_only(context.router.registry().get(procedure).procedure.read_only);
     let destination = destination.partition;
     let reply = call::run(&context, SingleCall { procedure, parameters, destination, identity }).await?;
-    let is_repeated = reply.is_repeated;
-    let json = reply.written(|reply| to_json(&Success(&reply.success()?))).await?;
+    let is_replayed = reply.is_replayed;
+    let json = reply.encode_with(|reply| to_json(&Success(&reply.success()?))).await?;
     let mut response = json_response(StatusCode::OK, json)?;
-    if is_repeated {
+    if is_replayed {
         response.headers_mut().insert(IDEMPOTENT_REPLAYED, HeaderValue::from_static("true"));
     }
     Ok(response)
 }
 
-/// The idempotency key, if there is one.
+/// Returns the value of the optional `Idempotency-Key` header.
 pub(crate) fn identity(headers: &HeaderMap) -> Result<Option<&[u8]>, ApiError> {
     let Some(value) = headers.get(IDEMPOTENCY_KEY) else { return Ok(None) };
     let key = value.as_bytes();
     if key.is_empty() || key.len() > limits::IDENTITY_BYTES_MAX {
-        let text = format!("Idempotency-Key must have 1 to {} bytes", limits::IDENTITY_BYTES_MAX);
+        let text = format!("Idempotency-Key must be 1 to {} bytes long", limits::IDENTITY_BYTES_MAX);
         let error = ApiError::malformed(text);
         return Err(ApiError { parameter: Some("Idempotency-Key".to_string()), ..error });
     }
     Ok(Some(key))
 }
 
-/// A body that is JSON already.
+/// Builds a response from serialized JSON.
 pub(crate) fn json_response(status: StatusCode, json: Vec<u8>) -> Result<Response, ApiError> {
     let content_type = (header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     Ok((status, [content_type], json).into_response())

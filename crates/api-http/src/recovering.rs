@@ -1,5 +1,5 @@
-//! What the HTTP port answers while the node recovers: its health says how far recovery is, everything else
-//! is told to wait. It never knows: how a node recovers.
+//! A minimal HTTP server that runs during recovery. The health endpoint reports progress, and all other
+//! requests get 503 with `Retry-After`.
 
 use crate::{error::ApiError, health};
 use axum::{Router, routing::get};
@@ -14,11 +14,11 @@ use tollgate_config::limits;
 use tollgate_node::{ports::client::ServerTls, runtime::recovery_progress::RecoveryProgress};
 use tollgate_sys::tls::Stream;
 
-/// Serves until it is dropped, and closes its connections then.
+/// Serves requests until the future is dropped, which closes all connections.
 pub async fn serve(listener: &TcpListener, tls: Option<Arc<ServerTls>>, progress: Arc<RecoveryProgress>) {
-    let wait =
-        || async { ApiError::unavailable("recovering", "the node recovers its data; please try again") };
-    let router = Router::new().route("/api/v1/health", get(health::show_recovering)).fallback(wait);
+    let unavailable =
+        || async { ApiError::unavailable("recovering", "the node is recovering its data; retry later") };
+    let router = Router::new().route("/api/v1/health", get(health::show_recovering)).fallback(unavailable);
     let service = TowerToHyperService::new(router.with_state(progress));
     let mut connections = JoinSet::new();
     loop {
@@ -45,7 +45,7 @@ pub async fn serve(listener: &TcpListener, tls: Option<Arc<ServerTls>>, progress
                 });
             }
             Ok(_) => {}
-            // Out of file descriptors, most likely: it passes when connections end.
+            // The likely cause is file descriptor exhaustion, which clears as connections close.
             Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
         }
     }
@@ -60,28 +60,28 @@ mod tests {
     };
 
     #[tokio::test]
-    async fn health_says_how_far_it_is_and_the_rest_waits() {
+    async fn health_reports_progress_and_other_paths_return_503() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let address = listener.local_addr().expect("it is bound");
+        let address = listener.local_addr().expect("the listener is bound");
         let progress = Arc::new(RecoveryProgress::default());
-        progress.found(1000);
-        progress.applied(250);
-        let ask = async |path: &str| {
-            let mut stream = TcpStream::connect(address).await.expect("it listens");
+        progress.add_total(1000);
+        progress.add_applied(250);
+        let fetch = async |path: &str| {
+            let mut stream = TcpStream::connect(address).await.expect("failed to connect");
             let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n");
-            stream.write_all(request.as_bytes()).await.expect("it reads");
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer).await.expect("it answers and closes");
-            answer
+            stream.write_all(request.as_bytes()).await.expect("failed to send the request");
+            let mut response = String::new();
+            stream.read_to_string(&mut response).await.expect("failed to read the response");
+            response
         };
-        let asked = async { (ask("/api/v1/health").await, ask("/metrics").await) };
+        let requests = async { (fetch("/api/v1/health").await, fetch("/metrics").await) };
         let (health, other) = tokio::select! {
-            () = serve(&listener, None, progress) => unreachable!("it serves until it is dropped"),
-            answers = asked => answers,
+            () = serve(&listener, None, progress) => unreachable!("serve never returns"),
+            responses = requests => responses,
         };
         assert!(health.starts_with("HTTP/1.1 503"), "{health}");
         assert!(health.contains(r#""status":"recovering""#), "{health}");
         assert!(health.contains(r#""recovery":{"applied_bytes":250,"total_bytes":1000}"#), "{health}");
-        assert!(other.starts_with("HTTP/1.1 503") && other.contains("please try again"), "{other}");
+        assert!(other.starts_with("HTTP/1.1 503") && other.contains("retry later"), "{other}");
     }
 }

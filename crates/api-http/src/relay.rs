@@ -38,30 +38,33 @@ use tollgate_node::{
 use tollgate_registry::Registry;
 use tollgate_sys::{clock, memory_pool::Reservation};
 
-/// A connection is not used again after it was idle for so long: the leader may be about to close it.
+/// Connections that have been idle for this long are not reused, because the leader may be about to close
+/// them.
 const IDLE_MAX: Duration = Duration::from_secs(1);
 const IDLE_CONNECTIONS_MAX: usize = 256;
 
 /// The request header with the ID of a forwarded request. It is only read on a forwarding channel.
 const REQUEST_ID: &str = "tollgate-request";
-/// The response header that means: the channel has closed, and the log shows what the request committed.
+/// The response header that reports a closed forwarding channel. The follower must then check the log for the
+/// request's outcome.
 const CHANNEL_CLOSED: &str = "tollgate-channel-closed";
 
-/// Says whose request it is. It is looked at only on connections that another node has opened.
-const VOUCHER: &str = "tollgate-voucher";
+/// The request header with the original client's identity. It is trusted only on connections from other
+/// nodes.
+const CLIENT_IDENTITY: &str = "tollgate-voucher";
 
-/// The connections to the leader.
+/// The request forwarder, with its pool of connections to the leader.
 pub(crate) struct Relay {
     cluster: Arc<Cluster>,
     context: Arc<HttpContext>,
-    /// The users have been read from a copy that was level with a leader.
-    knows_users: OnceCell<()>,
-    /// With their member, and since when they are idle; the youngest last.
+    /// Set once the user accounts have been loaded from an up-to-date replica.
+    users_loaded: OnceCell<()>,
+    /// Idle connections with their upstream and the time they became idle, most recent last.
     idle: Mutex<Vec<(Upstream, Instant, SendRequest<Body>)>>,
 }
 
-/// Whether a node answers that path itself although another one leads.
-fn is_about_this_node(request: &Request) -> bool {
+/// Returns whether a request is handled locally even on a follower.
+fn is_node_local(request: &Request) -> bool {
     let path = request.uri().path();
     matches!(path, "/" | "/metrics" | "/api/v1/health" | "/api/v1/status" | "/api/v1/cluster" | "/console")
         || path.starts_with("/api/v1/admin/")
@@ -69,8 +72,8 @@ fn is_about_this_node(request: &Request) -> bool {
         || path == "/api/v1/session" && request.method() == Method::GET
 }
 
-/// Whether the packs or the schema may be all that its answer comes from. A call goes by way of the log,
-/// and so finds out whether this node still leads; SQL sees to that itself.
+/// Returns whether the response may come from the in-memory packs or schema alone, and so needs an explicit
+/// leadership check. Procedure calls verify leadership through the log, and SQL has its own check.
 fn may_read_memory(request: &Request) -> bool {
     request.method() == Method::GET || request.uri().path() == "/mcp"
 }
@@ -95,8 +98,8 @@ fn runs_sql(path: &str) -> bool {
 }
 
 fn abandoned() -> ApiError {
-    let message = "the client has hung up before the leader responded, so the outcome is unknown; keep the \
-                   connection open until the response arrives";
+    let message = "the client disconnected before the leader responded, so the outcome is unknown; keep the \
+         connection open until the response arrives";
     ApiError::new(StatusCode::GATEWAY_TIMEOUT, "outcome_unknown", message)
 }
 
@@ -121,60 +124,63 @@ impl AsRef<[u8]> for Buffered {
 
 impl Relay {
     pub(crate) fn new(cluster: Arc<Cluster>, context: Arc<HttpContext>) -> Arc<Relay> {
-        Arc::new(Relay { cluster, context, knows_users: OnceCell::new(), idle: Mutex::default() })
+        Arc::new(Relay { cluster, context, users_loaded: OnceCell::new(), idle: Mutex::default() })
     }
 
-    /// This node's rows, if they may answer a read. The users are among them, and are only looked for now and
-    /// then: a node that has just joined would take the cluster for one without any, and ask for no login.
-    async fn copy(&self, age_max: Duration) -> Option<LocalCopy> {
-        let copy = self.cluster.copy(age_max)?;
-        self.knows_users.get_or_try_init(|| self.context.security.refresh_from(copy)).await.ok()?;
+    /// Returns the local replica if it is fresh enough to serve a read.
+    ///
+    /// The first call also loads the user accounts, which are otherwise refreshed only periodically. Without
+    /// that, a node that has just joined would see no users and skip authentication.
+    async fn local_replica(&self, max_staleness: Duration) -> Option<LocalCopy> {
+        let copy = self.cluster.local_copy(max_staleness)?;
+        self.users_loaded.get_or_try_init(|| self.context.security.refresh_from(copy)).await.ok()?;
         Some(copy)
     }
 
-    /// Has the leader answer, which may be this node.
+    /// Handles a request locally or forwards it to the leader.
     pub(crate) async fn route(
         self: &Arc<Self>,
         mut request: Request,
-        voucher: &ClientIdentity,
-        here: &Handlers,
+        identity: &ClientIdentity,
+        handlers: &Handlers,
     ) -> Result<Response, ApiError> {
-        let copy = match max_age::of_read(&request) {
-            Some(age_max) => self.copy(age_max).await,
+        let copy = match max_age::follower_read_limit(&request) {
+            Some(max_staleness) => self.local_replica(max_staleness).await,
             None => None,
         };
         if let Some(copy) = copy {
             request.extensions_mut().insert(copy);
         }
-        if copy.is_some() || is_about_this_node(&request) {
-            return Ok(here.answer(request, voucher).await);
+        if copy.is_some() || is_node_local(&request) {
+            return Ok(handlers.handle(request, identity).await);
         }
         let (parts, body) = request.into_parts();
-        let mut response = self.answer(&parts, body::read_raw(body).await?.into(), voucher, here).await?;
+        let mut response =
+            self.dispatch(&parts, body::read_raw(body).await?.into(), identity, handlers).await?;
         if self.cluster.is_drained() {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         Ok(response)
     }
 
-    async fn answer(
+    async fn dispatch(
         self: &Arc<Self>,
         parts: &Parts,
         body: Bytes,
-        voucher: &ClientIdentity,
-        here: &Handlers,
+        identity: &ClientIdentity,
+        handlers: &Handlers,
     ) -> Result<Response, ApiError> {
         let request = || Request::from_parts(parts.clone(), Body::from(body.clone()));
         if let Some(channel) = parts.extensions.get::<Arc<Channel>>() {
-            return self.answer_follower(channel, request(), voucher, here).await;
+            return self.handle_forwarded(channel, request(), identity, handlers).await;
         }
         loop {
             match self.cluster.route().await.map_err(unroutable)? {
                 Route::Leader(leader) => {
                     // Dropping the request closes its connection, which cancels it on the leader.
                     let response = tokio::select! {
-                        response = Box::pin(self.forward(leader, parts, &body, voucher)) => response?,
-                        () = budget::client_left(), if runs_sql(parts.uri.path()) => return Err(abandoned()),
+                        response = Box::pin(self.forward(leader, parts, &body, identity)) => response?,
+                        () = budget::client_disconnected(), if runs_sql(parts.uri.path()) => return Err(abandoned()),
                     };
                     if response.status().is_success() {
                         budget::set_authenticated();
@@ -182,7 +188,9 @@ impl Relay {
                     return Ok(response);
                 }
                 Route::Here(admission) => {
-                    if let Some(response) = self.answer_here(admission, request(), voucher, here).await? {
+                    if let Some(response) =
+                        self.handle_locally(admission, request(), identity, handlers).await?
+                    {
                         return Ok(response);
                     }
                 }
@@ -191,43 +199,43 @@ impl Relay {
     }
 
     /// Returns `None`, without running the request, if this node is no longer the leader.
-    async fn answer_here(
+    async fn handle_locally(
         &self,
         admission: RwLockReadGuard<'_, ()>,
         request: Request,
-        voucher: &ClientIdentity,
-        here: &Handlers,
+        identity: &ClientIdentity,
+        handlers: &Handlers,
     ) -> Result<Option<Response>, ApiError> {
-        // A handover waits neither for a reader that waits for rows, nor for the request for it.
+        // A leadership transfer must not wait for long-running reads or for the transfer request itself.
         let is_long = ["/api/v1/streams/", "/api/v1/cluster/", "/mcp"]
             .iter()
             .any(|long| request.uri().path().starts_with(long));
         let _admission = (!is_long).then_some(admission);
-        let is_proven = may_read_memory(&request);
-        if is_proven && self.cluster.prove_leadership().await.is_err() {
+        let needs_leader_check = may_read_memory(&request);
+        if needs_leader_check && self.cluster.confirm_leadership().await.is_err() {
             return Ok(None);
         }
-        let response = here.answer(request, voucher).await;
-        // A successor may have made what is not found here, and nobody would try again.
-        if response.status() == StatusCode::NOT_FOUND && !is_proven {
-            self.cluster.prove_leadership().await.map_err(unroutable)?;
+        let response = handlers.handle(request, identity).await;
+        // Clients do not retry a 404, so make sure that no newer leader could have created the resource.
+        if response.status() == StatusCode::NOT_FOUND && !needs_leader_check {
+            self.cluster.confirm_leadership().await.map_err(unroutable)?;
         }
         Ok(Some(response))
     }
 
-    async fn answer_follower(
+    async fn handle_forwarded(
         &self,
         channel: &Arc<Channel>,
         request: Request,
-        voucher: &ClientIdentity,
-        here: &Handlers,
+        identity: &ClientIdentity,
+        handlers: &Handlers,
     ) -> Result<Response, ApiError> {
         let closed = || Ok((StatusCode::SERVICE_UNAVAILABLE, [(CHANNEL_CLOSED, "true")]).into_response());
         let id = request.headers().get(REQUEST_ID).and_then(|id| id.to_str().ok()?.parse().ok());
         let id = id.ok_or_else(|| ApiError::malformed(format!("the header {REQUEST_ID} is missing")))?;
         let Some(admission) = self.cluster.admit(channel).await else { return closed() };
         let (attempt, uri) = (forwarded::Request::new(channel, id, None), request.uri().clone());
-        let work = Box::pin(self.answer_here(admission, request, voucher, here));
+        let work = Box::pin(self.handle_locally(admission, request, identity, handlers));
         let Some(outcome) = forwarded::scope(Some(attempt.clone()), work).await.transpose() else {
             return closed();
         };
@@ -249,7 +257,7 @@ impl Relay {
         leader: u64,
         parts: &Parts,
         body: &Bytes,
-        voucher: &ClientIdentity,
+        identity: &ClientIdentity,
     ) -> Result<Response, ApiError> {
         let path = parts.uri.path();
         let mut ticket = Ticket::new(&self.cluster, is_bounded(path, &self.context.router.registry()));
@@ -263,7 +271,7 @@ impl Relay {
                 })?,
             };
             let mut request = Request::from_parts(parts.clone(), Body::from(body.clone()));
-            prepare(&mut request, voucher);
+            prepare(&mut request, identity);
             request.headers_mut().insert(REQUEST_ID, ticket.request().into());
             ticket.running_since = Some(clock::now());
             let response =
@@ -281,7 +289,7 @@ impl Relay {
                     return Err(response_lost().into());
                 }
                 Some(response) => {
-                    tokio::spawn(self.clone().keep(upstream, sender));
+                    tokio::spawn(self.clone().return_to_pool(upstream, sender));
                     return Ok(response);
                 }
                 None if !has_receipts(path) => return Err(outcome_unknown().into()),
@@ -329,23 +337,23 @@ impl Relay {
         tokio::spawn(async move {
             tokio::select! {
                 _ = connection => {}
-                () = cluster.lost(leader) => {}
+                () = cluster.wait_until_lost(leader) => {}
             }
         });
         Ok((upstream, sender))
     }
 
-    /// Keeps a connection for the next request, once its answer is through.
-    async fn keep(self: Arc<Self>, upstream: Upstream, mut sender: SendRequest<Body>) {
+    /// Returns a connection to the pool once its response has been fully read.
+    async fn return_to_pool(self: Arc<Self>, upstream: Upstream, mut sender: SendRequest<Body>) {
         if sender.ready().await.is_ok() && self.idle.lock().len() < IDLE_CONNECTIONS_MAX {
             self.idle.lock().push((upstream, clock::now(), sender));
         }
     }
 }
 
-/// Takes away what was about the client's connection. This node has judged whose page asks; to the leader
-/// it is a program.
-fn prepare(request: &mut Request, voucher: &ClientIdentity) {
+/// Prepares a request for forwarding. Adds the client identity, and removes hop-by-hop headers and the origin
+/// headers that this node has already checked.
+fn prepare(request: &mut Request, identity: &ClientIdentity) {
     *request.version_mut() = Version::HTTP_11;
     let headers = request.headers_mut();
     for name in
@@ -354,11 +362,11 @@ fn prepare(request: &mut Request, voucher: &ClientIdentity) {
         headers.remove(name);
     }
     headers.insert(header::HOST, HeaderValue::from_static("localhost"));
-    let voucher = STANDARD.encode(serde_json::json!(voucher).to_string());
-    headers.insert(VOUCHER, HeaderValue::try_from(voucher).expect("base64 fits a header"));
+    let identity = STANDARD.encode(serde_json::json!(identity).to_string());
+    headers.insert(CLIENT_IDENTITY, HeaderValue::try_from(identity).expect("base64 is a valid header value"));
 }
 
-/// What the node says of the client whose request it has passed on.
-pub(crate) fn voucher_of(headers: &HeaderMap) -> Option<ClientIdentity> {
-    serde_json::from_slice(&STANDARD.decode(headers.get(VOUCHER)?).ok()?).ok()
+/// Returns the client identity that the forwarding node attached to a request.
+pub(crate) fn client_identity(headers: &HeaderMap) -> Option<ClientIdentity> {
+    serde_json::from_slice(&STANDARD.decode(headers.get(CLIENT_IDENTITY)?).ok()?).ok()
 }

@@ -1,5 +1,7 @@
-//! Result tables as JSON, written straight from the response's bytes. DECIMAL is a string (no digit is lost),
-//! VARBINARY hexadecimal, TIMESTAMP the number of microseconds since 1970.
+//! Serializes result tables to JSON directly from the response bytes.
+//!
+//! DECIMAL is written as a string to preserve precision, VARBINARY as hexadecimal, and TIMESTAMP as
+//! microseconds since the Unix epoch.
 
 use serde::{
     Serialize, Serializer,
@@ -14,7 +16,7 @@ use tollgate_schema::{
     mask::Mask,
 };
 
-/// `{"status":"ok","results":[…]}` of a call that succeeded.
+/// A successful response, serialized as `{"status":"ok","results":[…]}`.
 pub(crate) struct Success<'a>(pub(crate) &'a Response<'a>);
 
 impl Serialize for Success<'_> {
@@ -33,7 +35,7 @@ impl Serialize for Success<'_> {
     }
 }
 
-/// An array with each table in the form that the function gives it.
+/// A JSON array of tables, each serialized through the wrapper that `F` returns.
 pub(crate) struct ByTable<'a, F>(pub(crate) Tables<'a>, pub(crate) F);
 
 impl<'a, T: Serialize, F: Fn(TableReader<'a>) -> T> Serialize for ByTable<'a, F> {
@@ -46,7 +48,7 @@ impl<'a, T: Serialize, F: Fn(TableReader<'a>) -> T> Serialize for ByTable<'a, F>
     }
 }
 
-/// `{"columns":[{"name","type"}],"rows":[[…]]}`.
+/// A table, serialized as `{"columns":[{"name","type"}],"rows":[[…]]}`.
 struct Table<'a>(TableReader<'a>);
 
 impl Serialize for Table<'_> {
@@ -66,7 +68,7 @@ impl Serialize for Table<'_> {
     }
 }
 
-/// `[[cell, …], …]`.
+/// The rows of a table, serialized as `[[cell, …], …]`.
 pub(crate) struct RowArrays<'a>(pub(crate) TableReader<'a>);
 
 impl Serialize for RowArrays<'_> {
@@ -89,7 +91,7 @@ impl Serialize for RowArrays<'_> {
     }
 }
 
-/// `[{"column": cell, …}, …]`.
+/// The rows of a table, serialized as `[{"column": cell, …}, …]`.
 pub(crate) struct RowObjects<'a>(pub(crate) TableReader<'a>);
 
 impl Serialize for RowObjects<'_> {
@@ -107,11 +109,11 @@ impl Serialize for RowObjects<'_> {
     }
 }
 
-/// The next cells of a row by these names.
+/// The remaining cells of a row, serialized as an object with `names` as its keys.
 pub(crate) struct Named<'a> {
     pub(crate) names: &'a [&'a str],
     pub(crate) cells: RowReader<'a>,
-    /// Of the table whose columns they are.
+    /// The personal data mask of the row's table.
     pub(crate) mask: Option<&'a Mask>,
 }
 
@@ -129,7 +131,6 @@ impl Serialize for Named<'_> {
     }
 }
 
-/// One value.
 struct Cell<'a>(RawParam<'a>);
 
 impl<'a> Cell<'a> {
@@ -150,7 +151,9 @@ impl Serialize for Cell<'_> {
             RawParam::Decimal(v) => serializer.collect_str(&v),
             RawParam::Varchar(v) => serializer.serialize_str(v),
             RawParam::Varbinary(v) => serializer.collect_str(&Hex(v)),
-            RawParam::Table(_) | RawParam::Array(_) => Err(S::Error::custom("a cell is a plain value")),
+            RawParam::Table(_) | RawParam::Array(_) => {
+                Err(S::Error::custom("a table cell must be a scalar value"))
+            }
         }
     }
 }
@@ -196,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_keep_every_digit() {
+    fn numbers_keep_full_precision() {
         let bytes = table();
         let response = Response::success(1, Tables { count: 1, bytes: &bytes });
         let expected = r#"{"status":"ok","results":[{"columns":[{"name":"ID","type":"BIGINT"},
@@ -215,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_by_name() {
+    fn rows_serialize_as_objects() {
         let bytes = table();
         let tables = Tables { count: 1, bytes: &bytes };
         let json = serde_json::to_string(&ByTable(tables, RowObjects)).unwrap();
@@ -224,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_bytes_are_an_error() {
+    fn truncated_tables_return_errors() {
         let mut bytes = table();
         let at = bytes.len() - 20;
         bytes[at] ^= 0x55;

@@ -1,5 +1,5 @@
-//! The schema registry, with Confluent's interface: `/subjects`, `/schemas`, `/config`, `/mode`,
-//! `/compatibility`, `/contexts`. Errors have its form, not ours, for its clients read them.
+//! The Confluent-compatible schema registry API: `/subjects`, `/schemas`, `/config`, `/mode`,
+//! `/compatibility` and `/contexts`. Errors use Confluent's format, which its clients parse.
 
 use crate::{HttpContext, body, budget, error::ApiError};
 use axum::{
@@ -13,11 +13,11 @@ use axum::{
 use std::sync::Arc;
 use tollgate_services::schema_registry::{Request, core::CONTENT_TYPE};
 
-/// The first parts of its paths.
+/// The registry's path prefixes.
 const ROOTS: [&str; 6] = ["/subjects", "/schemas", "/config", "/mode", "/compatibility", "/contexts"];
 
 pub(crate) fn routes() -> Router<Arc<HttpContext>> {
-    let handler = || -> MethodRouter<Arc<HttpContext>> { any(answer) };
+    let handler = || -> MethodRouter<Arc<HttpContext>> { any(handle) };
     ROOTS.iter().fold(Router::new(), |router, root| {
         router
             .route(root, handler())
@@ -26,48 +26,48 @@ pub(crate) fn routes() -> Router<Arc<HttpContext>> {
     })
 }
 
-/// Whether a path is the registry's.
-pub(crate) fn is_at(path: &str) -> bool {
+/// Returns whether a path belongs to the schema registry.
+pub(crate) fn is_registry_path(path: &str) -> bool {
     ROOTS
         .iter()
         .any(|root| path.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/')))
 }
 
-/// What was refused before it came here.
-pub(crate) fn refusal(refused: &ApiError) -> Response {
-    error(refused.status, u32::from(refused.status.as_u16()), &refused.message)
+/// Converts an API error to Confluent's error format.
+pub(crate) fn error_response(rejection: &ApiError) -> Response {
+    error(rejection.status, u32::from(rejection.status.as_u16()), &rejection.message)
 }
 
-async fn answer(State(context): State<Arc<HttpContext>>, method: Method, uri: Uri, body: Body) -> Response {
-    if let Some(url) = context.schemas.elsewhere() {
+async fn handle(State(context): State<Arc<HttpContext>>, method: Method, uri: Uri, body: Body) -> Response {
+    if let Some(url) = context.schemas.external_url() {
         let text = format!("the schema registry is at {url}");
         return error(StatusCode::NOT_FOUND, 404, &text);
     }
     let body = match body::read(body).await {
         Ok(body) => body,
-        Err(refused) => return refusal(&refused),
+        Err(rejection) => return error_response(&rejection),
     };
     let (path, query) = (uri.path().to_string(), uri.query().unwrap_or_default().to_string());
     let request = Request { method: method.to_string(), path, query, body };
     let is_read_only = method.is_safe() || uri.path().starts_with("/compatibility/");
     budget::set_read_only(is_read_only);
-    let answer = tokio::select! {
-        answer = context.schemas.answer(request) => answer,
-        () = budget::client_left(), if is_read_only => {
+    let result = tokio::select! {
+        result = context.schemas.handle(request) => result,
+        () = budget::client_disconnected(), if is_read_only => {
             return error(StatusCode::REQUEST_TIMEOUT, 408, "the client closed the connection");
         }
     };
-    match answer {
-        Ok(answer) => {
-            if let Err(rejection) = budget::reserve_response(answer.body.len()) {
-                return refusal(&rejection);
+    match result {
+        Ok(response) => {
+            if let Err(rejection) = budget::reserve_response(response.body.len()) {
+                return error_response(&rejection);
             }
 
-            let status = StatusCode::from_u16(answer.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-            (status, [(header::CONTENT_TYPE, CONTENT_TYPE)], answer.body).into_response()
+            let status = StatusCode::from_u16(response.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+            (status, [(header::CONTENT_TYPE, CONTENT_TYPE)], response.body).into_response()
         }
-        // What Confluent's says when its store can't be written.
-        Err(failed) => error(StatusCode::INTERNAL_SERVER_ERROR, 50001, &failed.to_string()),
+        // Confluent uses this code for errors in its backing store.
+        Err(failure) => error(StatusCode::INTERNAL_SERVER_ERROR, 50001, &failure.to_string()),
     }
 }
 

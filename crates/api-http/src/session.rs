@@ -1,10 +1,11 @@
-//! `/api/v1/session`: who asks, and how a browser logs in and out. Its cookie is kept from scripts, and is
-//! not sent with what other sites' pages ask for.
+//! Handlers for `/api/v1/session`: the current user, browser login and logout, and single sign-on.
+//!
+//! The session cookie is `HttpOnly` and `SameSite=Strict`.
 
 use crate::{
     HttpContext,
     access::{self, SESSION_COOKIE},
-    arguments::{Options, SecretBody, ok},
+    arguments::{QueryParams, SecretBody, ok},
     error::ApiError,
 };
 use axum::{
@@ -26,21 +27,22 @@ use tollgate_node::security::{
 use tollgate_protocol::volt::login::PasswordHash;
 use tollgate_registry::privileges::Permission;
 
-/// Has the secret of a single sign-on that is under way, and where it leads.
+/// The cookie that holds the secret and the redirect target of a pending single sign-on.
 const SIGN_ON_COOKIE: &str = "tollgate_sign_on";
 const SIGN_ON_MAX_S: u32 = 600;
 
-type Node = State<Arc<HttpContext>>;
+type AppState = State<Arc<HttpContext>>;
 
 pub(crate) fn routes() -> Router<Arc<HttpContext>> {
     Router::new()
-        .route("/api/v1/session", get(show).post(begin).delete(end))
+        .route("/api/v1/session", get(show).post(log_in).delete(log_out))
         .route("/api/v1/session/password", post(change_password))
         .route("/api/v1/session/oidc", get(begin_sign_on))
         .route(CALLBACK, get(finish_sign_on))
 }
 
-/// `seconds`: how long the browser keeps it; without them, until it is closed.
+/// Adds a `Set-Cookie` header. `seconds` is the cookie's lifetime; with `None`, it lasts until the browser
+/// closes.
 fn with_cookie(
     context: &HttpContext,
     mut response: Response,
@@ -55,22 +57,22 @@ fn with_cookie(
     let cookie = format!("{name}={value}; Path=/; HttpOnly; SameSite={same_site}{secure}{age}");
     response
         .headers_mut()
-        .append(header::SET_COOKIE, HeaderValue::try_from(cookie).expect("it is made of base64"));
+        .append(header::SET_COOKIE, HeaderValue::try_from(cookie).expect("cookie values are base64"));
     response
 }
 
 fn describe(context: &HttpContext, caller: &Caller) -> Result<Response, ApiError> {
-    let permissions = Permission::ALL.into_iter().filter(|&permission| caller.rights().has(permission));
+    let permissions = Permission::ALL.into_iter().filter(|&permission| caller.privileges().has(permission));
     ok(&json!({
         "user": caller.name(),
-        "roles": caller.rights().roles(),
+        "roles": caller.privileges().roles(),
         "permissions": permissions.map(|permission| permission.to_string()).collect::<Vec<_>>(),
-        "login_required": !context.security.is_open(),
+        "login_required": !context.security.is_auth_disabled(),
         "single_sign_on": context.security.provider.is_some(),
     }))
 }
 
-async fn show(State(context): Node, Extension(caller): Extension<Caller>) -> Result<Response, ApiError> {
+async fn show(State(context): AppState, Extension(caller): Extension<Caller>) -> Result<Response, ApiError> {
     describe(&context, &caller)
 }
 
@@ -81,26 +83,27 @@ struct Credentials {
     password: String,
 }
 
-async fn begin(
-    State(context): Node,
-    Extension(nobody): Extension<Caller>,
+async fn log_in(
+    State(context): AppState,
+    Extension(anonymous): Extension<Caller>,
     SecretBody(Credentials { user, password }): SecretBody<Credentials>,
 ) -> Result<Response, ApiError> {
-    let caller = access::log_in(&context.security, &user, PasswordHash::of(&password), nobody.origin).await?;
+    let caller =
+        access::log_in(&context.security, &user, PasswordHash::of(&password), anonymous.origin).await?;
     let cookie = context.security.begin_session(&caller).await?;
     Ok(with_cookie(&context, describe(&context, &caller)?, SESSION_COOKIE, &cookie, None))
 }
 
-async fn end(
-    State(context): Node,
+async fn log_out(
+    State(context): AppState,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
     if let Some(cookie) = access::cookie(&headers, SESSION_COOKIE).filter(|_| caller.name().is_some()) {
         context.security.end_session(&caller, cookie).await?;
     }
-    let nobody = describe(&context, &context.security.anonymous(caller.origin))?;
-    Ok(with_cookie(&context, nobody, SESSION_COOKIE, "", Some(0)))
+    let response = describe(&context, &context.security.anonymous(caller.origin))?;
+    Ok(with_cookie(&context, response, SESSION_COOKIE, "", Some(0)))
 }
 
 #[derive(Deserialize)]
@@ -110,35 +113,34 @@ struct Passwords {
     new: String,
 }
 
-/// All sessions of the user end; a browser that asks gets a new one.
+/// Changes the caller's password, which ends all their sessions. A calling browser gets a new session.
 async fn change_password(
-    State(context): Node,
+    State(context): AppState,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     SecretBody(Passwords { old, new }): SecretBody<Passwords>,
 ) -> Result<Response, ApiError> {
     let security = &context.security;
-    let nobody = || {
+    let no_users = || {
         ApiError::new(
             StatusCode::CONFLICT,
             "refused",
-            "this node has no users: `tollgate user add` makes one",
+            "this node has no users; create one with `tollgate user add`",
         )
     };
-    let name = caller.name().ok_or_else(nobody)?.to_string();
-    let proven = access::log_in(security, &name, PasswordHash::of(&old), caller.origin).await;
-    // A 401 would tell the console that its session has ended.
-    proven.map_err(|error| match error.status {
-        StatusCode::UNAUTHORIZED => ApiError::parameter("old", "this is not the present password"),
+    let name = caller.name().ok_or_else(no_users)?.to_string();
+    let verified = access::log_in(security, &name, PasswordHash::of(&old), caller.origin).await;
+    // The console would interpret a 401 as an expired session.
+    verified.map_err(|error| match error.status {
+        StatusCode::UNAUTHORIZED => ApiError::parameter("old", "the current password is incorrect"),
         _ => error,
     })?;
     if old == new {
-        return Err(ApiError::parameter("new", "this is the present password"));
+        return Err(ApiError::parameter("new", "the new password must differ from the current password"));
     }
-    let verifier = security::new_verifier(new)
-        .await
-        .map_err(|refusal| ApiError::parameter("new", refusal.to_string()))?;
-    let subject = format!("user {name}: a new password");
+    let verifier =
+        security::new_verifier(new).await.map_err(|error| ApiError::parameter("new", error.to_string()))?;
+    let subject = format!("user {name}: password set");
     let change = Change::PutUser { name, verifier: Some(verifier), roles: None, disabled: None };
     security.administer(&caller, change, subject).await?;
     let response = describe(&context, &caller)?;
@@ -151,24 +153,24 @@ async fn change_password(
 }
 
 fn provider(context: &HttpContext) -> Result<&Arc<Provider>, ApiError> {
-    let none = || {
+    let not_configured = || {
         ApiError::new(
             StatusCode::CONFLICT,
             "refused",
-            "there is no single sign-on: the configuration has no [security.oidc]",
+            "single sign-on is not configured; add a [security.oidc] section",
         )
     };
-    context.security.provider.as_ref().ok_or_else(none)
+    context.security.provider.as_ref().ok_or_else(not_configured)
 }
 
-/// A login leads to a page of the console, and to no other site.
-fn console_page(wanted: Option<&str>) -> &str {
+/// Returns the redirect target after login. Only console pages are allowed, to prevent open redirects.
+fn console_page(requested: Option<&str>) -> &str {
     let is_page = |page: &&str| {
         page.starts_with("/console/")
             && page.len() <= 1024
             && page.bytes().all(|byte| byte.is_ascii_graphic())
     };
-    wanted.filter(is_page).unwrap_or("/console/")
+    requested.filter(is_page).unwrap_or("/console/")
 }
 
 #[derive(Deserialize)]
@@ -177,14 +179,15 @@ struct Destination {
 }
 
 async fn begin_sign_on(
-    State(context): Node,
-    Options(Destination { next }): Options<Destination>,
+    State(context): AppState,
+    QueryParams(Destination { next }): QueryParams<Destination>,
 ) -> Result<Response, ApiError> {
-    let secret = security::random_text();
+    let secret = security::random_secret();
     let url = provider(&context)?.login_url(&secret).await;
     let url = url.map_err(|error| ApiError::unavailable("unavailable", error.to_string()))?;
-    let location = HeaderValue::try_from(url)
-        .map_err(|_| ApiError::internal("the provider's authorization_endpoint is no URL"))?;
+    let location = HeaderValue::try_from(url).map_err(|_| {
+        ApiError::internal("the identity provider's authorization_endpoint is not a valid URL")
+    })?;
     let cookie = format!("{secret}.{}", URL_SAFE_NO_PAD.encode(console_page(next.as_deref())));
     let response = (StatusCode::SEE_OTHER, [(header::LOCATION, location)]).into_response();
     Ok(with_cookie(&context, response, SIGN_ON_COOKIE, &cookie, Some(SIGN_ON_MAX_S)))
@@ -197,20 +200,20 @@ struct Callback {
 }
 
 async fn finish_sign_on(
-    State(context): Node,
-    Extension(nobody): Extension<Caller>,
+    State(context): AppState,
+    Extension(anonymous): Extension<Caller>,
     headers: HeaderMap,
-    Options(Callback { code, state }): Options<Callback>,
+    QueryParams(Callback { code, state }): QueryParams<Callback>,
 ) -> Result<Response, ApiError> {
     let (security, provider) = (&context.security, provider(&context)?);
-    let begun = access::cookie(&headers, SIGN_ON_COOKIE).and_then(|cookie| cookie.split_once('.'));
-    let (Some((secret, next)), Some(code), Some(state)) = (begun, code, state) else {
-        let reason =
-            "the provider has refused the login, or it was not begun in this browser: begin it again";
-        return Err(security.refuse("", nobody.origin, reason).into());
+    let pending = access::cookie(&headers, SIGN_ON_COOKIE).and_then(|cookie| cookie.split_once('.'));
+    let (Some((secret, next)), Some(code), Some(state)) = (pending, code, state) else {
+        let reason = "the identity provider rejected the login, or the login was not started in this browser; log \
+             in again";
+        return Err(security.reject_login("", anonymous.origin, reason).into());
     };
-    let person = provider.finish_login(secret, &state, &code).await;
-    let caller = access::sign_on(security, person, nobody.origin, "single sign-on")?;
+    let oidc_user = provider.finish_login(secret, &state, &code).await;
+    let caller = access::sign_on(security, oidc_user, anonymous.origin, "single sign-on")?;
     let next = URL_SAFE_NO_PAD.decode(next).ok().and_then(|bytes| String::from_utf8(bytes).ok());
     let response = Redirect::to(console_page(next.as_deref())).into_response();
     let response = with_cookie(&context, response, SIGN_ON_COOKIE, "", Some(0));

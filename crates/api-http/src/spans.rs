@@ -1,12 +1,14 @@
-//! Which requests get a span: those that call a procedure or a policy. A span has only names that the server
-//! knows, for any other part of a request may be a card's number.
+//! Tracing spans for HTTP requests that call a procedure or a policy.
+//!
+//! Spans contain only names that the server defines, because any other part of a request could be a card
+//! number.
 
 use crate::{HttpContext, policies};
 use axum::{extract::Request, http::StatusCode};
 use tollgate_node::traces::{Attribute, Span, SpanKind, Tracer};
 use tollgate_rules::model::is_server_path;
 
-/// The span of a request, if it is a call and sampled.
+/// Starts a span if the request is a call and is sampled.
 pub(crate) fn begin(context: &HttpContext, tracer: &Tracer, request: &Request) -> Option<Span> {
     let traceparent = request.headers().get("traceparent").map(|value| value.as_bytes());
     let mut span = tracer.begin(SpanKind::Server, traceparent)?;
@@ -26,7 +28,7 @@ pub(crate) fn begin(context: &HttpContext, tracer: &Tracer, request: &Request) -
     Some(span)
 }
 
-/// What the caller did wrong is no error of this span.
+/// Ends a span. Only 5xx statuses mark it as failed.
 pub(crate) fn end(tracer: &Tracer, mut span: Span, status: StatusCode) {
     span.attributes.push(("http.response.status_code", Attribute::Number(status.as_u16().into())));
     span.error = status.is_server_error().then(|| status.as_str().to_string());

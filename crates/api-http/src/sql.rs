@@ -1,10 +1,11 @@
-//! `POST /api/v1/sql`: statements with their parameters, answered as JSON, CSV, Arrow or Parquet. An answer
-//! is encoded off the net thread, and whole before its first byte leaves, so every error has a status. It
-//! never knows: how a statement runs, or who may run it.
+//! `POST /api/v1/sql`: runs parameterized SQL and returns JSON, CSV, Arrow or Parquet.
+//!
+//! The response is fully encoded on a worker thread before it is sent, so every error can set the HTTP
+//! status.
 
 use crate::{
     HttpContext,
-    arguments::{JsonBody, Options},
+    arguments::{JsonBody, QueryParams},
     budget::{self, ResponseBuffer},
     error::ApiError,
     max_age::{AGE_HEADER, MaxAge},
@@ -25,18 +26,18 @@ use tollgate_formats::{
     result_text::{JsonResult, TimeFormat, csv},
 };
 use tollgate_node::{
-    calls::slots::{SlotError, beside_calls},
+    calls::slots::{SlotError, run_at_low_priority},
     security::Caller,
 };
 use tollgate_schema::value::Decimal;
 use tollgate_services::sql::{self, Cancellation, Reason, Request, StatementError, StatementResult};
 use tollgate_sql::{Column, Conventions, Datum, ErrorKind, ResultSet, SqlType};
 
-/// Answers with fewer rows are not worth a thread of low priority.
+/// Results with at least this many rows are encoded on a low-priority thread.
 const MANY_ROWS: usize = 10_000;
 
 pub(crate) fn routes(context: &Arc<HttpContext>) -> Router {
-    Router::new().route("/api/v1/sql", post(answer)).with_state(context.clone())
+    Router::new().route("/api/v1/sql", post(handle)).with_state(context.clone())
 }
 
 /// The body of a request.
@@ -48,7 +49,7 @@ pub(crate) struct Statements {
     parameters: Vec<Json>,
     #[serde(default)]
     pub(crate) read_only: bool,
-    /// A query may share its view of the rows with others.
+    /// Whether a query may reuse the read snapshot of another query.
     #[serde(default)]
     pub(crate) allow_stale: bool,
     timeout_ms: Option<u64>,
@@ -77,7 +78,7 @@ struct FormatChoice {
     format: Option<ResponseFormat>,
 }
 
-/// In the order of [`ResponseFormat`].
+/// The media types, indexed by `ResponseFormat`.
 pub(crate) const MEDIA_TYPES: [&str; 4] =
     ["application/json", "text/csv", "application/vnd.apache.arrow.stream", "application/vnd.apache.parquet"];
 
@@ -85,20 +86,20 @@ impl ResponseFormat {
     const ALL: [ResponseFormat; 4] =
         [ResponseFormat::Json, ResponseFormat::Csv, ResponseFormat::Arrow, ResponseFormat::Parquet];
 
-    /// The one of the highest quality; of equals, the first that is named.
-    fn of_accept(headers: &HeaderMap) -> Result<ResponseFormat, ApiError> {
+    /// Selects the accepted format with the highest quality value. The first one listed wins a tie.
+    fn from_accept(headers: &HeaderMap) -> Result<ResponseFormat, ApiError> {
         let accept = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
         let offers = accept.filter(|text| !text.is_empty()).unwrap_or("*/*").split(',').filter_map(|offer| {
             let mut parts = offer.split(';').map(str::trim);
             let range = parts.next()?.to_ascii_lowercase();
             let quality = parts.find_map(|part| part.strip_prefix("q=")?.parse().ok()).unwrap_or(1.0_f32);
             let stem = range.strip_suffix('*').map(|stem| stem.trim_start_matches("*/"));
-            let is_meant = |name: &&str| stem.map_or(*name == range, |stem| name.starts_with(stem));
-            Some((ResponseFormat::ALL[MEDIA_TYPES.iter().position(is_meant)?], quality))
+            let matches = |name: &&str| stem.map_or(*name == range, |stem| name.starts_with(stem));
+            Some((ResponseFormat::ALL[MEDIA_TYPES.iter().position(matches)?], quality))
         });
         let best = offers.filter(|offer| offer.1 > 0.0).min_by(|a, b| b.1.total_cmp(&a.1));
         best.map(|(format, _)| format).ok_or_else(|| {
-            let text = format!("Accept must name one of {}", MEDIA_TYPES.join(", "));
+            let text = format!("Accept must include one of {}", MEDIA_TYPES.join(", "));
             ApiError::new(StatusCode::NOT_ACCEPTABLE, "not_acceptable", text)
         })
     }
@@ -108,25 +109,25 @@ impl ResponseFormat {
     }
 }
 
-async fn answer(
+async fn handle(
     State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
-    Options(FormatChoice { format }): Options<FormatChoice>,
+    QueryParams(FormatChoice { format }): QueryParams<FormatChoice>,
     headers: HeaderMap,
     max_age: MaxAge,
     JsonBody(statements): JsonBody<Statements>,
 ) -> Result<Response, ApiError> {
     // A client that sends a key expects retries to be safe, but SQL replies are not stored.
     if identity(&headers)?.is_some() && !statements.read_only {
-        let reason = "SQL requests are not deduplicated, so a retry could write twice; call a stored procedure, \
-                      set read_only, or remove the Idempotency-Key header";
+        let reason = "SQL requests are not deduplicated, so a retry could write twice; call a stored procedure, set \
+             read_only, or remove the Idempotency-Key header";
         return Err(ApiError::parameter("Idempotency-Key", reason));
     }
-    let format = format.map_or_else(|| ResponseFormat::of_accept(&headers), Ok)?;
-    let answers = run(&context, &caller, statements, max_age).await?;
+    let format = format.map_or_else(|| ResponseFormat::from_accept(&headers), Ok)?;
+    let statement_results = run(&context, &caller, statements, max_age).await?;
     let (mut age_ms, mut row_count, mut has_written) = (0, 0, false);
-    for answer in &answers {
-        match answer {
+    for result in &statement_results {
+        match result {
             StatementResult::Rows { rows, age, .. } => {
                 age_ms = age_ms.max(age.as_millis() as u64);
                 row_count += rows.rows.len();
@@ -137,17 +138,17 @@ async fn answer(
     budget::set_read_only(!has_written);
     let buffer = ResponseBuffer::new();
     let (sender, bytes) = tokio::sync::oneshot::channel();
-    // The rows are freed while their answer is on its way. Whoever asked may have gone.
-    let work = move || drop(sender.send(buffer.fill(|out| encode(&answers, format, age_ms, out))));
+    // Send the response before freeing the rows. Sending fails only if the client has disconnected.
+    let work = move || drop(sender.send(buffer.fill(|out| encode(&statement_results, format, age_ms, out))));
     tokio::task::spawn_blocking(
-        move || if row_count < MANY_ROWS { work() } else { drop(beside_calls(work)) },
+        move || if row_count < MANY_ROWS { work() } else { drop(run_at_low_priority(work)) },
     );
-    let bytes = bytes.await.map_err(|_| ApiError::internal("the answer could not be encoded"))??;
+    let bytes = bytes.await.map_err(|_| ApiError::internal("cannot encode the response"))??;
     let headers = [("content-type", format.content_type().to_string()), (AGE_HEADER, age_ms.to_string())];
     Ok((headers, bytes).into_response())
 }
 
-/// Ends a query whose client has gone.
+/// A guard that cancels a query when dropped.
 struct CancelOnDrop(Cancellation);
 
 impl Drop for CancelOnDrop {
@@ -156,17 +157,18 @@ impl Drop for CancelOnDrop {
     }
 }
 
-/// Awaits `statements`, and cancels them if the client leaves. They still finish by themselves, because a
-/// write may be past the point where it can stop.
+/// Awaits `statements`, and requests cancellation if the client disconnects. It then keeps waiting, because a
+/// write may be too far along to stop.
 pub(crate) async fn cancel_on_disconnect<F: Future>(cancellation: Cancellation, statements: F) -> F::Output {
     let (cancel, mut statements) = (CancelOnDrop(cancellation), pin!(statements));
     tokio::select! {
         output = &mut statements => return output,
-        () = budget::client_left() => drop(cancel),
+        () = budget::client_disconnected() => drop(cancel),
     }
     statements.await
 }
 
+/// Converts the parameters and runs the statements with the caller's permissions.
 pub(crate) async fn run(
     context: &Arc<HttpContext>,
     caller: &Caller,
@@ -179,7 +181,7 @@ pub(crate) async fn run(
             Json::Array(items) => items.iter().map(datum_of).collect::<Option<_>>().map(Datum::Array),
             _ => datum_of(json),
         };
-        let reason = "a parameter is a number, a text, true, false, null, or an array of those";
+        let reason = "a parameter must be a number, string, boolean, null, or an array of these";
         datum.ok_or_else(|| ApiError::parameter(&format!("parameters[{position}]"), reason))
     };
     let request = Request {
@@ -191,9 +193,9 @@ pub(crate) async fn run(
         timeout: timeout_ms.map(Duration::from_millis),
         may_be_stale: allow_stale,
         copy: max_age.copy,
-        // A follower could not write, and what a request does must not depend on the node that it comes to.
+        // Followers cannot write, and a request must behave the same on every node.
         is_read_only: read_only || max_age.limit.is_some(),
-        // The memory of a query is what bounds them.
+        // The query memory limit bounds the result instead.
         rows_max: usize::MAX,
         ..Request::new(sql)
     };
@@ -201,11 +203,12 @@ pub(crate) async fn run(
     Ok(cancel_on_disconnect(cancellation, sql::run(&context.sql, caller, request)).await?)
 }
 
-/// A fraction is a DECIMAL where that loses nothing, as it is in a statement's text: 0.1 is mostly money.
+/// Converts a JSON scalar. As with SQL literals, a fractional number becomes a DECIMAL if that is lossless,
+/// because such values are usually monetary amounts.
 fn datum_of(json: &Json) -> Option<Datum> {
     Some(match json {
         Json::Null => Datum::Null,
-        Json::Bool(truth) => Datum::Boolean(*truth),
+        Json::Bool(boolean) => Datum::Boolean(*boolean),
         Json::String(text) => Datum::text(text),
         Json::Number(number) => number.as_i64().map(Datum::Integer).or_else(|| {
             let float = number.as_f64()?;
@@ -232,9 +235,10 @@ enum JsonStatement<'a> {
     SchemaChange { changed_schema: bool },
 }
 
-/// JSON has the answer of each statement. The other formats have room for one table: the last statement's.
+/// Encodes the results. JSON includes every statement. The other formats hold a single table, so they include
+/// only the last.
 fn encode(
-    answers: &[StatementResult],
+    statement_results: &[StatementResult],
     format: ResponseFormat,
     age_ms: u64,
     out: &mut ResponseBuffer,
@@ -243,7 +247,7 @@ fn encode(
         columns: vec![Column::new("changed_rows", SqlType::BigInt)],
         rows: vec![vec![Datum::Integer(rows as i64)]],
     };
-    let last = match answers.last() {
+    let last = match statement_results.last() {
         Some(StatementResult::Rows { rows, .. }) => rows,
         Some(StatementResult::Change { rows, .. }) => &count(*rows),
         Some(StatementResult::SchemaChange) | None => &count(0),
@@ -251,7 +255,7 @@ fn encode(
     let columnar = |format, out| write_result_set(format, last, out).map(drop).map_err(io::Error::other);
     match format {
         ResponseFormat::Json => {
-            let results = answers.iter().map(|answer| match answer {
+            let results = statement_results.iter().map(|result| match result {
                 StatementResult::Rows { rows, .. } => {
                     JsonStatement::Rows(JsonResult(rows, TimeFormat::Microseconds))
                 }
@@ -270,9 +274,9 @@ fn encode(
 }
 
 impl From<StatementError> for ApiError {
-    fn from(refusal: StatementError) -> ApiError {
-        let (progress, text) = (refusal.progress(), refusal.reason.to_string());
-        let mut error = match refusal.reason {
+    fn from(failure: StatementError) -> ApiError {
+        let (progress, text) = (failure.progress(), failure.reason.to_string());
+        let mut error = match failure.reason {
             Reason::Statement(error) => {
                 let (status, code) = status_of(error.kind);
                 ApiError { position: error.position, ..ApiError::new(status, code, text) }
@@ -284,8 +288,8 @@ impl From<StatementError> for ApiError {
             Reason::Slot(SlotError::Panic(_)) => ApiError::internal(text),
             Reason::Unavailable(_) => ApiError::unavailable("unavailable", text),
         };
-        // Clients send a request again after 503.
-        if refusal.has_written && error.status == StatusCode::SERVICE_UNAVAILABLE {
+        // Clients retry after a 503, which would repeat the committed writes.
+        if failure.has_written && error.status == StatusCode::SERVICE_UNAVAILABLE {
             error = ApiError::new(StatusCode::CONFLICT, "partly_done", error.message);
         }
         error.message += &progress;
@@ -294,18 +298,18 @@ impl From<StatementError> for ApiError {
 }
 
 fn status_of(kind: ErrorKind) -> (StatusCode, &'static str) {
-    let wrong = |code| (StatusCode::UNPROCESSABLE_ENTITY, code);
+    let unprocessable = |code| (StatusCode::UNPROCESSABLE_ENTITY, code);
     match kind {
-        ErrorKind::Syntax => wrong("syntax_error"),
-        ErrorKind::UnknownTable => wrong("unknown_table"),
-        ErrorKind::UnknownColumn => wrong("unknown_column"),
-        ErrorKind::UnknownFunction => wrong("unknown_function"),
-        ErrorKind::Type => wrong("type_mismatch"),
-        ErrorKind::Unsupported => wrong("unsupported"),
-        ErrorKind::Value | ErrorKind::DivisionByZero => wrong("invalid_value"),
-        ErrorKind::Limit => wrong("too_large"),
+        ErrorKind::Syntax => unprocessable("syntax_error"),
+        ErrorKind::UnknownTable => unprocessable("unknown_table"),
+        ErrorKind::UnknownColumn => unprocessable("unknown_column"),
+        ErrorKind::UnknownFunction => unprocessable("unknown_function"),
+        ErrorKind::Type => unprocessable("type_mismatch"),
+        ErrorKind::Unsupported => unprocessable("unsupported"),
+        ErrorKind::Value | ErrorKind::DivisionByZero => unprocessable("invalid_value"),
+        ErrorKind::Limit => unprocessable("too_large"),
         ErrorKind::Busy => (StatusCode::SERVICE_UNAVAILABLE, "busy"),
-        ErrorKind::Cancellation => wrong("timeout"),
+        ErrorKind::Cancellation => unprocessable("timeout"),
         ErrorKind::Constraint(_) => (StatusCode::CONFLICT, "constraint_violation"),
         ErrorKind::Conflict => (StatusCode::CONFLICT, "conflict"),
     }

@@ -1,4 +1,4 @@
-//! `GET /api/v1/status`: all that this node knows of itself, for people who are on call.
+//! `GET /api/v1/status`: returns the detailed status of this node, for operators.
 
 use crate::AdminContext;
 use axum::{Json, extract::State};
@@ -12,7 +12,7 @@ pub(crate) struct Status {
     #[serde(flatten)]
     node: NodeStatus,
     listen: Listen,
-    /// Writes are refused while less is free.
+    /// Writes are rejected while free disk space is below this threshold.
     disk_free_bytes_min: u64,
 }
 

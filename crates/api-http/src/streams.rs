@@ -1,5 +1,5 @@
-//! `GET /api/v1/streams` and `GET /api/v1/streams/{name}`: committed rows of streams, read by the partition
-//! itself, or in a follower's copy of it.
+//! Handlers for `/api/v1/streams`: lists streams and reads their committed rows, on the leader or from a
+//! follower's replica.
 
 use crate::{
     HttpContext,
@@ -21,7 +21,7 @@ use serde::{
 use std::sync::Arc;
 use tollgate_node::{
     calls::single::SingleCall,
-    runtime::executors::{FREEZE_MAX, LocalCopy},
+    runtime::executors::{LocalCopy, READ_SNAPSHOT_TIMEOUT},
     security::Caller,
 };
 use tollgate_procedures::{
@@ -49,7 +49,7 @@ pub(crate) struct PageStart {
     limit: Option<usize>,
 }
 
-/// `GET /api/v1/streams/{name}`.
+/// Returns a page of rows from one partition of a stream.
 pub(crate) async fn read(
     State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
@@ -59,13 +59,13 @@ pub(crate) async fn read(
 ) -> Result<Response, ApiError> {
     let registry = context.router.registry();
     let catalog = registry.catalog();
-    if !caller.rights().may_read(catalog, &name) {
+    if !caller.privileges().may_read(catalog, &name) {
         return Err(caller.deny_reading(&name).into());
     }
-    let id = catalog.find(&name).filter(|&id| catalog.table(id).is_clients_stream());
+    let id = catalog.find(&name).filter(|&id| catalog.table(id).is_user_stream());
     let id = id.ok_or_else(|| {
         let hint = did_you_mean(&name, catalog.streams().map(|def| def.name.as_str()));
-        ApiError::not_found(format!("there is no stream {name}{hint}"))
+        ApiError::not_found(format!("stream {name} does not exist{hint}"))
     })?;
     let stream = catalog.table(id);
     let Query(from) = from.map_err(query_error)?;
@@ -73,34 +73,37 @@ pub(crate) async fn read(
     let partition = match from.partition {
         Some(partition) if partition < partitions => partition,
         Some(_) => {
-            let reason = format!("must be from 0 to {}: there are {partitions} partitions", partitions - 1);
+            let reason =
+                format!("must be between 0 and {} (there are {partitions} partitions)", partitions - 1);
             return Err(ApiError::parameter("partition", reason));
         }
         None if partitions == 1 => 0,
-        None => return Err(ApiError::parameter("partition", "is missing: offsets count in each partition")),
+        None => {
+            return Err(ApiError::parameter("partition", "is required, because offsets are per partition"));
+        }
     };
     let limit = from.limit.unwrap_or(LIMIT_DEFAULT);
     if limit == 0 || limit > STREAM_READ_ROWS_MAX {
-        return Err(ApiError::parameter("limit", format!("must be from 1 to {STREAM_READ_ROWS_MAX}")));
+        return Err(ApiError::parameter("limit", format!("must be between 1 and {STREAM_READ_ROWS_MAX}")));
     }
     let offset = i64::try_from(from.offset.unwrap_or(0));
-    let offset = offset.map_err(|_| ApiError::parameter("offset", "is beyond every stream"))?;
+    let offset = offset.map_err(|_| ApiError::parameter("offset", "is out of range"))?;
     let call = StreamRead { stream: &stream.name, offset, limit: limit as i32 };
     let reply = match copy {
-        Some(copy) => read_copy(&context, copy, partition, &call).await?,
+        Some(copy) => read_replica(&context, copy, partition, &call).await?,
         None => call_builtin(&context, StreamRead::NAME, partition, call.parameters()).await?,
     };
     let name = stream.name.clone();
-    // The rows are of the catalogue of now, in which more may be personal.
+    // Reload the catalog, because more columns may have been marked as personal during the read.
     let registry = context.router.registry();
     let mask = caller.mask(registry.catalog(), id);
-    let json = reply.written(move |reply| page(&name, partition, offset, reply, mask.as_ref())).await?;
+    let json = reply.encode_with(move |reply| page(&name, partition, offset, reply, mask.as_ref())).await?;
     let age_ms = copy.map_or(0, |copy| copy.age.as_millis());
     Ok(([(AGE_HEADER, age_ms.to_string())], json_response(StatusCode::OK, json)?).into_response())
 }
 
-/// What the partition would answer if it ran calls here.
-async fn read_copy(
+/// Reads a page from the local replica, in the same format as a `StreamRead` reply.
+async fn read_replica(
     context: &HttpContext,
     copy: LocalCopy,
     partition: u16,
@@ -109,21 +112,21 @@ async fn read_copy(
     let (executors, name, offset, limit) =
         (context.executors.clone(), call.stream.to_string(), call.offset as u64, call.limit as usize);
     let read = move || {
-        let view = executors.freeze_copy(partition, copy, FREEZE_MAX);
+        let view = executors.freeze_copy(partition, copy, READ_SNAPSHOT_TIMEOUT);
         let rows = view.map_err(|error| ApiError::unavailable("unavailable", format!("{error:#}")))?.rows;
-        let stream = rows.catalog().find(&name).filter(|id| rows.catalog().table(*id).is_clients_stream());
-        let stream = stream.ok_or_else(|| ApiError::not_found(format!("there is no stream {name}")))?;
+        let stream = rows.catalog().find(&name).filter(|id| rows.catalog().table(*id).is_user_stream());
+        let stream = stream.ok_or_else(|| ApiError::not_found(format!("stream {name} does not exist")))?;
         let (mut tables, mut frame) = (Vec::new(), Vec::new());
         let mut results = Results::new(&mut tables);
         let (bounds, page) = (rows.stream_bounds(stream), rows.stream_read(stream, offset, limit));
         streams::write_page(rows.catalog().table(stream), bounds, page, &mut results);
         response::write_success(&mut frame, 0, Tables { count: results.tables(), bytes: &tables });
-        Ok(Reply::of_frame(frame))
+        Ok(Reply::from_frame(frame))
     };
     tokio::task::spawn_blocking(read).await.map_err(|error| ApiError::internal(error.to_string()))?
 }
 
-/// What does not read as a query names no field by itself.
+/// Converts a query string error. The error has no field name, so the name is inferred from its message.
 fn query_error(rejection: QueryRejection) -> ApiError {
     let text = rejection.body_text();
     let named = ["partition", "offset", "limit"].into_iter().find(|name| text.contains(name));
@@ -148,11 +151,11 @@ async fn call_builtin(
 struct Page<'a> {
     stream: &'a str,
     partition: u16,
-    /// The oldest that is still there: what was before it is trimmed.
+    /// The offset of the oldest retained row.
     first_offset: i64,
-    /// Where to read on.
+    /// The offset at which the next page starts.
     next_offset: i64,
-    /// What the stream's next row will get.
+    /// The offset of the next row appended to the stream.
     end_offset: i64,
     rows: Rows<'a>,
 }
@@ -169,7 +172,7 @@ fn page(
         StreamPage::read(response.tables).map_err(malformed)?;
     let last = rows.rows().last().transpose().map_err(malformed)?;
     let last = last.and_then(|mut row| row.next()?.ok()?.as_integer());
-    // Beyond the end there is nothing yet; the caller stays where it is.
+    // A read past the end returns no rows and does not advance the offset.
     let next_offset = last.map_or(offset.max(first_offset), |last| last + 1);
     let page = Page { stream, partition, first_offset, next_offset, end_offset, rows: Rows(rows, mask) };
     to_json(&page)
@@ -179,7 +182,7 @@ fn malformed(error: CodecError) -> ApiError {
     ApiError::internal(error.to_string())
 }
 
-/// `[{"offset","timestamp_us","values":{…}}]`.
+/// Stream rows, serialized as `[{"offset","timestamp_us","values":{…}}]`.
 struct Rows<'a>(TableReader<'a>, Option<&'a Mask>);
 
 impl Serialize for Rows<'_> {
@@ -194,9 +197,9 @@ impl Serialize for Rows<'_> {
         let mut list = serializer.serialize_seq(None)?;
         for row in self.0.rows() {
             let mut cells = row.map_err(S::Error::custom)?;
-            let (offset, timestamp_us) = (head(&mut cells), head(&mut cells));
+            let (offset, timestamp_us) = (next_integer(&mut cells), next_integer(&mut cells));
             let (Some(offset), Some(timestamp_us)) = (offset, timestamp_us) else {
-                return Err(S::Error::custom("a row begins with its offset and its time"));
+                return Err(S::Error::custom("stream row is missing its offset or timestamp"));
             };
             list.serialize_element(&Row {
                 offset,
@@ -208,7 +211,7 @@ impl Serialize for Rows<'_> {
     }
 }
 
-fn head(cells: &mut RowReader<'_>) -> Option<i64> {
+fn next_integer(cells: &mut RowReader<'_>) -> Option<i64> {
     match cells.next()?.ok()? {
         RawParam::Timestamp(micros) => Some(micros),
         other => other.as_integer(),
@@ -247,29 +250,29 @@ struct Bounds {
     next_offset: i64,
 }
 
-/// `GET /api/v1/streams`.
+/// Lists the streams that the caller may see, with their offset ranges.
 pub(crate) async fn list(
     State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
 ) -> Result<Response, ApiError> {
     let registry = context.router.registry();
     let catalog = registry.catalog();
-    let rights = caller.rights();
+    let rights = caller.privileges();
     let is_shown = |def: &&TableDef| rights.has(Permission::Monitor) || rights.may_read(catalog, &def.name);
-    let mut streams: Vec<StreamInfo<'_>> = catalog.streams().filter(is_shown).map(listed).collect();
+    let mut streams: Vec<StreamInfo<'_>> = catalog.streams().filter(is_shown).map(stream_info).collect();
     for partition in 0..context.config.partitions {
         let reply = call_builtin(&context, StreamBounds::NAME, partition, StreamBounds::parameters()).await?;
         for bounds in StreamBounds::read(reply.success()?.tables).map_err(malformed)? {
             let StreamBounds { stream, first_offset, next_offset } = bounds;
-            if let Some(listed) = streams.iter_mut().find(|listed| listed.name == stream) {
-                listed.partitions.push(Bounds { partition, first_offset, next_offset });
+            if let Some(stream_info) = streams.iter_mut().find(|stream_info| stream_info.name == stream) {
+                stream_info.partitions.push(Bounds { partition, first_offset, next_offset });
             }
         }
     }
     json_response(StatusCode::OK, to_json(&List { streams })?)
 }
 
-fn listed(def: &TableDef) -> StreamInfo<'_> {
+fn stream_info(def: &TableDef) -> StreamInfo<'_> {
     let name_of = |&column: &usize| def.columns[column].name.as_str();
     let (key, topic) = match &def.kind {
         TableKind::Stream { key, topic } => (key.iter().map(name_of).collect(), topic.as_deref()),

@@ -1,6 +1,8 @@
-//! VoltDB's JSON interface, `/api/1.0/` and `/api/2.0/`: a call as a form, in the query or in the body, its
-//! response as VoltDB writes it. What a procedure answers, failures too, comes with status 200. A GET only
-//! reads: any web page can have a browser send one.
+//! The VoltDB-compatible JSON API, `/api/1.0/` and `/api/2.0/`.
+//!
+//! Calls are form-encoded in the query string or the body. As in VoltDB, procedure failures have HTTP
+//! status 200. GET is limited to read-only procedures, because any web page can make a browser send a GET
+//! request.
 
 use crate::{
     HttpContext, access, body, budget,
@@ -37,12 +39,12 @@ use tollgate_schema::codec::{
 };
 use tollgate_services::sql::{Cancellation, system_procedures::SystemProcedures};
 
-/// How result tables are written.
+/// The JSON layout of result tables.
 #[derive(Clone, Copy)]
 pub(crate) enum Form {
-    /// 1.0: schema and rows apart.
+    /// API 1.0: a schema, followed by rows as arrays.
     Arrays,
-    /// 2.0: each row an object.
+    /// API 2.0: rows as objects.
     Objects,
 }
 
@@ -55,21 +57,21 @@ pub(crate) struct VoltJson {
 }
 
 pub(crate) fn routes(form: Form) -> MethodRouter<Arc<VoltJson>> {
-    let answer = |may_write| {
+    let handler = |may_write| {
         move |State(api): State<Arc<VoltJson>>, Extension(caller), RawQuery(query): RawQuery, body: Body| async move {
-            answer(&api, caller, form, may_write, query.as_deref().unwrap_or(""), body).await
+            handle(&api, caller, form, may_write, query.as_deref().unwrap_or(""), body).await
         }
     };
-    get(answer(false)).post(answer(true))
+    get(handler(false)).post(handler(true))
 }
 
-/// Whether a path is one of this interface.
-pub(crate) fn is_at(path: &str) -> bool {
+/// Returns whether a path belongs to the VoltDB JSON API.
+pub(crate) fn is_api_path(path: &str) -> bool {
     matches!(path, "/api/1.0/" | "/api/2.0/")
 }
 
-/// The fields that are looked at. A priority and a time limit are for procedures that run long, which none
-/// here does.
+/// The form fields of a call. `Priority` and `Querytimeout` are validated but ignored, because they only
+/// matter for long-running procedures.
 #[derive(Default)]
 struct Fields {
     procedure: String,
@@ -79,7 +81,7 @@ struct Fields {
     password: Option<PasswordHash>,
 }
 
-async fn answer(
+async fn handle(
     api: &Arc<VoltJson>,
     caller: Caller,
     form: Form,
@@ -104,7 +106,7 @@ async fn answer(
     let callback = fields.callback.as_deref();
     match run(api, &caller, &fields).await {
         Ok(reply) => {
-            let json = reply.written(move |reply| json(form, &reply.response()?)).await?;
+            let json = reply.encode_with(move |reply| json(form, &reply.response()?)).await?;
             // The user may have logged in through the form fields, which the router does not see.
             Ok(crate::revocation::guard_response(respond(StatusCode::OK, callback, json)?, &caller))
         }
@@ -118,44 +120,43 @@ async fn answer(
     }
 }
 
-/// The user whom the fields name, or else the request's own.
+/// Authenticates with the credentials in the form, or else keeps the caller from the HTTP headers.
 async fn log_in(api: &VoltJson, caller: Caller, fields: &Fields) -> Result<Caller, ApiError> {
     let security = &api.context.security;
-    match fields.user.as_deref().zip(fields.password).filter(|_| !security.is_open()) {
+    match fields.user.as_deref().zip(fields.password).filter(|_| !security.is_auth_disabled()) {
         Some((user, password)) => access::log_in(security, user, password, caller.origin).await,
         None if caller.is_admitted() => Ok(caller),
         None => Err(access::login_required(security, caller.origin)),
     }
 }
 
-/// Refuses what this request must not ask for.
+/// Rejects JSONP unless it is enabled, and rejects writes sent with GET.
 fn check(api: &VoltJson, may_write: bool, fields: Fields) -> Result<Fields, (StatusCode, String)> {
     if fields.callback.is_some() && !api.context.config.http.jsonp {
-        let text = "jsonp is off, for it lets any web page read the data: leave it out, or set jsonp = true in [http] \
-                    of the configuration";
+        let text = "jsonp is disabled because it lets any web page read the data; remove the parameter, or set \
+             jsonp = true in the [http] configuration section";
         return Err((StatusCode::FORBIDDEN, text.to_string()));
     }
-    if !may_write && !only_reads(api, &fields) {
-        let text =
-            format!("{} may change something, which a GET must not: send it by POST", fields.procedure);
+    if !may_write && !is_read_only(api, &fields) {
+        let text = format!("cannot call {} with GET because it can modify data; use POST", fields.procedure);
         return Err((StatusCode::METHOD_NOT_ALLOWED, text));
     }
     Ok(fields)
 }
 
-fn only_reads(api: &VoltJson, fields: &Fields) -> bool {
+fn is_read_only(api: &VoltJson, fields: &Fields) -> bool {
     let registry = api.context.router.registry();
     if let Some(id) = registry.find(&fields.procedure) {
         return registry.get(id).procedure.read_only;
     }
-    // Parameters that can't be read are told as such.
-    let values = RawParameters::of_json(&fields.parameters).and_then(|given| given.untyped());
+    // Let invalid parameters through, so that the client gets the more specific parse error.
+    let values = RawParameters::from_json(&fields.parameters).and_then(|raw| raw.untyped());
     values.map_or(true, |values| api.system.is_read_only(&fields.procedure, values.first()))
 }
 
 async fn run(api: &Arc<VoltJson>, caller: &Caller, fields: &Fields) -> Result<Reply, SystemError> {
     let (context, router) = (&api.context, &api.context.router);
-    let refused = |error: ApiError| SystemError {
+    let to_system_error = |error: ApiError| SystemError {
         status: if error.retry_after_s.is_some() {
             Status::ServerUnavailable
         } else {
@@ -168,44 +169,44 @@ async fn run(api: &Arc<VoltJson>, caller: &Caller, fields: &Fields) -> Result<Re
     };
     let is_system = fields.procedure.starts_with('@') && router.registry().find(&fields.procedure).is_none();
     if is_system {
-        return system(api, caller, fields).await.map_err(refused);
+        return system(api, caller, fields).await.map_err(to_system_error);
     }
     let (procedure, declared, policy) = admit(router, caller, &fields.procedure)?;
     let mut parameters = Vec::new();
-    RawParameters::of_json(&fields.parameters)
-        .and_then(|given| given.write(&declared, policy.as_deref(), &mut parameters))
-        .map_err(refused)?;
+    RawParameters::from_json(&fields.parameters)
+        .and_then(|raw| raw.write(&declared, policy.as_deref(), &mut parameters))
+        .map_err(to_system_error)?;
     let call = SingleCall { procedure, parameters, destination: None, identity: None };
     match call::run(context, call).await {
         Ok(reply) => Ok(reply),
-        Err(CallError::Refused(refusal)) => Err(refused(refusal.into())),
-        // What a procedure answers is a response, failures too.
+        Err(CallError::Refused(error)) => Err(to_system_error(error.into())),
+        // Procedure failures are reported as regular responses.
         Err(CallError::Failed(failure)) => {
             let mut frame = Vec::new();
             write_failure(&mut frame, 0, &failure.into());
-            Ok(Reply::of_frame(frame))
+            Ok(Reply::from_frame(frame))
         }
     }
 }
 
-/// A system procedure, whose parameters are of whatever types they come in.
+/// Calls a system procedure, with parameter types inferred from the JSON.
 async fn system(api: &Arc<VoltJson>, caller: &Caller, fields: &Fields) -> Result<Reply, ApiError> {
     let mut frame = Vec::new();
-    let values = RawParameters::of_json(&fields.parameters)?.untyped()?;
+    let values = RawParameters::from_json(&fields.parameters)?.untyped()?;
     Invocation::new(&fields.procedure, 0, &[]).write_with(&mut frame, |parameters| {
         values.iter().for_each(|value| {
             parameters.put_value(value);
         });
     });
     let local = api.address;
-    // The answer takes the call's body, without the length in front.
+    // Strip the frame's length prefix.
     let body = Bytes::from(frame).slice(4..);
     let cancellation = Cancellation::default();
-    let answer = api.system.clone().call(caller, local, body, &cancellation);
-    Ok(Reply::of_frame(cancel_on_disconnect(cancellation.clone(), answer).await))
+    let response = api.system.clone().call(caller, local, body, &cancellation);
+    Ok(Reply::from_frame(cancel_on_disconnect(cancellation.clone(), response).await))
 }
 
-/// Reads the fields; an error comes with its status over HTTP.
+/// Parses the form fields from the query string and the body. An error includes its HTTP status.
 fn fields(query: &[u8], body: &[u8]) -> Result<Fields, (StatusCode, String)> {
     let bad = |text: &str| Err((StatusCode::BAD_REQUEST, text.to_string()));
     let mut fields = Fields::default();
@@ -232,7 +233,7 @@ fn fields(query: &[u8], body: &[u8]) -> Result<Fields, (StatusCode, String)> {
             "Priority" if !value.parse::<i32>().is_ok_and(|p| (1..=8).contains(&p)) => {
                 return bad("Priority must be a number from 1 to 8");
             }
-            // A field of another client, or of a later version.
+            // Ignore unknown fields, for compatibility with other clients and versions.
             _ => {}
         }
     }
@@ -289,7 +290,7 @@ impl Serialize for JsonResponse<'_> {
     }
 }
 
-/// `{"status":-128,"schema":[{"name","type"}],"data":[[…]]}`.
+/// An API 1.0 table, serialized as `{"status":-128,"schema":[{"name","type"}],"data":[[…]]}`.
 struct Table<'a>(TableReader<'a>);
 
 impl Serialize for Table<'_> {
@@ -310,7 +311,7 @@ impl Serialize for Table<'_> {
     }
 }
 
-/// `{"0":[{…}],"1":…}`.
+/// API 2.0 tables, serialized by index as `{"0":[{…}],"1":…}`.
 struct Numbered<'a>(Tables<'a>);
 
 impl Serialize for Numbered<'_> {
@@ -348,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn responses_as_published() {
+    fn responses_match_documented_voltdb_format() {
         let bytes = table();
         let response = VoltResponse::success(1, Tables { count: 1, bytes: &bytes });
         let head = r#"{"status":1,"appstatus":-128,"statusstring":null,"appstatusstring":null,"results":"#;

@@ -1,12 +1,13 @@
-//! What each request takes of its caller, and how a refusal is told. Produce, Fetch and Metadata are refused
-//! topic by topic, all others as a whole. It never knows: how the caller has logged in.
+//! Authorization of Kafka requests, and the responses for denied requests.
+//!
+//! Produce, Fetch and Metadata are authorized per topic. All other requests are allowed or denied as a whole.
 
 use crate::{
     broker::KafkaBroker,
     topics::{Content, Topic},
 };
 use std::collections::BTreeSet;
-use tollgate_formats::topic_identity::is_for_errors;
+use tollgate_formats::topic_identity::is_error_topic;
 use tollgate_node::security::{Caller, ChangeRecord, PermissionDenied};
 use tollgate_procedures::builtin::audit;
 use tollgate_protocol::kafka::messages::{
@@ -18,97 +19,102 @@ use tollgate_protocol::kafka::messages::{
 use tollgate_registry::privileges::Permission;
 use tollgate_schema::mask::Mask;
 
-pub(crate) fn may_write(front: &KafkaBroker, caller: &Caller, name: &str) -> bool {
-    if caller.rights().has(Permission::Admin) {
+pub(crate) fn may_write(broker: &KafkaBroker, caller: &Caller, name: &str) -> bool {
+    if caller.privileges().has(Permission::Admin) {
         return true;
     }
-    let registry = front.context.router.registry();
-    let procedure = front.topics.named(name).and_then(|topic| match &topic.content {
+    let registry = broker.context.router.registry();
+    let procedure = broker.topics.named(name).and_then(|topic| match &topic.content {
         Content::Procedure(topic) => Some(registry.get(topic.procedure)),
         _ => None,
     });
-    caller.rights().may_write(registry.catalog(), name, procedure)
+    caller.privileges().may_write(registry.catalog(), name, procedure)
 }
 
-pub(crate) fn check_write(front: &KafkaBroker, caller: &Caller, name: &str) -> Result<(), PermissionDenied> {
-    if may_write(front, caller, name) {
+pub(crate) fn check_write(broker: &KafkaBroker, caller: &Caller, name: &str) -> Result<(), PermissionDenied> {
+    if may_write(broker, caller, name) {
         return Ok(());
     }
-    let need = format_args!(
-        "a role with write:{name:.80}, or one that may call its procedure, or STREAMWRITE for a plain topic"
+    let required = format_args!(
+        "a role with write:{name:.80}, permission to call the topic's procedure, or STREAMWRITE for a \
+         plain topic"
     );
-    Err(caller.deny(format_args!("write {name:.80}"), need))
+    Err(caller.deny(format_args!("write {name:.80}"), required))
 }
 
-/// Records produced records in the audit trail, like the equivalent call on any other port.
-pub(crate) fn note_write(front: &KafkaBroker, caller: &Caller, topic: &Topic) {
+/// Adds a Produce request to the audit log, like the equivalent call on any other port.
+pub(crate) fn audit_write(broker: &KafkaBroker, caller: &Caller, topic: &Topic) {
     match &topic.content {
         Content::Procedure(target) => {
-            let registry = front.context.router.registry();
+            let registry = broker.context.router.registry();
             let called = registry.get(target.procedure);
             if called.is_audited() {
-                caller.note_change(format_args!("{} through topic {}", called.procedure.name, topic.name));
+                caller.audit_write(format_args!("{} through topic {}", called.procedure.name, topic.name));
             }
         }
-        _ => caller.note_change(format_args!("Produce {}", topic.name)),
+        _ => caller.audit_write(format_args!("Produce {}", topic.name)),
     }
 }
 
-/// A topic with `ALLOW` keeps strangers from its stream, whatever other topic the configuration makes of
-/// that.
-fn may_read(front: &KafkaBroker, caller: &Caller, name: &str) -> bool {
-    let (rights, registry) = (caller.rights(), front.context.router.registry());
-    let (catalog, topic) = (registry.catalog(), front.topics.named(name));
+/// Returns whether the caller may read a topic. An `ALLOW` clause protects the underlying stream, so it also
+/// applies to any other topic configured for that stream.
+fn may_read(broker: &KafkaBroker, caller: &Caller, name: &str) -> bool {
+    let (privileges, registry) = (caller.privileges(), broker.context.router.registry());
+    let (catalog, topic) = (registry.catalog(), broker.topics.named(name));
     let stream = topic.as_ref().and_then(|topic| match &topic.content {
         Content::Stream(stream) => Some(&catalog.table(stream.table).name),
         _ => None,
     });
     if stream.is_some_and(|stream| stream == audit::STREAM) {
-        return rights.has(Permission::Audit);
+        return privileges.has(Permission::Audit);
     }
-    rights.names_readable(name) || rights.may_read(catalog, stream.map_or(name, String::as_str))
+    privileges.has_read_grant(name) || privileges.may_read(catalog, stream.map_or(name, String::as_str))
 }
 
-fn check_read(front: &KafkaBroker, caller: &Caller, name: &str) -> Result<(), PermissionDenied> {
-    may_read(front, caller, name).then_some(()).ok_or_else(|| caller.deny_reading(name))
+fn check_read(broker: &KafkaBroker, caller: &Caller, name: &str) -> Result<(), PermissionDenied> {
+    may_read(broker, caller, name).then_some(()).ok_or_else(|| caller.deny_reading(name))
 }
 
-/// Whether he is told that there is such a topic, and where it ends.
-pub(crate) fn may_see(front: &KafkaBroker, caller: &Caller, name: &str) -> bool {
-    caller.rights().has(Permission::Monitor)
-        || may_write(front, caller, name)
-        || may_read(front, caller, name)
+/// Returns whether the caller may see a topic's metadata and offsets.
+pub(crate) fn may_describe(broker: &KafkaBroker, caller: &Caller, name: &str) -> bool {
+    caller.privileges().has(Permission::Monitor)
+        || may_write(broker, caller, name)
+        || may_read(broker, caller, name)
 }
 
-pub(crate) fn check_seen(front: &KafkaBroker, caller: &Caller, name: &str) -> Result<(), PermissionDenied> {
-    may_see(front, caller, name).then_some(()).ok_or_else(|| caller.deny_reading(name))
+pub(crate) fn check_describe(
+    broker: &KafkaBroker,
+    caller: &Caller,
+    name: &str,
+) -> Result<(), PermissionDenied> {
+    may_describe(broker, caller, name).then_some(()).ok_or_else(|| caller.deny_reading(name))
 }
 
-/// Lets him read a topic, with what hides its personal columns if he may not see them.
+/// Authorizes reading a topic. Returns a mask if the caller may not see its personal columns.
 pub(crate) fn mask(
-    front: &KafkaBroker,
+    broker: &KafkaBroker,
     caller: &Caller,
     topic: &Topic,
 ) -> Result<Option<Mask>, PermissionDenied> {
-    if front.context.security.is_open() {
+    if broker.context.security.is_auth_disabled() {
         return Ok(None);
     }
     let name = &topic.name;
-    check_read(front, caller, name)?;
+    check_read(broker, caller, name)?;
     match &topic.content {
         Content::Stream(stream) => {
-            let registry = front.context.router.registry();
+            let registry = broker.context.router.registry();
             if registry.catalog().table(stream.table).name == audit::STREAM {
-                caller.note_personal_read(audit::STREAM);
+                caller.audit_personal_read(audit::STREAM);
             }
             return Ok(caller.mask(registry.catalog(), stream.table));
         }
-        // Dead letters are kept as they came, and no mask fits them.
-        _ if topic.is_declared() && is_for_errors(name) => {
-            if !caller.rights().names_readable(name) {
+        // Dead letters are stored verbatim and cannot be masked.
+        _ if topic.is_declared() && is_error_topic(name) => {
+            if !caller.privileges().has_read_grant(name) {
                 caller.require(Permission::Personal, format_args!("read the dead letters of {name}"))?;
             }
-            caller.note_personal_read(name);
+            caller.audit_personal_read(name);
         }
         _ => {}
     }
@@ -117,12 +123,12 @@ pub(crate) fn mask(
 
 /// Waits for a rebalance, unless the user loses access to consumer groups first.
 pub(crate) async fn while_consumer<T>(
-    front: &KafkaBroker,
+    broker: &KafkaBroker,
     caller: &Caller,
     rebalance: impl Future<Output = T>,
 ) -> Result<T, ErrorCode> {
     let (mut caller, mut rebalance) = (caller.clone(), std::pin::pin!(rebalance));
-    while caller.rights().is_consumer(front.context.router.registry().catalog()) {
+    while caller.privileges().is_consumer(broker.context.router.registry().catalog()) {
         tokio::select! {
             biased;
             () = caller.revoked() => caller.refresh(),
@@ -135,14 +141,14 @@ pub(crate) async fn while_consumer<T>(
 /// An authorization error that rejects an entire request.
 pub(crate) struct AccessError(ErrorCode, PermissionDenied);
 
-/// Refuses a request, or says what the audit trail is to say of it, if it changes topics or groups.
+/// Authorizes a request. Returns its audit log description if it modifies topics or groups.
 pub(crate) fn check(
-    front: &KafkaBroker,
+    broker: &KafkaBroker,
     caller: &Caller,
     request: &Request,
 ) -> Result<Option<String>, AccessError> {
     use ErrorCode::{ClusterAuthorizationFailed, GroupAuthorizationFailed, TopicAuthorizationFailed};
-    if front.context.security.is_open() {
+    if broker.context.security.is_auth_disabled() {
         return Ok(None);
     }
     let api = request.api().name();
@@ -151,7 +157,7 @@ pub(crate) fn check(
     };
     let each = |names: &mut dyn Iterator<Item = &String>,
                 check: fn(&KafkaBroker, &Caller, &str) -> Result<(), PermissionDenied>| {
-        let denial = names.filter_map(|name| check(front, caller, name).err()).next();
+        let denial = names.filter_map(|name| check(broker, caller, name).err()).next();
         denial.map_or(Ok(None), |denial| Err(AccessError(TopicAuthorizationFailed, denial)))
     };
     let change = |permission, code, names: &mut dyn Iterator<Item = &String>| {
@@ -160,16 +166,17 @@ pub(crate) fn check(
     };
     let alter =
         |names: &mut dyn Iterator<Item = &String>| change(Permission::Admin, TopicAuthorizationFailed, names);
-    let of_groups = |otherwise| match caller.rights().is_consumer(front.context.router.registry().catalog()) {
-        true => Ok(None),
-        false => require(otherwise, GroupAuthorizationFailed).map(|()| None),
-    };
+    let require_group_access =
+        |fallback| match caller.privileges().is_consumer(broker.context.router.registry().catalog()) {
+            true => Ok(None),
+            false => require(fallback, GroupAuthorizationFailed).map(|()| None),
+        };
     match request {
         Request::ListOffsets(request) => {
-            each(&mut request.topics.iter().map(|topic| &topic.name), check_seen)
+            each(&mut request.topics.iter().map(|topic| &topic.name), check_describe)
         }
         Request::OffsetForLeaderEpoch(request) => {
-            each(&mut request.topics.iter().map(|topic| &topic.topic), check_seen)
+            each(&mut request.topics.iter().map(|topic| &topic.topic), check_describe)
         }
         Request::OffsetCommit(request) => {
             each(&mut request.topics.iter().map(|topic| &topic.name), check_read)
@@ -179,15 +186,15 @@ pub(crate) fn check(
             Ok(Some(format!("{api} {:.255}", request.group_id)))
         }
         Request::JoinGroup(_) | Request::SyncGroup(_) | Request::Heartbeat(_) | Request::LeaveGroup(_) => {
-            of_groups(Permission::StreamRead)
+            require_group_access(Permission::StreamRead)
         }
         Request::ListGroups(_) | Request::DescribeGroups(_) | Request::OffsetFetch(_) => {
-            of_groups(Permission::Monitor)
+            require_group_access(Permission::Monitor)
         }
         Request::DeleteGroups(request) => {
             change(Permission::Admin, GroupAuthorizationFailed, &mut request.groups_names.iter())
         }
-        // Stream processors make topics of their own.
+        // ADMIN is not required, because stream processors create their own internal topics.
         Request::CreateTopics(request) => change(
             Permission::StreamWrite,
             TopicAuthorizationFailed,
@@ -199,9 +206,11 @@ pub(crate) fn check(
         ),
         Request::CreatePartitions(request) => alter(&mut request.topics.iter().map(|topic| &topic.name)),
         Request::DeleteRecords(request) => alter(&mut request.topics.iter().map(|topic| &topic.name)),
-        Request::AlterConfigs(request) => alter(&mut request.resources.iter().map(|one| &one.resource_name)),
+        Request::AlterConfigs(request) => {
+            alter(&mut request.resources.iter().map(|item| &item.resource_name))
+        }
         Request::IncrementalAlterConfigs(request) => {
-            alter(&mut request.resources.iter().map(|one| &one.resource_name))
+            alter(&mut request.resources.iter().map(|item| &item.resource_name))
         }
         Request::DescribeLogDirs(_) => {
             require(Permission::Monitor, ClusterAuthorizationFailed).map(|()| None)
@@ -224,36 +233,40 @@ pub(crate) fn check(
 /// Records the outcome of an administrative request, naming every topic or group that it changed.
 pub(crate) async fn record_outcome(record: ChangeRecord, api: &str, response: &Response) {
     let results: Vec<(&str, ErrorCode)> = match response {
-        Response::DeleteGroups(all) => all.results.iter().map(|one| (&*one.group_id, one.error)).collect(),
-        Response::CreateTopics(all) => all.topics.iter().map(|one| (&*one.name, one.error)).collect(),
-        Response::DeleteTopics(all) => {
-            all.responses.iter().map(|one| (one.name.as_deref().unwrap_or_default(), one.error)).collect()
+        Response::DeleteGroups(body) => {
+            body.results.iter().map(|item| (&*item.group_id, item.error)).collect()
         }
-        Response::CreatePartitions(all) => all.results.iter().map(|one| (&*one.name, one.error)).collect(),
-        Response::DeleteRecords(all) => all
+        Response::CreateTopics(body) => body.topics.iter().map(|item| (&*item.name, item.error)).collect(),
+        Response::DeleteTopics(body) => {
+            body.responses.iter().map(|item| (item.name.as_deref().unwrap_or_default(), item.error)).collect()
+        }
+        Response::CreatePartitions(body) => {
+            body.results.iter().map(|item| (&*item.name, item.error)).collect()
+        }
+        Response::DeleteRecords(body) => body
             .topics
             .iter()
-            .flat_map(|one| one.partitions.iter().map(|part| (&*one.name, part.error)))
+            .flat_map(|item| item.partitions.iter().map(|part| (&*item.name, part.error)))
             .collect(),
-        Response::AlterConfigs(all) => {
-            all.responses.iter().map(|one| (&*one.resource_name, one.error)).collect()
+        Response::AlterConfigs(body) => {
+            body.responses.iter().map(|item| (&*item.resource_name, item.error)).collect()
         }
-        Response::IncrementalAlterConfigs(all) => {
-            all.responses.iter().map(|one| (&*one.resource_name, one.error)).collect()
+        Response::IncrementalAlterConfigs(body) => {
+            body.responses.iter().map(|item| (&*item.resource_name, item.error)).collect()
         }
-        Response::OffsetDelete(all) => return record.finish(!all.error.is_error()).await,
+        Response::OffsetDelete(body) => return record.finish(!body.error.is_error()).await,
         _ => Vec::new(),
     };
     let changed: BTreeSet<_> =
         results.iter().filter(|(_, error)| !error.is_error()).map(|(name, _)| *name).collect();
-    let is_done = !changed.is_empty();
-    if is_done {
+    let succeeded = !changed.is_empty();
+    if succeeded {
         record.describe(|| vec![format!("{api} {}", Vec::from_iter(changed).join(", "))]);
     }
-    record.finish(is_done).await;
+    record.finish(succeeded).await;
 }
 
-/// A message with these fields, and the defaults of the others.
+/// Builds a message from the given fields, with defaults for the rest.
 macro_rules! with {
     ($message:path { $($fields:tt)* }) => {{
         type Message = $message;
@@ -262,12 +275,12 @@ macro_rules! with {
     }};
 }
 
-fn each<A, B>(asked: Vec<A>, answer: impl Fn(A) -> B) -> Vec<B> {
-    asked.into_iter().map(answer).collect()
+fn each<A, B>(items: Vec<A>, to_result: impl Fn(A) -> B) -> Vec<B> {
+    items.into_iter().map(to_result).collect()
 }
 
 impl AccessError {
-    /// Clients look for the error beside each thing that they have asked about.
+    /// Builds the error response. Clients expect the error code on each requested group, topic or partition.
     pub(crate) fn response(self, request: Request, version: i16) -> Response {
         let error = self.0;
         match request {
@@ -297,19 +310,19 @@ impl AccessError {
                 });
                 offset_fetch::OffsetFetchResponse::new(version, groups).into()
             }
-            request => self.of_partitions(request, version),
+            request => self.partition_errors(request, version),
         }
     }
 
-    fn of_partitions(self, request: Request, version: i16) -> Response {
+    fn partition_errors(self, request: Request, version: i16) -> Response {
         let error = self.0;
         match request {
             Request::ListOffsets(request) => {
                 let topics = each(request.topics, |topic| list_offsets::ListOffsetsTopicResponse {
                     name: topic.name,
-                    partitions: each(topic.partitions, |one| {
+                    partitions: each(topic.partitions, |item| {
                         with!(list_offsets::ListOffsetsPartitionResponse {
-                            partition_index: one.partition_index,
+                            partition_index: item.partition_index,
                             error
                         })
                     }),
@@ -320,8 +333,11 @@ impl AccessError {
                 let topics =
                     each(request.topics, |topic| offset_for_leader_epoch::OffsetForLeaderTopicResult {
                         topic: topic.topic,
-                        partitions: each(topic.partitions, |one| {
-                            with!(offset_for_leader_epoch::EpochEndOffset { partition: one.partition, error })
+                        partitions: each(topic.partitions, |item| {
+                            with!(offset_for_leader_epoch::EpochEndOffset {
+                                partition: item.partition,
+                                error
+                            })
                         }),
                     });
                 with!(offset_for_leader_epoch::OffsetForLeaderEpochResponse { topics }).into()
@@ -329,8 +345,8 @@ impl AccessError {
             Request::OffsetCommit(request) => {
                 let topics = each(request.topics, |topic| offset_commit::OffsetCommitResponseTopic {
                     name: topic.name,
-                    partitions: each(topic.partitions, |one| offset_commit::OffsetCommitResponsePartition {
-                        partition_index: one.partition_index,
+                    partitions: each(topic.partitions, |item| offset_commit::OffsetCommitResponsePartition {
+                        partition_index: item.partition_index,
                         error,
                     }),
                 });
@@ -339,19 +355,19 @@ impl AccessError {
             Request::DeleteRecords(request) => {
                 let topics = each(request.topics, |topic| delete_records::DeleteRecordsTopicResult {
                     name: topic.name,
-                    partitions: each(topic.partitions, |one| delete_records::DeleteRecordsPartitionResult {
-                        partition_index: one.partition_index,
+                    partitions: each(topic.partitions, |item| delete_records::DeleteRecordsPartitionResult {
+                        partition_index: item.partition_index,
                         low_watermark: -1,
                         error,
                     }),
                 });
                 with!(delete_records::DeleteRecordsResponse { topics }).into()
             }
-            request => self.of_topics(request, version),
+            request => self.topic_errors(request, version),
         }
     }
 
-    fn of_topics(self, request: Request, version: i16) -> Response {
+    fn topic_errors(self, request: Request, version: i16) -> Response {
         let (error, text) = (self.0, || Some(self.1.to_string()));
         match request {
             Request::CreateTopics(request) => {
@@ -382,25 +398,25 @@ impl AccessError {
                 with!(create_partitions::CreatePartitionsResponse { results }).into()
             }
             Request::AlterConfigs(request) => {
-                let responses = each(request.resources, |one| alter_configs::AlterConfigsResourceResponse {
+                let responses = each(request.resources, |item| alter_configs::AlterConfigsResourceResponse {
                     error,
                     error_message: text(),
-                    resource_type: one.resource_type,
-                    resource_name: one.resource_name,
+                    resource_type: item.resource_type,
+                    resource_name: item.resource_name,
                 });
                 with!(alter_configs::AlterConfigsResponse { responses }).into()
             }
             Request::IncrementalAlterConfigs(request) => {
                 let responses =
-                    each(request.resources, |one| incremental_alter_configs::AlterConfigsResourceResponse {
+                    each(request.resources, |item| incremental_alter_configs::AlterConfigsResourceResponse {
                         error,
                         error_message: text(),
-                        resource_type: one.resource_type,
-                        resource_name: one.resource_name,
+                        resource_type: item.resource_type,
+                        resource_name: item.resource_name,
                     });
                 with!(incremental_alter_configs::IncrementalAlterConfigsResponse { responses }).into()
             }
-            request => unreachable!("{} is never refused as a whole", request.api().name()),
+            request => unreachable!("{} is never denied as a whole", request.api().name()),
         }
     }
 }

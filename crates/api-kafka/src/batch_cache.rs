@@ -1,5 +1,6 @@
-//! Rows of streams that were encoded as record batches: the next reader gets the same bytes. A committed row
-//! never changes, so nothing here grows stale; what came first makes room.
+//! A cache of stream rows encoded as record batches, shared by all consumers.
+//!
+//! Committed rows are immutable, so entries need no invalidation. Eviction is first in, first out.
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -9,10 +10,10 @@ use std::{
     sync::atomic::{AtomicUsize, Ordering},
 };
 
-/// Kept in all.
+/// The capacity of the cache.
 const BYTES_MAX: usize = 64 << 20;
 
-/// What is held beside each batch, about.
+/// The approximate bookkeeping overhead per batch.
 const OVERHEAD_BYTES: usize = 200;
 
 /// A topic's serial and a partition. The topic number is unsuitable, because it is derived from the name,
@@ -22,14 +23,14 @@ pub(crate) type CacheKey = (i64, i32);
 /// A memory-bounded cache of record batches, keyed by stream, partition and offset.
 #[derive(Default)]
 pub(crate) struct BatchCache {
-    kept: Mutex<CacheState>,
-    turns: AtomicUsize,
+    state: Mutex<CacheState>,
+    rotation: AtomicUsize,
 }
 
 #[derive(Default)]
 struct CacheState {
     /// The batches of each partition, keyed by the offset of their first row.
-    places: FxHashMap<CacheKey, BTreeMap<i64, CachedBatch>>,
+    partitions: FxHashMap<CacheKey, BTreeMap<i64, CachedBatch>>,
     /// The keys in insertion order.
     order: VecDeque<(CacheKey, i64)>,
     bytes: usize,
@@ -49,31 +50,31 @@ impl CachedBatch {
 }
 
 impl BatchCache {
-    /// Where to begin this time, of so many.
-    pub(crate) fn turn(&self, count: usize) -> usize {
-        self.turns.fetch_add(1, Ordering::Relaxed) % count.max(1)
+    /// Returns a round-robin starting index in `0..count`.
+    pub(crate) fn next_start_index(&self, count: usize) -> usize {
+        self.rotation.fetch_add(1, Ordering::Relaxed) % count.max(1)
     }
 
-    /// The batch that has this row.
-    pub(crate) fn get(&self, place: CacheKey, offset: i64) -> Option<CachedBatch> {
-        let kept = self.kept.lock();
-        let (_, piece) = kept.places.get(&place)?.range(..=offset).next_back()?;
-        (piece.next_offset > offset).then(|| piece.clone())
+    /// Returns the cached batch that contains `offset`.
+    pub(crate) fn get(&self, key: CacheKey, offset: i64) -> Option<CachedBatch> {
+        let state = self.state.lock();
+        let (_, cached) = state.partitions.get(&key)?.range(..=offset).next_back()?;
+        (cached.next_offset > offset).then(|| cached.clone())
     }
 
-    pub(crate) fn put(&self, place: CacheKey, base_offset: i64, piece: CachedBatch) {
-        let mut kept = self.kept.lock();
-        kept.bytes += piece.weight();
-        let before = kept.places.entry(place).or_default().insert(base_offset, piece);
-        match before {
-            Some(before) => kept.bytes -= before.weight(),
-            None => kept.order.push_back((place, base_offset)),
+    pub(crate) fn put(&self, key: CacheKey, base_offset: i64, cached: CachedBatch) {
+        let mut state = self.state.lock();
+        state.bytes += cached.weight();
+        let previous = state.partitions.entry(key).or_default().insert(base_offset, cached);
+        match previous {
+            Some(previous) => state.bytes -= previous.weight(),
+            None => state.order.push_back((key, base_offset)),
         }
-        while kept.bytes > BYTES_MAX {
-            let (place, base_offset) = kept.order.pop_front().expect("what is kept is in order");
-            let pieces = kept.places.get_mut(&place).expect("it is kept");
-            let gone = pieces.remove(&base_offset).expect("it is kept");
-            kept.bytes -= gone.weight();
+        while state.bytes > BYTES_MAX {
+            let (key, base_offset) = state.order.pop_front().expect("a non-empty cache has a queued key");
+            let batches = state.partitions.get_mut(&key).expect("queued keys are cached");
+            let evicted = batches.remove(&base_offset).expect("queued keys are cached");
+            state.bytes -= evicted.weight();
         }
     }
 }
@@ -83,20 +84,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_make_room() {
-        let encoded = BatchCache::default();
+    fn oldest_batches_are_evicted() {
+        let cache = BatchCache::default();
         let batch = Bytes::from(vec![0; 1 << 20]);
         for n in 0..100 {
-            let piece = CachedBatch { next_offset: n * 10 + 10, batch: batch.clone() };
-            encoded.put((1, 2), n * 10, piece.clone());
-            encoded.put((1, 2), n * 10, piece.clone());
-            assert_eq!(encoded.get((1, 2), n * 10 + 9), Some(piece));
-            assert_eq!(encoded.get((1, 2), n * 10 + 10), None);
-            assert_eq!(encoded.get((1, 3), n * 10), None);
+            let cached = CachedBatch { next_offset: n * 10 + 10, batch: batch.clone() };
+            cache.put((1, 2), n * 10, cached.clone());
+            cache.put((1, 2), n * 10, cached.clone());
+            assert_eq!(cache.get((1, 2), n * 10 + 9), Some(cached));
+            assert_eq!(cache.get((1, 2), n * 10 + 10), None);
+            assert_eq!(cache.get((1, 3), n * 10), None);
         }
-        assert_eq!(encoded.get((1, 2), 0), None);
+        assert_eq!(cache.get((1, 2), 0), None);
         let weight = (1 << 20) + OVERHEAD_BYTES;
-        assert_eq!(encoded.kept.lock().bytes, BYTES_MAX / weight * weight);
-        assert_eq!(encoded.kept.lock().order.len(), BYTES_MAX / weight);
+        assert_eq!(cache.state.lock().bytes, BYTES_MAX / weight * weight);
+        assert_eq!(cache.state.lock().order.len(), BYTES_MAX / weight);
     }
 }

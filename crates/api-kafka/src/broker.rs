@@ -19,7 +19,7 @@ use tollgate_engine::call::PartitionId;
 use tollgate_node::calls::{CallError, schema_change::SchemaDependent, system};
 use tollgate_procedures::builtin::{
     streams::StreamTime,
-    topics::{KeptTopic, NumbersTake, TopicList},
+    topics::{IdsAllocate, StoredTopic, TopicList},
 };
 use tollgate_registry::Registry;
 use tollgate_schema::catalog::TableId;
@@ -29,31 +29,32 @@ pub(crate) struct KafkaBroker {
     pub(crate) context: Arc<KafkaContext>,
     pub(crate) topics: Topics,
     pub(crate) groups: Coordinator,
-    pub(crate) encoded: BatchCache,
-    pub(crate) refusals: RecentFailures,
+    pub(crate) batch_cache: BatchCache,
+    pub(crate) recent_failures: RecentFailures,
     /// Producer IDs that are reserved but not yet assigned.
     producer_ids: Mutex<Range<i64>>,
     /// Serializes the creation and alteration of topics.
-    pub(crate) changing: tokio::sync::Mutex<()>,
+    pub(crate) admin_lock: tokio::sync::Mutex<()>,
     /// Held to prevent topics from being deleted.
-    pub(crate) topics_stay: tokio::sync::RwLock<()>,
+    pub(crate) deletion_lock: tokio::sync::RwLock<()>,
     pub(crate) removals: Removals,
     /// Set when the leader epoch in which the broker was opened has ended or leadership is being transferred.
     is_closed: tokio::sync::watch::Sender<bool>,
 }
 
-/// Of every leader: a committed record is never cut off again, so no client needs to tell leaders apart.
+/// The leader epoch reported to Kafka clients. It is constant, because committed records are never truncated
+/// and so clients need not distinguish leaders.
 pub(crate) const LEADER_EPOCH: i32 = 0;
-/// Producer ids taken at a time.
-const PRODUCER_IDS_AT_ONCE: i64 = 1000;
+/// The number of producer IDs reserved at a time.
+const PRODUCER_ID_BLOCK_SIZE: i64 = 1000;
 
 impl KafkaBroker {
-    /// Kafka's number of this node.
+    /// Returns the Kafka broker ID of this node.
     pub(crate) fn node_id(&self) -> i32 {
         self.context.identity.member as i32
     }
 
-    /// Knows what is declared, and reads what was made before.
+    /// Creates the broker with the declared topics, and loads the stored topics and consumer groups.
     pub(crate) async fn open(context: Arc<KafkaContext>) -> anyhow::Result<Arc<KafkaBroker>> {
         let (config, registry) = (&context.config, context.router.registry());
         let topics = Topics::new(context.high_watermarks.clone());
@@ -64,26 +65,27 @@ impl KafkaBroker {
             exported.filter_map(|name| catalog.find(name)).map(|id| catalog.table(id).name.as_str());
         topics.add_export_errors(exported, context.config.partitions);
         let groups = Coordinator::new(&context.config.kafka);
-        let front = KafkaBroker {
+        let broker = KafkaBroker {
             context,
             topics,
             groups,
-            encoded: BatchCache::default(),
-            refusals: RecentFailures::default(),
+            batch_cache: BatchCache::default(),
+            recent_failures: RecentFailures::default(),
 
             producer_ids: Mutex::new(0..0),
-            changing: tokio::sync::Mutex::default(),
+            admin_lock: tokio::sync::Mutex::default(),
 
-            topics_stay: tokio::sync::RwLock::default(),
+            deletion_lock: tokio::sync::RwLock::default(),
             removals: Removals::default(),
             is_closed: tokio::sync::watch::Sender::default(),
         };
-        front.load_topics().await.context("the topics could not be read")?;
-        front.groups.load(&front.context.router).await.context("the consumer groups could not be read")?;
-        let front = Arc::new(front);
-        let user: Weak<dyn SchemaDependent> = Arc::downgrade(&(front.clone() as Arc<dyn SchemaDependent>));
-        front.context.schema_changes.tell(user);
-        Ok(front)
+        broker.load_topics().await.context("cannot load Kafka topics")?;
+        broker.groups.load(&broker.context.router).await.context("cannot load consumer groups")?;
+        let broker = Arc::new(broker);
+        let dependent: Weak<dyn SchemaDependent> =
+            Arc::downgrade(&(broker.clone() as Arc<dyn SchemaDependent>));
+        broker.context.schema_changes.add_dependent(dependent);
+        Ok(broker)
     }
 
     pub(crate) fn close(&self) {
@@ -94,68 +96,68 @@ impl KafkaBroker {
         *self.is_closed.borrow()
     }
 
-    /// Ends when it is closed.
+    /// Completes when the broker is closed.
     pub(crate) async fn closed(&self) {
         let _ = self.is_closed.subscribe().wait_for(|is_closed| *is_closed).await;
     }
 
-    /// Fails unless this node still leads. The end of a stream is told without the log, and a leader that
-    /// was deposed a moment ago would tell an earlier one than its successor has.
+    /// Fails unless this node is still the leader. End offsets are read from memory, so a recently deposed
+    /// leader could otherwise report a stale one.
     pub(crate) async fn prove_leadership(&self, stream: TableId, part: i32) -> Result<(), CallError> {
         if self.context.cluster.is_some() {
             let any_read = StreamTime { stream, time_us: i64::MAX };
-            system::call(&self.context.router, Some(self.home(part)), any_read).await?;
+            system::call(&self.context.router, Some(self.data_partition(part)), any_read).await?;
         }
         Ok(())
     }
 
     async fn load_topics(&self) -> Result<(), CallError> {
-        for KeptTopic { name, id, partitions, configs } in
+        for StoredTopic { name, id, partitions, configs } in
             system::call(&self.context.router, Some(0), TopicList {}).await?
         {
-            if self.removals.takes(&name, id, &configs) {
+            if self.removals.restore_marker(&name, id, &configs) {
                 continue;
             }
-            let content = Content::Log { made: true };
-            self.topics.put(Topic::new(&name, id, partitions, content, Settings::of_json(&configs)));
+            let content = Content::Log { client_created: true };
+            self.topics.put(Topic::new(&name, id, partitions, content, Settings::from_json(&configs)));
         }
         Ok(())
     }
 
-    /// The partition of the data that has a topic's partition.
-    pub(crate) fn home(&self, part: i32) -> PartitionId {
+    /// Returns the data partition that stores a topic partition.
+    pub(crate) fn data_partition(&self, part: i32) -> PartitionId {
         (part as u32 % u32::from(self.context.config.partitions)) as PartitionId
     }
 
-    /// Where a topic's partition ends, as far as it is committed.
-    pub(crate) fn end(&self, topic: &Topic, part: i32) -> i64 {
+    /// Returns the offset after the last committed record of a topic partition.
+    pub(crate) fn high_watermark(&self, topic: &Topic, part: i32) -> i64 {
         match &topic.content {
             Content::Stream(stream) => stream.ends.end(part as PartitionId) as i64,
             _ => topic.log.end(part),
         }
     }
 
-    /// A number for a producer, never given out before.
+    /// Allocates a unique producer ID.
     pub(crate) async fn producer_id(&self) -> Result<i64, CallError> {
         if let Some(id) = self.producer_ids.lock().next() {
             return Ok(id);
         }
-        let call = NumbersTake { name: "producer id".to_string(), count: PRODUCER_IDS_AT_ONCE };
+        let call = IdsAllocate { name: "producer id".to_string(), count: PRODUCER_ID_BLOCK_SIZE };
         let first = system::call(&self.context.router, Some(0), call).await?;
         let mut ids = self.producer_ids.lock();
         if ids.is_empty() {
-            *ids = first..first + PRODUCER_IDS_AT_ONCE;
+            *ids = first..first + PRODUCER_ID_BLOCK_SIZE;
         }
-        Ok(ids.next().expect("some were just taken"))
+        Ok(ids.next().expect("the ID range was just refilled"))
     }
 
-    /// As text, for clients.
+    /// Returns the cluster ID reported to clients.
     pub(crate) fn cluster_id(&self) -> String {
         format!("tollgate-{:x}", self.context.identity.cluster_start_ms)
     }
 }
 
-/// Its topics are made of streams and procedures.
+/// Declared topics are backed by streams and procedures, so they must track schema changes.
 impl SchemaDependent for KafkaBroker {
     fn check(&self, registry: &Registry) -> Result<(), String> {
         let config = &self.context.config;
@@ -163,12 +165,14 @@ impl SchemaDependent for KafkaBroker {
         checked.map_err(|error| error.to_string())
     }
 
-    fn follow(&self, registry: &Registry) {
+    fn on_schema_change(&self, registry: &Registry) {
         let config = &self.context.config;
         if let Err(error) =
             self.topics.declare(registry, &self.context.data_config.get().topics, config.partitions)
         {
-            tracing::error!("the topics are as they were before the schema was changed: {error}");
+            tracing::error!(
+                "cannot update topics after the schema change; keeping the previous topics: {error}"
+            );
         }
     }
 }

@@ -1,4 +1,4 @@
-//! DescribeConfigs, AlterConfigs and IncrementalAlterConfigs; sizes, and who may do what.
+//! Handlers for DescribeConfigs, AlterConfigs, IncrementalAlterConfigs and DescribeLogDirs.
 
 use crate::{
     admin,
@@ -25,53 +25,54 @@ use tollgate_protocol::kafka::messages::{
 };
 use tollgate_schema::suggest::did_you_mean;
 
-/// Kafka's kinds of things that have settings.
+/// Kafka's configuration resource types.
 mod resource {
     pub(super) const TOPIC: i8 = 2;
     pub(super) const BROKER: i8 = 4;
 }
 
-/// Where a value comes from: the topic's own, the server's own, or the default.
+/// Kafka's configuration source codes.
 mod origin {
     pub(super) const TOPIC: i8 = 1;
     pub(super) const STATIC_BROKER: i8 = 4;
     pub(super) const DEFAULT: i8 = 5;
 }
 
-/// As [`origin`] has it.
-pub(crate) fn source(is_own: bool) -> i8 {
-    if is_own { origin::TOPIC } else { origin::DEFAULT }
+/// Returns the configuration source code of a topic setting.
+pub(crate) fn source(is_overridden: bool) -> i8 {
+    if is_overridden { origin::TOPIC } else { origin::DEFAULT }
 }
 
-/// The protocol's level that is served: tools take it for the server's version.
+/// The supported protocol level, which tools interpret as the broker version.
 const PROTOCOL_LEVEL: &str = "3.9-IV0";
 
-pub(crate) fn describe(front: &KafkaBroker, request: &DescribeConfigsRequest) -> DescribeConfigsResponse {
-    let results = request.resources.iter().map(|asked| describe_one(front, asked));
+pub(crate) fn describe(broker: &KafkaBroker, request: &DescribeConfigsRequest) -> DescribeConfigsResponse {
+    let results = request.resources.iter().map(|requested| describe_one(broker, requested));
     DescribeConfigsResponse { throttle_time_ms: 0, results: results.collect() }
 }
 
-fn describe_one(front: &KafkaBroker, asked: &DescribeConfigsResource) -> DescribeConfigsResult {
-    let is_asked =
-        |name: &str| asked.configuration_keys.as_ref().is_none_or(|keys| keys.iter().any(|key| key == name));
+fn describe_one(broker: &KafkaBroker, requested: &DescribeConfigsResource) -> DescribeConfigsResult {
+    let is_requested = |name: &str| {
+        requested.configuration_keys.as_ref().is_none_or(|keys| keys.iter().any(|key| key == name))
+    };
     let mut result = DescribeConfigsResult {
-        resource_type: asked.resource_type,
-        resource_name: asked.resource_name.clone(),
+        resource_type: requested.resource_type,
+        resource_name: requested.resource_name.clone(),
         ..DescribeConfigsResult::default()
     };
-    match asked.resource_type {
-        resource::TOPIC => match front.topics.named(&asked.resource_name) {
+    match requested.resource_type {
+        resource::TOPIC => match broker.topics.named(&requested.resource_name) {
             Some(topic) => {
                 let settings = topic.settings.read();
-                let told = TOPIC_SETTINGS.iter().filter(|setting| is_asked(setting.name));
-                result.configs = told
+                let selected = TOPIC_SETTINGS.iter().filter(|setting| is_requested(setting.name));
+                result.configs = selected
                     .map(|setting| {
-                        let (value, is_own) = settings.get(setting);
+                        let (value, is_overridden) = settings.get(setting);
                         DescribeConfigsResourceResult {
                             name: setting.name.to_string(),
                             value: Some(value.to_string()),
                             read_only: setting.read_only || topic.is_declared(),
-                            config_source: source(is_own),
+                            config_source: source(is_overridden),
                             config_type: setting.kind as i8,
                             ..DescribeConfigsResourceResult::default()
                         }
@@ -83,9 +84,9 @@ fn describe_one(front: &KafkaBroker, asked: &DescribeConfigsResource) -> Describ
                 result.error_message = Some("This server does not host this topic-partition.".to_string());
             }
         },
-        resource::BROKER if ["", "1"].contains(&asked.resource_name.as_str()) => {
-            let told = broker_settings(front).into_iter().filter(|(name, _)| is_asked(name));
-            result.configs = told
+        resource::BROKER if ["", "1"].contains(&requested.resource_name.as_str()) => {
+            let selected = broker_settings(broker).into_iter().filter(|(name, _)| is_requested(name));
+            result.configs = selected
                 .map(|(name, value)| DescribeConfigsResourceResult {
                     name: name.to_string(),
                     value: Some(value),
@@ -98,18 +99,19 @@ fn describe_one(front: &KafkaBroker, asked: &DescribeConfigsResource) -> Describ
         }
         _ => {
             result.error = ErrorCode::InvalidRequest;
-            result.error_message = Some("only topics and this broker have settings".to_string());
+            result.error_message =
+                Some("unsupported resource; only topics and this broker can be described".to_string());
         }
     }
     result
 }
 
-/// What tools look for.
-fn broker_settings(front: &KafkaBroker) -> Vec<(&'static str, String)> {
-    let kafka = &front.context.config.kafka;
+/// Returns the broker settings that common tools read.
+fn broker_settings(broker: &KafkaBroker) -> Vec<(&'static str, String)> {
+    let kafka = &broker.context.config.kafka;
     vec![
         ("auto.create.topics.enable", kafka.auto_create_topics.to_string()),
-        ("broker.id", front.node_id().to_string()),
+        ("broker.id", broker.node_id().to_string()),
         ("default.replication.factor", "1".to_string()),
         ("delete.topic.enable", "true".to_string()),
         ("group.initial.rebalance.delay.ms", kafka.group_initial_rebalance_delay_ms.to_string()),
@@ -121,7 +123,7 @@ fn broker_settings(front: &KafkaBroker) -> Vec<(&'static str, String)> {
     ]
 }
 
-/// A change of one setting; without a value, back to its default.
+/// A change to one setting. A missing value resets the setting to its default.
 struct Change {
     name: String,
     value: Option<String>,
@@ -137,22 +139,22 @@ mod operation {
 }
 
 async fn alter_one(
-    front: &Arc<KafkaBroker>,
+    broker: &Arc<KafkaBroker>,
     (kind, name): (i8, &str),
     from_default: bool,
     changes: Vec<Change>,
-    only_check: bool,
+    validate_only: bool,
 ) -> Result<(), admin::AdminError> {
     if kind != resource::TOPIC {
-        let text = "only settings of topics can be changed; the server's are in its configuration file";
+        let text = "only topic settings can be altered; change broker settings in the configuration file";
         return Err((ErrorCode::InvalidRequest, text.to_string()));
     }
     let unknown = || {
-        let known = front.topics.all();
+        let known = broker.topics.all();
         let hint = did_you_mean(name, known.iter().map(|topic| topic.name.as_str()));
-        (ErrorCode::UnknownTopicOrPartition, format!("there is no topic '{name}'{hint}"))
+        (ErrorCode::UnknownTopicOrPartition, format!("topic '{name}' does not exist{hint}"))
     };
-    let topic = front.topics.named(name).ok_or_else(unknown)?;
+    let topic = broker.topics.named(name).ok_or_else(unknown)?;
     let mut settings = if from_default { Settings::default() } else { topic.settings.read().clone() };
     for change in changes {
         let value = match change.operation {
@@ -160,42 +162,44 @@ async fn alter_one(
             operation::DELETE => None,
             operation::APPEND | operation::SUBTRACT => {
                 let appends = change.operation == operation::APPEND;
-                Some(settings.with_part(&change.name, change.value.as_deref().unwrap_or(""), appends))
+                Some(settings.edit_list(&change.name, change.value.as_deref().unwrap_or(""), appends))
             }
-            other => return Err((ErrorCode::InvalidRequest, format!("{other} is no operation"))),
+            other => {
+                return Err((ErrorCode::InvalidRequest, format!("unknown configuration operation {other}")));
+            }
         };
         let set = settings.set(&change.name, value.as_deref());
         set.map_err(|text| (ErrorCode::InvalidConfig, text))?;
     }
-    if only_check {
+    if validate_only {
         return Ok(());
     }
-    admin::change(front, &topic, topic.partitions, settings).await
+    admin::alter_topic(broker, &topic, topic.partitions, settings).await
 }
 
-fn told(done: Result<(), admin::AdminError>) -> (ErrorCode, Option<String>) {
-    match done {
+fn error_fields(result: Result<(), admin::AdminError>) -> (ErrorCode, Option<String>) {
+    match result {
         Ok(()) => (ErrorCode::None, None),
         Err((error, text)) => (error, Some(text)),
     }
 }
 
 pub(crate) async fn alter(
-    front: &Arc<KafkaBroker>,
+    broker: &Arc<KafkaBroker>,
     request: alter_configs::AlterConfigsRequest,
 ) -> alter_configs::AlterConfigsResponse {
     let mut responses = Vec::with_capacity(request.resources.len());
-    for asked in request.resources {
+    for requested in request.resources {
         let change = |config: alter_configs::AlterableConfig| Change {
             name: config.name,
             value: config.value,
             operation: operation::SET,
         };
-        let changes = asked.configs.into_iter().map(change).collect();
-        let place = (asked.resource_type, asked.resource_name.as_str());
-        let done = alter_one(front, place, true, changes, request.validate_only).await;
-        let (error, error_message) = told(done);
-        let (resource_type, resource_name) = (asked.resource_type, asked.resource_name);
+        let changes = requested.configs.into_iter().map(change).collect();
+        let target = (requested.resource_type, requested.resource_name.as_str());
+        let result = alter_one(broker, target, true, changes, request.validate_only).await;
+        let (error, error_message) = error_fields(result);
+        let (resource_type, resource_name) = (requested.resource_type, requested.resource_name);
         responses.push(alter_configs::AlterConfigsResourceResponse {
             error,
             error_message,
@@ -207,21 +211,21 @@ pub(crate) async fn alter(
 }
 
 pub(crate) async fn alter_incrementally(
-    front: &Arc<KafkaBroker>,
+    broker: &Arc<KafkaBroker>,
     request: incremental_alter_configs::IncrementalAlterConfigsRequest,
 ) -> incremental_alter_configs::IncrementalAlterConfigsResponse {
     let mut responses = Vec::with_capacity(request.resources.len());
-    for asked in request.resources {
+    for requested in request.resources {
         let change = |config: incremental_alter_configs::AlterableConfig| Change {
             name: config.name,
             value: config.value,
             operation: config.config_operation,
         };
-        let changes = asked.configs.into_iter().map(change).collect();
-        let place = (asked.resource_type, asked.resource_name.as_str());
-        let done = alter_one(front, place, false, changes, request.validate_only).await;
-        let (error, error_message) = told(done);
-        let (resource_type, resource_name) = (asked.resource_type, asked.resource_name);
+        let changes = requested.configs.into_iter().map(change).collect();
+        let target = (requested.resource_type, requested.resource_name.as_str());
+        let result = alter_one(broker, target, false, changes, request.validate_only).await;
+        let (error, error_message) = error_fields(result);
+        let (resource_type, resource_name) = (requested.resource_type, requested.resource_name);
         responses.push(incremental_alter_configs::AlterConfigsResourceResponse {
             error,
             error_message,
@@ -232,12 +236,12 @@ pub(crate) async fn alter_incrementally(
     incremental_alter_configs::IncrementalAlterConfigsResponse { throttle_time_ms: 0, responses }
 }
 
-/// One directory stands for the whole store.
+/// Handles DescribeLogDirs by reporting the whole store as one directory.
 pub(crate) async fn log_dirs(
-    front: &Arc<KafkaBroker>,
+    broker: &Arc<KafkaBroker>,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
-    match sizes(front, request).await {
+    match sizes(broker, request).await {
         Ok(topics) => {
             let log_dir = "/tollgate".to_string();
             let result = DescribeLogDirsResult { log_dir, topics, ..DescribeLogDirsResult::default() };
@@ -251,12 +255,12 @@ pub(crate) async fn log_dirs(
 }
 
 async fn sizes(
-    front: &Arc<KafkaBroker>,
+    broker: &Arc<KafkaBroker>,
     request: DescribeLogDirsRequest,
 ) -> Result<Vec<DescribeLogDirsTopic>, CallError> {
     let mut sizes = BTreeMap::new();
-    for partition in 0..front.context.config.partitions {
-        for log in system::call(&front.context.router, Some(partition), LogSizes {}).await? {
+    for partition in 0..broker.context.config.partitions {
+        for log in system::call(&broker.context.router, Some(partition), LogSizes {}).await? {
             *sizes.entry((log.topic, log.part)).or_insert(0) += log.bytes;
         }
     }
@@ -264,11 +268,11 @@ async fn sizes(
     for topic in request.topics.iter().flatten() {
         requested.entry(&topic.topic).or_default().extend(&topic.partitions);
     }
-    let wanted = |name: &str, part: i32| {
+    let is_requested = |name: &str, part: i32| {
         request.topics.is_none() || requested.get(name).is_some_and(|parts| parts.contains(&part))
     };
-    let topics = front.topics.all().into_iter().map(|topic| {
-        let parts = (0..topic.partitions).filter(|&part| wanted(&topic.name, part));
+    let topics = broker.topics.all().into_iter().map(|topic| {
+        let parts = (0..topic.partitions).filter(|&part| is_requested(&topic.name, part));
         let size_of = |part: i32| sizes.get(&(topic.number(), part)).copied().unwrap_or(0);
         let partition = |partition_index| DescribeLogDirsPartition {
             partition_index,

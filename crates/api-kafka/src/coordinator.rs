@@ -15,7 +15,7 @@ use tokio::sync::{
 };
 use tollgate_config::KafkaConfig;
 use tollgate_node::calls::{CallError, router::CallRouter, system};
-use tollgate_procedures::builtin::groups::{GroupKeep, GroupList, KeptGroup};
+use tollgate_procedures::builtin::groups::{GroupList, GroupSave, StoredGroup};
 use tollgate_protocol::kafka::groups::{
     Config, Effect, GroupError, Groups, Identity, JoinError, JoinResult, LeaveResult, SyncResult,
 };
@@ -30,7 +30,7 @@ pub(crate) struct Coordinator {
     /// Wakes the timer task when the next deadline moves earlier.
     earlier_deadline: Notify,
     changes: UnboundedSender<Change>,
-    to_keep: Mutex<Option<UnboundedReceiver<Change>>>,
+    pending_changes: Mutex<Option<UnboundedReceiver<Change>>>,
     /// Groups with committed offsets, each with the sequence number of its last commit.
     pub(crate) with_offsets: Mutex<BTreeMap<String, u64>>,
     last_commit: AtomicU64,
@@ -43,10 +43,11 @@ struct Change {
     has_members: bool,
 }
 
+/// The state machine's response to a waiting request.
 pub(crate) enum GroupResponse {
     Joined(Result<JoinResult, JoinError>),
     Synced(Result<SyncResult, GroupError>),
-    Heard(Result<(), GroupError>),
+    Acknowledged(Result<(), GroupError>),
     Left(Vec<LeaveResult>),
 }
 
@@ -57,7 +58,7 @@ pub(crate) fn now_ms() -> u64 {
 
 impl Coordinator {
     pub(crate) fn new(config: &KafkaConfig) -> Coordinator {
-        let (changes, to_keep) = unbounded_channel();
+        let (changes, pending_changes) = unbounded_channel();
         let initial_rebalance_delay_ms = config.group_initial_rebalance_delay_ms;
         Coordinator {
             groups: Mutex::new(Groups::new(Config { initial_rebalance_delay_ms, ..Config::default() })),
@@ -65,7 +66,7 @@ impl Coordinator {
             last_waiter: AtomicU64::new(0),
             earlier_deadline: Notify::new(),
             changes,
-            to_keep: Mutex::new(Some(to_keep)),
+            pending_changes: Mutex::new(Some(pending_changes)),
             with_offsets: Mutex::default(),
             last_commit: AtomicU64::new(0),
         }
@@ -74,25 +75,25 @@ impl Coordinator {
     /// Restores the stored groups with their members.
     pub(crate) async fn load(&self, router: &CallRouter) -> Result<(), CallError> {
         for partition in 0..router.ring().partitions() {
-            let kept = system::call(router, Some(partition), GroupList {}).await?;
-            for KeptGroup { group, state, deserted_us } in kept {
+            let stored = system::call(router, Some(partition), GroupList {}).await?;
+            for StoredGroup { group, state, empty_since_us } in stored {
                 let Some(state) = state else {
-                    self.has_offsets(&group);
+                    self.record_commit(&group);
                     continue;
                 };
-                if let Err(error) = self.ask(|groups| groups.restore(&group, &state, now_ms())) {
+                if let Err(error) = self.with_groups(|groups| groups.restore(&group, &state, now_ms())) {
                     // Its members detect this on their next heartbeat and rejoin.
-                    tracing::error!(group, %error, "a consumer group could not be brought back");
+                    tracing::error!(group, %error, "cannot restore consumer group");
                     continue;
                 }
-                // Nobody is in it, and it was not written down since when: since now, then.
-                let has_members = self.ask(|groups| groups.has_members(&group));
-                if !has_members && deserted_us.is_none() {
-                    let call = GroupKeep { group: group.clone(), state: Some(state), has_members };
-                    let kept = system::call(router, None, call).await;
-                    // Without it, it is kept for longer.
-                    kept.unwrap_or_else(
-                        |error| tracing::debug!(group, %error, "that nobody is in it is not kept"),
+                // If an empty group has no `empty_since_us` yet, start its retention period now.
+                let has_members = self.with_groups(|groups| groups.has_members(&group));
+                if !has_members && empty_since_us.is_none() {
+                    let call = GroupSave { group: group.clone(), state: Some(state), has_members };
+                    let stored = system::call(router, None, call).await;
+                    // A failure only delays the group's expiration.
+                    stored.unwrap_or_else(
+                        |error| tracing::debug!(group, %error, "cannot mark consumer group as empty"),
                     );
                 }
             }
@@ -101,22 +102,24 @@ impl Coordinator {
     }
 
     /// Runs an operation on the state machine and applies its effects.
-    pub(crate) fn ask<R>(&self, what: impl FnOnce(&mut Groups) -> R) -> R {
+    pub(crate) fn with_groups<R>(&self, operation: impl FnOnce(&mut Groups) -> R) -> R {
         // The lock is held until the changes are queued, so that they keep their order across threads.
         let mut groups = self.groups.lock();
         let before_ms = groups.next_deadline_ms().unwrap_or(u64::MAX);
-        let result = what(&mut groups);
+        let result = operation(&mut groups);
         if groups.next_deadline_ms().is_some_and(|deadline_ms| deadline_ms < before_ms) {
             self.earlier_deadline.notify_one();
         }
         for effect in groups.drain() {
             match effect {
-                Effect::Joined { waiter, result } => self.answer(waiter, GroupResponse::Joined(result)),
-                Effect::Synced { waiter, result } => self.answer(waiter, GroupResponse::Synced(result)),
-                Effect::Answer { waiter, result } => self.answer(waiter, GroupResponse::Heard(result)),
-                Effect::Left { waiter, members } => self.answer(waiter, GroupResponse::Left(members)),
+                Effect::Joined { waiter, result } => self.respond(waiter, GroupResponse::Joined(result)),
+                Effect::Synced { waiter, result } => self.respond(waiter, GroupResponse::Synced(result)),
+                Effect::Heartbeat { waiter, result } => {
+                    self.respond(waiter, GroupResponse::Acknowledged(result))
+                }
+                Effect::Left { waiter, members } => self.respond(waiter, GroupResponse::Left(members)),
                 Effect::Persist { group, change: number, state, has_members } => {
-                    // The task that keeps them ends with the server: then nobody waits.
+                    // Sending fails only during shutdown, when no request is waiting.
                     let _ = self.changes.send(Change { group, number, state, has_members });
                 }
             }
@@ -124,61 +127,63 @@ impl Coordinator {
         result
     }
 
-    fn answer(&self, waiter: u64, answered: GroupResponse) {
+    fn respond(&self, waiter: u64, response: GroupResponse) {
         if let Some(sender) = self.waiting.lock().remove(&waiter) {
             // The waiting client may have disconnected.
-            let _ = sender.send(answered);
+            let _ = sender.send(response);
         }
     }
 
     /// Runs an operation and waits for its response.
-    pub(crate) async fn wait(&self, what: impl FnOnce(&mut Groups, u64)) -> Option<GroupResponse> {
+    pub(crate) async fn wait(&self, operation: impl FnOnce(&mut Groups, u64)) -> Option<GroupResponse> {
         let waiter = self.last_waiter.fetch_add(1, Ordering::Relaxed);
-        let (sender, answered) = oneshot::channel();
+        let (sender, response) = oneshot::channel();
         self.waiting.lock().insert(waiter, sender);
-        self.ask(|groups| what(groups, waiter));
-        answered.await.ok()
+        self.with_groups(|groups| operation(groups, waiter));
+        response.await.ok()
     }
 
     /// Fires timers and persists changes until the future is dropped.
     pub(crate) async fn run(&self, router: &CallRouter) {
-        let Some(mut to_keep) = self.to_keep.lock().take() else { return };
+        let Some(mut pending_changes) = self.pending_changes.lock().take() else { return };
         let ticks = async {
             loop {
-                self.ask(|groups| groups.tick(now_ms()));
+                self.with_groups(|groups| groups.tick(now_ms()));
                 let deadline_ms = self.groups.lock().next_deadline_ms().unwrap_or(u64::MAX);
                 let wait = Duration::from_millis(deadline_ms.saturating_sub(now_ms()));
                 let _ = tokio::time::timeout(wait, self.earlier_deadline.notified()).await;
             }
         };
-        let keeping = async {
-            while let Some(Change { group, number, state, has_members }) = to_keep.recv().await {
+        let persisting = async {
+            while let Some(Change { group, number, state, has_members }) = pending_changes.recv().await {
                 let (name, state) = (group.clone(), state.map(Bytes::from));
-                let kept = system::call(router, None, GroupKeep { group: name, state, has_members }).await;
-                if let Err(error) = &kept {
-                    tracing::warn!(group, %error, "a change of a consumer group could not be kept");
+                let stored = system::call(router, None, GroupSave { group: name, state, has_members }).await;
+                if let Err(error) = &stored {
+                    tracing::warn!(group, %error, "cannot persist consumer group change");
                 }
-                self.ask(|groups| groups.persisted(&group, number, kept.is_ok(), now_ms()));
+                self.with_groups(|groups| groups.persisted(&group, number, stored.is_ok(), now_ms()));
             }
         };
-        tokio::join!(ticks, keeping);
+        tokio::join!(ticks, persisting);
     }
 
-    /// Whether the member may commit.
+    /// Checks that a member may commit offsets.
     pub(crate) fn check_commit(&self, identity: &Identity) -> Result<(), GroupError> {
-        self.ask(|groups| groups.check_commit(identity, now_ms()))
+        self.with_groups(|groups| groups.check_commit(identity, now_ms()))
     }
 
-    /// All groups by name, each with the number of its members.
+    /// Returns the member count of each group.
     pub(crate) fn members(&self) -> BTreeMap<String, usize> {
         let only_offsets = self.with_offsets.lock().keys().map(|group| (group.clone(), 0)).collect();
         let mut all: BTreeMap<String, usize> = only_offsets;
-        all.extend(self.ask(|groups| groups.list()).into_iter().map(|listed| (listed.group, listed.members)));
+        all.extend(
+            self.with_groups(|groups| groups.list()).into_iter().map(|listed| (listed.group, listed.members)),
+        );
         all
     }
 
     /// Records that a group committed offsets.
-    pub(crate) fn has_offsets(&self, group: &str) {
+    pub(crate) fn record_commit(&self, group: &str) {
         let number = self.last_commit.fetch_add(1, Ordering::Relaxed) + 1;
         let mut known = self.with_offsets.lock();
         match known.get_mut(group) {
@@ -192,28 +197,28 @@ impl Coordinator {
         self.last_commit.load(Ordering::Relaxed)
     }
 
-    /// Nothing was left of a group when its offsets were deleted: it is gone, unless somebody came to it or
-    /// committed after that commit.
-    pub(crate) fn forgotten(&self, group: &str, last_commit: u64) {
-        self.has_no_offsets(group, last_commit);
-        self.ask(|groups| groups.forgotten(group));
+    /// Removes a group whose stored state was deleted with its offsets, unless a member has since joined or
+    /// committed after `last_commit`.
+    pub(crate) fn record_group_deleted(&self, group: &str, last_commit: u64) {
+        self.record_offsets_deleted(group, last_commit);
+        self.with_groups(|groups| groups.on_expired(group));
     }
 
     /// Records that a group has no offsets, unless it committed after `last_commit`.
-    pub(crate) fn has_no_offsets(&self, group: &str, last_commit: u64) {
+    pub(crate) fn record_offsets_deleted(&self, group: &str, last_commit: u64) {
         let mut known = self.with_offsets.lock();
         if known.get(group).is_some_and(|last| *last <= last_commit) {
             known.remove(group);
         }
     }
 
-    /// Whether what a group has read of a topic may be deleted.
-    pub(crate) fn check_forget(&self, group: &str, topic: &str) -> Result<(), GroupError> {
+    /// Checks that a group's offsets for a topic may be deleted.
+    pub(crate) fn check_offset_delete(&self, group: &str, topic: &str) -> Result<(), GroupError> {
         if !self.with_offsets.lock().contains_key(group)
-            && self.ask(|groups| groups.describe(group)).is_none()
+            && self.with_groups(|groups| groups.describe(group)).is_none()
         {
             return Err(GroupError::GroupIdNotFound);
         }
-        self.ask(|groups| groups.check_forget(group, topic))
+        self.with_groups(|groups| groups.check_offset_delete(group, topic))
     }
 }

@@ -1,4 +1,4 @@
-//! From a request to what it does.
+//! Decodes and authorizes Kafka requests, and dispatches them to their handlers.
 
 use crate::{
     access, admin,
@@ -17,7 +17,7 @@ use tollgate_node::{
     security::Caller,
 };
 use tollgate_protocol::kafka::messages::{
-    ApiKey, ErrorCode, Out, Reader, Request, RequestHead, Response,
+    ApiKey, ErrorCode, Out, Reader, Request, RequestHeader, Response,
     api_versions::ApiVersionsResponse,
     consumer_group_heartbeat::ConsumerGroupHeartbeatResponse,
     describe_acls::DescribeAclsResponse,
@@ -31,79 +31,80 @@ use tollgate_sys::{
     offload::{self, NETWORK_THREAD_BYTES_MAX},
 };
 
-/// One connection's own.
+/// The state of one connection.
 pub(crate) struct Session {
-    pub(crate) front: Arc<KafkaBroker>,
-    /// What the client is told of where this node is.
+    pub(crate) broker: Arc<KafkaBroker>,
+    /// The address of this node as advertised to the client.
     pub(crate) address: Address,
-    pub(crate) place: Arc<ConnectionSlot>,
+    pub(crate) slot: Arc<ConnectionSlot>,
     pub(crate) disconnect: Disconnect,
     pub(crate) login: Login,
     pub(crate) caller: Caller,
-    /// Records have come on it whose producer waits for answers.
+    /// Whether the client has sent a Produce request that expects a response.
     pub(crate) is_producer: bool,
 }
 
-/// Begins a request: what must keep the order of requests is done now, the rest when its response is due. An
-/// error ends the connection.
+/// Starts a request. Order-sensitive work is done now, and the rest is deferred until the response is next in
+/// line. An error closes the connection.
 pub(crate) async fn begin(
     session: &mut Session,
-    head: RequestHead,
+    head: RequestHeader,
     body: Reader,
     memory: &mut Reservation,
 ) -> io::Result<Disposition> {
-    let broken = |text: String| io::Error::new(io::ErrorKind::InvalidData, text);
+    let invalid_data = |text: String| io::Error::new(io::ErrorKind::InvalidData, text);
     session.caller.refresh();
-    if !session.login.allows(head.api) || !session.caller.is_admitted() && !Login::precedes(head.api) {
-        let (caller, security) = (&session.caller, &session.front.context.security);
-        security.refuse(caller.name().unwrap_or_default(), caller.origin, "a request without a login");
-        return Err(broken(format!("{} before the login", head.api.name())));
+    if !session.login.allows(head.api) || !session.caller.is_admitted() && !Login::is_pre_auth_api(head.api) {
+        let (caller, security) = (&session.caller, &session.broker.context.security);
+        security.reject_login(caller.name().unwrap_or_default(), caller.origin, "request has no credentials");
+        return Err(invalid_data(format!("received {} before authentication", head.api.name())));
     }
     if head.api == ApiKey::Produce && !head.api.served().contains(head.version) {
-        // Advertised for clients that look for it; none of them sends it.
-        return Err(broken(format!("Produce version {} is not served", head.version)));
+        // Old versions are advertised only because some clients check for them. Those clients never send
+        // them.
+        return Err(invalid_data(format!("Produce version {} is not supported", head.version)));
     }
     let (request, is_large) = decode(head.api, &body, memory).await?;
     Ok(match request {
         Request::SaslHandshake(request) => {
-            Disposition::Now(written(&head, session.handshake(&request, head.version).into())?)
+            Disposition::Now(encode_response(&head, session.handshake(&request, head.version).into())?)
         }
         Request::SaslAuthenticate(request) => {
             let response = session.authenticate(&request).await;
-            let is_refused = response.error.is_error();
-            let response = written(&head, response.into())?;
-            if is_refused { Disposition::Last(response) } else { Disposition::Now(response) }
+            let is_rejected = response.error.is_error();
+            let response = encode_response(&head, response.into())?;
+            if is_rejected { Disposition::Last(response) } else { Disposition::Now(response) }
         }
         Request::Produce(request) => {
             session.is_producer |= request.acks != 0;
             let produced =
-                offload::when(is_large, Box::pin(produce::start(&session.front, &session.caller, request)))
+                offload::when(is_large, Box::pin(produce::start(&session.broker, &session.caller, request)))
                     .await;
             Disposition::Later(Box::pin(offload::when(is_large, async move {
                 match produced.response().await {
-                    Some(response) => written_or_none(&head, response.into()),
+                    Some(response) => encode_or_empty(&head, response.into()),
                     None => Out::default(),
                 }
             })))
         }
         request => {
-            let (front, address) = (session.front.clone(), session.address.clone());
+            let (broker, address) = (session.broker.clone(), session.address.clone());
             let mut caller = session.caller.clone();
             let (api, disconnect) = (head.api, session.disconnect);
             let respond = Box::pin(async move {
                 // The request may have been queued behind a long poll.
                 caller.refresh();
-                let response = match access::check(&front, &caller, &request) {
-                    Err(refusal) => refusal.response(request, head.version),
-                    Ok(None) => answer(&front, &address, &caller, &head, request).await,
+                let response = match access::check(&broker, &caller, &request) {
+                    Err(denial) => denial.response(request, head.version),
+                    Ok(None) => handle(&broker, &address, &caller, &head, request).await,
                     Ok(Some(subject)) => {
                         let record = caller.begin_change(subject);
-                        let response = answer(&front, &address, &caller, &head, request).await;
+                        let response = handle(&broker, &address, &caller, &head, request).await;
                         access::record_outcome(record, head.api.name(), &response).await;
                         response
                     }
                 };
-                written_or_none(&head, response)
+                encode_or_empty(&head, response)
             });
             Disposition::Later(Box::pin(async move {
                 tokio::select! {
@@ -139,13 +140,13 @@ async fn decode(api: ApiKey, body: &Reader, memory: &mut Reservation) -> io::Res
                 || reader.string_bytes() > NETWORK_THREAD_BYTES_MAX;
             return Ok((request, is_large));
         }
-        // Waits without holding memory that is not reserved.
+        // Free the unreserved memory before waiting.
         drop(request);
         memory.resize(needed).await?;
     }
 }
 
-/// Returns whether the cost of a request depends on the stored topics or groups, however short it is.
+/// Returns whether a request's cost grows with the number of stored topics or groups, regardless of its size.
 fn scans_state(api: ApiKey) -> bool {
     use ApiKey::*;
     matches!(
@@ -154,94 +155,98 @@ fn scans_state(api: ApiKey) -> bool {
     )
 }
 
-/// Returns whether a request may take long and changes nothing, so that it can stop when its client leaves.
+/// Returns whether a request is a potentially slow read, which can be canceled if its client disconnects.
 fn is_long_read(api: ApiKey) -> bool {
     matches!(api, ApiKey::Fetch | ApiKey::ListOffsets | ApiKey::OffsetFetch | ApiKey::OffsetForLeaderEpoch)
 }
 
-fn written(head: &RequestHead, response: Response) -> io::Result<Out> {
+fn encode_response(head: &RequestHeader, response: Response) -> io::Result<Out> {
     let mut out = Out::default();
     let result = write_response(&mut out, head.api, head.version, head.correlation_id, &response);
     result.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))?;
     Ok(out)
 }
 
-/// A response that is too long to be told leaves its client without one: it will ask for less, or again.
-fn written_or_none(head: &RequestHead, response: Response) -> Out {
-    written(head, response).unwrap_or_else(|error| {
-        tracing::error!(api = head.api.name(), %error, "a response could not be written");
+/// Encodes a response, or returns no bytes if it is too large to encode. The client then times out and
+/// retries.
+fn encode_or_empty(head: &RequestHeader, response: Response) -> Out {
+    encode_response(head, response).unwrap_or_else(|error| {
+        tracing::error!(api = head.api.name(), %error, "cannot encode Kafka response");
         Out::default()
     })
 }
 
-async fn answer(
-    front: &Arc<KafkaBroker>,
+async fn handle(
+    broker: &Arc<KafkaBroker>,
     address: &Address,
     caller: &Caller,
-    head: &RequestHead,
+    head: &RequestHeader,
     request: Request,
 ) -> Response {
     let version = head.version;
     match request {
         Request::ApiVersions(_) => ApiVersionsResponse::new(ErrorCode::None).into(),
-        Request::Metadata(request) => metadata::answer(front, caller, request, version, address).await.into(),
-        Request::DescribeCluster(request) => metadata::describe_cluster(front, &request, address).into(),
-        Request::FindCoordinator(request) => {
-            metadata::find_coordinator(front, request, version, address).into()
+        Request::Metadata(request) => {
+            metadata::handle(broker, caller, request, version, address).await.into()
         }
-        Request::Fetch(request) => fetch::answer(front, caller, request, version).await.into(),
-        Request::ListOffsets(request) => offsets::list(front, request).await.into(),
-        Request::OffsetForLeaderEpoch(request) => offsets::leader_epochs(front, request).await.into(),
-        Request::InitProducerId(request) => init_producer_id(front, request).await.into(),
+        Request::DescribeCluster(request) => metadata::describe_cluster(broker, &request, address).into(),
+        Request::FindCoordinator(request) => {
+            metadata::find_coordinator(broker, request, version, address).into()
+        }
+        Request::Fetch(request) => fetch::handle(broker, caller, request, version).await.into(),
+        Request::ListOffsets(request) => offsets::list(broker, request).await.into(),
+        Request::OffsetForLeaderEpoch(request) => offsets::leader_epochs(broker, request).await.into(),
+        Request::InitProducerId(request) => init_producer_id(broker, request).await.into(),
         Request::JoinGroup(request) => {
             let client = (head.client_id.as_deref().unwrap_or_default(), caller.origin.address.to_string());
-            let joined = access::while_consumer(front, caller, groups::join(front, request, version, client));
+            let joined =
+                access::while_consumer(broker, caller, groups::join(broker, request, version, client));
             joined.await.unwrap_or_else(|error| JoinGroupResponse { error, ..Default::default() }).into()
         }
         Request::SyncGroup(request) => {
-            let synced = access::while_consumer(front, caller, groups::sync(front, request));
+            let synced = access::while_consumer(broker, caller, groups::sync(broker, request));
             synced.await.unwrap_or_else(|error| SyncGroupResponse { error, ..Default::default() }).into()
         }
-        Request::Heartbeat(request) => groups::heartbeat(front, request).await.into(),
-        Request::LeaveGroup(request) => groups::leave(front, request, version).await.into(),
-        Request::ConsumerGroupHeartbeat(_) => ConsumerGroupHeartbeatResponse::refusal().into(),
-        Request::ListGroups(request) => groups::list(front, &request).into(),
-        Request::DescribeGroups(request) => groups::describe(front, request).into(),
-        Request::DeleteGroups(request) => groups::delete(front, request).await.into(),
-        Request::OffsetCommit(request) => offset_commits::commit(front, request).await.into(),
-        Request::OffsetFetch(request) => offset_commits::fetch(front, request, version).await.into(),
-        Request::OffsetDelete(request) => offset_commits::delete(front, request).await.into(),
-        Request::CreateTopics(request) => admin::create(front, request).await.into(),
-        Request::DeleteTopics(request) => admin::delete(front, request, version).await.into(),
-        Request::CreatePartitions(request) => admin::create_partitions(front, request).await.into(),
-        Request::DeleteRecords(request) => admin::delete_records(front, request).await.into(),
-        Request::DescribeConfigs(request) => configs::describe(front, &request).into(),
-        Request::AlterConfigs(request) => configs::alter(front, request).await.into(),
+        Request::Heartbeat(request) => groups::heartbeat(broker, request).await.into(),
+        Request::LeaveGroup(request) => groups::leave(broker, request, version).await.into(),
+        Request::ConsumerGroupHeartbeat(_) => ConsumerGroupHeartbeatResponse::unsupported().into(),
+        Request::ListGroups(request) => groups::list(broker, &request).into(),
+        Request::DescribeGroups(request) => groups::describe(broker, request).into(),
+        Request::DeleteGroups(request) => groups::delete(broker, request).await.into(),
+        Request::OffsetCommit(request) => offset_commits::commit(broker, request).await.into(),
+        Request::OffsetFetch(request) => offset_commits::fetch(broker, request, version).await.into(),
+        Request::OffsetDelete(request) => offset_commits::delete(broker, request).await.into(),
+        Request::CreateTopics(request) => admin::create(broker, request).await.into(),
+        Request::DeleteTopics(request) => admin::delete(broker, request, version).await.into(),
+        Request::CreatePartitions(request) => admin::create_partitions(broker, request).await.into(),
+        Request::DeleteRecords(request) => admin::delete_records(broker, request).await.into(),
+        Request::DescribeConfigs(request) => configs::describe(broker, &request).into(),
+        Request::AlterConfigs(request) => configs::alter(broker, request).await.into(),
         Request::IncrementalAlterConfigs(request) => {
-            configs::alter_incrementally(front, request).await.into()
+            configs::alter_incrementally(broker, request).await.into()
         }
-        Request::DescribeLogDirs(request) => configs::log_dirs(front, request).await.into(),
+        Request::DescribeLogDirs(request) => configs::log_dirs(broker, request).await.into(),
         Request::DescribeAcls(_) => DescribeAclsResponse {
             error: ErrorCode::SecurityDisabled,
             error_message: Some(
-                "there are no access control lists: roles say who may do what (`tollgate role list`)"
+                "ACLs are not supported; permissions are granted through roles (see `tollgate role list`)"
                     .to_string(),
             ),
             ..DescribeAclsResponse::default()
         }
         .into(),
         Request::Produce(_) | Request::SaslHandshake(_) | Request::SaslAuthenticate(_) => {
-            unreachable!("they were begun before")
+            unreachable!("these requests are handled in `begin`")
         }
     }
 }
 
-async fn init_producer_id(front: &KafkaBroker, request: InitProducerIdRequest) -> InitProducerIdResponse {
+async fn init_producer_id(broker: &KafkaBroker, request: InitProducerIdRequest) -> InitProducerIdResponse {
     let failed = |error| InitProducerIdResponse { error, producer_epoch: -1, ..Default::default() };
     if request.transactional_id.is_some() {
         return failed(ErrorCode::TransactionalIdAuthorizationFailed);
     }
-    match front.producer_id().await {
+    match broker.producer_id().await {
         Ok(producer_id) => InitProducerIdResponse { producer_id, producer_epoch: 0, ..Default::default() },
         Err(_) => failed(ErrorCode::CoordinatorNotAvailable),
     }

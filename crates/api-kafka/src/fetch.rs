@@ -1,5 +1,5 @@
-//! Fetch: committed records from an offset on, in whole batches. When there are not enough, the answer waits
-//! for more, as long as the client says.
+//! The Fetch handler, which returns committed records in whole batches. If fewer than `min_bytes` are
+//! available, it waits for up to `max_wait_ms`.
 
 use crate::{
     access,
@@ -23,30 +23,30 @@ use tollgate_node::{
     runtime::mailbox::RunOn,
     security::Caller,
 };
-use tollgate_procedures::builtin::logs::{KeptBatch, LogBounds, LogPage};
+use tollgate_procedures::builtin::logs::{LogBounds, LogPage, TopicBatch};
 use tollgate_protocol::kafka::{
     messages::{
         ErrorCode, Pieces,
         fetch::{FetchPartition, FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData},
     },
-    records::{BatchWriter, Compression, place},
+    records::{BatchWriter, Compression, set_log_position},
 };
 use tollgate_schema::mask::Mask;
 use tollgate_storage::StreamSlice;
 use tollgate_sys::{clock, memory_pool::Reservation};
 
-/// Bytes of one partition in an answer.
+/// Maximum number of bytes per partition in a response.
 const PART_BYTES_MAX: usize = 1 << 20;
-/// Rows are encoded on the thread of the sockets: no more of them for one answer. Others have their turn
-/// whenever as much as a batch was encoded, of whichever partitions.
+/// Maximum number of bytes encoded per response. Encoding runs on the network thread, and yields after every
+/// `BATCH_BYTES` across all partitions.
 const ENCODED_BYTES_MAX: usize = 1 << 20;
-/// A batch is closed behind the row that reaches this.
+/// The target batch size. A batch ends with the row that reaches it.
 const BATCH_BYTES: usize = 128 << 10;
-/// Partitions that one request may ask for.
+/// Maximum number of partitions per request.
 const PARTS_MAX: usize = 10_000;
-/// What Kafka's clients take for no high watermark.
+/// The protocol's value for an unknown high watermark.
 const UNKNOWN_END: i64 = -1;
-/// A wait may end early: there are readers who say weeks.
+/// The cap on `max_wait_ms`, which some clients set to weeks.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// A requested partition and its response, once available.
@@ -56,17 +56,17 @@ struct PartitionFetch {
     /// batches with others.
     mask: Option<Arc<Mask>>,
     request: FetchPartition,
-    answer: Option<PartitionData>,
+    data: Option<PartitionData>,
 }
 
-/// Answers a request. `wants_ids`: topics are asked for by id.
-pub(crate) async fn answer(
-    front: &Arc<KafkaBroker>,
+/// Handles a Fetch request. From version 13, topics are identified by ID instead of name.
+pub(crate) async fn handle(
+    broker: &Arc<KafkaBroker>,
     caller: &Caller,
     request: FetchRequest,
     version: i16,
 ) -> FetchResponse {
-    let wants_ids = version >= 13;
+    let uses_topic_ids = version >= 13;
     let parts: usize = request.topics.iter().map(|topic| topic.partitions.len()).sum();
     if parts > PARTS_MAX {
         return FetchResponse { error: ErrorCode::InvalidRequest, ..FetchResponse::default() };
@@ -76,87 +76,96 @@ pub(crate) async fn answer(
     let mut caller = caller.clone();
     loop {
         caller.refresh();
-        let mut wanted = look_up(front, &caller, &request, wants_ids);
-        let topics: Vec<Arc<Topic>> = distinct(&wanted);
-        // Told of whatever comes after this: what came before is read now.
-        let mut growing: Vec<_> = topics.iter().map(|topic| Box::pin(grown(topic))).collect();
-        growing.iter_mut().for_each(|grown| _ = grown.as_mut().enable());
-        let mut memory = front.context.memory_pool.reservation();
-        read(front, &mut wanted, request.max_bytes, &mut memory).await;
+        let mut fetches = resolve_partitions(broker, &caller, &request, uses_topic_ids);
+        let topics: Vec<Arc<Topic>> = distinct_topics(&fetches);
+        // Subscribe before reading, so that no append is missed.
+        let mut notifications: Vec<_> = topics.iter().map(|topic| Box::pin(appended(topic))).collect();
+        notifications.iter_mut().for_each(|appended| _ = appended.as_mut().enable());
+        let mut memory = broker.context.memory_pool.reservation();
+        read(broker, &mut fetches, request.max_bytes, &mut memory).await;
         if caller.is_revoked() {
             continue;
         }
-        let (bytes, is_final) = weigh(&wanted);
+        let (bytes, is_final) = summarize(&fetches);
         memory.force_resize(bytes);
-        let left = deadline.saturating_duration_since(clock::now());
-        if is_final || bytes >= request.min_bytes.max(0) as usize || left.is_zero() || growing.is_empty() {
-            return response(request, wanted);
+        let remaining = deadline.saturating_duration_since(clock::now());
+        if is_final
+            || bytes >= request.min_bytes.max(0) as usize
+            || remaining.is_zero()
+            || notifications.is_empty()
+        {
+            return response(request, fetches);
         }
         tokio::select! {
             biased;
             () = caller.revoked() => {}
-            () = any(&mut growing) => {}
-            () = tokio::time::sleep(left) => return response(request, wanted),
+            () = any(&mut notifications) => {}
+            () = tokio::time::sleep(remaining) => return response(request, fetches),
         }
     }
 }
 
-/// Ends with the first of them.
+/// Completes when any of the notifications fires.
 async fn any(waiting: &mut [Pin<Box<Notified<'_>>>]) {
     let first = std::future::poll_fn(|context| {
-        let is_told = waiting.iter_mut().any(|one| one.as_mut().poll(context).is_ready());
-        if is_told { Poll::Ready(()) } else { Poll::Pending }
+        let is_notified = waiting.iter_mut().any(|notified| notified.as_mut().poll(context).is_ready());
+        if is_notified { Poll::Ready(()) } else { Poll::Pending }
     });
     first.await;
 }
 
-fn grown(topic: &Topic) -> Notified<'_> {
+fn appended(topic: &Topic) -> Notified<'_> {
     match &topic.content {
-        Content::Stream(stream) => stream.ends.grown(),
-        _ => topic.log.grown(),
+        Content::Stream(stream) => stream.ends.advanced(),
+        _ => topic.log.advanced(),
     }
 }
 
-fn look_up(
-    front: &KafkaBroker,
+fn resolve_partitions(
+    broker: &KafkaBroker,
     caller: &Caller,
     request: &FetchRequest,
-    wants_ids: bool,
+    uses_topic_ids: bool,
 ) -> Vec<PartitionFetch> {
-    let mut wanted = Vec::new();
-    for asked in &request.topics {
-        let topic =
-            if wants_ids { front.topics.with_id(&asked.topic_id) } else { front.topics.named(&asked.topic) };
-        let access = topic.as_ref().map(|topic| access::mask(front, caller, topic)).transpose();
-        let (is_refused, mask) = (access.is_err(), access.ok().flatten().flatten().map(Arc::new));
-        for part in &asked.partitions {
+    let mut fetches = Vec::new();
+    for requested in &request.topics {
+        let topic = if uses_topic_ids {
+            broker.topics.with_id(&requested.topic_id)
+        } else {
+            broker.topics.named(&requested.topic)
+        };
+        let access = topic.as_ref().map(|topic| access::mask(broker, caller, topic)).transpose();
+        let (is_denied, mask) = (access.is_err(), access.ok().flatten().flatten().map(Arc::new));
+        for part in &requested.partitions {
             let error = match &topic {
-                _ if is_refused => Some(ErrorCode::TopicAuthorizationFailed),
-                None if wants_ids => Some(ErrorCode::UnknownTopicId),
+                _ if is_denied => Some(ErrorCode::TopicAuthorizationFailed),
+                None if uses_topic_ids => Some(ErrorCode::UnknownTopicId),
                 None => Some(ErrorCode::UnknownTopicOrPartition),
-                Some(topic) if !topic.has(part.partition) => Some(ErrorCode::UnknownTopicOrPartition),
+                Some(topic) if !topic.has_partition(part.partition) => {
+                    Some(ErrorCode::UnknownTopicOrPartition)
+                }
                 Some(_) if part.current_leader_epoch > LEADER_EPOCH => Some(ErrorCode::UnknownLeaderEpoch),
                 Some(_) => None,
             };
-            let answer = error.map(|error| failed(part.partition, error));
-            wanted.push(PartitionFetch {
+            let data = error.map(|error| failed(part.partition, error));
+            fetches.push(PartitionFetch {
                 topic: topic.clone(),
                 mask: mask.clone(),
                 request: part.clone(),
-                answer,
+                data,
             });
         }
     }
-    wanted
+    fetches
 }
 
 fn failed(partition_index: i32, error: ErrorCode) -> PartitionData {
     PartitionData { partition_index, error, high_watermark: UNKNOWN_END, ..PartitionData::default() }
 }
 
-fn distinct(wanted: &[PartitionFetch]) -> Vec<Arc<Topic>> {
+fn distinct_topics(fetches: &[PartitionFetch]) -> Vec<Arc<Topic>> {
     let mut topics: Vec<Arc<Topic>> = Vec::new();
-    for topic in wanted.iter().filter(|wanted| wanted.answer.is_none()).filter_map(|w| w.topic.as_ref()) {
+    for topic in fetches.iter().filter(|fetch| fetch.data.is_none()).filter_map(|w| w.topic.as_ref()) {
         if !topics.iter().any(|known| Arc::ptr_eq(known, topic)) {
             topics.push(topic.clone());
         }
@@ -164,21 +173,21 @@ fn distinct(wanted: &[PartitionFetch]) -> Vec<Arc<Topic>> {
     topics
 }
 
-/// Bytes of records, and whether there is something that waiting does not change.
-fn weigh(wanted: &[PartitionFetch]) -> (usize, bool) {
-    let answers = || wanted.iter().filter_map(|wanted| wanted.answer.as_ref());
-    let bytes = answers().map(bytes_of).sum();
-    (bytes, answers().any(|answer| answer.error.is_error()))
+/// Returns the total size of the records, and whether any partition has an error, which ends the wait.
+fn summarize(fetches: &[PartitionFetch]) -> (usize, bool) {
+    let results = || fetches.iter().filter_map(|fetch| fetch.data.as_ref());
+    let bytes = results().map(bytes_of).sum();
+    (bytes, results().any(|data| data.error.is_error()))
 }
 
-fn bytes_of(answer: &PartitionData) -> usize {
-    answer.records.0.iter().map(Bytes::len).sum()
+fn bytes_of(data: &PartitionData) -> usize {
+    data.records.0.iter().map(Bytes::len).sum()
 }
 
-/// What an answer may still have.
+/// The remaining byte limits of a response.
 struct Budget {
     bytes: usize,
-    to_encode: usize,
+    encode_bytes_left: usize,
 }
 
 /// The source of a partition's records.
@@ -187,20 +196,22 @@ enum RecordSource {
     Log(CallHandle<LogPage>),
 }
 
-/// Reads what there is, up to so many bytes but something of one partition at least. In rounds: what many
-/// partitions could have is not known before they are asked, and mostly little.
+/// Reads up to `bytes_max` of available records, but always reads at least one partition.
+///
+/// Partitions are read in several passes, because their sizes are not known in advance and most use only part
+/// of their share.
 async fn read(
-    front: &Arc<KafkaBroker>,
-    wanted: &mut [PartitionFetch],
+    broker: &Arc<KafkaBroker>,
+    fetches: &mut [PartitionFetch],
     bytes_max: i32,
     memory: &mut Reservation,
 ) {
     let bytes = (bytes_max.max(0) as usize).min(limits::KAFKA_FETCH_BYTES_MAX);
-    let mut budget = Budget { bytes, to_encode: ENCODED_BYTES_MAX };
-    // A client that always asks in the same order must not starve its last partitions.
-    let (count, turn) = (wanted.len(), front.encoded.turn(wanted.len()));
-    let mut order: Vec<usize> = (0..count).map(|at| (at + turn) % count).collect();
-    order.retain(|&at| !at_end(front, &mut wanted[at]));
+    let mut budget = Budget { bytes, encode_bytes_left: ENCODED_BYTES_MAX };
+    // Rotate the starting partition, so that the last ones in the request do not starve.
+    let (count, start_index) = (fetches.len(), broker.batch_cache.next_start_index(fetches.len()));
+    let mut order: Vec<usize> = (0..count).map(|index| (index + start_index) % count).collect();
+    order.retain(|&index| !at_end(broker, &mut fetches[index]));
     let mut is_first = true;
     // When memory is short, the response has one batch, or none.
     if !order.is_empty() && memory.try_resize(bytes + BATCH_BYTES_MAX).is_err() {
@@ -209,160 +220,169 @@ async fn read(
     }
     let mut order = order.into_iter().peekable();
     while order.peek().is_some() && (is_first || budget.bytes > 0) {
-        let mut calls = SystemCalls::new(&front.context.router);
-        let (mut readings, mut promised) = (Vec::new(), 0);
-        while let Some(at) = order.next_if(|_| is_first || promised < budget.bytes) {
+        let mut calls = SystemCalls::new(&broker.context.router);
+        let (mut sources, mut planned_bytes) = (Vec::new(), 0);
+        while let Some(index) = order.next_if(|_| is_first || planned_bytes < budget.bytes) {
             is_first = false;
-            if let Some((reading, room)) = start(front, &mut wanted[at], &mut calls, &mut budget).await {
-                readings.push((at, reading));
-                promised += room;
+            if let Some((source, byte_limit)) =
+                start(broker, &mut fetches[index], &mut calls, &mut budget).await
+            {
+                sources.push((index, source));
+                planned_bytes += byte_limit;
             }
         }
-        finish(front, wanted, calls, readings, &mut budget).await;
+        finish(broker, fetches, calls, sources, &mut budget).await;
     }
-    for at in order {
-        let one = &mut wanted[at];
-        let (part, topic) = (one.request.partition, one.topic.as_ref());
-        let end = topic.map_or(UNKNOWN_END, |topic| front.end(topic, part));
-        one.answer = Some(there(part, end, Vec::new()));
+    for index in order {
+        let fetch = &mut fetches[index];
+        let (part, topic) = (fetch.request.partition, fetch.topic.as_ref());
+        let end = topic.map_or(UNKNOWN_END, |topic| broker.high_watermark(topic, part));
+        fetch.data = Some(partition_data(part, end, Vec::new()));
     }
 }
 
-/// Whether there is nothing to read: it was answered, or all is read.
-fn at_end(front: &KafkaBroker, one: &mut PartitionFetch) -> bool {
-    if one.answer.is_none() {
-        let topic = one.topic.as_ref().expect("a topic that is not there was answered");
-        let (part, offset) = (one.request.partition, one.request.fetch_offset);
-        let end = front.end(topic, part);
-        one.answer = (end == offset).then(|| there(part, end, Vec::new()));
+/// Returns whether a partition needs no read, because it already has a result or the consumer has caught up.
+fn at_end(broker: &KafkaBroker, fetch: &mut PartitionFetch) -> bool {
+    if fetch.data.is_none() {
+        let topic = fetch.topic.as_ref().expect("unknown topics already have an error result");
+        let (part, offset) = (fetch.request.partition, fetch.request.fetch_offset);
+        let end = broker.high_watermark(topic, part);
+        fetch.data = (end == offset).then(|| partition_data(part, end, Vec::new()));
     }
-    one.answer.is_some()
+    fetch.data.is_some()
 }
 
-/// Answers what was encoded before, or begins to read: how many bytes it may be, then.
+/// Serves a partition from the batch cache, or starts a read and returns it with its maximum size.
 async fn start(
-    front: &Arc<KafkaBroker>,
-    one: &mut PartitionFetch,
+    broker: &Arc<KafkaBroker>,
+    fetch: &mut PartitionFetch,
     calls: &mut SystemCalls<'_>,
     budget: &mut Budget,
 ) -> Option<(RecordSource, usize)> {
-    let topic = one.topic.clone().expect("a topic that is not there was answered");
-    let (part, offset) = (one.request.partition, one.request.fetch_offset);
-    let room = (one.request.partition_max_bytes.max(0) as usize).min(PART_BYTES_MAX).min(budget.bytes);
-    let (reading, room) = match &topic.content {
+    let topic = fetch.topic.clone().expect("unknown topics already have an error result");
+    let (part, offset) = (fetch.request.partition, fetch.request.fetch_offset);
+    let byte_limit =
+        (fetch.request.partition_max_bytes.max(0) as usize).min(PART_BYTES_MAX).min(budget.bytes);
+    let (source, byte_limit) = match &topic.content {
         Content::Stream(stream) => {
-            if !schemas::ensure_registered(front, &topic).await {
-                one.answer = Some(failed(part, ErrorCode::NotLeaderOrFollower));
+            if !schemas::ensure_registered(broker, &topic).await {
+                fetch.data = Some(failed(part, ErrorCode::NotLeaderOrFollower));
                 return None;
             }
-            let pieces =
-                if one.mask.is_some() { Vec::new() } else { encoded(front, stream, part, offset, room) };
-            if !pieces.is_empty() {
-                let answer = there(part, front.end(&topic, part), pieces);
-                budget.bytes = budget.bytes.saturating_sub(bytes_of(&answer));
-                one.answer = Some(answer);
+            let batches = if fetch.mask.is_some() {
+                Vec::new()
+            } else {
+                cached_batches(broker, stream, part, offset, byte_limit)
+            };
+            if !batches.is_empty() {
+                let data = partition_data(part, broker.high_watermark(&topic, part), batches);
+                budget.bytes = budget.bytes.saturating_sub(bytes_of(&data));
+                fetch.data = Some(data);
                 return None;
             }
-            let room = room.min(ENCODED_BYTES_MAX);
-            (start_slice(front, stream, &one.request, room).map(RecordSource::Rows), room)
+            let byte_limit = byte_limit.min(ENCODED_BYTES_MAX);
+            (start_slice(broker, stream, &fetch.request, byte_limit).map(RecordSource::Rows), byte_limit)
         }
         _ => {
-            let added = calls.add(Some(front.home(part)), &topic.log_read(part, offset, room));
+            let added =
+                calls.add(Some(broker.data_partition(part)), &topic.log_read(part, offset, byte_limit));
             // A read returns at least one batch, however few bytes were requested.
-            (added.map(RecordSource::Log), room.max(BATCH_BYTES_MAX))
+            (added.map(RecordSource::Log), byte_limit.max(BATCH_BYTES_MAX))
         }
     };
-    match reading {
-        Ok(reading) => Some((reading, room)),
-        Err(refusal) => {
-            one.answer = Some(failed(part, temporary(&refusal.into())));
+    match source {
+        Ok(source) => Some((source, byte_limit)),
+        Err(error) => {
+            fetch.data = Some(failed(part, error_code(&error.into())));
             None
         }
     }
 }
 
-/// Waits for what was begun.
+/// Awaits the started reads and stores their results.
 async fn finish(
-    front: &Arc<KafkaBroker>,
-    wanted: &mut [PartitionFetch],
+    broker: &Arc<KafkaBroker>,
+    fetches: &mut [PartitionFetch],
     calls: SystemCalls<'_>,
-    readings: Vec<(usize, RecordSource)>,
+    sources: Vec<(usize, RecordSource)>,
     budget: &mut Budget,
 ) {
-    let mut answers = match calls.is_empty() {
+    let mut results = match calls.is_empty() {
         true => Ok(CallResults::default()),
         false => calls.run().await,
     };
-    for (at, reading) in readings {
-        let one = &mut wanted[at];
-        let Some(topic) = &one.topic else { unreachable!("it is read") };
-        let read = match reading {
+    for (index, source) in sources {
+        let fetch = &mut fetches[index];
+        let Some(topic) = &fetch.topic else { unreachable!("only existing topics are read") };
+        let read = match source {
             RecordSource::Rows(pending) => match pending.slice().await {
                 Ok(slice) => {
-                    let Content::Stream(stream) = &topic.content else { unreachable!("its rows are read") };
-                    Ok(rows(front, stream, one, &slice, &mut budget.to_encode).await)
+                    let Content::Stream(stream) = &topic.content else {
+                        unreachable!("only streams have rows")
+                    };
+                    Ok(encode_rows(broker, stream, fetch, &slice, &mut budget.encode_bytes_left).await)
                 }
-                Err(refusal) => Err(CallError::from(refusal)),
+                Err(error) => Err(CallError::from(error)),
             },
-            RecordSource::Log(place) => match &mut answers {
-                Ok(answers) => answers.take(place).map(|page| log(&one.request, page)),
-                Err(refusal) => Err(refusal.clone().into()),
+            RecordSource::Log(call) => match &mut results {
+                Ok(results) => results.take(call).map(|page| log_data(&fetch.request, page)),
+                Err(error) => Err(error.clone().into()),
             },
         };
-        let answer = read.unwrap_or_else(|error| failed(one.request.partition, temporary(&error)));
-        budget.bytes = budget.bytes.saturating_sub(bytes_of(&answer));
-        one.answer = Some(answer);
+        let data = read.unwrap_or_else(|error| failed(fetch.request.partition, error_code(&error)));
+        budget.bytes = budget.bytes.saturating_sub(bytes_of(&data));
+        fetch.data = Some(data);
     }
 }
 
-fn temporary(error: &CallError) -> ErrorCode {
+fn error_code(error: &CallError) -> ErrorCode {
     if error.is_temporary() { ErrorCode::NotLeaderOrFollower } else { ErrorCode::UnknownServerError }
 }
 
-/// An answer with records, or none. `end`: of the partition.
-fn there(partition_index: i32, end: i64, records: Vec<Bytes>) -> PartitionData {
+/// Builds a successful partition result. `end` is the high watermark.
+fn partition_data(partition_index: i32, end: i64, records: Vec<Bytes>) -> PartitionData {
     PartitionData {
         partition_index,
         high_watermark: end,
         last_stable_offset: end,
-        // There are no transactions, so none was aborted.
+        // Kafka transactions are not supported, so this list is always empty.
         aborted_transactions: Some(Vec::new()),
         records: Pieces(records),
         ..PartitionData::default()
     }
 }
 
-/// Batches that were encoded before, one behind the other from an offset on.
-fn encoded(
-    front: &KafkaBroker,
+/// Returns consecutive cached batches, starting at `offset`.
+fn cached_batches(
+    broker: &KafkaBroker,
     stream: &StreamTopic,
     part: i32,
     mut offset: i64,
     bytes_max: usize,
 ) -> Vec<Bytes> {
-    let (mut pieces, mut bytes) = (Vec::new(), 0);
-    while let Some(piece) = front.encoded.get((stream.serial, part), offset) {
-        bytes += piece.batch.len();
-        if bytes > bytes_max && !pieces.is_empty() {
+    let (mut batches, mut bytes) = (Vec::new(), 0);
+    while let Some(cached) = broker.batch_cache.get((stream.serial, part), offset) {
+        bytes += cached.batch.len();
+        if bytes > bytes_max && !batches.is_empty() {
             break;
         }
-        offset = piece.next_offset;
-        pieces.push(piece.batch);
+        offset = cached.next_offset;
+        batches.push(cached.batch);
     }
-    pieces
+    batches
 }
 
 fn start_slice(
-    front: &KafkaBroker,
+    broker: &KafkaBroker,
     stream: &StreamTopic,
     request: &FetchPartition,
     bytes: usize,
 ) -> Result<stream_read::Pending, AdmissionError> {
-    let (stream, partition) = (stream.table, front.home(request.partition));
-    // An offset below zero is behind what is kept, and told so.
+    let (stream, partition) = (stream.table, broker.data_partition(request.partition));
+    // A negative offset is reported as out of range after the read.
     let from = request.fetch_offset.max(0) as u64;
     stream_read::start(
-        &front.context.executors,
+        &broker.context.executors,
         stream_read::SliceRange { stream, partition, from, bytes },
         RunOn::NetThread,
     )
@@ -374,45 +394,45 @@ fn out_of_range(request: &FetchPartition, (first, next): (i64, i64)) -> Option<P
     is_out.then_some(PartitionData { high_watermark: next, log_start_offset: first, ..error })
 }
 
-/// Batches of a log, each told its place. They are sent from where they lie in the reply.
-fn log(request: &FetchPartition, page: LogPage) -> PartitionData {
+/// Builds a partition result from stored batches. Base offsets are patched in place, without copying.
+fn log_data(request: &FetchPartition, page: LogPage) -> PartitionData {
     let LogBounds { first_offset: first, next_offset: next } = page.bounds;
     if let Some(error) = out_of_range(request, (first, next)) {
         return error;
     }
-    let pieces = page.batches.into_iter().map(|KeptBatch { base_offset, mut batch }| {
-        place(&mut batch, base_offset, LEADER_EPOCH);
+    let batches = page.batches.into_iter().map(|TopicBatch { base_offset, mut batch }| {
+        set_log_position(&mut batch, base_offset, LEADER_EPOCH);
         batch.freeze()
     });
-    PartitionData { log_start_offset: first, ..there(request.partition, next, pieces.collect()) }
+    PartitionData { log_start_offset: first, ..partition_data(request.partition, next, batches.collect()) }
 }
 
-/// Rows of a stream as batches, which are kept for the next reader; as many as may still be encoded for this
-/// answer.
-async fn rows(
-    front: &KafkaBroker,
+/// Encodes stream rows as record batches, up to the response's encoding limit. Unmasked batches are cached.
+async fn encode_rows(
+    broker: &KafkaBroker,
     stream: &StreamTopic,
     PartitionFetch { request, mask, .. }: &PartitionFetch,
     slice: &StreamSlice,
-    to_encode: &mut usize,
+    encode_bytes_left: &mut usize,
 ) -> PartitionData {
     let (first, next) = slice.bounds();
     let (first, next) = (first as i64, next as i64);
-    // A consumer that is told it has read beyond the end begins anew.
-    if request.fetch_offset > next && front.prove_leadership(stream.table, request.partition).await.is_err() {
+    // An out-of-range error makes the consumer reset its offset, so a deposed leader must not send one.
+    if request.fetch_offset > next && broker.prove_leadership(stream.table, request.partition).await.is_err()
+    {
         return failed(request.partition, ErrorCode::NotLeaderOrFollower);
     }
     if let Some(error) = out_of_range(request, (first, next)) {
         return error;
     }
-    let encoder = stream.encoder().expect("it was asked for before the rows were");
-    let (mut pieces, mut writer) = (Vec::new(), BatchWriter::new());
+    let encoder = stream.encoder().expect("schemas are registered before rows are read");
+    let (mut batches, mut writer) = (Vec::new(), BatchWriter::new());
     let mut key = Vec::new();
     let (mut base_offset, mut rows) = (request.fetch_offset, slice.rows());
-    while *to_encode > 0
+    while *encode_bytes_left > 0
         && let Some((offset, time_us, row)) = rows.next()
     {
-        assert_eq!(offset as i64, base_offset + i64::from(writer.count()), "rows follow each other");
+        assert_eq!(offset as i64, base_offset + i64::from(writer.count()), "offsets must be consecutive");
         let masked = mask.as_ref().map(|mask| mask.row(row));
         let row = masked.as_ref().map_or(row, |masked| masked.as_ref());
         key.clear();
@@ -420,45 +440,45 @@ async fn rows(
         let timestamp_ms = time_us.div_euclid(1000);
         writer.push_with(timestamp_ms, has_key.then_some(&key), |out| encoder.value(row, out));
         if writer.count() == 1 {
-            // About what the batch will take: it is kept with all that was reserved.
+            // Estimate the size closely, because the cache retains any unused capacity.
             let bytes = writer.bytes();
-            writer.reserve((bytes * rows.len()).min(BATCH_BYTES.min(*to_encode) + bytes));
+            writer.reserve((bytes * rows.len()).min(BATCH_BYTES.min(*encode_bytes_left) + bytes));
         }
-        if writer.bytes() >= BATCH_BYTES.min(*to_encode) || rows.len() == 0 {
-            let turns_before = turns(*to_encode);
-            *to_encode = to_encode.saturating_sub(writer.bytes());
+        if writer.bytes() >= BATCH_BYTES.min(*encode_bytes_left) || rows.len() == 0 {
+            let yields_before = yield_count(*encode_bytes_left);
+            *encode_bytes_left = encode_bytes_left.saturating_sub(writer.bytes());
             let full = std::mem::take(&mut writer);
             let next_offset = base_offset + i64::from(full.count());
-            let mut batch = full.finish(Compression::None, None).expect("nothing is compressed");
-            place(&mut batch, base_offset, LEADER_EPOCH);
-            let piece = CachedBatch { next_offset, batch: batch.into() };
+            let mut batch = full.finish(Compression::None, None).expect("an uncompressed batch cannot fail");
+            set_log_position(&mut batch, base_offset, LEADER_EPOCH);
+            let cached = CachedBatch { next_offset, batch: batch.into() };
             if mask.is_none() {
-                front.encoded.put((stream.serial, request.partition), base_offset, piece.clone());
+                broker.batch_cache.put((stream.serial, request.partition), base_offset, cached.clone());
             }
             base_offset = next_offset;
-            pieces.push(piece.batch);
-            if turns(*to_encode) > turns_before {
+            batches.push(cached.batch);
+            if yield_count(*encode_bytes_left) > yields_before {
                 tokio::task::yield_now().await;
             }
         }
     }
-    PartitionData { log_start_offset: first, ..there(request.partition, next, pieces) }
+    PartitionData { log_start_offset: first, ..partition_data(request.partition, next, batches) }
 }
 
-/// How often others have had their turn when an answer may still encode so much.
-fn turns(to_encode: usize) -> usize {
-    (ENCODED_BYTES_MAX - to_encode) / BATCH_BYTES
+/// Returns how many times encoding should have yielded, given the remaining limit.
+fn yield_count(encode_bytes_left: usize) -> usize {
+    (ENCODED_BYTES_MAX - encode_bytes_left) / BATCH_BYTES
 }
 
-fn response(request: FetchRequest, wanted: Vec<PartitionFetch>) -> FetchResponse {
-    let mut wanted = wanted.into_iter();
+fn response(request: FetchRequest, fetches: Vec<PartitionFetch>) -> FetchResponse {
+    let mut fetches = fetches.into_iter();
     let responses = request.topics.into_iter().map(|topic| FetchableTopicResponse {
         topic: topic.topic,
         topic_id: topic.topic_id,
-        partitions: wanted
+        partitions: fetches
             .by_ref()
             .take(topic.partitions.len())
-            .map(|one| one.answer.expect("each was answered when it was read"))
+            .map(|fetch| fetch.data.expect("`read` sets a result for every partition"))
             .collect(),
     });
     FetchResponse { responses: responses.collect(), ..FetchResponse::default() }

@@ -1,6 +1,7 @@
-//! What consumer groups have read is kept for a while after their last member left (the configuration has
-//! `offsets_retention_minutes`); then it goes, and the group with it. Of offsets that somebody keeps without
-//! being a member, each goes so long after it was committed.
+//! Expiration of consumer groups and their committed offsets.
+//!
+//! A group expires `offsets_retention_minutes` after its last member leaves. An offset committed without
+//! group membership expires the same length of time after its commit.
 
 use crate::broker::KafkaBroker;
 use std::{sync::Arc, time::Duration};
@@ -8,35 +9,35 @@ use tollgate_config::limits;
 use tollgate_node::calls::{CallError, system};
 use tollgate_procedures::builtin::groups::GroupsExpire;
 
-/// Where the next look goes on, by partition: a look sees a bounded number of offsets.
+/// The position of the incremental expiration scan in each partition.
 #[derive(Default)]
 pub(crate) struct GroupRetention {
     after: Vec<String>,
 }
 
-/// Whoever joins a group that nobody was in is written down once all have joined: so much longer it is kept,
-/// or it could go while they do.
-const JOINING: Duration = Duration::from_millis(limits::GROUP_JOIN_MAX_MS);
+/// A grace period added to the retention time. New members are persisted only when the rebalance completes,
+/// and their group must not expire in the meantime.
+const JOIN_GRACE: Duration = Duration::from_millis(limits::GROUP_JOIN_MAX_MS);
 
 impl GroupRetention {
-    /// Forgets what is too old, of some groups.
-    pub(crate) async fn look(&mut self, front: &Arc<KafkaBroker>) -> Result<(), CallError> {
-        self.after.resize(usize::from(front.context.config.partitions), String::new());
-        let minutes = front.context.config.kafka.offsets_retention_minutes;
-        let kept = Duration::from_secs(60 * u64::from(minutes)) + JOINING;
-        let last_commit = front.groups.last_commit();
+    /// Scans a bounded number of offsets in each partition, and deletes those that have expired.
+    pub(crate) async fn expire(&mut self, broker: &Arc<KafkaBroker>) -> Result<(), CallError> {
+        self.after.resize(usize::from(broker.context.config.partitions), String::new());
+        let minutes = broker.context.config.kafka.offsets_retention_minutes;
+        let retention = Duration::from_secs(60 * u64::from(minutes)) + JOIN_GRACE;
+        let last_commit = broker.groups.last_commit();
         let call = |partition| GroupsExpire {
             after: self.after[usize::from(partition)].clone(),
-            kept_us: kept.as_micros() as i64,
-            unread_kept_us: JOINING.as_micros() as i64,
+            retention_us: retention.as_micros() as i64,
+            unused_retention_us: JOIN_GRACE.as_micros() as i64,
         };
-        let (answers, mut outcome) = (system::call_each(&front.context.router, call).await?, Ok(()));
-        for (answer, after) in answers.into_iter().zip(&mut self.after) {
-            // What is gone in the other partitions is forgotten all the same.
-            outcome = outcome.and(answer.map(|expired| {
-                for group in &expired.gone {
-                    tracing::info!(group, "a consumer group is forgotten: nobody was in it for long");
-                    front.groups.forgotten(group, last_commit);
+        let (results, mut outcome) = (system::call_each(&broker.context.router, call).await?, Ok(()));
+        for (result, after) in results.into_iter().zip(&mut self.after) {
+            // Process the results of the other partitions even if one has failed.
+            outcome = outcome.and(result.map(|expired| {
+                for group in &expired.deleted {
+                    tracing::info!(group, "deleted expired consumer group");
+                    broker.groups.record_group_deleted(group, last_commit);
                 }
                 *after = expired.last.unwrap_or_default();
             }));

@@ -11,7 +11,7 @@ use tollgate_node::calls::{
     CallError,
     system::{self, SystemCalls},
 };
-use tollgate_procedures::builtin::groups::{CommittedOffset, GroupCommit, GroupForget, GroupOffsets};
+use tollgate_procedures::builtin::groups::{CommittedOffset, GroupCommit, GroupDelete, GroupOffsets};
 use tollgate_protocol::kafka::{
     groups::{GroupError, Identity, JoinGroup, LeavingMember, SyncGroup, limits::MEMBERS_MAX},
     messages::{
@@ -29,18 +29,19 @@ use tollgate_protocol::kafka::{
 };
 use tollgate_sys::clock;
 
-/// As a response has it.
+/// Converts a group error to its protocol error code.
 pub(crate) fn code(error: GroupError) -> ErrorCode {
     ErrorCode::of_code(error.code()).unwrap_or(ErrorCode::UnknownServerError)
 }
 
-/// Copies bytes that a group retains, so that they do not keep their whole frame alive, and charges the copy.
-fn retain(front: &KafkaBroker, bytes: &[u8]) -> Bytes {
-    front.context.memory_pool.force_reserve(bytes.len()).attach(Bytes::copy_from_slice(bytes))
+/// Copies bytes out of a request frame, so that a group does not keep the whole frame alive. The copy is
+/// charged to the memory pool.
+fn retain(broker: &KafkaBroker, bytes: &[u8]) -> Bytes {
+    broker.context.memory_pool.force_reserve(bytes.len()).attach(Bytes::copy_from_slice(bytes))
 }
 
 pub(crate) async fn join(
-    front: &KafkaBroker,
+    broker: &KafkaBroker,
     request: JoinGroupRequest,
     version: i16,
     client: (&str, String),
@@ -53,7 +54,7 @@ pub(crate) async fn join(
         ..JoinGroupResponse::default()
     };
     // Members outlive their connections, so nothing else bounds their total size.
-    if member_id.is_empty() && front.context.memory_pool.is_exhausted() {
+    if member_id.is_empty() && broker.context.memory_pool.is_exhausted() {
         return failed(ErrorCode::CoordinatorNotAvailable, member_id);
     }
     let join = JoinGroup {
@@ -61,7 +62,7 @@ pub(crate) async fn join(
         member_id: request.member_id,
         instance_id: request.group_instance_id,
         protocol_type: request.protocol_type,
-        protocols: request.protocols.into_iter().map(|p| (p.name, retain(front, &p.metadata))).collect(),
+        protocols: request.protocols.into_iter().map(|p| (p.name, retain(broker, &p.metadata))).collect(),
         session_timeout_ms: request.session_timeout_ms,
         rebalance_timeout_ms: match version {
             0 => request.session_timeout_ms,
@@ -74,10 +75,12 @@ pub(crate) async fn join(
     };
     let suffix = u128::from(clock::entropy()) << 64 | u128::from(clock::entropy());
     let now_ms = now_ms();
-    let answered = front.groups.wait(|groups, waiter| groups.join(join, suffix, waiter, now_ms)).await;
-    let joined = match answered {
+    let response = broker.groups.wait(|groups, waiter| groups.join(join, suffix, waiter, now_ms)).await;
+    let joined = match response {
         Some(GroupResponse::Joined(Ok(joined))) => joined,
-        Some(GroupResponse::Joined(Err(refused))) => return failed(code(refused.error), refused.member_id),
+        Some(GroupResponse::Joined(Err(rejection))) => {
+            return failed(code(rejection.error), rejection.member_id);
+        }
         _ => return failed(ErrorCode::CoordinatorNotAvailable, member_id),
     };
     let members = joined.members.into_iter().map(|member| JoinGroupResponseMember {
@@ -97,7 +100,7 @@ pub(crate) async fn join(
     }
 }
 
-pub(crate) async fn sync(front: &KafkaBroker, request: SyncGroupRequest) -> SyncGroupResponse {
+pub(crate) async fn sync(broker: &KafkaBroker, request: SyncGroupRequest) -> SyncGroupResponse {
     let sync = SyncGroup {
         group: request.group_id,
         generation: request.generation_id,
@@ -108,11 +111,11 @@ pub(crate) async fn sync(front: &KafkaBroker, request: SyncGroupRequest) -> Sync
         assignments: request
             .assignments
             .into_iter()
-            .map(|a| (a.member_id, retain(front, &a.assignment)))
+            .map(|a| (a.member_id, retain(broker, &a.assignment)))
             .collect(),
     };
     let now_ms = now_ms();
-    match front.groups.wait(|groups, waiter| groups.sync(sync, waiter, now_ms)).await {
+    match broker.groups.wait(|groups, waiter| groups.sync(sync, waiter, now_ms)).await {
         Some(GroupResponse::Synced(Ok(synced))) => SyncGroupResponse {
             protocol_type: Some(synced.protocol_type),
             protocol_name: Some(synced.protocol_name),
@@ -126,7 +129,7 @@ pub(crate) async fn sync(front: &KafkaBroker, request: SyncGroupRequest) -> Sync
     }
 }
 
-pub(crate) async fn heartbeat(front: &KafkaBroker, request: HeartbeatRequest) -> HeartbeatResponse {
+pub(crate) async fn heartbeat(broker: &KafkaBroker, request: HeartbeatRequest) -> HeartbeatResponse {
     let identity = Identity {
         group: request.group_id,
         generation: request.generation_id,
@@ -134,16 +137,16 @@ pub(crate) async fn heartbeat(front: &KafkaBroker, request: HeartbeatRequest) ->
         instance_id: request.group_instance_id,
     };
     let now_ms = now_ms();
-    let error = match front.groups.wait(|groups, waiter| groups.heartbeat(&identity, waiter, now_ms)).await {
-        Some(GroupResponse::Heard(Ok(()))) => ErrorCode::None,
-        Some(GroupResponse::Heard(Err(error))) => code(error),
+    let error = match broker.groups.wait(|groups, waiter| groups.heartbeat(&identity, waiter, now_ms)).await {
+        Some(GroupResponse::Acknowledged(Ok(()))) => ErrorCode::None,
+        Some(GroupResponse::Acknowledged(Err(error))) => code(error),
         _ => ErrorCode::CoordinatorNotAvailable,
     };
     HeartbeatResponse { throttle_time_ms: 0, error }
 }
 
 pub(crate) async fn leave(
-    front: &KafkaBroker,
+    broker: &KafkaBroker,
     mut request: LeaveGroupRequest,
     version: i16,
 ) -> LeaveGroupResponse {
@@ -155,7 +158,8 @@ pub(crate) async fn leave(
     let leaving = leaving
         .map(|member| LeavingMember { member_id: member.member_id, instance_id: member.group_instance_id })
         .collect();
-    let left = match front.groups.wait(|groups, waiter| groups.leave(&group, leaving, waiter, now_ms)).await {
+    let left = match broker.groups.wait(|groups, waiter| groups.leave(&group, leaving, waiter, now_ms)).await
+    {
         Some(GroupResponse::Left(left)) => left,
         _ => {
             let error = ErrorCode::CoordinatorNotAvailable;
@@ -170,9 +174,9 @@ pub(crate) async fn leave(
     LeaveGroupResponse::new(version, members.collect())
 }
 
-pub(crate) fn list(front: &KafkaBroker, request: &ListGroupsRequest) -> ListGroupsResponse {
+pub(crate) fn list(broker: &KafkaBroker, request: &ListGroupsRequest) -> ListGroupsResponse {
     const CLASSIC: &str = "classic";
-    let listed = front.groups.ask(|groups| groups.list());
+    let listed = broker.groups.with_groups(|groups| groups.list());
     let mut groups: Vec<ListedGroup> = listed
         .into_iter()
         .map(|group| ListedGroup {
@@ -183,7 +187,7 @@ pub(crate) fn list(front: &KafkaBroker, request: &ListGroupsRequest) -> ListGrou
         })
         .collect();
     let sorted = groups.len();
-    for group in front.groups.with_offsets.lock().keys() {
+    for group in broker.groups.with_offsets.lock().keys() {
         if groups[..sorted].binary_search_by(|known| known.group_id.cmp(group)).is_err() {
             groups.push(ListedGroup {
                 group_id: group.clone(),
@@ -195,19 +199,19 @@ pub(crate) fn list(front: &KafkaBroker, request: &ListGroupsRequest) -> ListGrou
     }
     let [states, types] = [&request.states_filter, &request.types_filter]
         .map(|filter| BTreeSet::from_iter(filter.iter().map(|value| value.to_ascii_lowercase())));
-    let wanted = |filter: &BTreeSet<String>, value: &str| {
+    let matches = |filter: &BTreeSet<String>, value: &str| {
         filter.is_empty() || filter.contains(&value.to_ascii_lowercase())
     };
-    groups.retain(|group| wanted(&states, &group.group_state) && wanted(&types, &group.group_type));
+    groups.retain(|group| matches(&states, &group.group_state) && matches(&types, &group.group_type));
     ListGroupsResponse { throttle_time_ms: 0, error: ErrorCode::None, groups }
 }
 
-pub(crate) fn describe(front: &KafkaBroker, mut request: DescribeGroupsRequest) -> DescribeGroupsResponse {
+pub(crate) fn describe(broker: &KafkaBroker, mut request: DescribeGroupsRequest) -> DescribeGroupsResponse {
     deduplicate(&mut request.groups, String::clone);
     let authorized_operations = operations(request.include_authorized_operations, GROUP_OPERATIONS);
     let describe = |group_id: String| {
-        let described = front.groups.ask(|groups| groups.describe(&group_id));
-        let has_offsets = front.groups.with_offsets.lock().contains_key(&group_id);
+        let described = broker.groups.with_groups(|groups| groups.describe(&group_id));
+        let has_offsets = broker.groups.with_offsets.lock().contains_key(&group_id);
         let Some(group) = described else {
             let group_state = if has_offsets { "Empty" } else { "Dead" }.to_string();
             return DescribedGroup { group_id, group_state, authorized_operations, ..Default::default() };
@@ -233,10 +237,10 @@ pub(crate) fn describe(front: &KafkaBroker, mut request: DescribeGroupsRequest) 
     DescribeGroupsResponse { throttle_time_ms: 0, groups: request.groups.into_iter().map(describe).collect() }
 }
 
-pub(crate) async fn delete(front: &KafkaBroker, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
+pub(crate) async fn delete(broker: &KafkaBroker, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
     let mut results = Vec::with_capacity(request.groups_names.len());
     for group_id in request.groups_names {
-        let error = match delete_one(front, &group_id).await {
+        let error = match delete_one(broker, &group_id).await {
             Ok(()) => ErrorCode::None,
             Err(error) => error,
         };
@@ -245,36 +249,37 @@ pub(crate) async fn delete(front: &KafkaBroker, request: DeleteGroupsRequest) ->
     DeleteGroupsResponse { throttle_time_ms: 0, results }
 }
 
-async fn delete_one(front: &KafkaBroker, group: &str) -> Result<(), ErrorCode> {
+async fn delete_one(broker: &KafkaBroker, group: &str) -> Result<(), ErrorCode> {
     let (has_offsets, last_commit) =
-        (front.groups.with_offsets.lock().contains_key(group), front.groups.last_commit());
-    match front.groups.ask(|groups| groups.delete(group)) {
+        (broker.groups.with_offsets.lock().contains_key(group), broker.groups.last_commit());
+    match broker.groups.with_groups(|groups| groups.delete(group)) {
         Ok(()) => {}
         Err(GroupError::GroupIdNotFound) if has_offsets => {}
         Err(error) => return Err(code(error)),
     }
-    let forgotten = system::call(&front.context.router, None, GroupForget { group: group.to_string() }).await;
-    forgotten.map_err(|_| ErrorCode::CoordinatorNotAvailable)?;
-    front.groups.forgotten(group, last_commit);
+    let deleted = system::call(&broker.context.router, None, GroupDelete { group: group.to_string() }).await;
+    deleted.map_err(|_| ErrorCode::CoordinatorNotAvailable)?;
+    broker.groups.record_group_deleted(group, last_commit);
     Ok(())
 }
 
-/// All that is kept of what a group has read.
-pub(crate) async fn offsets(front: &KafkaBroker, group: &str) -> Result<Vec<CommittedOffset>, CallError> {
-    system::call(&front.context.router, None, GroupOffsets { group: group.to_string() }).await
+/// Returns all committed offsets of a group.
+pub(crate) async fn offsets(broker: &KafkaBroker, group: &str) -> Result<Vec<CommittedOffset>, CallError> {
+    system::call(&broker.context.router, None, GroupOffsets { group: group.to_string() }).await
 }
 
-/// Keeps what a group has read, all of it or an error.
+/// Commits a group's offsets. Fails if any of them cannot be stored.
 pub(crate) async fn commit(
-    front: &KafkaBroker,
+    broker: &KafkaBroker,
     group: &str,
-    read: Vec<CommittedOffset>,
+    offsets: Vec<CommittedOffset>,
 ) -> Result<(), CallError> {
-    let mut calls = SystemCalls::new(&front.context.router);
-    let commit = |read| GroupCommit { group: group.to_string(), read };
-    let places: Result<Vec<_>, _> = read.into_iter().map(|read| calls.add(None, &commit(read))).collect();
-    let (places, mut answers) = (places?, calls.run().await?);
-    places.into_iter().try_for_each(|place| answers.take(place))?;
-    front.groups.has_offsets(group);
+    let mut calls = SystemCalls::new(&broker.context.router);
+    let commit = |committed| GroupCommit { group: group.to_string(), committed };
+    let handles: Result<Vec<_>, _> =
+        offsets.into_iter().map(|offset| calls.add(None, &commit(offset))).collect();
+    let (handles, mut results) = (handles?, calls.run().await?);
+    handles.into_iter().try_for_each(|handle| results.take(handle))?;
+    broker.groups.record_commit(group);
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! Records that become calls: each is decoded, and goes where its row belongs, whatever partition of the
-//! topic its producer chose.
+//! Converts produced records to procedure calls. Each record is decoded and routed by its partitioning
+//! parameter, regardless of the topic partition that the producer chose.
 
 use crate::{
     broker::KafkaBroker,
@@ -34,38 +34,41 @@ use tollgate_rules::{
 };
 use tollgate_sys::{clock, offload::NETWORK_THREAD_BYTES_MAX};
 
-/// Records that a refusal names.
-const NAMED_MAX: usize = 100;
-/// Records without a key that a rejection lists: more than an uncompressed batch can hold.
+/// Maximum number of undecodable records listed in an error response.
+const RECORD_ERRORS_MAX: usize = 100;
+/// Maximum number of keyless records listed in an error response. It exceeds what an uncompressed batch can
+/// hold.
 const KEYLESS_MAX: usize = 150_000;
 
 /// A batch for a topic that runs a procedure.
 pub(crate) struct Inbound<'a> {
-    pub(crate) front: &'a Arc<KafkaBroker>,
+    pub(crate) broker: &'a Arc<KafkaBroker>,
     pub(crate) topic: &'a Topic,
     pub(crate) procedure: &'a ProcedureTopic,
     pub(crate) part: i32,
     pub(crate) batch: &'a Batch,
     pub(crate) records: &'a Records,
-    /// The registry was asked for the schemas: those that are not known are nowhere.
-    pub(crate) has_asked: bool,
+    /// Whether missing schemas were already requested from the registry. Any that are still unknown do not
+    /// exist.
+    pub(crate) schemas_fetched: bool,
 }
 
-/// What became of a batch's records.
-pub(crate) enum Added {
-    /// The calls that they became, and which of them gives the batch its offset.
-    Calls { places: Vec<CallHandle<Appended>>, offset_from: usize },
-    /// Nothing: these schemas have to be learned first.
+/// The result of converting a batch to calls.
+pub(crate) enum AddOutcome {
+    /// The added calls, and the index of the call that assigns the batch's offset.
+    Calls { handles: Vec<CallHandle<Appended>>, offset_call_index: usize },
+    /// No calls were added, because these schemas must be fetched first.
     UnknownSchemas(BTreeSet<u32>),
 }
 
-/// The parameter set of an event, and where it belongs.
+/// An event's target partition and parameter set.
 type Event = (PartitionId, Vec<u8>);
 
-/// A batch's records by where they run: an ingest batch for each partition, or one for all together.
+/// A batch's records grouped by target: one ingest batch per partition, or a single one for a multi-partition
+/// procedure.
 struct IngestBatches<'a> {
     head: IngestHeader<'a>,
-    /// `None`: nothing has to go there so far.
+    /// The writer for each target, or `None` until the target needs one.
     writers: Vec<(Target, Option<IngestWriter>)>,
     /// Bytes written since memory was last reserved.
     unreserved_bytes: usize,
@@ -73,14 +76,14 @@ struct IngestBatches<'a> {
 
 impl<'a> IngestBatches<'a> {
     fn new(head: IngestHeader<'a>, kind: Kind, partitions: u16) -> IngestBatches<'a> {
-        let of_partition = |partition| {
-            // Each partition must see each batch of a producer that numbers them, or it could not tell a gap.
+        let partition_writer = |partition| {
+            // Every partition must see every batch of an idempotent producer to detect sequence gaps.
             let is_needed = head.producer >= 0 || partition == head.home;
             (Target::Partition(partition), is_needed.then(|| IngestWriter::new(&head)))
         };
         let writers: Vec<_> = match kind {
             Kind::Multi => vec![(Target::All, Some(IngestWriter::new(&head)))],
-            _ => (0..partitions).map(of_partition).collect(),
+            _ => (0..partitions).map(partition_writer).collect(),
         };
         let heads = writers.iter().flat_map(|(_, writer)| writer);
         let unreserved_bytes = heads.map(|writer| writer.bytes.len() + size_of::<Call>()).sum();
@@ -104,11 +107,12 @@ impl<'a> IngestBatches<'a> {
     }
 }
 
-/// What is kept as it came is what consumers get: the records must be there, as many as the batch says. A
-/// compacted topic takes only records with a key; those without one are named, so that a producer can send
-/// the others again.
+/// Validates a batch that will be stored verbatim and served to consumers.
+///
+/// The records must be well-formed and match the batch's count. A compacted topic also requires keys. The
+/// error lists the keyless records, so that the producer can resend the others.
 pub(crate) fn check_records(mut all: Records, compacts: bool) -> Result<(), ProduceError> {
-    const TEXT: &str = "a compacted topic takes no record without a key";
+    const TEXT: &str = "a compacted topic cannot accept a record without a key";
     let mut records = Vec::new();
     while let Some(record) = all.next_ref() {
         let record = record?;
@@ -123,40 +127,40 @@ pub(crate) fn check_records(mut all: Records, compacts: bool) -> Result<(), Prod
 }
 
 impl Inbound<'_> {
-    /// Makes calls of the batch's records.
+    /// Converts the batch's records to calls, and adds them to `calls`.
     pub(crate) async fn add_to(
         &self,
         calls: &mut SystemCalls<'_>,
         budget: &mut ProduceBudget,
-    ) -> Result<Added, ProduceError> {
-        let (context, home) = (&self.front.context, self.front.home(self.part));
+    ) -> Result<AddOutcome, ProduceError> {
+        let (context, home) = (&self.broker.context, self.broker.data_partition(self.part));
         let registry = context.router.registry();
         let registered = registry.get(self.procedure.procedure);
         let reader = RecordReader::new(&context.router, self.procedure, registered)?;
         let mut batches =
             IngestBatches::new(self.head(home), registered.procedure.kind, context.config.partitions);
-        let unknown_schemas = self.sort(&reader, &mut batches, calls.record_count(), budget).await?;
+        let unknown_schemas = self.distribute(&reader, &mut batches, calls.record_count(), budget).await?;
         if !unknown_schemas.is_empty() {
-            return Ok(Added::UnknownSchemas(unknown_schemas));
+            return Ok(AddOutcome::UnknownSchemas(unknown_schemas));
         }
         batches.reserve(budget).await?;
         calls.reserve(
             batches.writers.iter().flat_map(|(_, batch)| batch).map(|batch| batch.bytes.len()).sum(),
         );
-        let (mut places, mut offset_from) = (Vec::new(), 0);
+        let (mut handles, mut offset_call_index) = (Vec::new(), 0);
         for (target, batch) in batches.writers {
             let Some(batch) = batch else { continue };
             if target == Target::Partition(home) {
-                offset_from = places.len();
+                offset_call_index = handles.len();
             }
-            places.push(calls.add_ingest_batch(self.procedure.procedure, target, &batch)?);
+            handles.push(calls.add_ingest_batch(self.procedure.procedure, target, &batch)?);
         }
-        Ok(Added::Calls { places, offset_from })
+        Ok(AddOutcome::Calls { handles, offset_call_index })
     }
 
     fn head(&self, home: PartitionId) -> IngestHeader<'_> {
         let head = &self.batch.head;
-        let takes_dead = self.procedure.on_error != OnError::Skip;
+        let writes_dead_letters = self.procedure.on_error != OnError::Skip;
         IngestHeader {
             topic: self.topic.number(),
             part: self.part,
@@ -165,29 +169,32 @@ impl Inbound<'_> {
             sequence: head.base_sequence,
             count: head.record_count,
             home,
-            dead_letters: takes_dead.then_some(self.procedure.dead_letters),
+            dead_letters: writes_dead_letters.then_some(self.procedure.dead_letters),
             topic_name: &self.topic.name,
         }
     }
 
-    /// Puts each record into the batch of its partition; those that can't be read into that of the home.
-    /// Answers the schemas that are not known and were not asked for: without them the batches are of no use.
-    /// `records_before`: those of the request's earlier batches, with which these take their turns.
-    async fn sort(
+    /// Adds each record to its partition's ingest batch. Undecodable records go to the home partition, which
+    /// stores the topic partition.
+    ///
+    /// Returns the IDs of schemas that must be fetched. If there are any, the caller must discard `batches`.
+    /// `records_before` counts the records in the request's earlier batches, so that yields are evenly
+    /// spaced.
+    async fn distribute(
         &self,
         reader: &RecordReader<'_>,
         batches: &mut IngestBatches<'_>,
         records_before: u32,
         budget: &mut ProduceBudget,
     ) -> Result<BTreeSet<u32>, ProduceError> {
-        let mut refused: Vec<(i32, String)> = Vec::new();
+        let mut rejected: Vec<(i32, String)> = Vec::new();
         let mut unknown_schemas = BTreeSet::new();
         let has_tokens = reader.translating_policy.is_some_and(Policy::has_tokens);
         let (mut set, mut headers) = (Vec::new(), Vec::new());
-        let first = records_before % limits::KAFKA_RECORDS_A_TURN + 1;
+        let first = records_before % limits::KAFKA_RECORDS_PER_YIELD + 1;
         let mut records = self.records.clone();
         for number in first.. {
-            if number % limits::KAFKA_RECORDS_A_TURN == 0
+            if number % limits::KAFKA_RECORDS_PER_YIELD == 0
                 || batches.unreserved_bytes > NETWORK_THREAD_BYTES_MAX
             {
                 batches.reserve(budget).await?;
@@ -196,7 +203,7 @@ impl Inbound<'_> {
             let Some(record) = records.next_ref().transpose()? else { break };
             set.clear();
             headers.clear();
-            // A number may be anywhere in a record, so no part of it is kept for a dead letter.
+            // A card number could appear anywhere in the record, so none of it is retained for a dead letter.
             for (key, value) in record.headers.iter().filter(|_| !has_tokens) {
                 ingest_batch::put(&mut headers, Some(key));
                 ingest_batch::put(&mut headers, *value);
@@ -231,7 +238,7 @@ impl Inbound<'_> {
             };
             let read = match read {
                 Ok(()) => reader.partition_of(&set),
-                Err(DecodeError::UnknownSchema { id }) if !self.has_asked => {
+                Err(DecodeError::UnknownSchema { id }) if !self.schemas_fetched => {
                     unknown_schemas.insert(id);
                     continue;
                 }
@@ -240,8 +247,8 @@ impl Inbound<'_> {
             let (partition, call) = match &read {
                 Ok(partition) => (*partition, IngestCall::Parameters(&set)),
                 Err(reason) => {
-                    if self.procedure.on_error == OnError::Reject && refused.len() < NAMED_MAX {
-                        refused.push((record.offset_delta, reason.clone()));
+                    if self.procedure.on_error == OnError::Reject && rejected.len() < RECORD_ERRORS_MAX {
+                        rejected.push((record.offset_delta, reason.clone()));
                     }
                     (batches.head.home, IngestCall::Unreadable(reason))
                 }
@@ -249,22 +256,21 @@ impl Inbound<'_> {
             let headers = &headers;
             batches.push(&IngestRecord { partition, offset_delta, timestamp_ms, call, key, value, headers });
         }
-        if !unknown_schemas.is_empty() || refused.is_empty() {
+        if !unknown_schemas.is_empty() || rejected.is_empty() {
             return Ok(unknown_schemas);
         }
-        let text = format!("nothing of the batch was done, for a record can't be read: {}", refused[0].1);
-        Err(ProduceError { records: refused, ..ProduceError::new(ErrorCode::InvalidRecord, text) })
+        let text = format!("batch rejected because a record cannot be decoded: {}", rejected[0].1);
+        Err(ProduceError { records: rejected, ..ProduceError::new(ErrorCode::InvalidRecord, text) })
     }
 }
 
-/// Reads all records of a batch by one version of their procedure, whatever is deployed meanwhile.
+/// A record decoder that uses one version of the procedure for a whole batch, even during a deployment.
 struct RecordReader<'a> {
     router: &'a CallRouter,
     procedure: &'a Procedure,
     decoder: Arc<Decoder>,
     policy: Option<&'a Policy>,
-    /// The same, if a record is not simply its one event: it is a bank's message, or has numbers that become
-    /// tokens.
+    /// The policy, if records need translation because they are bank messages or have fields to tokenize.
     translating_policy: Option<&'a Policy>,
 }
 
@@ -274,14 +280,14 @@ impl<'a> RecordReader<'a> {
         topic: &'a ProcedureTopic,
         registered: &'a RegisteredProcedure,
     ) -> Result<RecordReader<'a>, ProduceError> {
-        // A procedure that a deployment has just replaced has none, and its batch is refused.
+        // A procedure that was just replaced by a deployment has no policy. Its batch is rejected later.
         let policy = registered.policy.as_deref().or(topic.policy.as_deref());
         if policy.is_some_and(Policy::has_tokens) && router.token_key().is_none() {
             return Err(ProduceError::new(ErrorCode::PolicyViolation, tokens::NO_KEY));
         }
         let translating_policy = policy.filter(|policy| {
             policy.has_tokens()
-                || policy.trigger.kafka.iter().any(|door| !matches!(door.format, Format::Json))
+                || policy.trigger.kafka.iter().any(|endpoint| !matches!(endpoint.format, Format::Json))
         });
         Ok(RecordReader {
             router,
@@ -301,14 +307,14 @@ impl<'a> RecordReader<'a> {
             return self.decoder.decode(key, value, out);
         };
         let value =
-            value.ok_or_else(|| DecodeError::Malformed { reason: "the record has none".to_string() })?;
+            value.ok_or_else(|| DecodeError::Malformed { reason: "the record has no value".to_string() })?;
         let start = out.len();
         json_event::read(value, &endpoint.inputs, &policy.event.parameters, out)
             .inspect_err(|_| out.truncate(start))
             .map_err(decode_error)
     }
 
-    /// All events of a record, with tokens for numbers.
+    /// Returns the tokenized events in a record.
     fn events(
         &self,
         policy: &Policy,
@@ -317,10 +323,13 @@ impl<'a> RecordReader<'a> {
     ) -> Result<Vec<Event>, DecodeError> {
         let token_key = self.router.token_key();
         let sets = match &policy.trigger.kafka {
-            Some(door) => {
-                let message =
-                    door.format.read(value.unwrap_or_default(), &door.inputs, &policy.event.parameters);
-                message.map_err(decode_error)?.events_for(policy, token_key, clock::wall_us())
+            Some(endpoint) => {
+                let message = endpoint.format.read(
+                    value.unwrap_or_default(),
+                    &endpoint.inputs,
+                    &policy.event.parameters,
+                );
+                message.map_err(decode_error)?.tokenized_events(policy, token_key, clock::wall_us())
             }
             None => {
                 let mut set = Vec::new();
@@ -329,30 +338,30 @@ impl<'a> RecordReader<'a> {
             }
         };
         let malformed = |reason| DecodeError::Malformed { reason };
-        let of_member = |error| match (error, &policy.trigger.kafka) {
-            (ParameterError::Value { position, reason, .. }, Some(door)) => {
-                DecodeError::Member { member: door.inputs[position].member(), reason }
+        let to_field_error = |error| match (error, &policy.trigger.kafka) {
+            (ParameterError::Value { position, reason, .. }, Some(endpoint)) => {
+                DecodeError::Member { member: endpoint.inputs[position].member(), reason }
             }
             (error, _) => malformed(error.to_string()),
         };
         let event = |set: Vec<u8>| Ok((self.partition_of(&set).map_err(malformed)?, set));
-        sets.map_err(of_member)?.into_iter().map(event).collect()
+        sets.map_err(to_field_error)?.into_iter().map(event).collect()
     }
 
-    /// Where a parameter set's row belongs.
+    /// Returns the partition that a parameter set is routed to.
     fn partition_of(&self, set: &[u8]) -> Result<PartitionId, String> {
         let (router, procedure) = (self.router, self.procedure);
         let partition = router.target_of(procedure, set, None).and_then(|target| match target {
             Target::Partition(partition) => Ok(partition),
             Target::All => {
-                let policy = self.policy.expect("only a policy's topic needs all partitions");
+                let policy = self.policy.expect("only policy topics can be multi-partition");
                 Ok(router.partition_by(procedure, policy.home(), set)?)
             }
         });
-        partition.map_err(|refusal| refusal.to_string())
+        partition.map_err(|error| error.to_string())
     }
 
-    /// What a dead letter says of a record that can't be read.
+    /// Returns the dead letter reason for an undecodable record.
     fn reason(&self, error: &DecodeError) -> String {
         match self.translating_policy {
             Some(policy) => tokens::masked(&policy.event, error.to_string()),

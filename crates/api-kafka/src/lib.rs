@@ -49,52 +49,59 @@ use tollgate_node::{
 use tollgate_services::status::consumer_lag::{ConsumerLag, ConsumerLagSource};
 use tollgate_sys::offload;
 
-/// The port. The leader is the broker of every topic and the coordinator of every group; other nodes pass
-/// their connections on to it, byte for byte. A connection ends when the leader changes, which has its client
-/// ask for metadata again.
+/// The Kafka listener.
+///
+/// The leader is the broker for every topic and the coordinator for every group. Followers proxy their
+/// connections to it. Connections close when the leader changes, which makes clients refresh their metadata.
 pub struct KafkaPort {
     context: Arc<KafkaContext>,
-    /// While this node leads.
-    front: Mutex<Option<Arc<KafkaBroker>>>,
+    /// The broker, which exists only while this node is the leader.
+    broker: Mutex<Option<Arc<KafkaBroker>>>,
 }
 
 impl KafkaPort {
+    /// Creates a closed port. Call `open` when this node becomes the leader.
     pub fn new(context: Arc<KafkaContext>) -> KafkaPort {
-        KafkaPort { context, front: Mutex::default() }
+        KafkaPort { context, broker: Mutex::default() }
     }
 
-    /// Reads topics and groups, and keeps them in order until the port is closed.
+    /// Opens the broker, and runs its background tasks until the port is closed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a declared topic is invalid, or if the stored topics or groups cannot be loaded.
     pub async fn open(&self) -> anyhow::Result<()> {
-        let front = KafkaBroker::open(self.context.clone()).await?;
-        *self.front.lock() = Some(front.clone());
+        let broker = KafkaBroker::open(self.context.clone()).await?;
+        *self.broker.lock() = Some(broker.clone());
         tokio::spawn(offload::task(async move {
-            let duties = async {
+            let background_tasks = async {
                 tokio::join!(
-                    front.groups.run(&front.context.router),
-                    retention::run(&front),
-                    schemas::register_all(&front)
+                    broker.groups.run(&broker.context.router),
+                    retention::run(&broker),
+                    schemas::register_all(&broker)
                 )
             };
             tokio::select! {
-                _ = duties => {}
-                () = front.closed() => {}
+                _ = background_tasks => {}
+                () = broker.closed() => {}
             }
         }));
         Ok(())
     }
 
-    /// No more requests are read. Producers still get the answers to those that were.
+    /// Stops reading requests. Producers still get responses to requests that were already read.
     pub fn close(&self) {
-        self.front.lock().take().iter().for_each(|front| front.close());
+        self.broker.lock().take().iter().for_each(|broker| broker.close());
     }
 
-    fn front(&self) -> Option<Arc<KafkaBroker>> {
-        self.front.lock().clone()
+    fn broker(&self) -> Option<Arc<KafkaBroker>> {
+        self.broker.lock().clone()
     }
 
-    /// Accepts connections until the task is ended.
+    /// Accepts connections until the task is canceled.
     pub async fn serve(self: Arc<Self>, listener: TcpListener) {
-        // Kafka's protocol has no words for whoever asked nothing: hanging up has its clients try again.
+        // The Kafka protocol has no unsolicited errors, so rejected connections are just closed. Clients then
+        // retry.
         let port = self.context.port.clone();
         port.accept(listener, RejectMessages::default(), move |client| self.clone().route(client)).await;
     }
@@ -102,12 +109,12 @@ impl KafkaPort {
     async fn route(self: Arc<Self>, client: Client) -> io::Result<()> {
         if let Some(cluster) = &self.context.cluster
             && let Some((leader, upstream)) =
-                cluster.way_to_leader(Service::Kafka, &client.voucher).await.map_err(io::Error::other)?
+                cluster.connect_to_leader(Service::Kafka, &client.identity).await.map_err(io::Error::other)?
         {
-            return cluster.pass_on(client.stream, leader, upstream).await;
+            return cluster.proxy(client.stream, leader, upstream).await;
         }
-        match self.front() {
-            Some(front) => connection::run(client, front).await,
+        match self.broker() {
+            Some(broker) => connection::run(client, broker).await,
             None => Ok(()),
         }
     }
@@ -116,8 +123,8 @@ impl KafkaPort {
 impl ConsumerLagSource for KafkaPort {
     fn consumer_lag(&self) -> Pin<Box<dyn Future<Output = Result<ConsumerLag, CallError>> + Send + '_>> {
         Box::pin(async move {
-            match self.front() {
-                Some(front) => front.lags().await,
+            match self.broker() {
+                Some(broker) => broker.lags().await,
                 None => Ok(ConsumerLag::default()),
             }
         })

@@ -1,5 +1,7 @@
-//! Who sends requests: clients log in first, unless the node is open or their certificate names a user. A
-//! client that did not may ask for versions, choose a mechanism and log in, nothing else.
+//! SASL authentication of Kafka connections.
+//!
+//! Clients must log in unless authentication is disabled or their certificate identifies a user. Until then,
+//! they can send only ApiVersions, SaslHandshake and SaslAuthenticate.
 
 use crate::{connection::Disposition, dispatch::Session};
 use std::sync::Arc;
@@ -19,31 +21,33 @@ use tollgate_protocol::kafka::messages::{
 };
 use tollgate_sys::clock;
 
-/// Of a client that has not logged in.
+/// Maximum frame size before authentication.
 const FRAME_BYTES_MAX: usize = 64 << 10;
 
-/// How far a connection's login has come.
+/// The authentication state of a connection.
 pub(crate) enum Login {
-    /// Whoever comes may send requests.
+    /// The client has logged in, or authentication is disabled.
     Done,
-    /// The same, by a certificate; the client may still log in as another user.
+    /// The client is authenticated by its certificate, but can still log in as another user.
     Certified,
-    /// A mechanism is to be chosen.
-    Wanted,
-    /// `raw`: tokens come without Kafka's headers, after the oldest handshake.
-    Under { exchange: Box<Exchange>, raw: bool },
+    /// The client must select a SASL mechanism.
+    AwaitingHandshake,
+    /// A SASL exchange is in progress. `raw` means that tokens have no Kafka header, as after a version 0
+    /// handshake.
+    InProgress { exchange: Box<Exchange>, raw: bool },
 }
 
 impl Login {
-    pub(crate) fn new(security: &Arc<Security>, voucher: &ClientIdentity) -> (Login, Caller) {
-        let origin = Origin::new("kafka", voucher.address.ip());
-        let user = voucher.user.as_ref().filter(|name| security.accounts().users.contains_key(*name));
-        let certified = user.and_then(|name| security.log_in_vouched(name, voucher.user_id, origin).ok());
-        match certified.or_else(|| security.simulator(voucher, origin)) {
+    pub(crate) fn new(security: &Arc<Security>, identity: &ClientIdentity) -> (Login, Caller) {
+        let origin = Origin::new("kafka", identity.address.ip());
+        let user = identity.user.as_ref().filter(|name| security.accounts().users.contains_key(*name));
+        let certified = user.and_then(|name| security.log_in_trusted(name, identity.user_id, origin).ok());
+        match certified.or_else(|| security.simulator(identity, origin)) {
             Some(caller) => (Login::Certified, caller),
-            None => {
-                (if security.is_open() { Login::Done } else { Login::Wanted }, security.anonymous(origin))
-            }
+            None => (
+                if security.is_auth_disabled() { Login::Done } else { Login::AwaitingHandshake },
+                security.anonymous(origin),
+            ),
         }
     }
 
@@ -52,16 +56,16 @@ impl Login {
     }
 
     pub(crate) fn takes_raw_tokens(&self) -> bool {
-        matches!(self, Login::Under { raw: true, .. })
+        matches!(self, Login::InProgress { raw: true, .. })
     }
 
-    /// Whether this may be asked now.
+    /// Returns whether an API is allowed in the current state.
     pub(crate) fn allows(&self, api: ApiKey) -> bool {
-        self.is_done() || Login::precedes(api)
+        self.is_done() || Login::is_pre_auth_api(api)
     }
 
-    /// What a client asks before it asks for anything.
-    pub(crate) fn precedes(api: ApiKey) -> bool {
+    /// Returns whether an API is allowed before authentication.
+    pub(crate) fn is_pre_auth_api(api: ApiKey) -> bool {
         matches!(api, ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate)
     }
 }
@@ -76,72 +80,73 @@ impl Session {
         request: &SaslHandshakeRequest,
         version: i16,
     ) -> SaslHandshakeResponse {
-        let context = &self.front.context;
+        let context = &self.broker.context;
         let mut offered = context.config.kafka.mechanisms(context.config.is_encrypted());
-        offered.retain(|_| !context.security.is_open());
+        offered.retain(|_| !context.security.is_auth_disabled());
         let mechanisms = offered.iter().map(|mechanism| mechanism.name().to_string()).collect();
-        let chosen = Mechanism::of_name(&request.mechanism).filter(|chosen| offered.contains(chosen));
+        let chosen = Mechanism::from_name(&request.mechanism).filter(|chosen| offered.contains(chosen));
         let error = match chosen {
             None => ErrorCode::UnsupportedSaslMechanism,
             Some(_) if matches!(self.login, Login::Done) => ErrorCode::IllegalSaslState,
             Some(mechanism) => {
                 let exchange = Box::new(Exchange::new(
                     mechanism,
-                    *clock::secret().first_chunk().expect("a nonce is shorter"),
+                    *clock::secret().first_chunk().expect("a nonce is shorter than a secret"),
                 ));
-                self.login = Login::Under { exchange, raw: version == 0 };
+                self.login = Login::InProgress { exchange, raw: version == 0 };
                 ErrorCode::None
             }
         };
         SaslHandshakeResponse { error, mechanisms }
     }
 
-    /// One step; an error ends the connection.
+    /// Runs one step of the SASL exchange. An error response closes the connection.
     pub(crate) async fn authenticate(
         &mut self,
         request: &SaslAuthenticateRequest,
     ) -> SaslAuthenticateResponse {
-        // Once: who goes on to guess from the same address must not make others there wait for ever.
-        if let Some(end) = self.front.refusals.end(self.place.peer.ip()) {
+        // Wait only once, so that repeated failures cannot indefinitely block other clients at the same
+        // address.
+        if let Some(end) = self.broker.recent_failures.delayed_until(self.slot.peer.ip()) {
             tokio::time::sleep_until(end.into()).await;
         }
-        let Login::Under { exchange, .. } = &mut self.login else {
-            let text = "a mechanism must be chosen first".to_string();
+        let Login::InProgress { exchange, .. } = &mut self.login else {
+            let text = "SaslAuthenticate must be preceded by SaslHandshake".to_string();
             return SaslAuthenticateResponse {
                 error: ErrorCode::IllegalSaslState,
                 error_message: Some(text),
                 ..SaslAuthenticateResponse::default()
             };
         };
-        let (security, origin) = (&self.front.context.security, self.caller.origin);
-        let (step, outcome) = security.step(exchange, &request.auth_bytes.0, origin);
+        let (security, origin) = (&self.broker.context.security, self.caller.origin);
+        let (step, outcome) = security.sasl_step(exchange, &request.auth_bytes.0, origin);
         match step {
             Step::Continue(bytes) => {
                 SaslAuthenticateResponse { auth_bytes: bytes.into(), ..Default::default() }
             }
             Step::Done { bytes, .. } => {
                 self.caller =
-                    outcome.and_then(Result::ok).expect("an exchange is done when its user is admitted");
+                    outcome.and_then(Result::ok).expect("a completed exchange has an authenticated user");
                 self.login = Login::Done;
-                self.place.logged_in();
+                self.slot.record_login();
                 SaslAuthenticateResponse { auth_bytes: bytes.into(), ..Default::default() }
             }
             Step::Refused { reason, bytes } => {
-                self.front.refusals.note(self.place.peer.ip(), clock::now());
-                let refusal = outcome.and_then(Result::err).unwrap_or_else(|| {
-                    security.refuse("", origin, "a malformed or replayed message of SASL");
+                self.broker.recent_failures.record(self.slot.peer.ip(), clock::now());
+                let error = outcome.and_then(Result::err).unwrap_or_else(|| {
+                    security.reject_login("", origin, "malformed or replayed SASL message");
                     LoginError::Credentials
                 });
-                // The reason may have a name in it, and a name that nobody has is often a password.
+                // Do not log an unknown user name, because it is often a password typed into the wrong field.
                 let detail = if matches!(reason, SaslError::Credentials { .. }) {
-                    refusal.to_string()
+                    error.to_string()
                 } else {
                     reason.to_string()
                 };
-                self.place.refuse(Reason::Login, &detail);
+                self.slot.refuse(Reason::Login, &detail);
                 SaslAuthenticateResponse {
                     error: ErrorCode::SaslAuthenticationFailed,
-                    error_message: Some(format!("Authentication failed: {refusal}")),
+                    error_message: Some(format!("Authentication failed: {error}")),
                     auth_bytes: bytes.into(),
                     ..SaslAuthenticateResponse::default()
                 }
@@ -149,12 +154,13 @@ impl Session {
         }
     }
 
-    /// A token without Kafka's header: a refusal is told by hanging up.
+    /// Handles a raw SASL token. This framing has no error field, so a failure just closes the connection.
     pub(crate) async fn login_token(&mut self, token: &bytes::Bytes) -> Disposition {
-        let answer = self.authenticate(&SaslAuthenticateRequest { auth_bytes: Secret(token.clone()) }).await;
-        let mut frame = (answer.auth_bytes.len() as i32).to_be_bytes().to_vec();
-        frame.extend_from_slice(&answer.auth_bytes);
-        if answer.error.is_error() {
+        let response =
+            self.authenticate(&SaslAuthenticateRequest { auth_bytes: Secret(token.clone()) }).await;
+        let mut frame = (response.auth_bytes.len() as i32).to_be_bytes().to_vec();
+        frame.extend_from_slice(&response.auth_bytes);
+        if response.error.is_error() {
             Disposition::Last(Out::default())
         } else {
             Disposition::Now(frame.into())

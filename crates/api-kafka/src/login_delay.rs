@@ -8,8 +8,8 @@ use std::{
 };
 use tollgate_config::limits;
 
-/// How long a failed login delays its connection and further logins from the same address.
-pub(crate) const REFUSED_FOR: Duration = Duration::from_millis(limits::LOGIN_REFUSAL_MS);
+/// The delay that a failed login imposes on its connection and on further logins from the same address.
+pub(crate) const FAILURE_DELAY: Duration = Duration::from_millis(limits::LOGIN_FAILURE_DELAY_MS);
 
 /// Addresses with a recent failed login, at most one per connection.
 #[derive(Default)]
@@ -19,14 +19,14 @@ pub(crate) struct RecentFailures {
 
 impl RecentFailures {
     /// Records a failed login.
-    pub(crate) fn note(&self, client: IpAddr, now: Instant) {
+    pub(crate) fn record(&self, client: IpAddr, now: Instant) {
         let mut ends = self.ends.lock();
         ends.retain(|_, end| *end > now);
-        ends.insert(client, now + REFUSED_FOR);
+        ends.insert(client, now + FAILURE_DELAY);
     }
 
     /// Returns when the delay for `client` ends.
-    pub(crate) fn end(&self, client: IpAddr) -> Option<Instant> {
+    pub(crate) fn delayed_until(&self, client: IpAddr) -> Option<Instant> {
         self.ends.lock().get(&client).copied()
     }
 }

@@ -1,5 +1,7 @@
-//! Metadata, DescribeCluster and FindCoordinator: which topics there are, and where. The leader has it all,
-//! and the other nodes are named so that clients find its successor.
+//! Handlers for Metadata, DescribeCluster and FindCoordinator.
+//!
+//! The leader hosts every partition and group. Followers are listed too, so that clients can find the next
+//! leader.
 
 use crate::{
     access,
@@ -18,7 +20,7 @@ use tollgate_protocol::kafka::messages::{
     },
 };
 
-/// Where this node is reached, as this client was told or reached it.
+/// The address of this node: the advertised one if configured, or else the one that the client connected to.
 #[derive(Clone, Debug)]
 pub(crate) struct Address {
     pub(crate) host: String,
@@ -27,13 +29,14 @@ pub(crate) struct Address {
 
 /// Operations on a topic: read, write, create, delete, alter, describe, describe and alter configs.
 const TOPIC_OPERATIONS: i32 = 1 << 3 | 1 << 4 | 1 << 5 | 1 << 6 | 1 << 7 | 1 << 8 | 1 << 10 | 1 << 11;
-/// On the cluster: create, alter, describe, cluster action, describe and alter configs, idempotent write.
+/// Operations on the cluster: create, alter, describe, cluster action, describe and alter configs, idempotent
+/// write.
 const CLUSTER_OPERATIONS: i32 = 1 << 5 | 1 << 7 | 1 << 8 | 1 << 9 | 1 << 10 | 1 << 11 | 1 << 12;
-/// On a group: read, delete, describe.
+/// Operations on a group: read, delete, describe.
 pub(crate) const GROUP_OPERATIONS: i32 = 1 << 3 | 1 << 6 | 1 << 8;
 
-pub(crate) async fn answer(
-    front: &Arc<KafkaBroker>,
+pub(crate) async fn handle(
+    broker: &Arc<KafkaBroker>,
     caller: &Caller,
     mut request: MetadataRequest,
     version: i16,
@@ -45,58 +48,58 @@ pub(crate) async fn answer(
     {
         topic.name.take_if(|name| name.is_empty());
     }
-    let asks_all = match &request.topics {
+    let lists_all = match &request.topics {
         None => true,
         Some(topics) => topics.is_empty() && version == 0,
     };
     let with_operations = request.include_topic_authorized_operations;
-    let brokers = brokers(front, address);
-    let nodes: Vec<i32> = brokers.iter().map(|broker| broker.node_id).collect();
+    let brokers = brokers(broker, address);
+    let nodes: Vec<i32> = brokers.iter().map(|node| node.node_id).collect();
     let mut topics = Vec::new();
-    if asks_all {
-        let mut all = front.topics.all();
-        all.retain(|topic| access::may_see(front, caller, &topic.name));
+    if lists_all {
+        let mut all = broker.topics.all();
+        all.retain(|topic| access::may_describe(broker, caller, &topic.name));
         topics.extend(all.iter().map(|topic| describe(topic, &nodes, with_operations)));
     }
     let mut requested = request.topics.unwrap_or_default();
     deduplicate(&mut requested, |topic| topic.name.clone().ok_or(topic.topic_id));
-    for asked in requested {
-        topics.push(match &asked.name {
-            Some(name) if access::check_seen(front, caller, name).is_err() => {
-                unknown(asked.name.clone(), asked.topic_id, ErrorCode::TopicAuthorizationFailed)
+    for entry in requested {
+        topics.push(match &entry.name {
+            Some(name) if access::check_describe(broker, caller, name).is_err() => {
+                unknown(entry.name.clone(), entry.topic_id, ErrorCode::TopicAuthorizationFailed)
             }
-            Some(name) => match front
-                .topic_or_make(
+            Some(name) => match broker
+                .get_or_create_topic(
                     caller,
                     name,
-                    request.allow_auto_topic_creation && access::may_write(front, caller, name),
+                    request.allow_auto_topic_creation && access::may_write(broker, caller, name),
                 )
                 .await
             {
                 Some(topic) => describe(&topic, &nodes, with_operations),
                 None => unknown(
-                    asked.name.clone(),
-                    asked.topic_id,
+                    entry.name.clone(),
+                    entry.topic_id,
                     match check_name(name) {
                         Ok(()) => ErrorCode::UnknownTopicOrPartition,
                         Err(_) => ErrorCode::InvalidTopic,
                     },
                 ),
             },
-            None => match front
+            None => match broker
                 .topics
-                .with_id(&asked.topic_id)
-                .filter(|topic| access::may_see(front, caller, &topic.name))
+                .with_id(&entry.topic_id)
+                .filter(|topic| access::may_describe(broker, caller, &topic.name))
             {
                 Some(topic) => describe(&topic, &nodes, with_operations),
-                None => unknown(None, asked.topic_id, ErrorCode::UnknownTopicId),
+                None => unknown(None, entry.topic_id, ErrorCode::UnknownTopicId),
             },
         });
     }
     MetadataResponse {
         brokers,
-        cluster_id: Some(front.cluster_id()),
-        controller_id: front.node_id(),
+        cluster_id: Some(broker.cluster_id()),
+        controller_id: broker.node_id(),
         topics,
         cluster_authorized_operations: operations(
             request.include_cluster_authorized_operations,
@@ -106,26 +109,26 @@ pub(crate) async fn answer(
     }
 }
 
-/// This node first.
-fn brokers(front: &KafkaBroker, own: &Address) -> Vec<MetadataResponseBroker> {
-    let broker =
+/// Returns all brokers, starting with this node.
+fn brokers(broker: &KafkaBroker, local: &Address) -> Vec<MetadataResponseBroker> {
+    let to_metadata =
         |node_id, host, port: u16| MetadataResponseBroker { node_id, host, port: port.into(), rack: None };
-    let others = front.context.cluster.iter().flat_map(|cluster| cluster.for_clients()).skip(1);
-    let others =
-        others.map(|node| broker(node.member as i32, node.kafka_advertised.host, node.kafka_advertised.port));
-    [broker(front.node_id(), own.host.clone(), own.port)].into_iter().chain(others).collect()
+    let others = broker.context.cluster.iter().flat_map(|cluster| cluster.advertised_nodes()).skip(1);
+    let others = others
+        .map(|node| to_metadata(node.member as i32, node.kafka_advertised.host, node.kafka_advertised.port));
+    [to_metadata(broker.node_id(), local.host.clone(), local.port)].into_iter().chain(others).collect()
 }
 
-/// What a client that did not ask is told, too: nothing.
-pub(crate) fn operations(is_asked: bool, operations: i32) -> i32 {
-    if is_asked { operations } else { i32::MIN }
+/// Returns the authorized operations if the client requested them, or else the protocol's "omitted" value.
+pub(crate) fn operations(is_requested: bool, operations: i32) -> i32 {
+    if is_requested { operations } else { i32::MIN }
 }
 
 fn unknown(name: Option<String>, topic_id: [u8; 16], error: ErrorCode) -> MetadataResponseTopic {
     MetadataResponseTopic { error, name, topic_id, ..MetadataResponseTopic::default() }
 }
 
-/// `nodes`: the leader first.
+/// Returns a topic's metadata. `nodes` must start with the leader.
 fn describe(topic: &Topic, nodes: &[i32], with_operations: bool) -> MetadataResponseTopic {
     let partition = |partition_index| MetadataResponsePartition {
         error: ErrorCode::None,
@@ -147,7 +150,7 @@ fn describe(topic: &Topic, nodes: &[i32], with_operations: bool) -> MetadataResp
 }
 
 pub(crate) fn describe_cluster(
-    front: &KafkaBroker,
+    broker: &KafkaBroker,
     request: &DescribeClusterRequest,
     address: &Address,
 ) -> DescribeClusterResponse {
@@ -158,9 +161,9 @@ pub(crate) fn describe_cluster(
         ..DescribeClusterBroker::default()
     };
     DescribeClusterResponse {
-        cluster_id: front.cluster_id(),
-        controller_id: front.node_id(),
-        brokers: brokers(front, address).into_iter().map(described).collect(),
+        cluster_id: broker.cluster_id(),
+        controller_id: broker.node_id(),
+        brokers: brokers(broker, address).into_iter().map(described).collect(),
         cluster_authorized_operations: operations(
             request.include_cluster_authorized_operations,
             CLUSTER_OPERATIONS,
@@ -170,9 +173,9 @@ pub(crate) fn describe_cluster(
     }
 }
 
-/// Groups are coordinated here; transactions nowhere.
+/// Returns this node as the coordinator of every group. Requests for a transaction coordinator fail.
 pub(crate) fn find_coordinator(
-    front: &KafkaBroker,
+    broker: &KafkaBroker,
     request: FindCoordinatorRequest,
     version: i16,
     address: &Address,
@@ -182,7 +185,7 @@ pub(crate) fn find_coordinator(
     let coordinator = |key| match key_type {
         GROUP => Coordinator {
             key,
-            node_id: front.node_id(),
+            node_id: broker.node_id(),
             host: address.host.clone(),
             port: i32::from(address.port),
             error: ErrorCode::None,
@@ -194,7 +197,7 @@ pub(crate) fn find_coordinator(
             host: String::new(),
             port: -1,
             error: ErrorCode::TransactionalIdAuthorizationFailed,
-            error_message: Some("there are no transactions of clients".to_string()),
+            error_message: Some("Kafka transactions are not supported".to_string()),
         },
     };
     let coordinators = request.into_keys(version).into_iter().map(coordinator).collect();

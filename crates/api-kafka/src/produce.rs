@@ -1,10 +1,12 @@
-//! Produce: a batch of records is appended to a log, or carried out record by record. What belongs to one
-//! request is handed over together; the reply comes when all of it is committed.
+//! The Produce handler. Depending on the topic, a batch is appended to a log or executed as one procedure
+//! call per record.
+//!
+//! All calls of a request are submitted together, and the response is sent once they have committed.
 
 use crate::{
     access,
     broker::KafkaBroker,
-    inbound::{self, Added, Inbound},
+    inbound::{self, AddOutcome, Inbound},
     produce_budget::ProduceBudget,
     schemas,
     settings::BATCH_BYTES_MAX,
@@ -40,36 +42,37 @@ use tollgate_protocol::kafka::{
 };
 use tollgate_sys::{clock, memory_pool::Reservation, offload};
 
-/// Kafka's acks that there are: none, the leader's, all replicas'. The last two mean the same here.
+/// The valid values of `acks`: none, leader and all replicas. The last two are equivalent in Tollgate.
 const ACKS: [i16; 3] = [0, 1, -1];
 
 /// A produce request whose records are in flight.
 pub(crate) struct PendingProduce {
-    topics: Vec<(String, Vec<Part>)>,
-    answers: Result<Pending, AdmissionError>,
-    is_answered: bool,
+    topics: Vec<(String, Vec<PartitionProduce>)>,
+    results: Result<Pending, AdmissionError>,
+    expects_response: bool,
     latency: Arc<Latency>,
     /// The arrival time on the monotonic clock, in microseconds.
     received_us: u64,
     _memory: Reservation,
 }
 
-/// What became of one partition's records so far.
-pub(crate) struct Part {
+/// The state of one partition in a Produce request.
+pub(crate) struct PartitionProduce {
     index: i32,
     outcome: Outcome,
     spans: Spans,
 }
 
 enum Outcome {
-    Refused(ProduceError),
-    /// The calls that carry them out, and which of them gives the offset.
-    Waits {
+    Rejected(ProduceError),
+    /// The calls that process the records, and the index of the call that assigns the offset.
+    InFlight {
         calls: Vec<CallHandle<Appended>>,
-        offset_from: usize,
-        /// If it is not the producer's time that counts.
+        offset_call_index: usize,
+        /// The append time, if the topic uses `LogAppendTime`.
         append_time_ms: Option<i64>,
-        /// How many of them become calls of a procedure. Each counts as one that took as long as its request.
+        /// The number of records that become procedure calls. Each is recorded with the latency of the whole
+        /// request.
         procedure_calls: u32,
     },
 }
@@ -90,7 +93,7 @@ impl ProduceError {
 
 impl From<RecordsError> for ProduceError {
     fn from(error: RecordsError) -> ProduceError {
-        let code = match error.fault() {
+        let code = match error.kind() {
             RecordsErrorKind::Corrupt => ErrorCode::CorruptMessage,
             RecordsErrorKind::Invalid => ErrorCode::InvalidRecord,
             RecordsErrorKind::Version => ErrorCode::UnsupportedForMessageFormat,
@@ -116,25 +119,25 @@ impl From<&CallError> for ProduceError {
 }
 
 impl From<AdmissionError> for ProduceError {
-    fn from(refusal: AdmissionError) -> ProduceError {
-        ProduceError::from(&CallError::from(refusal))
+    fn from(error: AdmissionError) -> ProduceError {
+        ProduceError::from(&CallError::from(error))
     }
 }
 
-/// Reads the records and hands them over. Waits for room only.
+/// Validates and submits a request's records. Waits for queue space, but not for the commit.
 pub(crate) async fn start(
-    front: &Arc<KafkaBroker>,
+    broker: &Arc<KafkaBroker>,
     caller: &Caller,
     request: ProduceRequest,
 ) -> PendingProduce {
-    let (mut calls, received_us) = (SystemCalls::new(&front.context.router), clock::stopwatch_us());
-    let mut budget = ProduceBudget::new(front.context.memory_pool.reservation());
+    let (mut calls, received_us) = (SystemCalls::new(&broker.context.router), clock::stopwatch_us());
+    let mut budget = ProduceBudget::new(broker.context.memory_pool.reservation());
     let mut topics = Vec::with_capacity(request.topic_data.len());
     for data in request.topic_data {
-        let access = access::check_write(front, caller, &data.name);
-        let topic = front.topic_or_make(caller, &data.name, access.is_ok()).await;
+        let access = access::check_write(broker, caller, &data.name);
+        let topic = broker.get_or_create_topic(caller, &data.name, access.is_ok()).await;
         if let (Ok(()), Some(topic)) = (&access, &topic) {
-            access::note_write(front, caller, topic);
+            access::audit_write(broker, caller, topic);
         }
         let mut parts = Vec::with_capacity(data.partition_data.len());
         for part in data.partition_data {
@@ -142,59 +145,61 @@ pub(crate) async fn start(
             let outcome = if let Err(denial) = &access {
                 Err(ProduceError::new(ErrorCode::TopicAuthorizationFailed, denial.to_string()))
             } else if !ACKS.contains(&request.acks) {
-                Err(ProduceError::new(ErrorCode::InvalidRequiredAcks, "acks is 0, 1 or -1"))
+                Err(ProduceError::new(ErrorCode::InvalidRequiredAcks, "acks must be 0, 1 or -1"))
             } else if request.transactional_id.is_some() {
-                Err(ProduceError::new(ErrorCode::InvalidTxnState, "there are no transactions of clients"))
+                Err(ProduceError::new(ErrorCode::InvalidTxnState, "Kafka transactions are not supported"))
             } else {
                 match &topic {
-                    Some(topic) => take(front, &mut calls, topic, part, &mut spans, &mut budget).await,
+                    Some(topic) => {
+                        add_partition_calls(broker, &mut calls, topic, part, &mut spans, &mut budget).await
+                    }
                     None => {
-                        Err(ProduceError::new(ErrorCode::UnknownTopicOrPartition, "there is no such topic"))
+                        Err(ProduceError::new(ErrorCode::UnknownTopicOrPartition, "topic does not exist"))
                     }
                 }
             };
-            let outcome = outcome.unwrap_or_else(|mut refused| {
+            let outcome = outcome.unwrap_or_else(|mut rejection| {
                 let detail_bytes =
-                    refused.records.iter().map(|(_, reason)| size_of::<(i32, String)>() + reason.len());
+                    rejection.records.iter().map(|(_, reason)| size_of::<(i32, String)>() + reason.len());
                 // The batch is rejected either way.
                 if budget.memory.try_grow(2 * detail_bytes.sum::<usize>()).is_err() {
-                    refused.records = Vec::new();
+                    rejection.records = Vec::new();
                 }
-                Outcome::Refused(refused)
+                Outcome::Rejected(rejection)
             });
-            parts.push(Part { index, outcome, spans });
+            parts.push(PartitionProduce { index, outcome, spans });
         }
         topics.push((data.name, parts));
     }
-    let by = calls.thread_for_records();
-    let (answers, latency) = (calls.submit(by).await, front.context.latency.clone());
+    let thread = calls.thread_for_records();
+    let (results, latency) = (calls.submit(thread).await, broker.context.latency.clone());
     PendingProduce {
         topics,
-        answers,
-        is_answered: request.acks != 0,
+        results,
+        expects_response: request.acks != 0,
         latency,
         received_us,
         _memory: budget.memory,
     }
 }
 
-/// Adds the calls that one partition's records become.
-async fn take(
-    front: &Arc<KafkaBroker>,
+/// Validates one partition's batch, and adds the calls that process it.
+async fn add_partition_calls(
+    broker: &Arc<KafkaBroker>,
     calls: &mut SystemCalls<'_>,
     topic: &Arc<Topic>,
     data: PartitionProduceData,
     spans: &mut Spans,
     budget: &mut ProduceBudget,
 ) -> Result<Outcome, ProduceError> {
-    if !topic.has(data.index) {
-        return Err(ProduceError::new(ErrorCode::UnknownTopicOrPartition, "the topic has no such partition"));
+    if !topic.has_partition(data.index) {
+        return Err(ProduceError::new(ErrorCode::UnknownTopicOrPartition, "partition does not exist"));
     }
-    let batch = the_batch(data.records)?;
+    let batch = single_batch(data.records)?;
     let (mut append_time_ms, mut procedure_calls) = (None, 0);
-    let (calls, offset_from) = match &topic.content {
+    let (calls, offset_call_index) = match &topic.content {
         Content::Stream(_) => {
-            let text = format!("{} is written by procedures only", topic.name);
+            let text = format!("topic {} is read-only; only procedures can write to its stream", topic.name);
             return Err(ProduceError::new(ErrorCode::TopicAuthorizationFailed, text));
         }
         Content::MissingProcedure(reason) => {
@@ -202,97 +207,101 @@ async fn take(
         }
         Content::Log { .. } => {
             check_timestamp(topic, batch.head.max_timestamp_ms)?;
-            let (compacts, counts_append_time) = {
+            let (compacts, uses_append_time) = {
                 let settings = topic.settings.read();
-                (settings.compacts(), settings.counts_append_time())
+                (settings.compacts(), settings.uses_append_time())
             };
             let records = budget.decompress(&batch).await?;
             offload::when(is_large(&records), async { inbound::check_records(records, compacts) }).await?;
-            append_time_ms = counts_append_time.then(|| clock::wall_us() / 1000);
+            append_time_ms = uses_append_time.then(|| clock::wall_us() / 1000);
             let batch = append_time_ms.map_or(batch.clone(), |time_ms| batch.appended_at(time_ms));
-            let call = append(front, calls, topic, data.index, &batch)?;
+            let call = append(broker, calls, topic, data.index, &batch)?;
             (vec![call], 0)
         }
         Content::Procedure(procedure) => {
             procedure_calls = batch.head.record_count.unsigned_abs();
             let records = &budget.decompress(&batch).await?;
             let inbound = Inbound {
-                front,
+                broker,
                 topic,
                 procedure,
                 part: data.index,
                 batch: &batch,
                 records,
-                has_asked: false,
+                schemas_fetched: false,
             };
             let decode = async {
-                *spans = Spans::begin(front, &topic.name, procedure, &batch, records.clone());
-                carry_out(inbound, calls, budget).await
+                *spans = Spans::begin(broker, &topic.name, procedure, &batch, records.clone());
+                add_procedure_calls(inbound, calls, budget).await
             };
             offload::when(is_large(records), decode).await?
         }
     };
-    Ok(Outcome::Waits { calls, offset_from, append_time_ms, procedure_calls })
+    Ok(Outcome::InFlight { calls, offset_call_index, append_time_ms, procedure_calls })
 }
 
 fn is_large(records: &Records) -> bool {
     records.plain_bytes() > limits::KAFKA_INLINE_PLAIN_BYTES_MAX
 }
 
-/// Adds the calls of records that become calls, as soon as their schemas are known.
-async fn carry_out(
+/// Adds the calls for a procedure topic, fetching unknown schemas first if necessary.
+async fn add_procedure_calls(
     mut inbound: Inbound<'_>,
     calls: &mut SystemCalls<'_>,
     budget: &mut ProduceBudget,
 ) -> Result<(Vec<CallHandle<Appended>>, usize), ProduceError> {
     loop {
         match inbound.add_to(calls, budget).await? {
-            Added::Calls { places, offset_from } => return Ok((places, offset_from)),
-            Added::UnknownSchemas(ids) => {
-                assert!(!inbound.has_asked, "what is unknown then is a bad record");
-                schemas::learn(inbound.front, inbound.procedure, &ids).await?;
-                inbound.has_asked = true;
+            AddOutcome::Calls { handles, offset_call_index } => return Ok((handles, offset_call_index)),
+            AddOutcome::UnknownSchemas(ids) => {
+                assert!(!inbound.schemas_fetched, "schemas are fetched at most once per batch");
+                schemas::fetch_missing(inbound.broker, inbound.procedure, &ids).await?;
+                inbound.schemas_fetched = true;
             }
         }
     }
 }
 
-/// The one batch that a request of these versions has for a partition, checked as far as it can be without
-/// its records.
-fn the_batch(records: Option<Bytes>) -> Result<Batch, ProduceError> {
+/// Returns a partition's batch after validating its header. The supported Produce versions allow exactly one
+/// batch per partition.
+fn single_batch(records: Option<Bytes>) -> Result<Batch, ProduceError> {
     let records = records.unwrap_or_default();
     if records.len() > BATCH_BYTES_MAX {
-        let text = format!("a batch has at most {BATCH_BYTES_MAX} bytes, this one has {}", records.len());
+        let text = format!("batch of {} bytes exceeds the limit of {BATCH_BYTES_MAX} bytes", records.len());
         return Err(ProduceError::new(ErrorCode::MessageTooLarge, text));
     }
     let mut batches = Batches::new(records);
-    let batch =
-        batches.next().ok_or_else(|| ProduceError::new(ErrorCode::InvalidRecord, "there is no batch"))??;
+    let batch = batches
+        .next()
+        .ok_or_else(|| ProduceError::new(ErrorCode::InvalidRecord, "record batch is missing"))??;
     if batches.next().is_some() {
         return Err(ProduceError::new(
             ErrorCode::InvalidRecord,
-            "one batch belongs to a partition, not several",
+            "only one record batch per partition is allowed",
         ));
     }
     batch.check_dense()?;
     let head = batch.head;
     head.compression()?;
     if head.is_control() || head.is_transactional() {
-        return Err(ProduceError::new(ErrorCode::InvalidRecord, "there are no transactions of clients"));
+        return Err(ProduceError::new(ErrorCode::InvalidRecord, "Kafka transactions are not supported"));
     }
     if head.is_log_append_time() {
-        let text = "the time at which a log takes a batch is not its producer's to tell";
+        let text = "producers must not set the timestamp type to LogAppendTime";
         return Err(ProduceError::new(ErrorCode::InvalidTimestamp, text));
     }
     if head.producer_id >= 0 && (head.base_sequence < 0 || head.producer_epoch < 0) {
-        return Err(ProduceError::new(ErrorCode::InvalidRecord, "a producer with an id numbers its batches"));
+        return Err(ProduceError::new(
+            ErrorCode::InvalidRecord,
+            "a batch with a producer ID must have a sequence number and an epoch",
+        ));
     }
     Ok(batch)
 }
 
 /// Rejects a batch from the future, which would block retention for all batches after it.
 fn check_timestamp(topic: &Topic, timestamp_ms: i64) -> Result<(), ProduceError> {
-    // After a clock jump, producers may have either time.
+    // After a clock jump, producers may agree with either the node clock or the system clock.
     let ahead_ms = timestamp_ms.saturating_sub(clock::wall_us().max(clock::system_us()) / 1000);
     let Some(max_ms) = topic.settings.read().timestamp_after_max_ms().filter(|&max_ms| ahead_ms > max_ms)
     else {
@@ -306,7 +315,7 @@ fn check_timestamp(topic: &Topic, timestamp_ms: i64) -> Result<(), ProduceError>
 }
 
 fn append(
-    front: &KafkaBroker,
+    broker: &KafkaBroker,
     calls: &mut SystemCalls<'_>,
     topic: &Topic,
     part: i32,
@@ -323,25 +332,25 @@ fn append(
         sequence: head.base_sequence,
         batch: batch.bytes.clone(),
     };
-    calls.add(Some(front.home(part)), &call)
+    calls.add(Some(broker.data_partition(part)), &call)
 }
 
 impl PendingProduce {
-    /// Waits until all is committed; `None`: the client wants no answer.
+    /// Waits for all records to commit. Returns `None` if the client expects no response (`acks=0`).
     pub(crate) async fn response(self) -> Option<ProduceResponse> {
-        let (mut answers, throttle_time_ms) = match self.answers {
+        let (mut results, throttle_time_ms) = match self.results {
             Ok(pending) => {
                 let throttle_time_ms = throttle_time_ms(pending.waited);
-                (pending.answers().await, throttle_time_ms)
+                (pending.results().await, throttle_time_ms)
             }
-            Err(refusal) => (Err(refusal), 0),
+            Err(error) => (Err(error), 0),
         };
         let mut procedure_calls = 0;
         let responses = self.topics.into_iter().map(|(name, parts)| TopicProduceResponse {
             name,
             partition_responses: parts
                 .into_iter()
-                .map(|part| part.response(&mut answers, &mut procedure_calls))
+                .map(|part| part.response(&mut results, &mut procedure_calls))
                 .collect(),
         });
         let response = ProduceResponse { responses: responses.collect(), throttle_time_ms };
@@ -351,53 +360,54 @@ impl PendingProduce {
                 clock::stopwatch_us(),
             );
         }
-        self.is_answered.then_some(response)
+        self.expects_response.then_some(response)
     }
 }
 
-/// A producer whose records found an executor's queue full leaves it alone for as long as they waited: more
-/// of the same makes it no shorter.
+/// Returns the throttle time for a producer: the time that its records waited for queue space, so that the
+/// queue can drain.
 fn throttle_time_ms(waited: Duration) -> i32 {
     let ms = waited.as_millis().min(u128::from(*limits::KAFKA_THROTTLE_MS.end())) as u64;
     if limits::KAFKA_THROTTLE_MS.contains(&ms) { ms as i32 } else { 0 }
 }
 
-impl Part {
-    /// `all_calls` grows by its `procedure_calls`, unless they were refused or came before.
+impl PartitionProduce {
+    /// Builds the partition's response. Adds its procedure calls to `total_calls`, unless the batch was
+    /// rejected or is a duplicate.
     fn response(
         mut self,
-        answers: &mut Result<CallResults, AdmissionError>,
-        all_calls: &mut u32,
+        results: &mut Result<CallResults, AdmissionError>,
+        total_calls: &mut u32,
     ) -> PartitionProduceResponse {
         let spans = std::mem::take(&mut self.spans);
-        let response = self.verdict(answers, all_calls);
+        let response = self.build_response(results, total_calls);
         spans.end(response.error);
         response
     }
 
-    fn verdict(
+    fn build_response(
         self,
-        answers: &mut Result<CallResults, AdmissionError>,
-        all_calls: &mut u32,
+        results: &mut Result<CallResults, AdmissionError>,
+        total_calls: &mut u32,
     ) -> PartitionProduceResponse {
         match self.outcome {
-            Outcome::Refused(refused) => refusal(self.index, refused),
-            Outcome::Waits { calls, offset_from, append_time_ms, procedure_calls } => {
-                // The first that failed: a batch is taken as a whole, or comes again.
+            Outcome::Rejected(rejection) => error_response(self.index, rejection),
+            Outcome::InFlight { calls, offset_call_index, append_time_ms, procedure_calls } => {
+                // If any call failed, report the first error so that the producer retries the whole batch.
                 let appended: Result<Vec<_>, _> =
-                    calls.into_iter().map(|call| taken(answers, call)).collect();
-                let gave = match appended {
-                    Ok(mut appended) => appended.swap_remove(offset_from),
-                    Err(refused) => return refusal(self.index, refused),
+                    calls.into_iter().map(|call| append_result(results, call)).collect();
+                let assigned = match appended {
+                    Ok(mut appended) => appended.swap_remove(offset_call_index),
+                    Err(rejection) => return error_response(self.index, rejection),
                 };
-                // A batch that came before was given its time then.
-                let is_new = gave.admission == Admission::New;
-                *all_calls = all_calls.saturating_add(if is_new { procedure_calls } else { 0 });
+                // A duplicate batch keeps its original append time.
+                let is_new = assigned.admission == Admission::New;
+                *total_calls = total_calls.saturating_add(if is_new { procedure_calls } else { 0 });
                 PartitionProduceResponse {
                     index: self.index,
-                    base_offset: gave.base_offset,
+                    base_offset: assigned.base_offset,
                     log_append_time_ms: append_time_ms.filter(|_| is_new).unwrap_or(-1),
-                    log_start_offset: gave.first_offset,
+                    log_start_offset: assigned.first_offset,
                     ..PartitionProduceResponse::default()
                 }
             }
@@ -405,35 +415,37 @@ impl Part {
     }
 }
 
-/// What a call answered that took a batch, now or before.
-fn taken(
-    answers: &mut Result<CallResults, AdmissionError>,
+/// Returns the result of an append call. A duplicate batch counts as a success.
+fn append_result(
+    results: &mut Result<CallResults, AdmissionError>,
     call: CallHandle<Appended>,
 ) -> Result<Appended, ProduceError> {
-    let answers = answers.as_mut().map_err(|refusal| ProduceError::from(refusal.clone()))?;
-    let appended = answers.take(call).map_err(|error| ProduceError::from(&error))?;
+    let results = results.as_mut().map_err(|error| ProduceError::from(error.clone()))?;
+    let appended = results.take(call).map_err(|error| ProduceError::from(&error))?;
     match appended.admission {
         Admission::New | Admission::Repeated => Ok(appended),
-        Admission::OutOfOrder => {
-            Err(ProduceError::new(ErrorCode::OutOfOrderSequenceNumber, "a batch before this one is missing"))
-        }
-        Admission::Fenced => {
-            Err(ProduceError::new(ErrorCode::InvalidProducerEpoch, "a newer producer has this one's id"))
-        }
+        Admission::OutOfOrder => Err(ProduceError::new(
+            ErrorCode::OutOfOrderSequenceNumber,
+            "out-of-order sequence number; an earlier batch is missing",
+        )),
+        Admission::Fenced => Err(ProduceError::new(
+            ErrorCode::InvalidProducerEpoch,
+            "producer was fenced by a newer epoch of the same producer ID",
+        )),
     }
 }
 
-fn refusal(index: i32, refused: ProduceError) -> PartitionProduceResponse {
-    let record_errors = refused.records.into_iter().map(|(place, reason)| BatchIndexAndErrorMessage {
-        batch_index: place,
+fn error_response(index: i32, rejection: ProduceError) -> PartitionProduceResponse {
+    let record_errors = rejection.records.into_iter().map(|(position, reason)| BatchIndexAndErrorMessage {
+        batch_index: position,
         batch_index_error_message: Some(reason),
     });
     PartitionProduceResponse {
         index,
-        error: refused.error,
+        error: rejection.error,
         base_offset: -1,
         record_errors: record_errors.collect(),
-        error_message: refused.message,
+        error_message: rejection.message,
         ..PartitionProduceResponse::default()
     }
 }

@@ -1,4 +1,4 @@
-//! Limits on what the batches of one Produce request expand to when they are decompressed and decoded.
+//! Limits on the decompressed and decoded size of a Produce request.
 
 use crate::produce::ProduceError;
 use tollgate_config::limits;
@@ -24,7 +24,7 @@ impl ProduceBudget {
         ProduceBudget { memory, decompressed_bytes: 0, failure: None }
     }
 
-    /// Reserves `bytes` more until the request is answered.
+    /// Reserves `bytes` more until the response is ready.
     pub(crate) async fn reserve(&mut self, bytes: usize) -> Result<(), ProduceError> {
         let total = self.memory.bytes() + bytes;
         if total > limits::KAFKA_REQUEST_DECODED_BYTES_MAX {
@@ -54,7 +54,7 @@ impl ProduceBudget {
         self.decompressed_bytes += records.as_ref().map_or(limit, Records::plain_bytes);
         let retained = reserved + records.as_ref().map_or(0, Records::plain_bytes);
         if self.memory.try_resize(retained).is_err() {
-            // Waits without holding memory that is not reserved.
+            // Free the unreserved memory before waiting.
             drop(records);
             self.reserve(retained - reserved).await?;
             records = batch.records(limit);

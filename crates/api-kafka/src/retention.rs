@@ -1,6 +1,5 @@
-//! How long the records of logs are kept: what is older than a topic's retention, or beyond its size, goes;
-//! in compacted topics, what a later record of the same key has taken the place of. What else goes with time,
-//! goes at the same looks.
+//! The background task that enforces time and size retention, compacts logs, expires consumer groups and
+//! cleans up deleted topics.
 
 use crate::{
     broker::KafkaBroker,
@@ -14,49 +13,49 @@ use tollgate_node::calls::{CallError, system};
 use tollgate_procedures::builtin::logs::{LogSize, LogSizes, LogTrim};
 use tollgate_sys::clock;
 
-/// How often each log is looked at.
-const EVERY: Duration = Duration::from_secs(1);
-/// Compaction reads whole logs: only every so many looks.
+/// The interval between retention passes.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The number of passes between compactions, which are expensive because they read whole logs.
 const COMPACT_EVERY: u64 = 5;
 
-/// Looks at the logs for as long as it is polled.
-pub(crate) async fn run(front: &Arc<KafkaBroker>) {
-    let mut every = tokio::time::interval(EVERY);
-    every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+/// Runs retention passes until the future is dropped.
+pub(crate) async fn run(broker: &Arc<KafkaBroker>) {
+    let mut interval = tokio::time::interval(INTERVAL);
+    interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut groups = GroupRetention::default();
-    for look in 0_u64.. {
-        every.tick().await;
-        removal::go_on(front).await;
-        // Groups expire by transaction time, so that has to be right as well.
-        if front.context.clock.status().warning().is_none()
-            && let Err(error) = groups.look(front).await
+    for pass in 0_u64.. {
+        interval.tick().await;
+        removal::resume(broker).await;
+        // Groups expire by transaction time, so skip this while there is any clock warning.
+        if broker.context.clock.status().warning().is_none()
+            && let Err(error) = groups.expire(broker).await
         {
-            tracing::debug!(%error, "old offsets were not deleted this time");
+            tracing::debug!(%error, "cannot expire committed offsets; will retry");
         }
-        if look.is_multiple_of(COMPACT_EVERY)
-            && let Err(error) = delete_dropped(front).await
+        if pass.is_multiple_of(COMPACT_EVERY)
+            && let Err(error) = delete_dropped(broker).await
         {
-            tracing::debug!(%error, "the records of dropped topics were not deleted this time");
+            tracing::debug!(%error, "cannot delete records of dropped topics; will retry");
         }
-        for topic in front.topics.all() {
-            let mut kept = keep(front, &topic).await;
-            if look.is_multiple_of(COMPACT_EVERY) && kept.is_ok() {
-                kept = compact(front, &topic).await;
+        for topic in broker.topics.all() {
+            let mut result = enforce_retention(broker, &topic).await;
+            if pass.is_multiple_of(COMPACT_EVERY) && result.is_ok() {
+                result = compact(broker, &topic).await;
             }
-            if let Err(error) = kept {
-                tracing::debug!(topic = topic.name, %error, "old records were not deleted this time");
+            if let Err(error) = result {
+                tracing::debug!(topic = topic.name, %error, "cannot delete expired records; will retry");
             }
         }
     }
 }
 
-/// Deletes the batches that `DROP TOPIC` has put out of reach.
-async fn delete_dropped(front: &KafkaBroker) -> Result<(), CallError> {
-    let router = &front.context.router;
+/// Deletes the batches left behind by `DROP TOPIC`.
+async fn delete_dropped(broker: &KafkaBroker) -> Result<(), CallError> {
+    let router = &broker.context.router;
     for (partition, mut sizes) in (0..).map(Some).zip(system::call_each(router, |_| LogSizes {}).await?) {
         while let Some(LogSize { topic, part, .. }) = sizes?.into_iter().find(|log| log.is_untrimmed) {
             let call =
-                LogTrim { topic, part, before_offset: 0, before_us: i64::MIN + 1, bytes_kept: i64::MAX };
+                LogTrim { topic, part, before_offset: 0, before_us: i64::MIN + 1, retention_bytes: i64::MAX };
             system::call(router, partition, call).await?;
             sizes = system::call(router, partition, LogSizes {}).await;
         }
@@ -64,7 +63,7 @@ async fn delete_dropped(front: &KafkaBroker) -> Result<(), CallError> {
     Ok(())
 }
 
-async fn compact(front: &Arc<KafkaBroker>, topic: &Topic) -> Result<(), CallError> {
+async fn compact(broker: &Arc<KafkaBroker>, topic: &Topic) -> Result<(), CallError> {
     let (delete_retention_ms, lag_ms) = {
         let settings = topic.settings.read();
         if !settings.compacts() {
@@ -76,21 +75,21 @@ async fn compact(front: &Arc<KafkaBroker>, topic: &Topic) -> Result<(), CallErro
         return Ok(());
     }
     let now_ms = clock::wall_us() / 1000;
-    // Without a lag everything may go, records from a producer whose clock is ahead, too.
+    // Without a compaction lag, even records with future timestamps are eligible.
     let before_ms = if lag_ms == 0 { i64::MAX } else { now_ms - lag_ms };
     for part in 0..topic.partitions {
-        if topic.is_to_compact(part) {
+        if topic.claim_compaction(part) {
             let deleted_before_ms = now_ms - delete_retention_ms;
-            let gone = compaction::compact(front, topic, part, before_ms, deleted_before_ms).await?;
-            if gone > 0 {
-                tracing::debug!(topic = topic.name, part, gone, "compacted");
+            let removed = compaction::compact(broker, topic, part, before_ms, deleted_before_ms).await?;
+            if removed > 0 {
+                tracing::debug!(topic = topic.name, part, gone = removed, "compacted");
             }
         }
     }
     Ok(())
 }
 
-async fn keep(front: &Arc<KafkaBroker>, topic: &Topic) -> Result<(), CallError> {
+async fn enforce_retention(broker: &Arc<KafkaBroker>, topic: &Topic) -> Result<(), CallError> {
     if !matches!(topic.content, Content::Log { .. }) {
         return Ok(());
     }
@@ -105,21 +104,22 @@ async fn keep(front: &Arc<KafkaBroker>, topic: &Topic) -> Result<(), CallError> 
         retention_ms.map_or(i64::MIN + 1, |ms| clock::wall_us().saturating_sub(ms.saturating_mul(1000)));
     for part in 0..topic.partitions {
         if topic.log.end(part) > 0 {
-            trim(front, topic, part, 0, before_us, retention_bytes.unwrap_or(i64::MAX)).await?;
+            trim(broker, topic, part, 0, before_us, retention_bytes.unwrap_or(i64::MAX)).await?;
         }
     }
     Ok(())
 }
 
-/// Lets go of records before an offset, before a time, beyond a size; the first offset that is left.
+/// Deletes records before an offset, before a timestamp, or in excess of a size. Returns the new log start
+/// offset.
 pub(crate) async fn trim(
-    front: &KafkaBroker,
+    broker: &KafkaBroker,
     topic: &Topic,
     part: i32,
     before_offset: i64,
     before_us: i64,
-    bytes_kept: i64,
+    retention_bytes: i64,
 ) -> Result<i64, CallError> {
-    let call = LogTrim { topic: topic.number(), part, before_offset, before_us, bytes_kept };
-    Ok(system::call(&front.context.router, Some(front.home(part)), call).await?.first_offset)
+    let call = LogTrim { topic: topic.number(), part, before_offset, before_us, retention_bytes };
+    Ok(system::call(&broker.context.router, Some(broker.data_partition(part)), call).await?.first_offset)
 }

@@ -1,6 +1,7 @@
-//! The schemas of topics in Avro: registered before the first row leaves, learned when the first record comes
-//! that has one. Subjects are named as Confluent's clients name them, after the topic. Never knows which
-//! registry it is.
+//! Schema registry integration for Avro topics.
+//!
+//! A stream's schemas are registered before its first row is served. A producer's schema is fetched when a
+//! record first uses it. Subjects follow Confluent's topic name strategy.
 
 use crate::{
     broker::KafkaBroker,
@@ -12,24 +13,24 @@ use tollgate_protocol::kafka::messages::ErrorCode;
 use tollgate_services::schema_registry::SchemasError;
 use tollgate_sys::{clock, offload};
 
-/// Schemas that one batch may bring that are not known: each is asked for.
+/// Maximum number of unknown schemas per batch. Each needs a registry request.
 const NEW_SCHEMAS_MAX: usize = 64;
-/// A batch waits so long for a registry that does not answer. A producer's next batch would not be taken
-/// before it in any case, so it waits here, and nothing gets out of order.
-const LEARN_MAX: Duration = Duration::from_secs(20);
-const LEARN_AGAIN: Duration = Duration::from_millis(500);
-/// A registry that refuses, or does not answer, is not asked for each fetch.
-const REGISTER_AGAIN: Duration = Duration::from_secs(1);
+/// The time for which a batch waits for an unresponsive registry. Waiting here also holds back the producer's
+/// later batches, which preserves their order.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(20);
+const FETCH_RETRY_DELAY: Duration = Duration::from_millis(500);
+/// The delay after a failed registration, so that not every Fetch request contacts the registry.
+const REGISTER_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Registers those of all topics whose rows leave. What fails is tried again when a topic is read.
-pub(crate) async fn register_all(front: &Arc<KafkaBroker>) {
-    for topic in front.topics.all() {
-        ensure_registered(front, &topic).await;
+/// Registers the schemas of all stream topics. Failures are retried when the topic is read.
+pub(crate) async fn register_all(broker: &Arc<KafkaBroker>) {
+    for topic in broker.topics.all() {
+        ensure_registered(broker, &topic).await;
     }
 }
 
-/// Whether rows of a topic can be written: its schemas are registered, now if they were not before.
-pub(crate) async fn ensure_registered(front: &Arc<KafkaBroker>, topic: &Topic) -> bool {
+/// Registers a topic's schemas if necessary, and returns whether its rows can be encoded.
+pub(crate) async fn ensure_registered(broker: &Arc<KafkaBroker>, topic: &Topic) -> bool {
     let Content::Stream(stream) = &topic.content else { return true };
     if stream.encoder().is_some() {
         return true;
@@ -38,42 +39,45 @@ pub(crate) async fn ensure_registered(front: &Arc<KafkaBroker>, topic: &Topic) -
     if stream.encoder().is_some() || clock::now() < *not_before {
         return stream.encoder().is_some();
     }
-    match front.context.schemas.numbered(&topic.name, stream.draft()).await {
-        Ok(encoder) => stream.tell_encoder(encoder),
+    match broker.context.schemas.register_encoder(&topic.name, stream.draft()).await {
+        Ok(encoder) => stream.set_encoder(encoder),
         Err(error) => {
-            tracing::warn!(topic = topic.name, "rows of a topic can't be read for now: {error}");
-            *not_before = clock::now() + REGISTER_AGAIN;
+            tracing::warn!(
+                topic = topic.name,
+                "topic is unreadable until its schemas are registered: {error}"
+            );
+            *not_before = clock::now() + REGISTER_RETRY_DELAY;
         }
     }
     stream.encoder().is_some()
 }
 
-/// Learns schemas that a batch has. Those that the registry has not stay unknown.
-pub(crate) async fn learn(
-    front: &Arc<KafkaBroker>,
+/// Fetches schemas by ID and adds them to the topic's decoder. IDs that are not in the registry are skipped.
+pub(crate) async fn fetch_missing(
+    broker: &Arc<KafkaBroker>,
     procedure: &ProcedureTopic,
     ids: &BTreeSet<u32>,
 ) -> Result<(), ProduceError> {
     if ids.len() > NEW_SCHEMAS_MAX {
-        let text = format!("{} schemas are not known; of a batch at most {NEW_SCHEMAS_MAX}", ids.len());
+        let text = format!("batch uses {} unknown schemas; the limit is {NEW_SCHEMAS_MAX}", ids.len());
         return Err(ProduceError::new(ErrorCode::InvalidRecord, text));
     }
-    let until = clock::now() + LEARN_MAX;
+    let deadline = clock::now() + FETCH_TIMEOUT;
     for &id in ids {
         let text = loop {
-            match front.context.schemas.text(id).await {
+            match broker.context.schemas.text(id).await {
                 Ok(text) => break text,
-                Err(error @ SchemasError::Damaged(_)) => {
+                Err(error @ SchemasError::Corrupt(_)) => {
                     return Err(ProduceError::new(ErrorCode::UnknownServerError, error.to_string()));
                 }
-                Err(error) if clock::now() >= until => {
+                Err(error) if clock::now() >= deadline => {
                     return Err(ProduceError::new(ErrorCode::RequestTimedOut, error.to_string()));
                 }
-                Err(_) => tokio::time::sleep(LEARN_AGAIN).await,
+                Err(_) => tokio::time::sleep(FETCH_RETRY_DELAY).await,
             }
         };
         if let Some(text) = text {
-            offload::run(async { procedure.learn(id, &text) }).await;
+            offload::run(async { procedure.add_schema(id, &text) }).await;
         }
     }
     Ok(())

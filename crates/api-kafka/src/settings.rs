@@ -1,15 +1,15 @@
-//! What can be set for a topic, under Kafka's names. Never knows who asks.
+//! Topic settings under their Kafka names, with defaults and validation.
 
 use std::collections::BTreeMap;
 use tollgate_schema::{catalog::TopicDef, suggest::did_you_mean};
 
-/// A topic's settings that are not the default.
+/// The settings that a topic overrides.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Settings {
-    set: BTreeMap<String, String>,
+    overrides: BTreeMap<String, String>,
 }
 
-/// A setting there is.
+/// The definition of a topic setting.
 pub(crate) struct Setting {
     pub(crate) name: &'static str,
     pub(crate) default: &'static str,
@@ -17,7 +17,7 @@ pub(crate) struct Setting {
     pub(crate) read_only: bool,
 }
 
-/// With Kafka's number for the type.
+/// The type of a setting. The discriminants are Kafka's configuration type codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SettingKind {
     Text = 2,
@@ -26,19 +26,19 @@ pub(crate) enum SettingKind {
     List = 7,
 }
 
-/// A batch may be as long as a value, and a dead letter has headers of its own.
+/// Maximum size of a record batch. It must fit in one column value, with space left for dead letter headers.
 pub(crate) const BATCH_BYTES_MAX: usize = 1_000_000;
 /// Kafka's default of `max.message.bytes`. It is accepted because tools pass it explicitly.
 const KAFKA_MESSAGE_BYTES_DEFAULT: i64 = 1_048_588;
 const WEEK_MS: &str = "604800000";
-/// Whose time a record has: its producer's, or that of the log that takes it.
+/// The valid values of `message.timestamp.type`.
 const TIMESTAMP_TYPES: [&str; 2] = ["CreateTime", "LogAppendTime"];
 
 const fn setting(name: &'static str, default: &'static str, kind: SettingKind, read_only: bool) -> Setting {
     Setting { name, default, kind, read_only }
 }
 
-/// Those that change something, and some that tools look for.
+/// The supported settings, plus read-only ones that common tools expect.
 pub(crate) const TOPIC_SETTINGS: [Setting; 12] = [
     setting("cleanup.policy", "delete", SettingKind::List, false),
     setting("compression.type", "producer", SettingKind::Text, true),
@@ -54,8 +54,8 @@ pub(crate) const TOPIC_SETTINGS: [Setting; 12] = [
     setting("segment.ms", WEEK_MS, SettingKind::Long, true),
 ];
 
-/// Taken when a topic is made, and without effect here: how a disk is used, who has copies.
-const WITHOUT_EFFECT: [&str; 29] = [
+/// Kafka settings that are accepted but ignored. Most concern disk layout or replication.
+const IGNORED_SETTINGS: [&str; 29] = [
     "compression.gzip.level",
     "compression.lz4.level",
     "compression.type",
@@ -88,36 +88,36 @@ const WITHOUT_EFFECT: [&str; 29] = [
 ];
 
 impl Settings {
-    /// Of a JSON object, as [`Settings::to_json`] writes it.
-    pub(crate) fn of_json(json: &str) -> Settings {
-        Settings { set: serde_json::from_str(json).unwrap_or_default() }
+    /// Parses the output of `to_json`.
+    pub(crate) fn from_json(json: &str) -> Settings {
+        Settings { overrides: serde_json::from_str(json).unwrap_or_default() }
     }
 
     pub(crate) fn to_json(&self) -> String {
-        serde_json::to_string(&self.set).expect("texts are JSON")
+        serde_json::to_string(&self.overrides).expect("a string map is serializable")
     }
 
-    /// A declared topic's: its profile, if that says how much is kept.
-    pub(crate) fn of_declared(def: &TopicDef) -> Settings {
+    /// Returns the settings implied by a declared topic's profile.
+    pub(crate) fn from_declaration(def: &TopicDef) -> Settings {
         let mut settings = Settings::default();
         if def.profile.as_deref().is_some_and(|profile| profile.eq_ignore_ascii_case("retain_compact")) {
-            settings.set.insert("cleanup.policy".to_string(), "compact".to_string());
+            settings.overrides.insert("cleanup.policy".to_string(), "compact".to_string());
         }
         settings
     }
 
-    /// The value, and whether it is the topic's own.
+    /// Returns a setting's value, and whether the topic overrides the default.
     pub(crate) fn get<'a>(&'a self, setting: &Setting) -> (&'a str, bool) {
-        match self.set.get(setting.name) {
+        match self.overrides.get(setting.name) {
             Some(value) => (value, true),
             None => (setting.default, false),
         }
     }
 
-    /// Sets one, or back to its default; the text says what is wrong.
+    /// Sets a value, or restores the default if it is `None`. Fails if the name or value is invalid.
     pub(crate) fn set(&mut self, name: &str, value: Option<&str>) -> Result<(), String> {
         let Some(setting) = TOPIC_SETTINGS.iter().find(|setting| setting.name == name) else {
-            return if WITHOUT_EFFECT.contains(&name) {
+            return if IGNORED_SETTINGS.contains(&name) {
                 Ok(())
             } else {
                 let hint = did_you_mean(name, TOPIC_SETTINGS.iter().map(|setting| setting.name));
@@ -125,7 +125,7 @@ impl Settings {
             };
         };
         let Some(value) = value else {
-            self.set.remove(name);
+            self.overrides.remove(name);
             return Ok(());
         };
         let invalid =
@@ -138,26 +138,26 @@ impl Settings {
                     ));
                 }
                 Ok(number) if number >= -1 => {}
-                _ => return invalid("a number from -1 on is expected"),
+                _ => return invalid("expected an integer of at least -1"),
             },
             SettingKind::List
                 if !value.split(',').all(|part| ["delete", "compact"].contains(&part.trim())) =>
             {
-                return invalid("delete, compact or both are expected");
+                return invalid("expected delete, compact or both");
             }
             SettingKind::Text if name == "message.timestamp.type" && !TIMESTAMP_TYPES.contains(&value) => {
-                return invalid("CreateTime or LogAppendTime is expected");
+                return invalid("expected CreateTime or LogAppendTime");
             }
             SettingKind::Text | SettingKind::List => {}
         }
         if !setting.read_only {
-            self.set.insert(name.to_string(), value.to_string());
+            self.overrides.insert(name.to_string(), value.to_string());
         }
         Ok(())
     }
 
-    /// The value of a list with one more part, or without it.
-    pub(crate) fn with_part(&self, name: &str, part: &str, appends: bool) -> String {
+    /// Returns the value of a list setting with `part` appended or removed.
+    pub(crate) fn edit_list(&self, name: &str, part: &str, appends: bool) -> String {
         let setting = TOPIC_SETTINGS.iter().find(|setting| setting.name == name);
         let value = setting.map_or("", |setting| self.get(setting).0);
         let parts = value.split(',').map(str::trim).filter(|known| !known.is_empty() && *known != part);
@@ -169,44 +169,46 @@ impl Settings {
     }
 
     fn number(&self, name: &str) -> i64 {
-        let setting = TOPIC_SETTINGS.iter().find(|setting| setting.name == name).expect("it is listed");
-        self.get(setting).0.parse().expect("it was checked when it was set")
+        let setting = TOPIC_SETTINGS
+            .iter()
+            .find(|setting| setting.name == name)
+            .expect("the name is in TOPIC_SETTINGS");
+        self.get(setting).0.parse().expect("values are validated when set")
     }
 
-    /// How long records are kept, milliseconds; `None`: for ever.
+    /// Returns the retention time in milliseconds, or `None` if it is unlimited.
     pub(crate) fn retention_ms(&self) -> Option<i64> {
         Some(self.number("retention.ms")).filter(|&ms| ms >= 0 && self.deletes())
     }
 
-    /// How many bytes a partition keeps; `None`: any number.
+    /// Returns the size limit per partition, or `None` if it is unlimited.
     pub(crate) fn retention_bytes(&self) -> Option<i64> {
         Some(self.number("retention.bytes")).filter(|&bytes| bytes >= 0 && self.deletes())
     }
 
-    /// How long the deletion of a key is told, milliseconds.
+    /// Returns the retention time of tombstones in milliseconds.
     pub(crate) fn delete_retention_ms(&self) -> i64 {
         self.number("delete.retention.ms").max(0)
     }
 
-    /// How long a record stays although a later one has its key, milliseconds.
+    /// Returns the minimum age in milliseconds at which a record can be compacted.
     pub(crate) fn compaction_lag_ms(&self) -> i64 {
         self.number("min.compaction.lag.ms").max(0)
     }
 
-    /// Whether records have the time at which they are appended, whatever their producer says.
-    pub(crate) fn counts_append_time(&self) -> bool {
-        self.set.get("message.timestamp.type").is_some_and(|value| value == TIMESTAMP_TYPES[1])
+    /// Returns whether the append time replaces the producer's timestamps.
+    pub(crate) fn uses_append_time(&self) -> bool {
+        self.overrides.get("message.timestamp.type").is_some_and(|value| value == TIMESTAMP_TYPES[1])
     }
 
     /// Returns how far ahead of the clock a producer's timestamp may be, in milliseconds (KIP-937).
     pub(crate) fn timestamp_after_max_ms(&self) -> Option<i64> {
-        Some(self.number("message.timestamp.after.max.ms"))
-            .filter(|&ms| ms >= 0 && !self.counts_append_time())
+        Some(self.number("message.timestamp.after.max.ms")).filter(|&ms| ms >= 0 && !self.uses_append_time())
     }
 
-    fn policy_has(&self, wanted: &str) -> bool {
+    fn policy_has(&self, name: &str) -> bool {
         let policy = self.get(&TOPIC_SETTINGS[0]).0;
-        policy.split(',').any(|part| part.trim() == wanted)
+        policy.split(',').any(|part| part.trim() == name)
     }
 
     fn deletes(&self) -> bool {
@@ -223,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_set_is_checked_and_kept() {
+    fn settings_are_validated_and_stored() {
         let mut settings = Settings::default();
         assert!(settings.deletes() && !settings.compacts());
         assert_eq!(settings.retention_ms(), Some(604_800_000));
@@ -232,15 +234,15 @@ mod tests {
         settings.set("retention.bytes", Some("5")).unwrap();
         assert!(
             settings.compacts() && settings.retention_bytes().is_none(),
-            "nothing is deleted for its age"
+            "retention limits do not apply to compact-only topics"
         );
-        assert_eq!(Settings::of_json(&settings.to_json()), settings);
+        assert_eq!(Settings::from_json(&settings.to_json()), settings);
         settings.set("cleanup.policy", Some("compact, delete")).unwrap();
         assert_eq!(settings.retention_bytes(), Some(5));
         settings.set("segment.bytes", Some("100")).unwrap();
         settings.set("flush.messages", Some("1")).unwrap();
         settings.set("unclean.leader.election.enable", Some("false")).unwrap();
-        assert_eq!(settings.set.len(), 2, "what has no effect is not kept");
+        assert_eq!(settings.overrides.len(), 2, "ignored settings must not be stored");
         let check = |settings: &mut Settings, name: &str, value: &str| {
             assert!(settings.set(name, Some(value)).unwrap_err().contains(name));
         };
@@ -249,9 +251,9 @@ mod tests {
         check(&mut settings, "colour", "red");
         check(&mut settings, "max.message.bytes", "5000000");
         check(&mut settings, "message.timestamp.type", "now");
-        assert!(!settings.counts_append_time());
+        assert!(!settings.uses_append_time());
         settings.set("message.timestamp.type", Some("LogAppendTime")).unwrap();
-        assert!(settings.counts_append_time());
+        assert!(settings.uses_append_time());
         settings.set("cleanup.policy", None).unwrap();
         assert!(settings.deletes() && !settings.compacts());
     }

@@ -1,5 +1,7 @@
-//! Spans of sampled records that become calls: each lasts from when its batch is taken until the producer is
-//! answered. Of a record only the header `traceparent` is looked at.
+//! Tracing spans for sampled records that become procedure calls.
+//!
+//! A span lasts from the arrival of the batch until the response. Only the record's `traceparent` header is
+//! read.
 
 use crate::{broker::KafkaBroker, topics::ProcedureTopic};
 use std::sync::Arc;
@@ -10,23 +12,23 @@ use tollgate_protocol::kafka::{
     records::{Batch, Records},
 };
 
-/// Those of one batch.
+/// The spans of one batch.
 #[derive(Default)]
 pub(crate) struct Spans(Option<(Arc<Tracer>, Vec<Span>)>);
 
 impl Spans {
     /// Starts a span for each sampled record.
     pub(crate) fn begin(
-        front: &KafkaBroker,
+        broker: &KafkaBroker,
         topic: &str,
         called: &ProcedureTopic,
         batch: &Batch,
         mut records: Records,
     ) -> Spans {
-        let Some(tracer) = &front.context.tracer else { return Spans::default() };
-        let (registry, mut spans) = (front.context.router.registry(), Vec::new());
+        let Some(tracer) = &broker.context.tracer else { return Spans::default() };
+        let (registry, mut spans) = (broker.context.router.registry(), Vec::new());
         let text = |text: &str| Attribute::Text(text.to_string());
-        while spans.len() < limits::SPANS_OF_A_BATCH_MAX
+        while spans.len() < limits::SPANS_PER_BATCH_MAX
             && let Some(Ok(record)) = records.next_ref()
         {
             let traceparent = record.headers.iter().rfind(|(key, _)| *key == b"traceparent");
@@ -45,7 +47,7 @@ impl Spans {
         Spans(Some((tracer.clone(), spans)))
     }
 
-    /// `error`: what the producer is told of the batch.
+    /// Ends all spans. `error` is the code returned to the producer.
     pub(crate) fn end(self, error: ErrorCode) {
         let Some((tracer, spans)) = self.0 else { return };
         for mut span in spans {

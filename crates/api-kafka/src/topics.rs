@@ -1,5 +1,5 @@
-//! The topics there are: those that the DDL declares, the dead letters of those that run procedures, and
-//! those that were made while the server ran.
+//! The topic catalog: topics declared in the schema or configuration, their dead letter topics, and topics
+//! created by clients.
 
 use crate::settings::Settings;
 use parking_lot::RwLock;
@@ -13,7 +13,7 @@ use std::{
     time::Instant,
 };
 use tollgate_config::TopicConfig;
-use tollgate_engine::high_watermarks::{HighWatermarks, LogEnds, StreamEnds};
+use tollgate_engine::high_watermarks::{HighWatermarks, StreamWatermarks, TopicWatermarks};
 use tollgate_formats::{
     Decoder, Encoder, FormatError, Options,
     topic_identity::{TopicId, dead_letters_of, declared_id, export_errors_of, number_of},
@@ -28,10 +28,10 @@ use tollgate_schema::{
 };
 use tollgate_sys::clock;
 
-/// The topics that are known, by name and by id.
+/// All topics, indexed by name and ID.
 pub(crate) struct Topics {
     known: RwLock<TopicIndex>,
-    /// Where their logs and streams end.
+    /// The high watermarks of their logs and streams.
     ends: Arc<HighWatermarks>,
 }
 
@@ -46,66 +46,68 @@ struct TopicIndex {
 /// A topic that the schema or the configuration declares.
 struct DeclaredTopic {
     topic: Topic,
-    made_of: Declaration,
+    declaration: Declaration,
 }
 
-/// All that a topic is made of: its statement, and as text its configuration and what it works on. Another
-/// one makes another topic. `None`: it takes the dead letters of another.
+/// A topic's definition and a fingerprint of its configuration and target. The topic is recreated if either
+/// changes. `None` for a dead letter topic.
 type Declaration = Option<(TopicDef, String)>;
 
-/// A topic.
+/// A Kafka topic and its runtime state.
 pub(crate) struct Topic {
     pub(crate) name: String,
     pub(crate) id: TopicId,
     pub(crate) partitions: i32,
     pub(crate) content: Content,
     pub(crate) settings: RwLock<Settings>,
-    /// Where each partition's log ends; known once the topic is among the others.
-    pub(crate) log: Arc<LogEnds>,
-    /// How far each partition's log was when it was compacted last.
+    /// The log end offset of each partition. It is set by `Topics::put`.
+    pub(crate) log: Arc<TopicWatermarks>,
+    /// The log end offset of each partition at its last compaction.
     compacted: Vec<AtomicI64>,
 }
 
-/// What a topic is made of.
+/// The source or destination of a topic's records.
 pub(crate) enum Content {
-    /// Rows that procedures write.
+    /// A stream, whose rows are written by procedures.
     Stream(Box<StreamTopic>),
-    /// Records become calls.
+    /// A procedure that is called for each record.
     Procedure(ProcedureTopic),
-    /// Records are refused, for this server lacks the procedure: the text says so. The topic keeps its name
-    /// and its dead letters for a server that has it.
+    /// A procedure that this server does not have. Records are rejected with this message. The topic and its
+    /// dead letters are preserved for a server that has the procedure.
     MissingProcedure(String),
-    /// Records are kept as they came.
+    /// A log that stores record batches verbatim.
     Log {
-        /// Clients may change and delete it.
-        made: bool,
+        /// Whether a client created the topic. Clients can alter and delete only such topics.
+        client_created: bool,
     },
 }
 
+/// A topic that serves the rows of a stream.
 pub(crate) struct StreamTopic {
     pub(crate) table: TableId,
-    /// No other one has it, not even one that is declared under the same name later.
+    /// A process-wide unique number, which differs even for a later topic with the same name.
     pub(crate) serial: i64,
-    /// Where the stream's parts end.
-    pub(crate) ends: Arc<StreamEnds>,
-    /// Knows the numbers of its schemas, if there are any, unless it is still to be told them.
+    /// The high watermarks of the stream's partitions.
+    pub(crate) ends: Arc<StreamWatermarks>,
+    /// The encoder with its schema IDs. It is unset until any schemas are registered.
     encoder: OnceLock<Encoder>,
     draft: Encoder,
-    /// Held by whoever registers the schemas.
+    /// The earliest time of the next registration attempt. The lock is held during registration.
     pub(crate) register_not_before: tokio::sync::Mutex<Instant>,
 }
 
+/// A topic whose records become procedure calls.
 pub(crate) struct ProcedureTopic {
-    /// The procedure's policy as it was when the topic was made.
+    /// The procedure's policy at the time the topic was created.
     pub(crate) policy: Option<Arc<Policy>>,
     pub(crate) procedure: ProcedureId,
     decoder: RwLock<Arc<Decoder>>,
     pub(crate) on_error: OnError,
-    /// The topic that takes dead letters.
+    /// The number of the dead letter topic.
     pub(crate) dead_letters: i64,
 }
 
-/// Why a topic that the DDL declares can't be served.
+/// An invalid topic declaration.
 #[derive(Debug, thiserror::Error)]
 #[error("topic {topic}: {reason}")]
 pub(crate) struct TopicError {
@@ -132,39 +134,39 @@ impl Topic {
         }
     }
 
-    /// Under which its logs are kept.
+    /// Returns the number that identifies the topic's logs in storage.
     pub(crate) fn number(&self) -> i64 {
         number_of(&self.id)
     }
 
-    /// Reads batches of a partition's log from an offset on, about so many bytes.
+    /// Builds a call that reads about `bytes` of batches, starting at `offset`.
     pub(crate) fn log_read(&self, part: i32, offset: i64, bytes: usize) -> LogRead {
         LogRead { topic: self.number(), part, offset, bytes: bytes as u64 }
     }
 
-    /// Asks only where a partition's log begins and ends.
+    /// Builds a call that reads only a partition's start and end offsets.
     pub(crate) fn log_bounds(&self, part: i32) -> LogRead {
         self.log_read(part, i64::MAX, 0)
     }
 
-    /// Whether a partition's log has grown since it was compacted; from now on it has not.
-    pub(crate) fn is_to_compact(&self, part: i32) -> bool {
+    /// Returns whether a partition has grown since its last compaction, and marks it as compacted.
+    pub(crate) fn claim_compaction(&self, part: i32) -> bool {
         let end = self.log.end(part);
         self.compacted[part as usize].swap(end, Ordering::AcqRel) != end
     }
 
-    pub(crate) fn has(&self, part: i32) -> bool {
+    pub(crate) fn has_partition(&self, part: i32) -> bool {
         (0..self.partitions).contains(&part)
     }
 
-    /// Only the server writes it.
+    /// Returns whether the server defines this topic, as opposed to a client.
     pub(crate) fn is_declared(&self) -> bool {
-        !matches!(self.content, Content::Log { made: true })
+        !matches!(self.content, Content::Log { client_created: true })
     }
 }
 
 impl StreamTopic {
-    fn new(table: TableId, ends: Arc<StreamEnds>, draft: Encoder) -> StreamTopic {
+    fn new(table: TableId, ends: Arc<StreamWatermarks>, draft: Encoder) -> StreamTopic {
         let encoder = OnceLock::new();
         if !draft.has_schemas() {
             let _ = encoder.set(draft.clone());
@@ -175,32 +177,32 @@ impl StreamTopic {
         StreamTopic { table, serial, ends, encoder, draft, register_not_before }
     }
 
-    /// What writes its messages; `None`: its schemas are not registered.
+    /// Returns the record encoder, or `None` if the schemas are not registered yet.
     pub(crate) fn encoder(&self) -> Option<&Encoder> {
         self.encoder.get()
     }
 
-    /// An encoder that does not know the numbers of its schemas.
+    /// Returns the encoder without schema IDs.
     pub(crate) fn draft(&self) -> &Encoder {
         &self.draft
     }
 
-    /// The schemas are registered: messages are written by this one from now on.
-    pub(crate) fn tell_encoder(&self, encoder: Encoder) {
-        // Numbers are given once: whoever came first told the same.
+    /// Installs the encoder once its schemas are registered.
+    pub(crate) fn set_encoder(&self, encoder: Encoder) {
+        // Schema IDs are stable, so an encoder that is already set is equivalent.
         let _ = self.encoder.set(encoder);
     }
 }
 
 impl ProcedureTopic {
-    /// What reads its messages.
+    /// Returns the current record decoder.
     pub(crate) fn decoder(&self) -> Arc<Decoder> {
         self.decoder.read().clone()
     }
 
-    /// Messages may have that schema from now on.
-    pub(crate) fn learn(&self, id: u32, text: &str) {
-        Arc::make_mut(&mut self.decoder.write()).learn_schema(id, text);
+    /// Adds a writer schema to the decoder.
+    pub(crate) fn add_schema(&self, id: u32, text: &str) {
+        Arc::make_mut(&mut self.decoder.write()).add_schema(id, text);
     }
 }
 
@@ -209,59 +211,67 @@ impl Topics {
         Topics { known: RwLock::default(), ends }
     }
 
-    /// Serves the topics that the DDL and the configuration declare now, and no others of the kind. Those
-    /// that are as they were stay as they are. `partitions`: of the data.
+    /// Synchronizes the declared topics with the schema and configuration. Unchanged topics keep their state.
+    /// `partitions` is the number of data partitions.
     pub(crate) fn declare(
         &self,
         registry: &Registry,
         configured: &[TopicConfig],
         partitions: u16,
     ) -> Result<(), TopicError> {
-        // Another version of the server may have brought it into the data.
+        // A topic in the stored schema may come from a server version with different procedures.
         let is_inherited = |def: &TopicDef| !registry.declared().topics.contains(def);
         let declared = self.declared(registry, configured, partitions, &is_inherited)?;
         let before = std::mem::take(&mut self.known.write().declared);
-        for name in before.keys().filter(|name| declared.iter().all(|now| now.topic.name != **name)) {
+        for name in before.keys().filter(|name| declared.iter().all(|current| current.topic.name != **name)) {
             if let Some(topic) = self.named(name) {
                 self.remove(&topic);
             }
         }
-        for DeclaredTopic { topic, made_of } in declared {
+        for DeclaredTopic { topic, declaration } in declared {
             let name = topic.name.clone();
-            if before.get(&name) != Some(&made_of) {
+            if before.get(&name) != Some(&declaration) {
                 if let Content::MissingProcedure(reason) = &topic.content {
                     tracing::warn!("{reason}");
                 }
                 self.put(topic);
             }
-            self.known.write().declared.insert(name, made_of);
+            self.known.write().declared.insert(name, declaration);
         }
         Ok(())
     }
 
-    /// Whether these topics can be served.
+    /// Validates the topic declarations without applying them.
     pub(crate) fn check(
         &self,
         registry: &Registry,
         configured: &[TopicConfig],
         partitions: u16,
     ) -> Result<(), TopicError> {
-        let is_there = |def: &TopicDef| {
+        let is_already_declared = |def: &TopicDef| {
             let known = self.known.read();
-            known.declared.get(&def.name).is_some_and(|made_of| made_of.iter().any(|(known, _)| known == def))
+            known
+                .declared
+                .get(&def.name)
+                .is_some_and(|declaration| declaration.iter().any(|(known, _)| known == def))
         };
-        for DeclaredTopic { topic, .. } in self.declared(registry, configured, partitions, &is_there)? {
-            let runs_now =
-                self.named(&topic.name).is_some_and(|now| matches!(now.content, Content::Procedure(_)));
-            if runs_now && matches!(topic.content, Content::MissingProcedure(_)) {
-                let reason = "it would lose its procedure: drop the topic first".to_string();
+        for DeclaredTopic { topic, .. } in
+            self.declared(registry, configured, partitions, &is_already_declared)?
+        {
+            let has_procedure = self
+                .named(&topic.name)
+                .is_some_and(|current| matches!(current.content, Content::Procedure(_)));
+            if has_procedure && matches!(topic.content, Content::MissingProcedure(_)) {
+                let reason =
+                    "cannot remove the procedure that this topic executes; drop the topic first".to_string();
                 return Err(TopicError { topic: topic.name, reason });
             }
         }
         Ok(())
     }
 
-    /// `may_lack_procedure`: whether that is no fault in a topic of the schema, though nothing declares it.
+    /// Builds the declared topics. `may_lack_procedure` selects the schema topics for which an unknown
+    /// procedure is not an error.
     fn declared(
         &self,
         registry: &Registry,
@@ -270,17 +280,17 @@ impl Topics {
         may_lack_procedure: &dyn Fn(&TopicDef) -> bool,
     ) -> Result<Vec<DeclaredTopic>, TopicError> {
         let mut all: Vec<DeclaredTopic> = Vec::new();
-        let of_schema = registry.catalog().topics.iter().map(|def| (def.clone(), None));
-        let of_config = configured.iter().map(|config| (def_of(config), Some(config)));
-        for (def, config) in of_schema.chain(of_config) {
+        let from_schema = registry.catalog().topics.iter().map(|def| (def.clone(), None));
+        let from_config = configured.iter().map(|config| (def_of(config), Some(config)));
+        for (def, config) in from_schema.chain(from_config) {
             let failed = |reason: String| TopicError { topic: def.name.clone(), reason };
             check_name(&def.name).map_err(|(_, text)| failed(text))?;
             let id = declared_id(&def.name);
-            let is_taken = |other: &Topic| is_same(&other.name, &other.id, &def.name, &id);
-            let made =
+            let is_taken = |other: &Topic| conflicts(&other.name, &other.id, &def.name, &id);
+            let client_created =
                 self.known.read().by_name.values().any(|topic| !topic.is_declared() && is_taken(topic));
-            if made || all.iter().any(|declared| is_taken(&declared.topic)) {
-                return Err(failed("there is a topic of that name".to_string()));
+            if client_created || all.iter().any(|declared| is_taken(&declared.topic)) {
+                return Err(failed("a topic with this name already exists".to_string()));
             }
             let missing = missing_procedure(registry, &def, may_lack_procedure(&def));
             let (content, mut count) = match missing.filter(|_| config.is_none()) {
@@ -289,11 +299,11 @@ impl Topics {
             };
             count = config.and_then(|config| config.partitions).unwrap_or(count);
             let takes_dead_letters = matches!(def.source, TopicSource::Procedure(_));
-            let mut settings = Settings::of_declared(&def);
+            let mut settings = Settings::from_declaration(&def);
             for (name, value) in config.into_iter().flat_map(|config| &config.settings) {
                 settings.set(name, Some(value)).map_err(failed)?;
             }
-            let works_on = match &content {
+            let target = match &content {
                 Content::Stream(stream) => {
                     format!("{} {:?}", stream.table, registry.catalog().table(stream.table))
                 }
@@ -307,30 +317,29 @@ impl Topics {
                 Content::MissingProcedure(reason) => reason.clone(),
                 Content::Log { .. } => String::new(),
             };
-            let made_of = Some((def.clone(), format!("{config:?} {works_on}")));
+            let declaration = Some((def.clone(), format!("{config:?} {target}")));
             let topic = Topic::new(&def.name, id, count, content, settings);
-            all.push(DeclaredTopic { topic, made_of });
+            all.push(DeclaredTopic { topic, declaration });
             if takes_dead_letters {
                 let name = dead_letters_of(&def.name);
-                let (id, content) = (declared_id(&name), Content::Log { made: false });
+                let (id, content) = (declared_id(&name), Content::Log { client_created: false });
                 let topic = Topic::new(&name, id, i32::from(partitions), content, Settings::default());
-                all.push(DeclaredTopic { topic, made_of: None });
+                all.push(DeclaredTopic { topic, declaration: None });
             }
         }
         Ok(all)
     }
 
-    /// The topics of rows that exports of these streams do not get rid of: each partition of the data has its
-    /// own log of them.
+    /// Adds a dead letter topic for each exported stream, with one partition per data partition.
     pub(crate) fn add_export_errors<'a>(&self, streams: impl Iterator<Item = &'a str>, partitions: u16) {
         for name in streams.map(export_errors_of) {
-            let (id, content) = (declared_id(&name), Content::Log { made: false });
+            let (id, content) = (declared_id(&name), Content::Log { client_created: false });
             self.put(Topic::new(&name, id, i32::from(partitions), content, Settings::default()));
         }
     }
 
     pub(crate) fn put(&self, mut topic: Topic) -> Arc<Topic> {
-        topic.log = self.ends.logs.of(topic.number());
+        topic.log = self.ends.logs.get_or_create(topic.number());
         let topic = Arc::new(topic);
         let mut known = self.known.write();
         known.by_id.insert(topic.id, topic.clone());
@@ -352,34 +361,35 @@ impl Topics {
         self.known.read().by_id.get(id).cloned()
     }
 
-    /// By name.
+    /// Returns all topics, sorted by name.
     pub(crate) fn all(&self) -> Vec<Arc<Topic>> {
         self.known.read().by_name.values().cloned().collect()
     }
 
-    /// Whether another topic, in whatever case, has that name, or that number.
+    /// Returns whether an existing topic has the same name, ignoring case, or the same storage number.
     pub(crate) fn collides(&self, name: &str, id: &TopicId) -> bool {
         let known = self.known.read();
-        known.by_name.values().any(|topic| is_same(&topic.name, &topic.id, name, id))
+        known.by_name.values().any(|topic| conflicts(&topic.name, &topic.id, name, id))
     }
 }
 
-/// Why a topic takes no records, if its procedure is declared and can't run, or `may_be_unknown` and is.
+/// Returns the rejection message for a topic whose procedure is declared but unavailable. With
+/// `may_be_unknown`, it also covers procedures that are not declared.
 fn missing_procedure(registry: &Registry, def: &TopicDef, may_be_unknown: bool) -> Option<String> {
     let TopicSource::Procedure(name) = &def.source else { return None };
     let is_unknown = may_be_unknown && registry.find(name).is_none();
     let reason = registry
-        .missing(name)
-        .or_else(|| is_unknown.then(|| format!("this server has no procedure {name}")))?;
-    Some(format!("topic {} takes no records: {reason}", def.name))
+        .unavailable_reason(name)
+        .or_else(|| is_unknown.then(|| format!("procedure {name} does not exist on this server")))?;
+    Some(format!("topic {} cannot accept records: {reason}", def.name))
 }
 
-/// Whether two topics would be taken for one: by their names, or by the numbers that their logs have.
-fn is_same(name: &str, id: &TopicId, other_name: &str, other_id: &TopicId) -> bool {
+/// Returns whether two topics have the same name, ignoring case, or the same storage number.
+fn conflicts(name: &str, id: &TopicId, other_name: &str, other_id: &TopicId) -> bool {
     name.eq_ignore_ascii_case(other_name) || number_of(id) == number_of(other_id)
 }
 
-/// A topic of the configuration, as if the schema had it.
+/// Converts a configured topic to the equivalent schema definition.
 fn def_of(config: &TopicConfig) -> TopicDef {
     let source = match (&config.procedure, &config.stream) {
         (Some(procedure), _) => TopicSource::Procedure(procedure.clone()),
@@ -396,39 +406,42 @@ fn def_of(config: &TopicConfig) -> TopicDef {
 }
 
 impl Topics {
-    /// What a declared topic is made of, and its partitions.
+    /// Returns the content and the partition count of a declared topic.
     fn content_of(
         &self,
         registry: &Registry,
         def: &TopicDef,
         partitions: u16,
     ) -> Result<(Content, i32), String> {
-        let wrong = |error: FormatError| error.to_string();
+        let to_message = |error: FormatError| error.to_string();
         let all = i32::from(partitions);
         match &def.source {
             TopicSource::Opaque { partitioned } => {
-                Ok((Content::Log { made: false }, if *partitioned { all } else { 1 }))
+                Ok((Content::Log { client_created: false }, if *partitioned { all } else { 1 }))
             }
             TopicSource::Stream(stream) => {
-                let options = Options::parse(&def.properties).map_err(wrong)?;
+                let options = Options::parse(&def.properties).map_err(to_message)?;
                 let topic = self.stream_topic(registry.catalog(), stream, &options)?;
                 Ok((Content::Stream(Box::new(topic)), all))
             }
             TopicSource::Procedure(name) => {
-                let options = Options::parse(&def.properties).map_err(wrong)?;
+                let options = Options::parse(&def.properties).map_err(to_message)?;
                 let procedure = registry.find(name).ok_or_else(|| {
-                    format!("there is no procedure {name} to execute{}", registry.did_you_mean(name))
+                    format!("procedure {name} does not exist{}", registry.did_you_mean(name))
                 })?;
                 let registered = &registry.get(procedure).procedure;
                 let policy = registry.get(procedure).policy.as_ref();
                 if policy.is_none() && !matches!(registered.kind, Kind::Single { .. } | Kind::Anywhere) {
-                    return Err(format!("{name} does not run in the partition of one of its parameters"));
+                    return Err(format!("procedure {name} must be partitioned on one of its parameters"));
                 }
-                let decoder = Decoder::new(&registered.parameters, &options).map_err(wrong)?;
+                let decoder = Decoder::new(&registered.parameters, &options).map_err(to_message)?;
                 let dead_letters = number_of(&declared_id(&dead_letters_of(&def.name)));
-                let door = policy.and_then(|policy| policy.trigger.kafka.as_ref());
-                let own_door = door.filter(|door| door.topic.eq_ignore_ascii_case(&def.name));
-                let on_error = own_door.and_then(|door| door.on_error).unwrap_or(on_error(&def.properties)?);
+                let endpoint = policy.and_then(|policy| policy.trigger.kafka.as_ref());
+                let topic_endpoint =
+                    endpoint.filter(|endpoint| endpoint.topic.eq_ignore_ascii_case(&def.name));
+                let on_error = topic_endpoint
+                    .and_then(|endpoint| endpoint.on_error)
+                    .unwrap_or(on_error(&def.properties)?);
                 let decoder = RwLock::new(Arc::new(decoder));
                 let topic =
                     ProcedureTopic { procedure, policy: policy.cloned(), decoder, on_error, dead_letters };
@@ -445,12 +458,14 @@ impl Topics {
     ) -> Result<StreamTopic, String> {
         let table = catalog.find(stream).ok_or_else(|| {
             let known = catalog.streams().map(|def| def.name.as_str());
-            format!("there is no stream {stream}{}", did_you_mean(stream, known))
+            format!("stream {stream} does not exist{}", did_you_mean(stream, known))
         })?;
         let def = catalog.table(table);
-        let TableKind::Stream { key, .. } = &def.kind else { return Err(format!("{stream} is no stream")) };
+        let TableKind::Stream { key, .. } = &def.kind else {
+            return Err(format!("{stream} is not a stream"));
+        };
         let encoder = Encoder::new(def, key, options).map_err(|error| error.to_string())?;
-        Ok(StreamTopic::new(table, self.ends.of(table), encoder))
+        Ok(StreamTopic::new(table, self.ends.get_or_create(table), encoder))
     }
 }
 
@@ -469,7 +484,8 @@ pub(crate) fn check_name(name: &str) -> Result<(), (ErrorCode, String)> {
     if is_legal && name != "." && name != ".." {
         return Ok(());
     }
-    let text = "a topic's name has 1 to 249 of the letters a to z, digits, '.', '_' and '-'";
+    let text = "a topic name must have 1 to 249 characters and contain only ASCII letters, digits, '.', '_' and \
+         '-'";
     Err((ErrorCode::InvalidTopic, text.to_string()))
 }
 
@@ -478,8 +494,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_metro_s_topics() {
-        let topics = declared_by(&tollgate_metro::registry(), &[], 4).expect("they can be served");
+    fn metro_schema_declares_expected_topics() {
+        let topics = declared_by(&tollgate_metro::registry(), &[], 4).expect("valid topics");
         let names: Vec<_> = topics.all().iter().map(|topic| topic.name.clone()).collect();
         assert_eq!(
             names,
@@ -495,8 +511,8 @@ mod tests {
         );
         let fraud = topics.named("FRAUD").expect("it is declared");
         assert!(topics.with_id(&fraud.id).is_some() && fraud.is_declared() && fraud.partitions == 4);
-        assert!(topics.named("fraud").is_none(), "names have their case");
-        assert!(topics.collides("fraud", &[0; 16]), "but not two that differ in it alone");
+        assert!(topics.named("fraud").is_none(), "lookups are case-sensitive");
+        assert!(topics.collides("fraud", &[0; 16]), "collision checks ignore case");
     }
 
     fn declared_by(
@@ -518,26 +534,27 @@ mod tests {
     }
 
     #[test]
-    fn topics_follow_the_schema() {
+    fn declared_topics_track_schema_changes() {
         let before = "CREATE STREAM s (a INTEGER); CREATE TOPIC USING STREAM s; CREATE STREAM t (a INTEGER);
             CREATE TOPIC USING STREAM t;";
-        let topics = declared(before).expect("they can be served");
-        let made = Topic::new("made", [7; 16], 1, Content::Log { made: true }, Settings::default());
-        topics.put(made);
-        let kept = topics.named("s").expect("it is declared");
+        let topics = declared(before).expect("valid topics");
+        let client_created =
+            Topic::new("made", [7; 16], 1, Content::Log { client_created: true }, Settings::default());
+        topics.put(client_created);
+        let unchanged = topics.named("s").expect("it is declared");
         let after =
             registry("CREATE STREAM s (a INTEGER); CREATE TOPIC USING STREAM s; CREATE OPAQUE TOPIC u;");
-        topics.declare(&after, &[], 2).expect("they can be served");
+        topics.declare(&after, &[], 2).expect("valid topics");
         let names: Vec<_> = topics.all().iter().map(|topic| topic.name.clone()).collect();
         assert_eq!(names, ["made", "s", "u"]);
-        assert!(Arc::ptr_eq(&kept, &topics.named("s").expect("it is still declared")));
+        assert!(Arc::ptr_eq(&unchanged, &topics.named("s").expect("it is still declared")));
         let taken = registry("CREATE OPAQUE TOPIC made;");
         assert!(topics.check(&taken, &[], 2).is_err());
     }
 
     #[test]
-    fn a_topic_of_the_data_may_lack_its_procedure_and_a_new_one_may_not() {
-        let over = |ddl: &str| Registry::new().over(registry(ddl).catalog().clone());
+    fn only_existing_topics_may_lack_their_procedure() {
+        let over = |ddl: &str| Registry::new().bind(registry(ddl).catalog().clone());
         let old = "CREATE TOPIC old EXECUTE PROCEDURE Gone;";
         let topics = declared_by(&over(old), &[], 2).expect("the server starts");
         assert!(matches!(topics.named("old").unwrap().content, Content::MissingProcedure(_)));
@@ -549,7 +566,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_takes_records_for_rules_that_need_all_partitions() {
+    fn topics_support_multi_partition_policies() {
         let schema = "CREATE TABLE e (k BIGINT NOT NULL, d BIGINT, at TIMESTAMP NOT NULL);
             PARTITION TABLE e ON COLUMN k; CREATE INDEX of_k ON e (k, at); CREATE INDEX of_d ON e (d, at);";
         let policy = "policy = 'p'\nevent = { table = 'e', time = 'at' }\nentities = { u = 'k', v = 'd' }
@@ -559,16 +576,17 @@ mod tests {
             [("p.toml", policy), ("schema.sql", schema)].map(|(name, text)| (name.into(), text.into()));
         let pack = tollgate_schema::catalog::PackDef { name: "p".to_string(), files: files.to_vec() };
         let registry = Registry::new().pack(&pack).unwrap();
-        let of_file = [TopicConfig { name: "own".into(), procedure: Some("p".into()), ..Default::default() }];
-        let topics = declared_by(&registry, &of_file, 2).expect("the server starts");
+        let configured =
+            [TopicConfig { name: "own".into(), procedure: Some("p".into()), ..Default::default() }];
+        let topics = declared_by(&registry, &configured, 2).expect("the server starts");
         for name in ["wide", "own"] {
             assert!(matches!(topics.named(name).unwrap().content, Content::Procedure(_)));
         }
-        assert!(declared("").unwrap().check(&registry, &[], 2).is_ok(), "they can be deployed");
+        assert!(declared("").unwrap().check(&registry, &[], 2).is_ok(), "the pack must be deployable");
     }
 
     #[test]
-    fn the_configuration_s_topics() {
+    fn configured_topics_are_validated_and_declared() {
         let plain = TopicConfig { name: "plain".to_string(), partitions: Some(7), ..Default::default() };
         let json = TopicConfig {
             name: "recharges.json".to_string(),
@@ -577,29 +595,32 @@ mod tests {
             ..Default::default()
         };
         let of = |configured: &[TopicConfig]| declared_by(&tollgate_metro::registry(), configured, 2);
-        let topics = of(&[plain.clone(), json]).expect("they can be served");
+        let topics = of(&[plain.clone(), json]).expect("valid topics");
         assert_eq!(topics.named("plain").map(|topic| topic.partitions), Some(7));
         assert!(topics.named("recharges.json.errors").is_some_and(|topic| topic.is_declared()));
-        let refused = |config: TopicConfig| of(&[config]).err().map(|error| error.to_string());
+        let rejection = |config: TopicConfig| of(&[config]).err().map(|error| error.to_string());
         let fraud = TopicConfig { name: "Fraud".to_string(), ..plain.clone() };
-        assert_eq!(refused(fraud).as_deref(), Some("topic Fraud: there is a topic of that name"));
+        assert_eq!(rejection(fraud).as_deref(), Some("topic Fraud: a topic with this name already exists"));
         let settings = [("colour".to_string(), "red".to_string())].into();
-        let coloured = TopicConfig { settings, ..plain };
-        assert_eq!(refused(coloured).as_deref(), Some("topic plain: Unknown topic config name: colour"));
+        let unknown_setting = TopicConfig { settings, ..plain };
+        assert_eq!(
+            rejection(unknown_setting).as_deref(),
+            Some("topic plain: Unknown topic config name: colour")
+        );
     }
 
     #[test]
-    fn what_can_t_be_served_is_named() {
+    fn invalid_declaration_errors_name_the_topic() {
         let check = |ddl: &str, text: &str| assert_eq!(declared(ddl).err().as_deref(), Some(text));
         let table = "CREATE TABLE t (a INTEGER NOT NULL, PRIMARY KEY (a)); PARTITION TABLE t ON COLUMN a;";
         let topic = format!("{table} CREATE TOPIC x EXECUTE PROCEDURE t.insert");
         assert!(declared(&format!("{topic} PROPERTIES (on_error=skip);")).is_ok());
         check(
             &format!("{topic} PROPERTIES (on_error=panic);"),
-            "topic x: on_error is dlq, skip or reject, not panic",
+            "topic x: invalid on_error value 'panic'; expected dlq, skip or reject",
         );
         assert!(declared(&format!("{topic} PROPERTIES (topic.format=avro);")).is_ok());
-        check("CREATE TOPIC y EXECUTE PROCEDURE Nobody;", "topic y: there is no procedure Nobody to execute");
+        check("CREATE TOPIC y EXECUTE PROCEDURE Nobody;", "topic y: procedure Nobody does not exist");
         let opaque = declared("CREATE OPAQUE TOPIC a; CREATE OPAQUE PARTITIONED TOPIC b;").unwrap();
         assert_eq!(opaque.all().iter().map(|topic| topic.partitions).collect::<Vec<_>>(), [1, 2]);
     }

@@ -1,5 +1,5 @@
-//! What a statement is to a session: one that the session carries out itself, such as SET, BEGIN or FETCH, or
-//! one for the engine, of which only matters whether it reads or writes. It never knows: what a query means.
+//! Statement classification. Session commands such as SET, BEGIN and FETCH are parsed here. Other statements
+//! are only classified as reads or writes and then passed to the SQL engine.
 
 use crate::{
     copy::{CopyFormat, CopyOptions},
@@ -10,19 +10,20 @@ use std::ops::Range;
 use tollgate_config::limits;
 use tollgate_schema::lexer::{self, Kind};
 
-/// A text for the engine.
+/// SQL text to pass to the engine.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Sql {
     pub(crate) text: String,
-    /// How many characters of its statement stand before it.
+    /// Character offset of `text` in the original statement, used for error positions.
     pub(crate) offset: usize,
 }
 
+/// A classified statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     Empty,
     Query(Sql),
-    /// Whatever is not known to only read. `tag`: what PostgreSQL calls such a statement.
+    /// Any statement that is not known to be read-only. `tag` is its PostgreSQL command tag.
     Change {
         sql: Sql,
         tag: String,
@@ -37,17 +38,17 @@ pub enum Command {
         is_binary: bool,
         is_held: bool,
     },
-    /// `rows`: `None` asks for all. MOVE passes over them.
+    /// FETCH, or MOVE, which skips the rows. `rows` is `None` for ALL.
     Fetch {
         name: String,
         rows: Option<usize>,
         is_move: bool,
     },
-    /// `None`: all of them, here and in the next two.
+    /// CLOSE. `None` means ALL, as it does for `Deallocate` and `Reset`.
     Close(Option<String>),
     Deallocate(Option<String>),
     Reset(Option<String>),
-    /// `value`: `None` is the default.
+    /// SET. `value` is `None` for DEFAULT.
     Set {
         name: String,
         value: Option<String>,
@@ -56,10 +57,11 @@ pub enum Command {
     Show(String),
     DiscardAll,
     Transaction(Control),
-    /// There is nothing to do for it but to answer with this tag.
-    Nothing(&'static str),
+    /// A statement that has no effect and only returns this command tag.
+    NoOp(&'static str),
 }
 
+/// A transaction control statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Control {
     Begin { is_read_only: bool },
@@ -70,26 +72,31 @@ pub enum Control {
     RollbackTo(String),
 }
 
-/// The statements of a text, each with where it is.
+/// Splits `text` into statements and returns the byte range and classification of each.
+///
+/// # Errors
+///
+/// Fails if there are too many statements, or if a session command is malformed or unsupported.
 pub fn read_all(text: &str) -> Result<Vec<(Range<usize>, Command)>> {
-    let most = limits::POSTGRES_STATEMENTS_MAX;
-    let places: Vec<_> = lexer::statements(text).take(most + 1).collect();
-    if places.len() > most {
-        let message = format!("a message has at most {most} statements: send them in several");
+    let limit = limits::POSTGRES_STATEMENTS_MAX;
+    let ranges: Vec<_> = lexer::statements(text).take(limit + 1).collect();
+    if ranges.len() > limit {
+        let message =
+            format!("too many statements in one message (limit {limit}); split them across several messages");
         return Err(Error::new(code::LIMIT_EXCEEDED, message));
     }
     let read = |at: Range<usize>| match read(&text[at.clone()]) {
         Ok(command) => Ok((at, command)),
-        Err(error) => Err(error.behind(text[..at.start].chars().count())),
+        Err(error) => Err(error.offset_by(text[..at.start].chars().count())),
     };
-    places.into_iter().map(read).collect()
+    ranges.into_iter().map(read).collect()
 }
 
 fn unsupported(message: &str) -> Error {
     Error::new(code::NOT_SUPPORTED, message)
 }
 
-fn part(text: &str, at: Range<usize>) -> Sql {
+fn sql_at(text: &str, at: Range<usize>) -> Sql {
     Sql { offset: text[..at.start].chars().count(), text: text[at].to_string() }
 }
 
@@ -106,7 +113,7 @@ fn read(text: &str) -> Result<Command> {
         "RESET" => Command::Reset(Some(setting_name(tokens)?).filter(|name| name != "all")),
         "DISCARD" if tokens.accept("all") => Command::DiscardAll,
         "DISCARD" if tokens.accept_any(&["plans", "sequences", "temp", "temporary"]) => {
-            Command::Nothing("DISCARD")
+            Command::NoOp("DISCARD")
         }
         "DEALLOCATE" => {
             tokens.accept("prepare");
@@ -116,30 +123,34 @@ fn read(text: &str) -> Result<Command> {
         "DECLARE" => declare(text, tokens)?,
         "FETCH" | "MOVE" => fetch(tokens, verb == "MOVE")?,
         "COPY" => copy(text, tokens)?,
-        // Pools send it before they lend a connection again.
-        "UNLISTEN" if tokens.next().is_some() => Command::Nothing("UNLISTEN"),
+        // Connection pools send UNLISTEN before they reuse a connection.
+        "UNLISTEN" if tokens.next().is_some() => Command::NoOp("UNLISTEN"),
         "LISTEN" | "NOTIFY" => {
-            return Err(unsupported("there are no notifications: read a stream (docs/guides/kafka.md)"));
+            return Err(unsupported(
+                "LISTEN and NOTIFY are not supported; consume a stream instead (see docs/guides/kafka.md)",
+            ));
         }
         "CALL" => {
             return Err(unsupported(
-                "procedures are called over HTTP or the Volt port: `tollgate call` does it",
+                "CALL is not supported; use `tollgate call`, the HTTP API or the VoltDB port",
             ));
         }
-        "PREPARE" => return Err(unsupported("PREPARE is not supported: have the driver prepare statements")),
-        _ if only_reads(text) => return Ok(Command::Query(part(text, 0..text.len()))),
+        "PREPARE" => {
+            return Err(unsupported("PREPARE is not supported; use your driver's prepared statements"));
+        }
+        _ if is_query(text) => return Ok(Command::Query(sql_at(text, 0..text.len()))),
         _ => {
             let object = tokens.find(|token| !token.is("unique")).filter(|token| token.kind == Kind::Word);
             let object = object.filter(|_| ["CREATE", "ALTER", "DROP"].contains(&verb.as_str()));
             let tag = object.map_or(verb.clone(), |object| format!("{verb} {}", object.text.to_uppercase()));
-            return Ok(Command::Change { sql: part(text, 0..text.len()), tag });
+            return Ok(Command::Change { sql: sql_at(text, 0..text.len()), tag });
         }
     };
     if tokens.peek().is_some() { Err(tokens.expected("the end of the statement")) } else { Ok(command) }
 }
 
-/// The first verb outside of the parentheses of a WITH says what a statement does.
-fn only_reads(text: &str) -> bool {
+/// Returns whether the statement is read-only, based on its first keyword after any WITH clause.
+fn is_query(text: &str) -> bool {
     let mut tokens = Tokens::new(text);
     while tokens.accept("(") {}
     if !tokens.accept("with") {
@@ -156,12 +167,16 @@ fn only_reads(text: &str) -> bool {
 }
 
 fn query(sql: Sql) -> Result<Sql> {
-    if only_reads(&sql.text) { Ok(sql) } else { Err(unsupported("a cursor and COPY take a SELECT")) }
+    if is_query(&sql.text) {
+        Ok(sql)
+    } else {
+        Err(unsupported("DECLARE CURSOR and COPY require a SELECT statement"))
+    }
 }
 
 fn name(tokens: &mut Tokens<'_>) -> Result<String> {
     let mut name = tokens.value("a name")?;
-    // PostgreSQL, too, cuts a name that is too long.
+    // Truncate long names, as PostgreSQL does.
     name.truncate(name.floor_char_boundary(limits::POSTGRES_NAME_BYTES_MAX));
     Ok(name)
 }
@@ -184,16 +199,17 @@ fn control(verb: &str, tokens: &mut Tokens<'_>) -> Result<Control> {
     })
 }
 
-pub(crate) const NO_ISOLATION: &str = "each statement sees a moment of its own, so READ COMMITTED is the only \
-    isolation level: ask for what has to agree in one statement, or in a procedure";
+pub(crate) const UNSUPPORTED_ISOLATION: &str = "only the READ COMMITTED isolation level is supported; for consistent reads, use a single statement or \
+     a stored procedure";
 
-/// Reads the modes of a transaction. `Some(true)`: READ ONLY is among them.
+/// Parses transaction modes. Returns `Some(true)` for READ ONLY, `Some(false)` for READ WRITE and `None` if
+/// neither is given.
 fn modes(tokens: &mut Tokens<'_>) -> Result<Option<bool>> {
     let mut is_read_only = None;
     loop {
         if tokens.accept("isolation level") {
             if !tokens.accept_any(&["read committed", "read uncommitted"]) {
-                return Err(unsupported(NO_ISOLATION));
+                return Err(unsupported(UNSUPPORTED_ISOLATION));
             }
         } else if tokens.accept("read only") {
             is_read_only = Some(true);
@@ -224,10 +240,10 @@ fn set(tokens: &mut Tokens<'_>) -> Result<Command> {
     if tokens.accept("session characteristics as transaction") {
         let name = "default_transaction_read_only".to_string();
         let set = |is_on: bool| Command::Set { name, value: Some(is_on.to_string()), is_local: false };
-        return Ok(modes(tokens)?.map_or(Command::Nothing("SET"), set));
+        return Ok(modes(tokens)?.map_or(Command::NoOp("SET"), set));
     }
     if tokens.accept("transaction") {
-        return modes(tokens).map(|_| Command::Nothing("SET"));
+        return modes(tokens).map(|_| Command::NoOp("SET"));
     }
     let is_local = tokens.accept("local");
     if !tokens.clone().accept("session authorization") {
@@ -241,7 +257,7 @@ fn set(tokens: &mut Tokens<'_>) -> Result<Command> {
     let mut value = String::new();
     for token in tokens {
         token.decode().map_err(|message| Error::new(code::SYNTAX, message))?;
-        // The schemas of a path keep their quotes, as SHOW gives them back.
+        // Schema names in `search_path` keep their quotes, because SHOW returns them quoted.
         let keeps_quotes = token.kind == Kind::QuotedName && name == "search_path";
         value += &if keeps_quotes { token.text.to_string() } else { token.value() };
         value += if token.is(",") { " " } else { "" };
@@ -249,25 +265,25 @@ fn set(tokens: &mut Tokens<'_>) -> Result<Command> {
     Ok(Command::Set { name, value: Some(value), is_local })
 }
 
-const ONLY_FORWARD: &str = "a cursor goes forward only: FETCH NEXT, a count or ALL";
+const FORWARD_ONLY: &str = "cursor can only scan forward; use FETCH with NEXT, a row count or ALL";
 
 fn declare(text: &str, tokens: &mut Tokens<'_>) -> Result<Command> {
     let name = name(tokens)?;
     let is_binary = tokens.accept("binary");
     while tokens.accept_any(&["insensitive", "asensitive", "no scroll"]) {}
     if tokens.accept("scroll") {
-        return Err(unsupported(ONLY_FORWARD));
+        return Err(unsupported(FORWARD_ONLY));
     }
     tokens.expect("cursor")?;
     let is_held = tokens.accept("with hold");
     tokens.accept("without hold");
     tokens.expect("for")?;
-    Ok(Command::Declare { name, query: query(part(text, tokens.rest()))?, is_binary, is_held })
+    Ok(Command::Declare { name, query: query(sql_at(text, tokens.rest()))?, is_binary, is_held })
 }
 
 fn fetch(tokens: &mut Tokens<'_>, is_move: bool) -> Result<Command> {
     if tokens.accept_any(&["prior", "first", "last", "absolute", "relative", "backward", "-", "forward -"]) {
-        return Err(unsupported(ONLY_FORWARD));
+        return Err(unsupported(FORWARD_ONLY));
     }
     tokens.accept_any(&["next", "forward"]);
     let count = tokens.peek().and_then(|token| token.text.parse().ok());
@@ -281,7 +297,7 @@ fn fetch(tokens: &mut Tokens<'_>, is_move: bool) -> Result<Command> {
 
 fn copy(text: &str, tokens: &mut Tokens<'_>) -> Result<Command> {
     let query = if tokens.accept("(") {
-        query(part(text, tokens.enclosed()?))?
+        query(sql_at(text, tokens.enclosed()?))?
     } else {
         let start = tokens.peek().map_or(0, |token| token.start);
         name(tokens)?;
@@ -294,25 +310,27 @@ fn copy(text: &str, tokens: &mut Tokens<'_>) -> Result<Command> {
     };
     if !tokens.accept("to stdout") {
         return Err(unsupported(
-            "COPY goes TO STDOUT only: psql's \\copy writes a file, and `tollgate load` reads one",
+            "only COPY TO STDOUT is supported; use psql's \\copy to export to a file, or `tollgate load` \
+             to import one",
         ));
     }
     tokens.accept("with");
     Ok(Command::Copy { query, options: copy_options(tokens)? })
 }
 
-/// Reads options in parentheses, and those of the older form without.
+/// Parses COPY options in either the parenthesized or the legacy syntax.
 fn copy_options(tokens: &mut Tokens<'_>) -> Result<CopyOptions> {
     let mut options = CopyOptions::default();
     let value = |tokens: &mut Tokens<'_>| {
         tokens.accept("as");
-        tokens.value("the option's value")
+        tokens.value("an option value")
     };
     let character = |tokens: &mut Tokens<'_>| match *value(tokens)?.as_bytes() {
         [byte] if !b"\r\n".contains(&byte) => Ok(Some(byte)),
-        _ => {
-            Err(Error::new(code::INVALID_VALUE, "DELIMITER, QUOTE and ESCAPE are one byte, and no line end"))
-        }
+        _ => Err(Error::new(
+            code::INVALID_VALUE,
+            "COPY DELIMITER, QUOTE and ESCAPE must be a single byte other than newline or carriage return",
+        )),
     };
     while tokens.peek().is_some() {
         if tokens.accept_any(&["(", ",", ")", "format"]) {
@@ -329,14 +347,15 @@ fn copy_options(tokens: &mut Tokens<'_>) -> Result<CopyOptions> {
             "delimiter" => options.delimiter = character(tokens)?,
             "quote" => options.quote = character(tokens)?,
             "escape" => options.escape = character(tokens)?,
-            "null" => options.null = Some(name_of_null(value(tokens)?)?),
+            "null" => options.null = Some(check_null_string(value(tokens)?)?),
             "force_quote" if tokens.accept("*") => options.quotes_all = true,
             "force" if tokens.accept("quote *") => options.quotes_all = true,
             "encoding" if crate::settings::is_utf8(&value(tokens)?) => {}
             other => {
                 return Err(unsupported(&format!(
-                    "COPY has no option {other:.40} of that kind; there are FORMAT (text, csv, binary), HEADER, \
-                     DELIMITER, NULL, QUOTE, ESCAPE, FORCE_QUOTE * and ENCODING 'UTF8'"
+                    "unsupported COPY option or value for {other:.40}; supported options are FORMAT \
+                     (text, csv, binary), HEADER, DELIMITER, NULL, QUOTE, ESCAPE, FORCE_QUOTE * and \
+                     ENCODING 'UTF8'"
                 )));
             }
         }
@@ -344,11 +363,14 @@ fn copy_options(tokens: &mut Tokens<'_>) -> Result<CopyOptions> {
     Ok(options)
 }
 
-/// It is written for each NULL, so a long one would multiply an answer.
-fn name_of_null(text: String) -> Result<String> {
-    let most = limits::POSTGRES_NAME_BYTES_MAX;
-    if text.len() > most {
-        return Err(Error::new(code::INVALID_VALUE, format!("NULL of COPY has at most {most} bytes")));
+/// Limits the length of the NULL string, which is repeated for every NULL and could inflate the output.
+fn check_null_string(text: String) -> Result<String> {
+    let limit = limits::POSTGRES_NAME_BYTES_MAX;
+    if text.len() > limit {
+        return Err(Error::new(
+            code::INVALID_VALUE,
+            format!("COPY NULL string must be at most {limit} bytes"),
+        ));
     }
     Ok(text)
 }

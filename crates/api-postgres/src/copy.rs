@@ -1,4 +1,4 @@
-//! Rows as `COPY … TO STDOUT` writes them: text, CSV or binary. It never knows: where they come from.
+//! Row encoding for `COPY … TO STDOUT` in text, CSV and binary format.
 
 use crate::{message::Format, value};
 use tollgate_sql::{Column, Datum, SqlType};
@@ -11,7 +11,7 @@ pub(crate) enum CopyFormat {
     Binary,
 }
 
-/// What is `None` is as the format has it.
+/// Options of a COPY statement. `None` selects the format's default.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CopyOptions {
     pub(crate) format: CopyFormat,
@@ -23,9 +23,9 @@ pub struct CopyOptions {
     pub(crate) quotes_all: bool,
 }
 
-/// The signature, no flags and no extension.
-pub(crate) const BINARY_HEAD: &[u8] = b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0";
-pub(crate) const BINARY_END: &[u8] = b"\xff\xff";
+/// Header of the binary format: the signature, zero flags and an empty header extension.
+pub(crate) const BINARY_HEADER: &[u8] = b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0";
+pub(crate) const BINARY_TRAILER: &[u8] = b"\xff\xff";
 
 impl CopyOptions {
     pub(crate) fn write_header(&self, out: &mut Vec<u8>, columns: &[Column]) {
@@ -66,7 +66,7 @@ impl CopyOptions {
         let quote = self.quote.unwrap_or(b'"');
         let escape = self.escape.unwrap_or(quote);
         let is_special = |byte: &u8| [delimiter, quote, b'\n', b'\r'].contains(byte);
-        // A line of `\.` ends the data for whoever reads it with COPY.
+        // `\.` must be quoted, because COPY FROM treats it as the end-of-data marker.
         if !self.quotes_all && text != null && text != b"\\." && !text.iter().any(is_special) {
             return out.extend(text);
         }

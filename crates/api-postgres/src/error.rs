@@ -1,9 +1,8 @@
-//! What a client is told when something fails: a SQLSTATE for its program, and a sentence for its user. It
-//! never knows: how that is framed.
+//! Errors reported to clients, and their SQLSTATE codes.
 
 use tollgate_sys::memory_pool::OutOfMemory;
 
-/// A SQLSTATE of PostgreSQL's appendix A.
+/// A SQLSTATE code from appendix A of the PostgreSQL manual.
 pub(crate) type Code = &'static str;
 
 pub(crate) mod code {
@@ -48,20 +47,21 @@ pub(crate) mod code {
     pub(crate) const TOO_MANY_CONNECTIONS: Code = "53300";
     pub(crate) const LIMIT_EXCEEDED: Code = "54000";
     pub(crate) const FIXED_SETTING: Code = "55P02";
-    pub(crate) const QUERY_CANCELLED: Code = "57014";
+    pub(crate) const QUERY_CANCELED: Code = "57014";
     pub(crate) const SHUTDOWN: Code = "57P01";
     pub(crate) const CANNOT_CONNECT_NOW: Code = "57P03";
     pub(crate) const INTERNAL: Code = "XX000";
 }
 
+/// The contents of an `ErrorResponse` message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
 #[error("{message}")]
 pub struct Error {
     pub(crate) code: std::borrow::Cow<'static, str>,
     pub(crate) message: String,
-    /// In characters of the text that the client has sent, from 1.
+    /// One-based character position in the client's query string.
     pub(crate) position: Option<usize>,
-    /// The connection ends with it.
+    /// Whether the connection is closed after this error.
     pub(crate) is_fatal: bool,
 }
 
@@ -76,8 +76,8 @@ impl Error {
         Error { is_fatal: true, ..Error::new(code, message) }
     }
 
-    /// The same error about a part of a text, which has so many characters before it.
-    pub(crate) fn behind(self, characters: usize) -> Error {
+    /// Shifts the error position by `characters`, making it relative to the enclosing query string.
+    pub(crate) fn offset_by(self, characters: usize) -> Error {
         Error { position: self.position.map(|position| position + characters), ..self }
     }
 }

@@ -39,21 +39,23 @@ use tollgate_node::{
     },
 };
 
-/// Accepts connections until the task is ended.
+/// Accepts connections until the task is aborted.
 pub async fn serve(listener: TcpListener, context: Arc<PostgresContext>) {
-    let mut no_place = Replies::default();
-    no_place.error(&Error::fatal(code::TOO_MANY_CONNECTIONS, "too many connections (limits.connections)"));
-    let farewells = RejectMessages { no_place: no_place.0.into(), ..RejectMessages::default() };
+    let mut too_many_connections = Replies::default();
+    too_many_connections
+        .error(&Error::fatal(code::TOO_MANY_CONNECTIONS, "too many connections (limits.connections)"));
+    let reject_messages =
+        RejectMessages { too_many_connections: too_many_connections.0.into(), ..RejectMessages::default() };
     let (port, sessions) = (context.port.clone(), Arc::new(Sessions::default()));
-    // The sender goes with this task, which tells all sessions.
+    // The sender is dropped with this task, which signals all sessions to stop.
     let (_sender, service) = watch::channel(());
     let serve = move |client| connection(client, context.clone(), sessions.clone(), service.clone());
-    port.accept(listener, farewells, serve).await;
+    port.accept(listener, reject_messages, serve).await;
 }
 
-async fn in_time<T>(part: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let outcome = tokio::time::timeout(Duration::from_millis(limits::LOGIN_MAX_MS), part).await;
-    outcome.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the login did not come in time"))?
+async fn with_login_timeout<T>(step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let outcome = tokio::time::timeout(Duration::from_millis(limits::LOGIN_MAX_MS), step).await;
+    outcome.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "login timed out"))?
 }
 
 async fn connection(
@@ -65,20 +67,20 @@ async fn connection(
     if let Some(channel) = client.channel.clone() {
         return Session::mirror(context, sessions, client, channel).await;
     }
-    let (client, opening, packet) = in_time(login::open(client, context.has_tls)).await?;
+    let (client, startup_packet, packet) = with_login_timeout(login::open(client, context.has_tls)).await?;
     if let Some(cluster) = &context.cluster {
-        // Statements run on the leader, so cancel requests go there. Until all members are upgraded, whole
-        // sessions do, too.
-        let way = match opening {
+        // Statements run on the leader, so cancel requests are forwarded there. Whole sessions are also
+        // forwarded until every member supports channels.
+        let route = match startup_packet {
             StartupPacket::Startup(_) if cluster.supports_channels() => cluster.route().await.map(|_| None),
-            _ => cluster.way_to_leader(Service::Postgres, &client.voucher).await,
+            _ => cluster.connect_to_leader(Service::Postgres, &client.identity).await,
         };
-        match way {
+        match route {
             Ok(None) => {}
             Ok(Some((leader, mut upstream))) => {
                 upstream.write_all(&packet).await?;
                 upstream.flush().await?;
-                return cluster.pass_on(client.stream, leader, upstream).await;
+                return cluster.proxy(client.stream, leader, upstream).await;
             }
             Err(no_route) => {
                 Link::new(client.stream)
@@ -88,26 +90,30 @@ async fn connection(
             }
         }
     }
-    let startup = match opening {
+    let startup = match startup_packet {
         StartupPacket::Startup(startup) => startup,
         StartupPacket::Cancel(key) => {
             sessions.cancel(key);
             return Ok(());
         }
-        StartupPacket::TlsRequest | StartupPacket::GssRequest => unreachable!("`open` answers these"),
+        StartupPacket::TlsRequest | StartupPacket::GssRequest => {
+            unreachable!("`login::open` handles encryption requests")
+        }
     };
     let mut link = Link::new(client.stream);
     let memory = context.memory_pool.unauthenticated_reservation();
-    match in_time(login::log_in(&mut link, &context.security, &startup, &client.voucher, memory)).await? {
+    match with_login_timeout(login::log_in(&mut link, &context.security, &startup, &client.identity, memory))
+        .await?
+    {
         Ok(caller) => {
-            client.place.logged_in();
+            client.slot.record_login();
             let stop = async move { while service.changed().await.is_ok() {} };
-            let session = Session::new(context, sessions, link, client.place, caller, &startup);
+            let session = Session::new(context, sessions, link, client.slot, caller, &startup);
             session.run(&startup, client.is_relayed, stop).await
         }
-        Err(refusal) => {
-            client.place.refuse(Reason::Login, &refusal.message);
-            link.close(refusal).await;
+        Err(error) => {
+            client.slot.refuse(Reason::Login, &error.message);
+            link.close(error).await;
             Ok(())
         }
     }

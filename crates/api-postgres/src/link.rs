@@ -1,4 +1,4 @@
-//! A client's connection as whole messages in and replies out. It never knows: what they mean.
+//! Message framing and reply buffering for one connection.
 
 use crate::{
     error::{Error, code},
@@ -23,16 +23,17 @@ use tollgate_sys::{
     tls::Stream,
 };
 
-/// Replies are written when so many wait. Between two writes the net thread serves others, so this is also
-/// how much of a long answer is encoded in one go.
+/// Buffer size at which replies are flushed. The task yields after each flush, so this also limits how long a
+/// large result can occupy the network thread.
 const REPLY_BYTES: usize = 32 << 10;
 
-const LAST_PAUSE: Duration = Duration::from_millis(50);
+const CLOSE_LINGER: Duration = Duration::from_millis(50);
 
 pub(crate) struct Link {
     stream: BufReader<Stream>,
     pub(crate) replies: Replies,
-    /// The rights under which the current reply was produced. Revoking them interrupts a long reply.
+    /// The caller for whom the current reply was produced. Revoking their permissions interrupts a long
+    /// reply.
     pub(crate) caller: Option<Caller>,
 }
 
@@ -45,8 +46,8 @@ impl Link {
         Disconnect::of(self.stream.get_ref())
     }
 
-    /// The type and the body of the next message. `None`: the client has hung up. `memory` is resized
-    /// to cover the message and the copies of its text.
+    /// Returns the type byte and body of the next message, or `None` if the client has disconnected. Resizes
+    /// `memory` to cover the message and the copies of its text.
     pub(crate) async fn receive(
         &mut self,
         bytes_max: usize,
@@ -59,15 +60,15 @@ impl Link {
         let length = self.stream.read_u32().await?.to_be_bytes();
         let bytes = match message::body_bytes(length, bytes_max) {
             Ok(bytes) => bytes,
-            Err(error) => return Err(self.refuse(error).await),
+            Err(error) => return Err(self.reject(error).await),
         };
-        // A length that is only claimed takes no memory from others.
+        // Read the start of the body first, so that a client cannot reserve memory just by sending a length.
         let (mut body, first) = (Vec::new(), bytes.min(GUARANTEED_REQUEST_BYTES));
         if (&mut self.stream).take(first as u64).read_to_end(&mut body).await? < first {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         if let Err(error) = memory.resize(3 * bytes).await {
-            self.end(error.into()).await;
+            self.drain_and_close(error.into()).await;
             return Err(error.into());
         }
         if first < bytes {
@@ -84,7 +85,9 @@ impl Link {
         let written = timeout(Duration::from_millis(limits::REPLY_STALL_MAX_MS), write).await;
         self.replies.0.clear();
         self.replies.0.shrink_to(2 * REPLY_BYTES);
-        written.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the client does not read its answer"))?
+        written.map_err(|_| {
+            io::Error::new(io::ErrorKind::TimedOut, "timed out waiting for the client to read the response")
+        })?
     }
 
     pub(crate) async fn flush_if_full(&mut self) -> io::Result<()> {
@@ -92,14 +95,14 @@ impl Link {
             self.flush().await?;
             tokio::task::yield_now().await;
             if let Some(Err(denial)) = self.caller.as_ref().map(Caller::check_revoked) {
-                self.end(Error::fatal(code::INSUFFICIENT_PRIVILEGE, denial.to_string())).await;
+                self.drain_and_close(Error::fatal(code::INSUFFICIENT_PRIVILEGE, denial.to_string())).await;
                 return Err(io::Error::other(denial));
             }
         }
         Ok(())
     }
 
-    /// Tells the client why its connection ends, if it still listens.
+    /// Tries to send `error` as a fatal error, then closes the connection.
     pub(crate) async fn close(&mut self, error: Error) {
         self.replies.error(&Error { is_fatal: true, ..error });
         if self.flush().await.is_ok() {
@@ -107,20 +110,20 @@ impl Link {
         }
     }
 
-    /// The same in the midst of a session, with a pause before the end. To close a socket with unread bytes
-    /// costs the replies that are on their way.
-    pub(crate) async fn end(&mut self, error: Error) {
+    /// Closes an active session like `close`, but first drains its input briefly. Closing a socket with
+    /// unread data resets the connection, which would discard replies in flight.
+    pub(crate) async fn drain_and_close(&mut self, error: Error) {
         self.replies.error(&Error { is_fatal: true, ..error });
         if self.flush().await.is_ok() {
-            let _ = tokio::join!(sleep(LAST_PAUSE), timeout(LAST_PAUSE, discard_rest(&mut self.stream)));
+            let _ = tokio::join!(sleep(CLOSE_LINGER), timeout(CLOSE_LINGER, discard_rest(&mut self.stream)));
             let _ = self.stream.shutdown().await;
         }
     }
 
-    /// As [`Link::close`], for a client that has broken the protocol, which its port counts.
-    pub(crate) async fn refuse(&mut self, error: Error) -> io::Error {
-        let ending = io::Error::new(io::ErrorKind::InvalidData, error.to_string());
+    /// Closes the connection after a protocol violation. Returns the I/O error for the listener to count.
+    pub(crate) async fn reject(&mut self, error: Error) -> io::Error {
+        let io_error = io::Error::new(io::ErrorKind::InvalidData, error.to_string());
         self.close(error).await;
-        ending
+        io_error
     }
 }

@@ -1,5 +1,4 @@
-//! From a new connection to a caller: TLS if the client asks for it, the startup packet, and SCRAM-SHA-256.
-//! It never knows: statements.
+//! Connection setup: TLS negotiation, the startup packet and SCRAM-SHA-256 authentication.
 
 use crate::{
     error::{Error, Result, code},
@@ -22,14 +21,16 @@ use tollgate_sys::{clock, memory_pool::Reservation, tls::Stream};
 
 const MECHANISM: &str = "SCRAM-SHA-256";
 
-/// Reads up to the packet that says what the client has come for, and gives its bytes, too. Nothing beyond
-/// a packet is read: what was sent before a handshake must not pass for encrypted.
+/// Negotiates encryption and returns the startup or cancel packet, both parsed and raw.
+///
+/// Never reads past the end of a packet, so that plaintext sent before the TLS handshake cannot be mistaken
+/// for encrypted data.
 pub(crate) async fn open(mut client: Client, has_tls: bool) -> io::Result<(Client, StartupPacket, Vec<u8>)> {
     let needs_tls = has_tls && !client.is_relayed;
     loop {
         let mut packet = client.stream.read_u32().await?.to_be_bytes().to_vec();
-        let length = *packet.first_chunk().expect("it has four bytes");
-        let opening = match message::body_bytes(length, limits::POSTGRES_STARTUP_BYTES_MAX) {
+        let length = *packet.first_chunk().expect("the packet starts with a four-byte length");
+        let parsed = match message::body_bytes(length, limits::POSTGRES_STARTUP_BYTES_MAX) {
             Ok(bytes) => {
                 packet.resize(length.len() + bytes, 0);
                 client.stream.read_exact(&mut packet[length.len()..]).await?;
@@ -37,49 +38,49 @@ pub(crate) async fn open(mut client: Client, has_tls: bool) -> io::Result<(Clien
             }
             Err(error) => Err(error),
         };
-        match (opening, client.stream) {
-            (Err(error), stream) => return Err(Link::new(stream).refuse(error).await),
+        match (parsed, client.stream) {
+            (Err(error), stream) => return Err(Link::new(stream).reject(error).await),
             (Ok(StartupPacket::TlsRequest), Stream::Plain(mut socket)) if needs_tls => {
                 socket.write_all(b"S").await?;
-                client.stream = client.place.encrypt(socket).await?;
-                client.voucher.user = client.stream.peer_name();
+                client.stream = client.slot.start_tls(socket).await?;
+                client.identity.user = client.stream.peer_name();
             }
             (Ok(StartupPacket::TlsRequest | StartupPacket::GssRequest), mut stream) => {
                 stream.write_all(b"N").await?;
                 stream.flush().await?;
                 client.stream = stream;
             }
-            // Only this is refused: libpq before 17 and pgjdbc cancel without TLS.
+            // Cancel requests are exempt, because pgjdbc and libpq before 17 send them without TLS.
             (Ok(StartupPacket::Startup(_)), stream @ Stream::Plain(_)) if needs_tls => {
-                let message = "this node speaks TLS only: connect with sslmode=verify-full";
+                let message = "this node requires TLS; connect with sslmode=verify-full";
                 Link::new(stream).close(Error::new(code::INVALID_AUTHORIZATION, message)).await;
-                return Err(client.place.refuse_plain());
+                return Err(client.slot.refuse_plain());
             }
-            (Ok(opening), stream) => return Ok((Client { stream, ..client }, opening, packet)),
+            (Ok(parsed), stream) => return Ok((Client { stream, ..client }, parsed, packet)),
         }
     }
 }
 
-/// Who has connected. An open node looks at no name, and a certificate with the user's name needs no
-/// password.
+/// Authenticates the client. The user name is ignored if authentication is disabled. No password is needed if
+/// the client certificate names the user.
 pub(crate) async fn log_in(
     link: &mut Link,
     security: &Arc<Security>,
     startup: &Startup,
-    voucher: &ClientIdentity,
+    identity: &ClientIdentity,
     memory: Reservation,
 ) -> io::Result<Result<Caller>> {
     let options = startup.parameters.iter().map(|(name, _)| name.as_str());
     let options: Vec<&str> = options.filter(|name| name.starts_with("_pq_.")).collect();
     if startup.minor_version > 0 || !options.is_empty() {
-        link.replies.older_version(&options);
+        link.replies.negotiate_protocol_version(&options);
     }
-    let origin = Origin::new("postgres", voucher.address.ip());
+    let origin = Origin::new("postgres", identity.address.ip());
     let user = startup.parameter("user").unwrap_or_default();
-    let outcome = if security.is_open() {
+    let outcome = if security.is_auth_disabled() {
         Ok(security.anonymous(origin))
-    } else if voucher.user.as_deref() == Some(user) {
-        security.log_in_vouched(user, voucher.user_id, origin)
+    } else if identity.user.as_deref() == Some(user) {
+        security.log_in_trusted(user, identity.user_id, origin)
     } else {
         scram(link, security, user, origin, memory).await?
     };
@@ -87,7 +88,7 @@ pub(crate) async fn log_in(
         Ok(_) => link.replies.authentication(Authentication::Done, &[]),
         Err(_) => LoginError::delay().await,
     }
-    Ok(outcome.map_err(|refusal| Error::new(code::INVALID_PASSWORD, refusal.to_string())))
+    Ok(outcome.map_err(|error| Error::new(code::INVALID_PASSWORD, error.to_string())))
 }
 
 async fn scram(
@@ -97,13 +98,16 @@ async fn scram(
     origin: Origin,
     mut memory: Reservation,
 ) -> io::Result<std::result::Result<Caller, LoginError>> {
-    let malformed = || security.refuse("", origin, "a malformed or replayed message of SASL");
-    let mut exchange = Exchange::for_user(user, *clock::secret().first_chunk().expect("a nonce is shorter"));
+    let malformed = || security.reject_login("", origin, "malformed or replayed SASL message");
+    let mut exchange = Exchange::for_user(
+        user,
+        *clock::secret().first_chunk().expect("a secret is at least as long as a nonce"),
+    );
     link.replies.authentication(Authentication::Mechanisms, format!("{MECHANISM}\0\0").as_bytes());
     let mut is_first = true;
     loop {
         link.flush().await?;
-        // psql hangs up here, asks for the password, and comes back.
+        // psql disconnects here, prompts for the password and reconnects.
         let received = link.receive(limits::POSTGRES_STARTUP_BYTES_MAX, &mut memory).await?;
         let (kind, body) = received.ok_or(io::ErrorKind::UnexpectedEof)?;
         let message = match (kind, std::mem::take(&mut is_first), message::read_sasl_start(&body)) {
@@ -111,7 +115,7 @@ async fn scram(
             (b'p', false, _) => &body,
             _ => return Ok(Err(malformed())),
         };
-        let (step, outcome) = security.step(&mut exchange, message, origin);
+        let (step, outcome) = security.sasl_step(&mut exchange, message, origin);
         match step {
             Step::Continue(bytes) => {
                 link.replies.authentication(Authentication::Challenge, &bytes);
@@ -124,16 +128,17 @@ async fn scram(
     }
 }
 
-/// Takes the settings of a startup packet: its own, and those in `options` as `-c name=value`.
-pub(crate) fn take_settings(startup: &Startup, settings: &mut Settings) -> Result<()> {
-    let own = startup.parameters.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-    let own =
-        own.filter(|(name, _)| !["user", "database", "options"].contains(name) && !name.starts_with("_pq_."));
+/// Applies the settings in a startup packet, including those passed in `options` as `-c name=value`.
+pub(crate) fn apply_startup_settings(startup: &Startup, settings: &mut Settings) -> Result<()> {
+    let parameters = startup.parameters.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    let parameters = parameters
+        .filter(|(name, _)| !["user", "database", "options"].contains(name) && !name.starts_with("_pq_."));
     let options = startup.parameter("options").unwrap_or_default().split_whitespace();
     let options =
         options.filter_map(|option| option.trim_start_matches("-c").trim_start_matches("--").split_once('='));
-    for (name, value) in own.chain(options) {
-        // Drivers send their machine's time zone unasked; they are told the session's along with the others.
+    for (name, value) in parameters.chain(options) {
+        // Ignore warnings, because drivers send their local time zone automatically. The client learns the
+        // effective values from `ParameterStatus` messages.
         settings.set(name, Some(value), false)?;
     }
     settings.begin_session();

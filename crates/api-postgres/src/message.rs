@@ -1,5 +1,5 @@
-//! What a client sends, in version 3.0 of PostgreSQL's protocol: from bytes to messages. Nothing is allocated
-//! for a length before its bytes are there. It never knows: sockets, what a message does.
+//! Decodes client messages in version 3.0 of the PostgreSQL protocol. Memory is never allocated on the basis
+//! of a length field alone.
 
 use crate::error::{Error, Result, code};
 use tollgate_config::limits;
@@ -18,13 +18,14 @@ pub enum StartupPacket {
     Startup(Startup),
 }
 
-/// What a client needs to cancel the statement of a connection from another one.
+/// The key that lets a client cancel a session's statement from another connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct CancelKey {
     pub(crate) process: i32,
     pub(crate) secret: i32,
 }
 
+/// The contents of a `StartupMessage`.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Startup {
     pub(crate) minor_version: u16,
@@ -38,14 +39,14 @@ impl Startup {
     }
 }
 
-/// How a value is written.
+/// The wire format of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
     Text,
     Binary,
 }
 
-/// The formats of some values: none means text, and one holds for all.
+/// Format codes for a list of values. An empty list means text, and a single code applies to all values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Formats(pub(crate) Vec<Format>);
 
@@ -54,32 +55,33 @@ impl Formats {
         self.0.get(position).or(self.0.first()).copied().unwrap_or(Format::Text)
     }
 
-    pub(crate) fn check(&self, count: usize, what: &str) -> Result<()> {
+    pub(crate) fn check(&self, count: usize, noun: &str) -> Result<()> {
         if self.0.len() <= 1 || self.0.len() == count {
             return Ok(());
         }
-        Err(violation(format!("Bind has {} formats for {count} {what}", self.0.len())))
+        Err(violation(format!("Bind message has {} format codes for {count} {noun}", self.0.len())))
     }
 }
 
-/// What Describe and Close are about.
+/// The object of a Describe or Close message.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Target<'a> {
     Statement(&'a str),
     Portal(&'a str),
 }
 
+/// A Bind message, which creates a portal from a prepared statement and parameter values.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Bind<'a> {
     pub portal: &'a str,
     pub statement: &'a str,
     pub formats: Formats,
-    /// `None` is NULL.
+    /// Parameter values. `None` is NULL.
     pub values: Vec<Option<&'a [u8]>>,
     pub result_formats: Formats,
 }
 
-/// A message of a client that has logged in.
+/// A message from an authenticated client.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Message<'a> {
     Query(&'a str),
@@ -90,7 +92,7 @@ pub enum Message<'a> {
     },
     Bind(Bind<'a>),
     Describe(Target<'a>),
-    /// `rows_max`: `None` asks for all.
+    /// Runs a portal. `rows_max` is `None` if there is no row limit.
     Execute {
         portal: &'a str,
         rows_max: Option<usize>,
@@ -99,7 +101,7 @@ pub enum Message<'a> {
     Flush,
     Sync,
     Terminate,
-    /// Data for a COPY that was refused, which the protocol has a server pass over.
+    /// Data for a rejected COPY. The protocol requires the server to ignore it.
     CopyData,
 }
 
@@ -107,27 +109,30 @@ fn violation(message: impl Into<String>) -> Error {
     Error::new(code::PROTOCOL_VIOLATION, message)
 }
 
-/// How many bytes follow a length, which counts itself.
+/// Returns the body size for a length field, whose value includes its own four bytes.
+///
+/// # Errors
+///
+/// Returns a fatal error if the length is less than 4 or the body exceeds `bytes_max`.
 pub fn body_bytes(length: [u8; 4], bytes_max: usize) -> Result<usize> {
     let length = u32::from_be_bytes(length) as usize;
     length.checked_sub(4).filter(|&bytes| bytes <= bytes_max).ok_or_else(|| {
-        let message = format!("a message of {length} bytes: at least 4 and at most {bytes_max} are taken");
+        let message =
+            format!("invalid message length {length}; expected at least 4 and at most {bytes_max} bytes");
         Error::fatal(code::PROTOCOL_VIOLATION, message)
     })
 }
 
-/// The bytes of a message that are not read yet.
+/// A cursor over the unread bytes of a message.
 pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Reader<'a> {
     pub(crate) fn bytes(&mut self, count: usize, field: &str) -> Result<&'a [u8]> {
-        self.0
-            .split_off(..count)
-            .ok_or_else(|| violation(format!("{field}: the message ends before it does")))
+        self.0.split_off(..count).ok_or_else(|| violation(format!("{field}: unexpected end of message")))
     }
 
     pub(crate) fn array<const N: usize>(&mut self, field: &str) -> Result<[u8; N]> {
-        Ok(self.bytes(N, field)?.try_into().expect("so many were taken"))
+        Ok(self.bytes(N, field)?.try_into().expect("the slice has N bytes"))
     }
 
     pub(crate) fn int16(&mut self, field: &str) -> Result<i16> {
@@ -138,7 +143,7 @@ impl<'a> Reader<'a> {
         self.array(field).map(i32::from_be_bytes)
     }
 
-    /// Bytes behind their length, of which -1 means NULL.
+    /// Reads a length-prefixed value. A length of -1 means NULL.
     pub(crate) fn value(&mut self, field: &str) -> Result<Option<&'a [u8]>> {
         match self.int32(field)? {
             -1 => Ok(None),
@@ -153,11 +158,11 @@ impl<'a> Reader<'a> {
             .map_err(|_| Error::new(code::NOT_UTF8, format!("{field}: not valid UTF-8")))
     }
 
-    /// Names are kept as long as what they name.
+    /// Reads a name. Its length is limited because the session retains it.
     fn name(&mut self, field: &str) -> Result<&'a str> {
-        let (name, most) = (self.text(field)?, limits::POSTGRES_NAME_BYTES_MAX);
-        if name.len() > most {
-            return Err(violation(format!("{field}: a name has at most {most} bytes")));
+        let (name, limit) = (self.text(field)?, limits::POSTGRES_NAME_BYTES_MAX);
+        if name.len() > limit {
+            return Err(violation(format!("{field}: name must be at most {limit} bytes")));
         }
         Ok(name)
     }
@@ -170,7 +175,9 @@ impl<'a> Reader<'a> {
         let format = |reader: &mut Self| match reader.int16(field)? {
             0 => Ok(Format::Text),
             1 => Ok(Format::Binary),
-            other => Err(violation(format!("{field}: {other} is neither 0 (text) nor 1 (binary)"))),
+            other => Err(violation(format!(
+                "{field}: invalid format code {other}; expected 0 (text) or 1 (binary)"
+            ))),
         };
         self.list(field, format).map(Formats)
     }
@@ -179,23 +186,27 @@ impl<'a> Reader<'a> {
         match self.array("kind")? {
             [b'S'] => self.name("statement").map(Target::Statement),
             [b'P'] => self.name("portal").map(Target::Portal),
-            _ => Err(violation("kind: neither S (statement) nor P (portal)")),
+            _ => Err(violation("kind: expected S (statement) or P (portal)")),
         }
     }
 
     pub(crate) fn end<T>(&self, outcome: T) -> Result<T> {
         match self.0.len() {
             0 => Ok(outcome),
-            extra => Err(violation(format!("{extra} bytes follow the last field"))),
+            extra => Err(violation(format!("{extra} unexpected bytes after the last field"))),
         }
     }
 }
 
 impl StartupPacket {
-    /// `body`: what follows the length.
+    /// Decodes a packet from the bytes after its length field.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the packet is malformed or the major protocol version is not 3.
     pub fn read(body: &[u8]) -> Result<StartupPacket> {
         let mut reader = Reader(body);
-        let opening = match reader.int32("version")? as u32 {
+        let packet = match reader.int32("version")? as u32 {
             TLS_CODE => StartupPacket::TlsRequest,
             GSS_CODE => StartupPacket::GssRequest,
             CANCEL_CODE => StartupPacket::Cancel(CancelKey {
@@ -207,20 +218,23 @@ impl StartupPacket {
                 while let name = reader.name("parameter")?
                     && !name.is_empty()
                 {
-                    parameters.push((name.to_string(), reader.text("parameter's value")?.to_string()));
+                    parameters.push((name.to_string(), reader.text("parameter value")?.to_string()));
                 }
                 StartupPacket::Startup(Startup { minor_version: version as u16, parameters })
             }
             version => {
-                let message = format!("version {} of PostgreSQL's protocol: only 3 is spoken", version >> 16);
+                let message = format!(
+                    "unsupported frontend protocol version {}; the server supports version 3",
+                    version >> 16
+                );
                 return Err(Error::new(code::NOT_SUPPORTED, message));
             }
         };
-        reader.end(opening)
+        reader.end(packet)
     }
 }
 
-/// The mechanism that a client has chosen, and its first message.
+/// Decodes a `SASLInitialResponse` into the mechanism name and the client's first message.
 pub fn read_sasl_start(body: &[u8]) -> Result<(&str, &[u8])> {
     let mut reader = Reader(body);
     let start = (reader.name("mechanism")?, reader.value("first message")?.unwrap_or_default());
@@ -228,7 +242,11 @@ pub fn read_sasl_start(body: &[u8]) -> Result<(&str, &[u8])> {
 }
 
 impl<'a> Message<'a> {
-    /// `body`: what follows the type byte and the length.
+    /// Decodes a message from its type byte and the bytes after its length field.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the message is malformed. The error is fatal if the type is unsupported.
     pub fn read(kind: u8, body: &'a [u8]) -> Result<Message<'a>> {
         let mut reader = Reader(body);
         let message = match kind {
@@ -241,9 +259,9 @@ impl<'a> Message<'a> {
             b'B' => Message::Bind(Bind {
                 portal: reader.name("portal")?,
                 statement: reader.name("statement")?,
-                formats: reader.formats("parameters' formats")?,
+                formats: reader.formats("parameter formats")?,
                 values: reader.list("parameters", |reader| reader.value("parameter"))?,
-                result_formats: reader.formats("columns' formats")?,
+                result_formats: reader.formats("result formats")?,
             }),
             b'D' => Message::Describe(reader.target()?),
             b'E' => Message::Execute {
@@ -256,7 +274,7 @@ impl<'a> Message<'a> {
             b'X' => Message::Terminate,
             b'd' | b'c' | b'f' => return Ok(Message::CopyData),
             _ => {
-                let message = format!("a message of type {:?} is not taken", char::from(kind));
+                let message = format!("unsupported frontend message type {:?}", char::from(kind));
                 return Err(Error::fatal(code::PROTOCOL_VIOLATION, message));
             }
         };

@@ -1,26 +1,26 @@
-//! What the server sends: from messages to bytes. It never knows: sockets, when a message is due.
+//! Encodes server messages of the PostgreSQL protocol.
 
 use crate::{
     error::{Code, Error},
     message::{CancelKey, Format, Formats},
 };
 
-/// Messages that wait to be written.
+/// A buffer of encoded messages waiting to be sent.
 #[derive(Default)]
 pub(crate) struct Replies(pub(crate) Vec<u8>);
 
-/// A column as a client is told of it.
+/// A column in a `RowDescription` message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Field {
     pub(crate) name: String,
     pub(crate) type_oid: u32,
-    /// -1: it varies.
+    /// Size of the type, or -1 if it is variable.
     pub(crate) type_bytes: i16,
-    /// -1: there is none.
+    /// Type modifier, or -1 if there is none.
     pub(crate) type_modifier: i32,
 }
 
-/// Messages that have nothing but their type.
+/// A message without a body.
 #[derive(Clone, Copy)]
 #[repr(u8)]
 pub(crate) enum Signal {
@@ -33,7 +33,7 @@ pub(crate) enum Signal {
     PortalSuspended = b's',
 }
 
-/// The steps of a login.
+/// The subtype of an Authentication message.
 #[derive(Clone, Copy)]
 pub(crate) enum Authentication {
     Done = 0,
@@ -42,16 +42,16 @@ pub(crate) enum Authentication {
     ServerProof = 12,
 }
 
-/// Writes bytes behind their length. `own`: how many bytes of its own the length counts.
-pub(crate) fn with_length(out: &mut Vec<u8>, own: usize, write: impl FnOnce(&mut Vec<u8>)) {
+/// Writes length-prefixed bytes. `prefix_bytes` is 4 if the length includes itself, otherwise 0.
+pub(crate) fn with_length(out: &mut Vec<u8>, prefix_bytes: usize, write: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
     out.extend([0; 4]);
     write(out);
-    let length = (out.len() - start - 4 + own) as u32;
+    let length = (out.len() - start - 4 + prefix_bytes) as u32;
     out[start..start + 4].copy_from_slice(&length.to_be_bytes());
 }
 
-/// A zero ends a text, so none may be in it.
+/// Writes a NUL-terminated string, dropping any embedded NUL bytes.
 fn text(out: &mut Vec<u8>, text: &str) {
     out.extend(text.bytes().filter(|&byte| byte != 0));
     out.push(0);
@@ -74,8 +74,8 @@ impl Replies {
         });
     }
 
-    /// Tells a client of a later version that 3.0 is spoken, and which of its options are not known.
-    pub(crate) fn older_version(&mut self, options: &[&str]) {
+    /// Writes `NegotiateProtocolVersion`, which selects version 3.0 and lists the unrecognized options.
+    pub(crate) fn negotiate_protocol_version(&mut self, options: &[&str]) {
         self.message(b'v', |out| {
             out.extend((3_i32 << 16).to_be_bytes());
             out.extend((options.len() as i32).to_be_bytes());
@@ -111,7 +111,7 @@ impl Replies {
             out.extend((fields.len() as u16).to_be_bytes());
             for (position, field) in fields.iter().enumerate() {
                 text(out, &field.name);
-                // No table and no column of one is named as its source.
+                // The source table OID and column number are not reported.
                 out.extend([0; 6]);
                 out.extend(field.type_oid.to_be_bytes());
                 out.extend(field.type_bytes.to_be_bytes());
@@ -121,7 +121,7 @@ impl Replies {
         });
     }
 
-    pub(crate) fn copy_begins(&mut self, format: Format, columns: usize) {
+    pub(crate) fn copy_out_response(&mut self, format: Format, columns: usize) {
         self.message(b'H', |out| {
             out.push(format as u8);
             out.extend((columns as u16).to_be_bytes());

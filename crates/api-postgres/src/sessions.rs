@@ -1,5 +1,4 @@
-//! The sessions of the port, so that one can be cancelled from another connection and all can be listed. It
-//! never knows: what a statement does.
+//! The registry of open sessions, used by cancel requests and `pg_stat_activity`.
 
 use crate::message::CancelKey;
 use parking_lot::Mutex;
@@ -12,15 +11,14 @@ use subtle::ConstantTimeEq;
 use tokio::sync::Notify;
 use tollgate_sys::clock;
 
-/// What is known of a session outside of it. The texts of its statements are not: they may have personal
-/// values in them.
+/// Session state shown in `pg_stat_activity`. Query text is omitted because it may contain personal data.
 #[derive(Clone)]
 pub(crate) struct Activity {
     pub(crate) user: String,
     pub(crate) application: String,
     pub(crate) address: SocketAddr,
     pub(crate) started_us: i64,
-    /// When its last statement began.
+    /// Start time of the latest statement, in microseconds since the Unix epoch.
     pub(crate) statement_us: Option<i64>,
     pub(crate) state: &'static str,
 }
@@ -35,25 +33,26 @@ struct Entry {
 
 #[derive(Default)]
 pub(crate) struct Sessions {
-    /// By process ID.
+    /// Sessions by process ID.
     entries: Mutex<BTreeMap<i32, Entry>>,
 }
 
-/// Lists a session as long as it lives.
+/// A guard that keeps a session registered until it is dropped.
 pub(crate) struct Registration {
     sessions: Arc<Sessions>,
     pub(crate) key: CancelKey,
-    /// Wakes only who waits at that moment, so a late request cancels no later statement.
+    /// Cancel signal. It wakes only current waiters, so a late request cannot cancel the next statement.
     pub(crate) cancellation: Arc<Notify>,
 }
 
 impl Sessions {
     pub(crate) fn register(self: &Arc<Sessions>, activity: Activity) -> Registration {
-        let secret = i32::from_be_bytes(*clock::secret().first_chunk().expect("a secret is longer"));
+        let secret =
+            i32::from_be_bytes(*clock::secret().first_chunk().expect("a secret has at least four bytes"));
         let (cancellation, mut entries) = (Arc::new(Notify::new()), self.entries.lock());
-        // Random IDs keep the sessions of different nodes apart on the leader.
+        // IDs are random so that sessions from different nodes are unlikely to collide on the leader.
         let mut ids = std::iter::repeat_with(|| (clock::entropy() % i32::MAX as u64) as i32 + 1);
-        let process = ids.find(|id| !entries.contains_key(id)).expect("the sequence is endless");
+        let process = ids.find(|id| !entries.contains_key(id)).expect("the iterator is infinite");
         entries.insert(
             process,
             Entry { secret, cancellation: cancellation.clone(), activity, registrations: 1 },
@@ -75,7 +74,7 @@ impl Sessions {
 }
 
 impl Registration {
-    /// Lists a mirror under the key of the session that it mirrors, unless another session has that ID.
+    /// Registers a mirror under the key of the original session, unless another session has that ID.
     pub(crate) fn adopt(&mut self, key: CancelKey) {
         let mut entries = self.sessions.entries.lock();
         if key == self.key || entries.get(&key.process).is_some_and(|entry| entry.secret != key.secret) {

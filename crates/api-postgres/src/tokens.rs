@@ -24,14 +24,14 @@ impl<'a> Tokens<'a> {
         self.0.peek()
     }
 
-    /// Passes over these words, which blanks part, if all of them come next.
+    /// Consumes the space-separated `words` if they all come next, and returns whether they did.
     pub(crate) fn accept(&mut self, words: &str) -> bool {
         let mut ahead = self.clone();
-        let is_there = words.split(' ').all(|word| ahead.next().is_some_and(|token| token.is(word)));
-        if is_there {
+        let is_match = words.split(' ').all(|word| ahead.next().is_some_and(|token| token.is(word)));
+        if is_match {
             *self = ahead;
         }
-        is_there
+        is_match
     }
 
     pub(crate) fn accept_any(&mut self, choices: &[&str]) -> bool {
@@ -42,17 +42,18 @@ impl<'a> Tokens<'a> {
         if self.accept(words) { Ok(()) } else { Err(self.expected(&words.to_uppercase())) }
     }
 
-    /// A name, or the value of an option.
-    pub(crate) fn value(&mut self, what: &str) -> Result<String> {
+    /// Consumes a name or an option value.
+    pub(crate) fn value(&mut self, description: &str) -> Result<String> {
         let token = self
             .peek()
             .filter(|token| !matches!(token.kind, Kind::Symbol | Kind::Parameter | Kind::Unterminated))
-            .ok_or_else(|| self.expected(what))?;
+            .ok_or_else(|| self.expected(description))?;
         self.0.seek(token.end());
         Ok(token.value())
     }
 
-    /// What stands between the parenthesis that was just taken and the one that closes it.
+    /// Consumes tokens through the `)` that matches the `(` just read, and returns the byte range between
+    /// them.
     pub(crate) fn enclosed(&mut self) -> Result<Range<usize>> {
         let (start, mut depth) = (self.0.offset(), 1);
         let close = self.find(|token| {
@@ -62,18 +63,18 @@ impl<'a> Tokens<'a> {
         close.map(|close| start..close.start).ok_or_else(|| self.expected(")"))
     }
 
-    /// Passes over all that is left, and says where it is.
+    /// Consumes the remaining input and returns its byte range.
     pub(crate) fn rest(&mut self) -> Range<usize> {
         let rest = self.0.offset()..self.0.text().len();
         self.0.seek(rest.end);
         rest
     }
 
-    pub(crate) fn expected(&self, what: &str) -> Error {
+    pub(crate) fn expected(&self, description: &str) -> Error {
         let next = self.peek();
-        let found = next.map_or("the end".to_string(), |token| format!("{:.40}", token.text));
+        let found = next.map_or("end of input".to_string(), |token| format!("{:.40}", token.text));
         let before = &self.0.text()[..next.map_or(self.0.text().len(), |token| token.start)];
-        let error = Error::new(code::SYNTAX, format!("expected {what}, found {found}"));
+        let error = Error::new(code::SYNTAX, format!("expected {description}, found {found}"));
         Error { position: Some(before.chars().count() + 1), ..error }
     }
 }

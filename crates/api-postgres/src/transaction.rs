@@ -1,6 +1,8 @@
-//! Transaction blocks, as far as they can be had. A partition never waits for a client, so a write is a
-//! transaction of its own and cannot be taken back. Drivers open blocks unasked; so a block may read, and
-//! refuses to write. What ROLLBACK undoes are settings and cursors. It never knows: rows, a connection.
+//! Read-only transaction blocks.
+//!
+//! A partition never waits for a client, so every write commits on its own and cannot be rolled back. Many
+//! drivers open a transaction block automatically, so blocks are accepted but reject writes. ROLLBACK affects
+//! only settings and cursors.
 
 use crate::{
     command::Control,
@@ -11,7 +13,7 @@ use tollgate_config::limits;
 
 #[derive(Default)]
 pub(crate) struct Transaction {
-    /// The start of the block, and then its savepoints. There are none outside of a block.
+    /// The state at the start of the block and at each savepoint. Empty outside a block.
     marks: Vec<Mark>,
     has_failed: bool,
 }
@@ -21,7 +23,7 @@ struct Mark {
     settings: Settings,
 }
 
-/// What a client is told of a statement that controls a transaction.
+/// The response to a transaction control statement.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Outcome {
     pub(crate) tag: &'static str,
@@ -33,7 +35,7 @@ impl Transaction {
         !self.marks.is_empty()
     }
 
-    /// The letter of ReadyForQuery.
+    /// Returns the status byte for `ReadyForQuery`.
     pub(crate) fn status(&self) -> u8 {
         match (self.is_open(), self.has_failed) {
             (false, _) => b'I',
@@ -48,7 +50,7 @@ impl Transaction {
 
     pub(crate) fn check_usable(&self) -> Result<()> {
         if self.has_failed {
-            let message = "a statement of this transaction has failed: nothing is run until ROLLBACK";
+            let message = "current transaction is aborted, commands ignored until end of transaction block";
             return Err(Error::new(code::FAILED_TRANSACTION, message));
         }
         Ok(())
@@ -56,11 +58,11 @@ impl Transaction {
 
     pub(crate) fn check_writable(&self, settings: &Settings) -> Result<()> {
         let message = if self.is_open() {
-            "nothing was written: a write cannot be rolled back, so it is refused inside a transaction block. Turn \
-             autocommit on (in Spark: isolationLevel NONE); for several writes as one, send them in one \
-             message or make a procedure of them"
+            "cannot write inside a transaction block because writes cannot be rolled back; nothing was \
+             written. Enable autocommit (in Spark, set isolationLevel to NONE). To make several writes \
+             atomic, send them in one message or use a stored procedure"
         } else if settings.get("default_transaction_read_only") == "on" {
-            "nothing was written: default_transaction_read_only is on"
+            "cannot write because default_transaction_read_only is on"
         } else {
             return Ok(());
         };
@@ -71,32 +73,36 @@ impl Transaction {
         if !matches!(control, Control::Commit | Control::Rollback | Control::RollbackTo(_)) {
             self.check_usable()?;
         }
-        let no_block =
-            (code::NO_TRANSACTION, "no transaction block is open: each statement was committed by itself");
+        let no_block = (
+            code::NO_TRANSACTION,
+            "there is no transaction in progress; each statement was committed separately",
+        );
         let mut warning = None;
         let tag = match control {
             Control::Begin { .. } => {
                 if self.is_open() {
-                    warning = Some((code::ACTIVE_TRANSACTION, "a transaction block is open already"));
+                    warning = Some((code::ACTIVE_TRANSACTION, "there is already a transaction in progress"));
                 } else {
                     self.marks.push(Mark { savepoint: None, settings: settings.clone() });
                 }
                 "BEGIN"
             }
             Control::Commit | Control::Rollback => {
-                let is_undone = self.has_failed || *control == Control::Rollback;
+                let is_rollback = self.has_failed || *control == Control::Rollback;
                 match std::mem::take(self).marks.into_iter().next() {
-                    Some(start) if is_undone => *settings = start.settings,
+                    Some(start) if is_rollback => *settings = start.settings,
                     Some(_) => {}
                     None => warning = Some(no_block),
                 }
                 settings.end_transaction();
-                if is_undone { "ROLLBACK" } else { "COMMIT" }
+                if is_rollback { "ROLLBACK" } else { "COMMIT" }
             }
             _ if !self.is_open() => return Err(Error::new(no_block.0, no_block.1)),
             Control::Savepoint(_) if self.marks.len() > limits::POSTGRES_SAVEPOINTS_MAX => {
-                let message =
-                    format!("there are {} savepoints: RELEASE some", limits::POSTGRES_SAVEPOINTS_MAX);
+                let message = format!(
+                    "too many savepoints (limit {}); RELEASE unused ones",
+                    limits::POSTGRES_SAVEPOINTS_MAX
+                );
                 return Err(Error::new(code::LIMIT_EXCEEDED, message));
             }
             Control::Savepoint(name) => {
@@ -119,6 +125,6 @@ impl Transaction {
 
     fn find(&self, name: &str) -> Result<usize> {
         let at = self.marks.iter().rposition(|mark| mark.savepoint.as_deref() == Some(name));
-        at.ok_or_else(|| Error::new(code::UNKNOWN_SAVEPOINT, format!("there is no savepoint {name}")))
+        at.ok_or_else(|| Error::new(code::UNKNOWN_SAVEPOINT, format!("savepoint {name} does not exist")))
     }
 }

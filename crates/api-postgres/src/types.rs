@@ -1,4 +1,4 @@
-//! PostgreSQL's types by their numbers, and which of them stands for each of ours. It never knows: values.
+//! PostgreSQL type OIDs and their mapping to and from Tollgate's SQL types.
 
 use crate::reply::Field;
 use tollgate_schema::types::Type;
@@ -12,16 +12,16 @@ const VARCHAR: u32 = 1043;
 
 pub(crate) struct PgType {
     pub(crate) oid: u32,
-    /// The type of arrays of it.
+    /// OID of the corresponding array type.
     pub(crate) array_oid: u32,
-    /// As `pg_type` has it.
+    /// Name in `pg_type`, such as `int8`.
     pub(crate) name: &'static str,
-    /// As SQL has it.
+    /// SQL standard name, such as `bigint`.
     pub(crate) long_name: &'static str,
-    /// -1: it varies.
+    /// Size of a value, or -1 if it is variable.
     pub(crate) bytes: i16,
     pub(crate) category: &'static str,
-    /// What a parameter of it becomes.
+    /// Engine type for parameters of this type.
     pub(crate) sql_type: SqlType,
 }
 
@@ -35,7 +35,7 @@ const fn pg_type(
     PgType { oid, array_oid, name, long_name, bytes, category, sql_type }
 }
 
-/// Of those with the same `sql_type`, the first is the one that clients are told.
+/// The supported types. If several map to the same `sql_type`, the first is reported to clients.
 pub(crate) const TYPES: &[PgType] = &[
     pg_type([16, 1000], ["bool", "boolean"], 1, "B", SqlType::Boolean),
     pg_type([17, 1001], ["bytea", "bytea"], -1, "U", SqlType::Binary),
@@ -55,18 +55,18 @@ pub(crate) const TYPES: &[PgType] = &[
     pg_type([700, 1021], ["float4", "real"], 4, "N", SqlType::Float),
     pg_type([1042, 1014], ["bpchar", "character"], -1, "S", SqlType::Text),
     pg_type([VARCHAR, 1015], ["varchar", "character varying"], -1, "S", SqlType::Text),
-    // Procedures are said to give it.
+    // `pg_proc` reports this as the return type of procedures.
     pg_type([2249, 2287], ["record", "record"], -1, "P", SqlType::Text),
     pg_type([1114, 1115], ["timestamp", "timestamp without time zone"], 8, "D", SqlType::Timestamp),
 ];
 
-/// The type of that number, or of its elements, and whether it is an array.
+/// Looks up a type by OID. For an array OID, returns the element type and `true`.
 pub(crate) fn find(oid: u32) -> Option<(&'static PgType, bool)> {
     let found = TYPES.iter().find(|known| known.oid == oid || known.array_oid == oid)?;
     Some((found, found.array_oid == oid))
 }
 
-/// `Unknown`: the client has left it open, or names a type that there is none of.
+/// Returns the engine type for `oid`, or `Unknown` if the OID is unspecified or unsupported.
 pub(crate) fn sql_type_of(oid: u32) -> SqlType {
     match find(oid) {
         Some((element, true)) => element.sql_type.array(),
@@ -78,12 +78,13 @@ pub(crate) fn sql_type_of(oid: u32) -> SqlType {
 pub(crate) fn oid_of(sql_type: SqlType) -> u32 {
     match sql_type {
         SqlType::TinyInt => oid_of(SqlType::SmallInt),
-        SqlType::Array(element) => find(oid_of(*element)).expect("every type has a number").0.array_oid,
+        SqlType::Array(element) => find(oid_of(*element)).expect("every type has an OID").0.array_oid,
         _ => TYPES.iter().find(|known| known.sql_type == sql_type).map_or(TEXT, |known| known.oid),
     }
 }
 
-/// The number of a table's column's type, and its modifier, which holds its length or its digits.
+/// Returns the OID and type modifier of a column type. The modifier encodes the length, or the precision and
+/// scale.
 pub(crate) fn of_column(column_type: Type) -> (u32, i64) {
     match column_type {
         Type::Varchar { max, .. } => (VARCHAR, i64::from(max) + 4),
@@ -92,7 +93,7 @@ pub(crate) fn of_column(column_type: Type) -> (u32, i64) {
     }
 }
 
-/// What `format_type` says.
+/// Implements PostgreSQL's `format_type`.
 pub(crate) fn format(oid: u32, modifier: i64) -> Option<String> {
     let (known, is_array) = find(oid)?;
     let size = match (known.name, modifier.saturating_sub(4)) {
@@ -109,7 +110,7 @@ pub(crate) fn bytes_of(oid: u32) -> i16 {
 
 pub(crate) fn field(column: &Column) -> Field {
     let type_oid = column.declared.map_or_else(|| oid_of(column.sql_type), |declared| of_column(declared).0);
-    // Every decimal has the same digits. Spark would else take it for one with 20 before the point.
+    // Always report DECIMAL's fixed precision and scale. Otherwise Spark assumes 20 integer digits.
     let type_modifier =
         if column.sql_type == SqlType::Decimal { of_column(Type::Decimal).1 as i32 } else { -1 };
     Field { name: column.name.clone(), type_oid, type_bytes: bytes_of(type_oid), type_modifier }

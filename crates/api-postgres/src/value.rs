@@ -1,5 +1,4 @@
-//! Values in PostgreSQL's text and binary formats: those of rows on their way out, and parameters on their
-//! way in. It never knows: a message.
+//! Encodes result values and decodes parameters in PostgreSQL's text and binary formats.
 
 use crate::{
     error::{Error, Result, code},
@@ -14,16 +13,16 @@ use tollgate_schema::{
 };
 use tollgate_sql::{Datum, Interval, SqlType, cast};
 
-/// PostgreSQL counts from 2000-01-01.
+/// Days from the Unix epoch to PostgreSQL's epoch, 2000-01-01.
 const EPOCH_DAYS: i64 = 10_957;
 const EPOCH_US: i64 = EPOCH_DAYS * MICROS_PER_DAY;
 
-/// A NUMERIC has digits of this base; those of a DECIMAL's fraction are three.
+/// The base of NUMERIC digits in the binary format. A DECIMAL's fraction takes three such digits.
 const BASE: u128 = 10_000;
 const FRACTION_DIGITS: usize = DECIMAL_SCALE as usize / 4;
 const NEGATIVE: i16 = 0x4000;
 
-/// Writes a value behind its length, as a row has it.
+/// Writes a length-prefixed value, as in a `DataRow` message.
 pub fn write(out: &mut Vec<u8>, datum: &Datum, sql_type: SqlType, format: Format) {
     match format {
         _ if datum.is_null() => out.extend((-1_i32).to_be_bytes()),
@@ -32,7 +31,7 @@ pub fn write(out: &mut Vec<u8>, datum: &Datum, sql_type: SqlType, format: Format
     }
 }
 
-/// Takes away the zeros at the end of a fraction that was just written, and the point if none is left.
+/// Removes trailing zeros from the fraction at the end of `out`, and the decimal point if no digits remain.
 fn trim_fraction(out: &mut Vec<u8>) {
     while out.pop_if(|byte| *byte == b'0').is_some() {}
     out.pop_if(|byte| *byte == b'.');
@@ -41,7 +40,7 @@ fn trim_fraction(out: &mut Vec<u8>) {
 pub(crate) fn write_text(out: &mut Vec<u8>, datum: &Datum, sql_type: SqlType) {
     let written = match datum {
         Datum::Null => out.write_all(b"NULL"),
-        Datum::Boolean(truth) => out.write_all(if *truth { b"t" } else { b"f" }),
+        Datum::Boolean(flag) => out.write_all(if *flag { b"t" } else { b"f" }),
         Datum::Integer(number) => write!(out, "{number}"),
         Datum::Float(number) => write_float(out, *number),
         Datum::Decimal(number) => write!(out, "{number}").map(|()| trim_fraction(out)),
@@ -63,7 +62,7 @@ pub(crate) fn write_text(out: &mut Vec<u8>, datum: &Datum, sql_type: SqlType) {
             return write_array_text(out, elements, sql_type.element().unwrap_or_default());
         }
     };
-    written.expect("a vector takes all that is written to it");
+    written.expect("writing to a Vec cannot fail");
 }
 
 fn write_float(out: &mut Vec<u8>, number: f64) -> std::io::Result<()> {
@@ -74,7 +73,7 @@ fn write_float(out: &mut Vec<u8>, number: f64) -> std::io::Result<()> {
         return write!(out, "{number}");
     }
     let text = format!("{number:e}");
-    let (digits, exponent) = text.split_once('e').expect("it was asked for");
+    let (digits, exponent) = text.split_once('e').expect("scientific notation has an exponent");
     write!(out, "{digits}e{:+03}", exponent.parse::<i32>().expect("an exponent is a number"))
 }
 
@@ -90,7 +89,7 @@ fn write_array_text(out: &mut Vec<u8>, elements: &[Datum], element_type: SqlType
 fn write_binary(out: &mut Vec<u8>, datum: &Datum, sql_type: SqlType) {
     match (datum, sql_type) {
         (Datum::Null, _) => {}
-        (Datum::Boolean(truth), _) => out.push((*truth).into()),
+        (Datum::Boolean(flag), _) => out.push((*flag).into()),
         (Datum::Integer(number), SqlType::TinyInt | SqlType::SmallInt) => {
             out.extend((*number as i16).to_be_bytes())
         }
@@ -112,8 +111,8 @@ fn write_binary(out: &mut Vec<u8>, datum: &Datum, sql_type: SqlType) {
             let element_type = sql_type.element().unwrap_or_default();
             let [dimensions, has_nulls] =
                 [!elements.is_empty(), elements.iter().any(Datum::is_null)].map(u32::from);
-            let head = [dimensions, has_nulls, types::oid_of(element_type), elements.len() as u32, 1];
-            out.extend(head[..3 + 2 * dimensions as usize].iter().flat_map(|number| number.to_be_bytes()));
+            let header = [dimensions, has_nulls, types::oid_of(element_type), elements.len() as u32, 1];
+            out.extend(header[..3 + 2 * dimensions as usize].iter().flat_map(|number| number.to_be_bytes()));
             elements.iter().for_each(|element| write(out, element, element_type, Format::Binary));
         }
     }
@@ -121,20 +120,24 @@ fn write_binary(out: &mut Vec<u8>, datum: &Datum, sql_type: SqlType) {
 
 fn write_numeric(out: &mut Vec<u8>, number: Decimal) {
     let magnitude = number.0.unsigned_abs();
-    // The least digit comes first here.
-    let rests = std::iter::successors(Some(magnitude), |rest| Some(rest / BASE)).take_while(|rest| *rest > 0);
-    let digits: Vec<i16> = rests.map(|rest| (rest % BASE) as i16).collect();
+    // The digits are collected least significant first.
+    let quotients =
+        std::iter::successors(Some(magnitude), |rest| Some(rest / BASE)).take_while(|rest| *rest > 0);
+    let digits: Vec<i16> = quotients.map(|rest| (rest % BASE) as i16).collect();
     let zeros = digits.iter().take_while(|digit| **digit == 0).count();
     let weight = if digits.is_empty() { 0 } else { digits.len() as i16 - 1 - FRACTION_DIGITS as i16 };
-    let places =
-        (0..DECIMAL_SCALE).find(|places| magnitude.is_multiple_of(10_u128.pow(DECIMAL_SCALE - places)));
+    let scale = (0..DECIMAL_SCALE).find(|scale| magnitude.is_multiple_of(10_u128.pow(DECIMAL_SCALE - scale)));
     let sign = if number.0 < 0 { NEGATIVE } else { 0 };
-    let head = [(digits.len() - zeros) as i16, weight, sign, places.unwrap_or(DECIMAL_SCALE) as i16];
-    out.extend(head.iter().chain(digits[zeros..].iter().rev()).flat_map(|number| number.to_be_bytes()));
+    let header = [(digits.len() - zeros) as i16, weight, sign, scale.unwrap_or(DECIMAL_SCALE) as i16];
+    out.extend(header.iter().chain(digits[zeros..].iter().rev()).flat_map(|number| number.to_be_bytes()));
 }
 
-/// Reads a parameter of the type with that number. The text of a type that there is none of here stays a
-/// text, which the engine converts to what its place asks for.
+/// Decodes a parameter of type `oid`. A text-format value of an unknown type is returned as a string, which
+/// the engine converts to the type that the statement needs.
+///
+/// # Errors
+///
+/// Fails if the value is malformed or out of range, or is in the binary format of an unknown type.
 pub fn read(bytes: &[u8], oid: u32, format: Format) -> Result<Datum> {
     let sql_type = types::sql_type_of(oid);
     let (datum, code) = match (format, types::find(oid)) {
@@ -144,7 +147,7 @@ pub fn read(bytes: &[u8], oid: u32, format: Format) -> Result<Datum> {
         (Format::Binary, None) => {
             return Err(Error::new(
                 code::NOT_SUPPORTED,
-                format!("there is no type {oid}: send it as a text"),
+                format!("unsupported type OID {oid} in binary format; send the value in text format"),
             ));
         }
     };
@@ -156,12 +159,12 @@ fn text(bytes: &[u8]) -> Result<Datum> {
 }
 
 fn out_of_range(name: &str) -> Error {
-    Error::new(code::OUT_OF_RANGE, format!("the value is beyond what {name} holds here"))
+    Error::new(code::OUT_OF_RANGE, format!("value out of range for type {name}"))
 }
 
 fn read_binary(bytes: &[u8], known: &PgType) -> Result<Datum> {
     let (mut reader, name) = (Reader(bytes), known.name);
-    let moment = |micros: Option<i64>| {
+    let to_timestamp = |micros: Option<i64>| {
         let micros =
             micros.filter(|micros| *micros != i64::MIN).and_then(|micros| micros.checked_add(EPOCH_US));
         micros.map(Datum::Timestamp).ok_or_else(|| out_of_range(name))
@@ -171,7 +174,7 @@ fn read_binary(bytes: &[u8], known: &PgType) -> Result<Datum> {
         (SqlType::SmallInt, _) => Datum::Integer(reader.int16(name)?.into()),
         (SqlType::Integer, _) => Datum::Integer(reader.int32(name)?.into()),
         (SqlType::BigInt, 4) => Datum::Integer(u32::from_be_bytes(reader.array(name)?).into()),
-        // The smallest BIGINT is NULL's.
+        // The smallest BIGINT is reserved for NULL.
         (SqlType::BigInt, _) => match i64::from_be_bytes(reader.array(name)?) {
             i64::MIN => return Err(out_of_range(name)),
             number => Datum::Integer(number),
@@ -179,8 +182,8 @@ fn read_binary(bytes: &[u8], known: &PgType) -> Result<Datum> {
         (SqlType::Float, 4) => Datum::Float(f32::from_be_bytes(reader.array(name)?).into()),
         (SqlType::Float, _) => Datum::Float(f64::from_be_bytes(reader.array(name)?)),
         (SqlType::Decimal, _) => Datum::Decimal(read_numeric(&mut reader)?),
-        (SqlType::Date, _) => moment(i64::from(reader.int32(name)?).checked_mul(MICROS_PER_DAY))?,
-        (SqlType::Timestamp, _) => moment(Some(i64::from_be_bytes(reader.array(name)?)))?,
+        (SqlType::Date, _) => to_timestamp(i64::from(reader.int32(name)?).checked_mul(MICROS_PER_DAY))?,
+        (SqlType::Timestamp, _) => to_timestamp(Some(i64::from_be_bytes(reader.array(name)?)))?,
         (SqlType::Interval, _) => {
             let (time_us, days) = (i64::from_be_bytes(reader.array(name)?), reader.int32(name)?);
             let micros = i64::from(days).checked_mul(MICROS_PER_DAY).and_then(|us| us.checked_add(time_us));
@@ -195,10 +198,10 @@ fn read_binary(bytes: &[u8], known: &PgType) -> Result<Datum> {
     reader.end(datum)
 }
 
-/// Places beyond the twelfth are rounded half up, as they are in a text.
+/// Decodes a binary NUMERIC, rounding half up to 12 decimal places as for text input.
 fn read_numeric(reader: &mut Reader<'_>) -> Result<Decimal> {
     let mut field = || reader.int16("numeric");
-    let (count, weight, sign, _places) = (field()?, field()?, field()?, field()?);
+    let (count, weight, sign, _scale) = (field()?, field()?, field()?, field()?);
     let too_large = || out_of_range("DECIMAL");
     if sign != 0 && sign != NEGATIVE {
         return Err(too_large());
@@ -224,7 +227,7 @@ fn read_array(bytes: &[u8], element: &PgType) -> Result<Datum> {
     let (count, _first_position) = match dimensions {
         0 => (0, 1),
         1 => (field()?, field()?),
-        _ => return Err(Error::new(code::NOT_SUPPORTED, "an array has one dimension")),
+        _ => return Err(Error::new(code::NOT_SUPPORTED, "multidimensional arrays are not supported")),
     };
     let elements = (0..count)
         .map(|_| reader.value("array")?.map_or(Ok(Datum::Null), |bytes| read_binary(bytes, element)));
@@ -237,14 +240,14 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn written(datum: &Datum, sql_type: SqlType, format: Format) -> Vec<u8> {
+    fn encode(datum: &Datum, sql_type: SqlType, format: Format) -> Vec<u8> {
         let mut out = Vec::new();
         write(&mut out, datum, sql_type, format);
         out.split_off(4)
     }
 
     #[test]
-    fn texts_are_postgresql_s() {
+    fn text_format_matches_postgresql() {
         for (datum, sql_type, expected) in [
             (Datum::Float(1e15), SqlType::Float, "1e+15"),
             (Datum::Float(-0.00001234), SqlType::Float, "-1.234e-05"),
@@ -254,16 +257,16 @@ mod tests {
             (Datum::Timestamp(-500_000), SqlType::Timestamp, "1969-12-31 23:59:59.5+00"),
             (Datum::Array([true.into(), Datum::Null].into()), SqlType::Boolean.array(), "{t,NULL}"),
         ] {
-            assert_eq!(String::from_utf8(written(&datum, sql_type, Format::Text)).unwrap(), expected);
+            assert_eq!(String::from_utf8(encode(&datum, sql_type, Format::Text)).unwrap(), expected);
         }
     }
 
     proptest! {
         #[test]
-        fn a_decimal_is_read_as_it_was_written(digits: i64, zeros in 0..19_u32) {
+        fn decimal_round_trips(digits: i64, zeros in 0..19_u32) {
             let datum = Datum::Decimal(Decimal(i128::from(digits >> (zeros * 3)) * 10_i128.pow(zeros)));
             for format in [Format::Text, Format::Binary] {
-                let bytes = written(&datum, SqlType::Decimal, format);
+                let bytes = encode(&datum, SqlType::Decimal, format);
                 prop_assert_eq!(read(&bytes, types::oid_of(SqlType::Decimal), format), Ok(datum.clone()));
             }
         }

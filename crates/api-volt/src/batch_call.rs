@@ -1,14 +1,15 @@
-//! Batch calls: one call whose only parameter is a table, each row of which holds the parameters of a call of
-//! its own. Each is a transaction like any other and runs where its key belongs (a directed procedure: where
-//! the caller says); the answer is one table with a row for each, in the order of the rows:
+//! Batch calls, which invoke a procedure once for each row of a table parameter.
 //!
-//! | column | |
+//! Each row runs as a separate transaction on the partition that owns its key. For a directed procedure, the
+//! caller chooses the partition. The response is one table with a row per call, in request order:
+//!
+//! | Column | Contents |
 //! |---|---|
-//! | `STATUS` TINYINT | as of a response |
-//! | `STATUS_STRING` STRING | NULL for a success |
-//! | `RESULTS` VARBINARY | the result tables; NULL for a failure |
+//! | `STATUS` TINYINT | the response status code |
+//! | `STATUS_STRING` STRING | the error message, or NULL on success |
+//! | `RESULTS` VARBINARY | the result tables, or NULL on failure |
 //!
-//! The tables are as a response has them: their number (2 bytes), then each with its length in front.
+//! `RESULTS` is encoded as in a normal response: a 2-byte table count followed by length-prefixed tables.
 
 use crate::{
     call_sink::CallSink,
@@ -43,11 +44,12 @@ use tollgate_schema::{
 };
 use tollgate_sys::{clock, memory_pool::Reservation};
 
-/// Makes the calls of a batch call; the answer goes to the connection when the last of them is answered.
-/// `body`: the frame's, read before.
-pub(crate) async fn make(sink: &Arc<CallSink>, caller: &Caller, body: &[u8], received_us: u64) {
+/// Submits each row of a batch call. The response is sent when the last row completes.
+///
+/// `body` is the body of a frame that the dispatcher has already validated.
+pub(crate) async fn submit(sink: &Arc<CallSink>, caller: &Caller, body: &[u8], received_us: u64) {
     let Ok(call) = Invocation::read(body) else { return };
-    let refuse = |error: SystemError| {
+    let reject = |error: SystemError| {
         let mut frame = Vec::new();
         volt::write_failure(&mut frame, call.handle, &error);
         sink.connection.send(frame, &[Arrival::one(received_us)]);
@@ -55,64 +57,64 @@ pub(crate) async fn make(sink: &Arc<CallSink>, caller: &Caller, body: &[u8], rec
     let router = &sink.context.router;
     let id = match volt::admit(router, caller, call.name) {
         Ok((id, ..)) => id,
-        Err(error) => return sink.refuse(vec![(call.handle, error)]),
+        Err(error) => return sink.reject(vec![(call.handle, error)]),
     };
     // The rows are copied into parameter sets, and then into the executors' batches.
     let mut memory = sink.context.memory_pool.reservation();
     if let Err(error) = memory.resize(3 * body.len()).await {
-        return refuse(error.into());
+        return reject(error.into());
     }
     let rows = match parameter_sets(call.params) {
         Ok(rows) => rows,
-        Err(text) => return refuse(SystemError::graceful(text)),
+        Err(text) => return reject(SystemError::graceful(text)),
     };
     let count = rows.len();
-    memory.force_resize(memory.bytes() + count * (size_of::<Call>() + size_of::<Answer>()));
-    sink.facts.initiated.read(received_us, vec![(id, count as u32)]);
-    let gather = Arc::new(ReplyCollector {
+    memory.force_resize(memory.bytes() + count * (size_of::<Call>() + size_of::<RowResult>()));
+    sink.metrics.call_stats.record_read(received_us, vec![(id, count as u32)]);
+    let collector = Arc::new(ReplyCollector {
         sink: sink.clone(),
         handle: call.handle,
         received_us,
         memory: Mutex::new(memory),
-        answers: Mutex::new(Answers { rows: vec![None; count], waiting: count }),
+        results: Mutex::new(RowResults { rows: vec![None; count], pending: count }),
     });
     if count == 0 {
-        return gather.finish(Vec::new());
+        return collector.finish(Vec::new());
     }
     let channel = sink.connection.channel.as_ref();
     let request =
         channel.map(|it| forwarded::Request::new(it, call.handle as u64, Some(volt::write_failures)));
-    for (executor, (bytes, calls)) in sort(&gather, id, &call, rows).into_iter().enumerate() {
+    for (executor, (bytes, calls)) in group_by_executor(&collector, id, &call, rows).into_iter().enumerate() {
         if calls.is_empty() {
             continue;
         }
         let handles: Vec<i64> = calls.iter().map(|call| call.handle).collect();
         let batch = Batch {
-            sink: gather.clone(),
+            sink: collector.clone(),
             received_us,
             bytes: Bytes::from(bytes),
             calls,
             shortage: router.shortage(),
         };
         let submitted = forwarded::scope(request.clone(), router.submit(executor, batch, RunOn::Owner));
-        if let Err(refusal) = submitted.await {
-            gather.take(&[], handles.into_iter().map(|row| (row, (&refusal).into())));
+        if let Err(rejection) = submitted.await {
+            collector.record(&[], handles.into_iter().map(|row| (row, (&rejection).into())));
         }
     }
 }
 
-/// A parameter set for each row of the table, or why it is no batch call.
+/// Encodes each row of the table parameter as a parameter set. Fails if the batch is malformed or too large.
 fn parameter_sets(params: &[u8]) -> Result<Vec<Vec<u8>>, String> {
-    let malformed = |error: &dyn std::fmt::Display| format!("a batch call's table cannot be read: {error}");
+    let malformed = |error: &dyn std::fmt::Display| format!("malformed table in batch call: {error}");
     let mut reader = ParamReader::new(params).map_err(|error| malformed(&error))?;
     let only = reader.next_param().map_err(|error| malformed(&error))?;
     let (Some(RawParam::Table(table)), 1) = (only, reader.total()) else {
-        return Err("a batch call has one parameter, a table of the calls' parameters".to_string());
+        return Err("a batch call takes exactly one parameter: a table with one row per call".to_string());
     };
     let table = TableReader::new(table).map_err(|error| malformed(&error))?;
     if table.row_count() > limits::BATCH_CALLS_MAX {
         let (rows, max) = (table.row_count(), limits::BATCH_CALLS_MAX);
-        return Err(format!("a batch call has at most {max} rows, this one has {rows}"));
+        return Err(format!("batch call has {rows} rows, but the limit is {max}"));
     }
     let set = |row: Result<_, _>| -> Result<Vec<u8>, String> {
         let row: RowReader<'_> = row.map_err(|error| malformed(&error))?;
@@ -127,24 +129,24 @@ fn parameter_sets(params: &[u8]) -> Result<Vec<Vec<u8>>, String> {
     table.rows().map(set).collect()
 }
 
-/// The calls for each executor, in their bytes; what is refused at the door is answered.
-fn sort(
-    gather: &ReplyCollector,
+/// Returns the encoded parameters and calls for each executor. Rows that cannot be routed fail immediately.
+fn group_by_executor(
+    collector: &ReplyCollector,
     id: ProcedureId,
     batch: &Invocation<'_>,
     rows: Vec<Vec<u8>>,
 ) -> Vec<(Vec<u8>, Vec<Call>)> {
-    let router = &gather.sink.context.router;
+    let router = &collector.sink.context.router;
     let mut by_executor: Vec<(Vec<u8>, Vec<Call>)> = vec![Default::default(); router.executors()];
     for (mut set, handle) in rows.into_iter().zip(0..) {
-        // The key in each row is the row's own: none is given another.
-        let one = Invocation { params: &set, all_partitions: false, ..*batch };
+        // Clearing `all_partitions` prevents `adapt` from replacing the row's partition key.
+        let invocation = Invocation { params: &set, all_partitions: false, ..*batch };
         let registry = router.registry();
         let registered = registry.get(id);
-        match parameters::adapt(router, &registered.procedure, registered.policy.as_deref(), &one) {
-            Err(refusal) => gather.take(&[], [(handle, (&refusal).into())]),
+        match parameters::adapt(router, &registered.procedure, registered.policy.as_deref(), &invocation) {
+            Err(rejection) => collector.record(&[], [(handle, (&rejection).into())]),
             Ok((target, adapted)) => {
-                if let Adapted::From { bytes, count } = adapted {
+                if let Adapted::SkipKey { bytes, count } = adapted {
                     set.drain(..bytes as usize);
                     set[..2].copy_from_slice(&count.to_be_bytes());
                 } else if let Adapted::Replaced(other) = adapted {
@@ -154,9 +156,9 @@ fn sort(
                     handle,
                     procedure: id,
                     target,
-                    form: PayloadKind::Parameters,
+                    payload_kind: PayloadKind::Parameters,
                     parameters: 0..0,
-                    identity: None,
+                    idempotency_key: None,
                 };
                 let (bytes, calls) = &mut by_executor[router.executor_of(&call)];
                 let start = bytes.len() as u32;
@@ -174,50 +176,50 @@ struct ReplyCollector {
     handle: i64,
     received_us: u64,
     memory: Mutex<Reservation>,
-    answers: Mutex<Answers>,
+    results: Mutex<RowResults>,
 }
 
-struct Answers {
-    rows: Vec<Option<Answer>>,
-    waiting: usize,
+struct RowResults {
+    rows: Vec<Option<RowResult>>,
+    pending: usize,
 }
 
-/// The number of tables, then the tables.
-type Answer = Result<Vec<u8>, SystemError>;
+/// The outcome of one row. On success, it holds the table count followed by the encoded tables.
+type RowResult = Result<Vec<u8>, SystemError>;
 
-impl Answers {
-    fn put(&mut self, row: i64, answer: Answer) {
-        let row = usize::try_from(row).expect("a row's number");
-        assert!(self.rows[row].replace(answer).is_none(), "row {row} was answered before");
-        self.waiting -= 1;
+impl RowResults {
+    fn put(&mut self, row: i64, result: RowResult) {
+        let row = usize::try_from(row).expect("the handle is a row index");
+        assert!(self.rows[row].replace(result).is_none(), "row {row} already has a result");
+        self.pending -= 1;
     }
 }
 
 impl ReplyCollector {
-    /// Response frames, and rows whose calls failed; the last one that was waited for ends the batch call.
-    fn take(&self, mut frames: &[u8], failed: impl IntoIterator<Item = (i64, SystemError)>) {
-        let mut answers = self.answers.lock();
-        failed.into_iter().for_each(|(row, error)| answers.put(row, Err(error)));
+    /// Records response frames and failed rows, and sends the batch response once no row is pending.
+    fn record(&self, mut frames: &[u8], failed: impl IntoIterator<Item = (i64, SystemError)>) {
+        let mut results = self.results.lock();
+        failed.into_iter().for_each(|(row, error)| results.put(row, Err(error)));
         while let Ok(Frame::Whole { body, rest }) = frame::split(frames) {
             frames = rest;
-            let response = Response::read(body).expect("our own frames are well formed");
-            let answer = match response.status {
+            let response = Response::read(body).expect("executors produce well-formed frames");
+            let result = match response.status {
                 Status::Success => Ok([&response.tables.count.to_be_bytes(), response.tables.bytes].concat()),
                 status => {
                     let text = response.status_text.unwrap_or_default().to_string();
                     Err(SystemError { status, text })
                 }
             };
-            answers.put(response.handle, answer);
+            results.put(response.handle, result);
         }
-        if answers.waiting == 0 {
-            let rows = std::mem::take(&mut answers.rows);
-            drop(answers);
-            self.finish(rows.into_iter().map(|answer| answer.expect("every row is answered")).collect());
+        if results.pending == 0 {
+            let rows = std::mem::take(&mut results.rows);
+            drop(results);
+            self.finish(rows.into_iter().map(|result| result.expect("every row has a result")).collect());
         }
     }
 
-    fn finish(&self, answers: Vec<Answer>) {
+    fn finish(&self, results: Vec<RowResult>) {
         let header = TableHeader::new([
             ("STATUS", Type::TinyInt),
             ("STATUS_STRING", VARCHAR_DEFAULT),
@@ -225,9 +227,9 @@ impl ReplyCollector {
         ]);
         let mut bytes = Vec::new();
         let mut table = TableWriter::new(&mut bytes, &header);
-        for answer in &answers {
+        for result in &results {
             table.row(|row| {
-                match answer {
+                match result {
                     Ok(tables) => row.put_i8(Status::Success.code()).put_null().put_bytes(tables),
                     Err(error) => row.put_i8(error.status.code()).put_str(&error.text).put_null(),
                 };
@@ -237,15 +239,18 @@ impl ReplyCollector {
         let mut frame = Vec::new();
         response::write_success(&mut frame, self.handle, Tables { count: 1, bytes: &bytes });
         let now_us = clock::stopwatch_us();
-        let calls = answers.len() as u32;
-        self.sink.facts.initiated.answered(&[Arrival { received_us: self.received_us, calls }], now_us);
+        let calls = results.len() as u32;
+        self.sink
+            .metrics
+            .call_stats
+            .record_replies(&[Arrival { received_us: self.received_us, calls }], now_us);
         self.sink.connection.send(frame, &[Arrival::one(self.received_us)]);
     }
 }
 
 impl ReplySink for ReplyCollector {
     fn send(&self, frames: Vec<u8>, failed: Vec<FailedCall>, _arrivals: &[Arrival]) {
-        self.take(&frames, failed.into_iter().map(|(row, failure)| (row, failure.into())));
+        self.record(&frames, failed.into_iter().map(|(row, failure)| (row, failure.into())));
     }
 
     fn reserve_reply(&self, bytes: usize) -> Result<(), String> {
@@ -257,7 +262,7 @@ impl ReplySink for ReplyCollector {
         self.sink.caller()
     }
 
-    fn refused(&self, procedure: ProcedureId, aborted: bool) {
-        self.sink.refused(procedure, aborted);
+    fn on_rollback(&self, procedure: ProcedureId, aborted: bool) {
+        self.sink.on_rollback(procedure, aborted);
     }
 }

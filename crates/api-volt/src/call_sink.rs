@@ -1,5 +1,5 @@
-//! Where the replies to a connection's calls of procedures go: to its writer, counted on the way for each
-//! procedure. So do the refusals of calls that never reach an executor.
+//! Delivers procedure responses and rejections to a connection's writer, and updates its per-procedure
+//! metrics.
 
 use crate::{VoltContext, writer::ConnectionSink};
 use std::sync::Arc;
@@ -14,11 +14,11 @@ use tollgate_schema::codec::status::Status;
 use tollgate_services::status::connections::ConnectionMetrics;
 use tollgate_sys::clock;
 
-/// Takes the replies of one connection's calls from the executors.
+/// The `ReplySink` that executors use for the calls of one connection.
 pub(crate) struct CallSink {
     pub(crate) context: Arc<VoltContext>,
     pub(crate) connection: Arc<ConnectionSink>,
-    pub(crate) facts: Arc<ConnectionMetrics>,
+    pub(crate) metrics: Arc<ConnectionMetrics>,
     forwarded: Option<Forwarded>,
 }
 
@@ -26,25 +26,27 @@ impl CallSink {
     pub(crate) fn new(
         context: Arc<VoltContext>,
         connection: Arc<ConnectionSink>,
-        facts: Arc<ConnectionMetrics>,
+        metrics: Arc<ConnectionMetrics>,
     ) -> CallSink {
         let forwarded = connection.channel.clone().map(|channel| Forwarded {
             channel,
             identify: Box::new(|handle| (handle as u64, ONLY_STEP)),
             write_failure: Some(volt::write_failures),
         });
-        CallSink { context, connection, facts, forwarded }
+        CallSink { context, connection, metrics, forwarded }
     }
 
-    /// Answers calls that were turned away before they reached an executor. In a cluster a majority is asked
-    /// first: a successor may have made the procedure that is unknown here, and nobody would try again.
-    pub(crate) fn refuse(&self, refusals: Vec<(i64, SystemError)>) {
-        let Some(cluster) = self.context.cluster.clone() else { return self.connection.fail(refusals) };
+    /// Fails calls that were rejected before reaching an executor.
+    ///
+    /// In a cluster, this first confirms leadership with a quorum. A deposed leader could otherwise report a
+    /// newly created procedure as unknown, and clients do not retry that error.
+    pub(crate) fn reject(&self, rejections: Vec<(i64, SystemError)>) {
+        let Some(cluster) = self.context.cluster.clone() else { return self.connection.fail(rejections) };
         let connection = self.connection.clone();
         tokio::spawn(async move {
-            let Err(why) = cluster.prove_leadership().await else { return connection.fail(refusals) };
-            let error = || SystemError { status: Status::ServerUnavailable, text: why.to_string() };
-            connection.fail(refusals.into_iter().map(|(handle, _)| (handle, error())));
+            let Err(reason) = cluster.confirm_leadership().await else { return connection.fail(rejections) };
+            let error = || SystemError { status: Status::ServerUnavailable, text: reason.to_string() };
+            connection.fail(rejections.into_iter().map(|(handle, _)| (handle, error())));
         });
     }
 }
@@ -53,7 +55,7 @@ impl ReplySink for CallSink {
     fn send(&self, mut frames: Vec<u8>, failed: Vec<FailedCall>, arrivals: &[Arrival]) {
         volt::write_failures(&mut frames, failed);
         let now_us = clock::stopwatch_us();
-        self.facts.initiated.answered(arrivals, now_us);
+        self.metrics.call_stats.record_replies(arrivals, now_us);
         self.connection.send_at(frames, arrivals, now_us);
     }
 
@@ -70,10 +72,10 @@ impl ReplySink for CallSink {
     }
 
     fn caller(&self) -> String {
-        self.facts.peer.to_string()
+        self.metrics.peer.to_string()
     }
 
-    fn refused(&self, procedure: ProcedureId, aborted: bool) {
-        self.facts.initiated.refused(procedure, aborted);
+    fn on_rollback(&self, procedure: ProcedureId, aborted: bool) {
+        self.metrics.call_stats.record_rollback(procedure, aborted);
     }
 }

@@ -1,4 +1,5 @@
-//! What a call means: a procedure goes to the executor of its partition, a system procedure is answered here.
+//! Dispatches calls: stored procedures go to the executor of their partition, and system procedures to
+//! `system`.
 
 use crate::{
     VoltContext, batch_call,
@@ -29,225 +30,229 @@ use tollgate_schema::codec::{
 };
 use tollgate_services::status::connections::ConnectionMetrics;
 
-/// Sorts the calls of one connection.
+/// The call dispatcher of one connection.
 pub(crate) struct Dispatcher {
     context: Arc<VoltContext>,
     sink: Arc<ConnectionSink>,
-    /// Where replies of procedures go.
+    /// The sink for stored procedure responses.
     call_sink: Arc<CallSink>,
     system: SystemCalls,
     caller: Caller,
-    /// Calls of the read at hand, by executor.
+    /// The calls in the current socket read, indexed by executor.
     by_executor: Vec<Vec<Call>>,
 }
 
-/// The name that was looked up last, and what it stands for: a connection mostly calls one procedure. It is
-/// kept for one read only, because a schema change may give the name to another.
+/// The most recent procedure lookup, cached because a connection usually repeats the same procedure. The
+/// cache lasts for one socket read, since a schema change can rebind the name.
 type Lookup<'a> = Option<(&'a str, ProcedureId, Arc<Procedure>, Option<Arc<Policy>>)>;
 
 impl Dispatcher {
     pub(crate) fn new(
-        front: Arc<SystemState>,
+        state: Arc<SystemState>,
         sink: Arc<ConnectionSink>,
-        facts: Arc<ConnectionMetrics>,
+        metrics: Arc<ConnectionMetrics>,
         caller: Caller,
     ) -> Dispatcher {
         let context = sink.context.clone();
-        let call_sink = Arc::new(CallSink::new(context.clone(), sink.clone(), facts.clone()));
-        let system = SystemCalls::new(front, sink.clone(), facts);
+        let call_sink = Arc::new(CallSink::new(context.clone(), sink.clone(), metrics.clone()));
+        let system = SystemCalls::new(state, sink.clone(), metrics);
         let by_executor = (0..context.router.executors()).map(|_| Vec::new()).collect();
         Dispatcher { context, sink, call_sink, system, caller, by_executor }
     }
 
-    /// Takes whole frames, one after another; `by`: who is to run them. An error ends the connection: nobody
-    /// can be told.
+    /// Dispatches the complete frames in `bytes`. `run_on` selects the thread that runs the calls.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a frame has no readable handle to respond to. The caller must close the connection.
     pub(crate) async fn dispatch(
         &mut self,
         mut bytes: BytesMut,
-        by: RunOn,
+        run_on: RunOn,
         received_us: u64,
     ) -> io::Result<()> {
         self.caller.refresh();
-        let mut sorted = Sorted::default();
+        let mut parsed = ParsedCalls::default();
         let mut last = None;
         let mut rest = &bytes[..];
         while let Ok(Frame::Whole { body, rest: after }) = frame::split(rest) {
             rest = after;
-            sorted.calls += 1;
+            parsed.calls += 1;
             match Invocation::read(body) {
                 Ok(call) if call.name.starts_with('@') && !self.is_registered(call.name) => {
-                    sorted.system.push(range_in(&bytes, body))
+                    parsed.system.push(range_in(&bytes, body))
                 }
-                Ok(call) if call.batch => sorted.batches.push(range_in(&bytes, body)),
-                Ok(call) => self.procedure(&call, &bytes, &mut last, &mut sorted),
+                Ok(call) if call.batch => parsed.batches.push(range_in(&bytes, body)),
+                Ok(call) => self.route_call(&call, &bytes, &mut last, &mut parsed),
                 Err(error) => match error.handle {
                     Some(handle) => {
                         let (status, text) = (Status::UnexpectedFailure, error.to_string());
-                        sorted.unreadable.push((handle, SystemError { status, text }));
+                        parsed.malformed.push((handle, SystemError { status, text }));
                     }
                     None => return Err(io::Error::new(io::ErrorKind::InvalidData, error)),
                 },
             }
         }
-        for (at, count) in &sorted.counts {
+        for (at, count) in &parsed.count_patches {
             bytes[*at..*at + 2].copy_from_slice(&count.to_be_bytes());
         }
-        bytes.extend_from_slice(&sorted.appended);
+        bytes.extend_from_slice(&parsed.appended);
         let mut bytes = bytes.freeze();
         // The executors' queues bound the total size of ordinary reads, but not of large frames.
         if bytes.len() > 2 * limits::READ_BYTES {
             bytes = self.context.memory_pool.force_reserve(bytes.len()).attach(bytes);
         }
-        self.sink.expect(sorted.calls);
-        if !sorted.called.is_empty() {
-            self.call_sink.facts.initiated.read(received_us, sorted.called);
+        self.sink.add_pending(parsed.calls);
+        if !parsed.calls_by_procedure.is_empty() {
+            self.call_sink.metrics.call_stats.record_read(received_us, parsed.calls_by_procedure);
         }
-        if !sorted.unreadable.is_empty() {
-            self.sink.fail(sorted.unreadable);
+        if !parsed.malformed.is_empty() {
+            self.sink.fail(parsed.malformed);
         }
-        if !sorted.refusals.is_empty() {
-            self.call_sink.refuse(sorted.refusals);
+        if !parsed.rejections.is_empty() {
+            self.call_sink.reject(parsed.rejections);
         }
         for executor in 0..self.by_executor.len() {
             let calls = std::mem::take(&mut self.by_executor[executor]);
             if calls.is_empty() {
                 continue;
             }
-            // The next read will bring about as many.
+            // The next read is likely to hold a similar number of calls.
             self.by_executor[executor].reserve(calls.len().min(1024));
             let shortage = self.context.router.shortage();
             self.submit(
                 executor,
                 Batch { sink: self.call_sink.clone(), received_us, bytes: bytes.clone(), calls, shortage },
-                by,
+                run_on,
             )
             .await;
         }
-        for call in sorted.batches {
+        for call in parsed.batches {
             self.caller.refresh();
             let body = &bytes[call.start as usize..call.end as usize];
-            batch_call::make(&self.call_sink, &self.caller, body, received_us).await;
+            batch_call::submit(&self.call_sink, &self.caller, body, received_us).await;
         }
-        for (position, call) in sorted.system.into_iter().enumerate() {
+        for (position, call) in parsed.system.into_iter().enumerate() {
             // One read can hold a thousand calls that each return the whole catalog.
             if position > 0 {
                 tokio::task::yield_now().await;
-                self.sink.room().await;
+                self.sink.wait_for_capacity().await;
                 if self.sink.is_closed() {
                     break;
                 }
             }
             self.caller.refresh();
             let frame = bytes.slice(call.start as usize..call.end as usize);
-            self.system.answer(&self.caller, frame, received_us);
+            self.system.respond(&self.caller, frame, received_us);
         }
         Ok(())
     }
 
-    /// Some system procedures are registered like any other: those that change rows.
+    /// Returns whether `name` is in the procedure registry, which includes system procedures that modify
+    /// rows.
     fn is_registered(&self, name: &str) -> bool {
         self.context.router.registry().find(name).is_some()
     }
 
-    fn procedure<'a>(
+    fn route_call<'a>(
         &mut self,
         call: &Invocation<'a>,
         bytes: &[u8],
         last: &mut Lookup<'a>,
-        sorted: &mut Sorted,
+        parsed: &mut ParsedCalls,
     ) {
         let router = &self.context.router;
         let (_, id, procedure, policy) = match last {
             Some(last) if last.0 == call.name && !router.is_paused() => last,
             _ => match admit(router, &self.caller, call.name) {
                 Ok((id, procedure, policy)) => last.insert((call.name, id, procedure, policy)),
-                Err(error) => return sorted.refusals.push((call.handle, error)),
+                Err(error) => return parsed.rejections.push((call.handle, error)),
             },
         };
         let id = *id;
         if procedure.name.starts_with("@Load") {
-            self.caller.note_bulk_load(call.params);
+            self.caller.audit_bulk_load(call.params);
         }
         let mut parameters = range_in(bytes, call.params);
         let target =
             parameters::adapt(router, procedure, policy.as_deref(), call).map(|(target, adapted)| {
                 match adapted {
                     Adapted::AsSent => {}
-                    Adapted::From { bytes, count } => {
+                    Adapted::SkipKey { bytes, count } => {
                         parameters.start += bytes;
-                        sorted.counts.push((parameters.start as usize, count));
+                        parsed.count_patches.push((parameters.start as usize, count));
                     }
                     Adapted::Replaced(set) => {
-                        let start = (bytes.len() + sorted.appended.len()) as u32;
+                        let start = (bytes.len() + parsed.appended.len()) as u32;
                         parameters = start..start + set.len() as u32;
-                        sorted.appended.extend_from_slice(&set);
+                        parsed.appended.extend_from_slice(&set);
                     }
                 }
                 target
             });
         match target {
-            Err(refusal) => {
-                self.call_sink.facts.initiated.turned_away(id);
-                sorted.refusals.push((call.handle, (&refusal).into()));
+            Err(rejection) => {
+                self.call_sink.metrics.call_stats.record_rejection(id);
+                parsed.rejections.push((call.handle, (&rejection).into()));
             }
             Ok(target) => {
-                sorted.called(id);
+                parsed.count_call(id);
                 let call = Call {
                     handle: call.handle,
                     procedure: id,
                     target,
-                    form: PayloadKind::Parameters,
+                    payload_kind: PayloadKind::Parameters,
                     parameters,
-                    identity: None,
+                    idempotency_key: None,
                 };
                 self.by_executor[router.executor_of(&call)].push(call);
             }
         }
     }
 
-    async fn submit(&self, executor: usize, batch: Batch, by: RunOn) {
+    async fn submit(&self, executor: usize, batch: Batch, run_on: RunOn) {
         if self.context.router.is_stopping() {
             return self
                 .sink
                 .fail(batch.calls.iter().map(|call| (call.handle, (&AdmissionError::Stopping).into())));
         }
-        // An executor refuses only once it has stopped, and connections are cut before that.
-        let _ = self.context.router.submit(executor, batch, by).await;
+        // Submission fails only after the executor has stopped, and connections are closed before then.
+        let _ = self.context.router.submit(executor, batch, run_on).await;
     }
 }
 
-/// What one read brought besides calls for executors.
+/// The result of parsing one socket read, apart from the calls queued in `Dispatcher::by_executor`.
 #[derive(Default)]
-struct Sorted {
+struct ParsedCalls {
     calls: u32,
-    /// Calls that can't be read, each with its handle.
-    unreadable: Vec<(i64, SystemError)>,
-    /// The same of those that the schema or the state of this node turns away.
-    refusals: Vec<(i64, SystemError)>,
-    /// Bodies of calls of system procedures.
+    /// The handles and errors of calls that could not be decoded.
+    malformed: Vec<(i64, SystemError)>,
+    /// The handles and errors of calls rejected because of the schema or the node's state.
+    rejections: Vec<(i64, SystemError)>,
+    /// The byte ranges of system procedure calls.
     system: Vec<Range<u32>>,
-    /// Bodies of batch calls.
+    /// The byte ranges of batch calls.
     batches: Vec<Range<u32>>,
-    /// Calls for executors, by procedure.
-    called: Vec<(ProcedureId, u32)>,
-    /// Parameter counts to be written, and where.
-    counts: Vec<(usize, i16)>,
-    /// Parameter sets that take the place of some that came, behind what was read.
+    /// The number of calls queued for executors, by procedure.
+    calls_by_procedure: Vec<(ProcedureId, u32)>,
+    /// Parameter counts to patch into the read buffer, as (offset, count).
+    count_patches: Vec<(usize, i16)>,
+    /// Rewritten parameter sets to append to the read buffer.
     appended: Vec<u8>,
 }
 
-impl Sorted {
-    fn called(&mut self, procedure: ProcedureId) {
-        match self.called.iter_mut().rev().find(|(known, _)| *known == procedure) {
+impl ParsedCalls {
+    fn count_call(&mut self, procedure: ProcedureId) {
+        match self.calls_by_procedure.iter_mut().rev().find(|(known, _)| *known == procedure) {
             Some((_, count)) => *count += 1,
-            None => self.called.push((procedure, 1)),
+            None => self.calls_by_procedure.push((procedure, 1)),
         }
     }
 }
 
-/// Where a part of `whole` lies in it.
+/// Returns the byte range of the subslice `part` within `whole`.
 fn range_in(whole: &[u8], part: &[u8]) -> Range<u32> {
     let start = part.as_ptr() as usize - whole.as_ptr() as usize;
-    assert!(start + part.len() <= whole.len(), "a call's parameters lie in its batch");
+    assert!(start + part.len() <= whole.len(), "`part` must be a subslice of `whole`");
     start as u32..(start + part.len()) as u32
 }

@@ -17,7 +17,7 @@ mod upstream;
 mod writer;
 
 pub use context::{SystemContext, VoltContext};
-pub use system::{SystemState, answer_node};
+pub use system::{SystemState, serve_peer_statistics};
 
 use bytes::BytesMut;
 use std::{io, sync::Arc, time::Duration};
@@ -46,16 +46,17 @@ use tollgate_services::status::{connections::ConnectionMetrics, identity::NodeId
 use tollgate_sys::tls::Stream;
 use writer::ConnectionSink;
 
-/// Accepts connections until the task is ended.
-pub async fn serve(listener: TcpListener, context: Arc<VoltContext>, front: Arc<SystemState>) {
-    let [no_place, no_tls] = [LoginFailure::TooManyConnections, LoginFailure::TlsRequired].map(|failure| {
-        let mut farewell = Vec::new();
-        failure.write(&mut farewell);
-        farewell.into()
-    });
+/// Accepts connections until the task is aborted.
+pub async fn serve(listener: TcpListener, context: Arc<VoltContext>, state: Arc<SystemState>) {
+    let [too_many_connections, no_tls] =
+        [LoginFailure::TooManyConnections, LoginFailure::TlsRequired].map(|failure| {
+            let mut message = Vec::new();
+            failure.write(&mut message);
+            message.into()
+        });
     let port = context.port.clone();
-    port.accept(listener, RejectMessages { no_place, no_tls }, move |client| {
-        connection(client, context.clone(), front.clone())
+    port.accept(listener, RejectMessages { too_many_connections, no_tls }, move |client| {
+        connection(client, context.clone(), state.clone())
     })
     .await;
 }
@@ -64,9 +65,9 @@ pub async fn serve(listener: TcpListener, context: Arc<VoltContext>, front: Arc<
 struct Registration(Arc<VoltContext>, Arc<ConnectionMetrics>);
 
 impl Registration {
-    fn new(context: &Arc<VoltContext>, facts: &Arc<ConnectionMetrics>) -> Registration {
-        context.clients.open(facts);
-        Registration(context.clone(), facts.clone())
+    fn new(context: &Arc<VoltContext>, metrics: &Arc<ConnectionMetrics>) -> Registration {
+        context.clients.open(metrics);
+        Registration(context.clone(), metrics.clone())
     }
 }
 
@@ -85,20 +86,20 @@ impl Drop for CloseOnDrop {
     }
 }
 
-async fn connection(client: Client, context: Arc<VoltContext>, front: Arc<SystemState>) -> io::Result<()> {
-    let Client { mut stream, place, voucher, is_relayed, channel } = client;
+async fn connection(client: Client, context: Arc<VoltContext>, state: Arc<SystemState>) -> io::Result<()> {
+    let Client { mut stream, slot, identity, is_relayed, channel } = client;
 
-    let facts = context.clients.accepted(place.peer, stream.socket().local_addr()?);
+    let metrics = context.clients.accepted(slot.peer, stream.socket().local_addr()?);
     let mut buffer = BytesMut::new();
     let login_max = Duration::from_millis(limits::LOGIN_MAX_MS);
-    let admit = |login: LoginRequest<'_>| log_in(&context.security, login, &voucher, is_relayed);
+    let admit = |login: LoginRequest<'_>| log_in(&context.security, login, &identity, is_relayed);
     let login = tokio::time::timeout(login_max, read_login(&mut stream, &mut buffer, admit)).await;
     let outcome = login.unwrap_or(Ok(Err(LoginFailure::TimedOut)))?;
     let mut reply = Vec::new();
     match &outcome {
         Ok(_) => LoginReply {
             host_id: context.identity.host_id(),
-            connection_id: facts.id,
+            connection_id: metrics.id,
             cluster_start_ms: context.identity.cluster_start_ms,
             leader_address: [127, 0, 0, 1],
             build: NodeIdentity::BUILD,
@@ -110,26 +111,26 @@ async fn connection(client: Client, context: Arc<VoltContext>, front: Arc<System
         if failure == LoginFailure::Authentication {
             LoginError::delay().await;
         }
-        let reason = if failure == LoginFailure::TimedOut { Reason::Late } else { Reason::Login };
-        place.refuse(reason, &failure.to_string());
+        let reason = if failure == LoginFailure::TimedOut { Reason::TimedOut } else { Reason::Login };
+        slot.refuse(reason, &failure.to_string());
     }
-    // One write: some clients read this reply with a single read.
+    // Use a single write, because some clients expect to get the whole reply from one read.
     stream.write_all(&reply).await?;
     let Ok((version, caller)) = outcome else { return stream.shutdown().await };
     stream.flush().await?;
-    place.logged_in();
+    slot.record_login();
     let (read_half, write_half) = stream.into_split();
-    let _listed = Registration::new(&context, &facts);
-    let (sink, outgoing) = ConnectionSink::new(context.clone(), facts.clone(), channel);
+    let _registration = Registration::new(&context, &metrics);
+    let (sink, outgoing) = ConnectionSink::new(context.clone(), metrics.clone(), channel);
     let mut writer = tokio::spawn(writer::write_replies(write_half, outgoing, sink.clone()));
-    let finishing = CloseOnDrop(sink.clone());
+    let close_guard = CloseOnDrop(sink.clone());
     let mut notice = tokio::task::JoinSet::new();
-    if let Some(cluster) = context.cluster.clone().filter(|_| knows_stop_notice(version)) {
+    if let Some(cluster) = context.cluster.clone().filter(|_| supports_stop_notice(version)) {
         notice.spawn(send_stop_notice(cluster, sink.clone()));
     }
-    let outcome = reader::read_calls(read_half, buffer, sink, &front, facts, &place, caller).await;
-    drop(finishing);
-    // Replies that are on their way still go out to a peer that closed only its sending half.
+    let outcome = reader::read_calls(read_half, buffer, sink, &state, metrics, &slot, caller).await;
+    drop(close_guard);
+    // A client that has only shut down its write side still receives pending replies.
     let stall_max = Duration::from_millis(limits::REPLY_STALL_MAX_MS);
     if tokio::time::timeout(stall_max, &mut writer).await.is_err() {
         writer.abort();
@@ -137,9 +138,9 @@ async fn connection(client: Client, context: Arc<VoltContext>, front: Arc<System
     outcome
 }
 
-/// Java's clients log in with version 2 from 13 on. Simpler clients would take the notice for the answer to
-/// their call.
-fn knows_stop_notice(login_version: u8) -> bool {
+/// Returns whether the client understands stop notices. Java clients use login version 2 since VoltDB 13.
+/// Simpler clients would mistake the notice for the response to a call.
+fn supports_stop_notice(login_version: u8) -> bool {
     login_version >= 2
 }
 
@@ -147,33 +148,35 @@ async fn send_stop_notice(cluster: Arc<Cluster>, sink: Arc<ConnectionSink>) {
     cluster.drained().await;
     let mut notice = Vec::new();
     response::write_success(&mut notice, HANDLE_STOP_NOTICE, Tables { count: 0, bytes: &[] });
-    sink.answer(notice, 0);
+    sink.enqueue(notice, 0);
 }
 
-/// Who has connected. An open node looks at no password, and a client with a certificate needs no name.
+/// Authenticates a client. The password is ignored if authentication is disabled, and a client with a
+/// certificate may omit the user name.
 fn log_in(
     security: &Arc<Security>,
     login: LoginRequest<'_>,
-    voucher: &ClientIdentity,
+    identity: &ClientIdentity,
     is_relayed: bool,
 ) -> Option<Caller> {
-    let origin = Origin::new("volt", voucher.address.ip());
-    if let Some(simulator) = security.simulator(voucher, origin) {
+    let origin = Origin::new("volt", identity.address.ip());
+    if let Some(simulator) = security.simulator(identity, origin) {
         return Some(simulator);
     }
-    let vouched = |name: &str| security.log_in_vouched(name, voucher.user_id, origin).ok();
-    match &voucher.user {
-        _ if security.is_open() => Some(security.anonymous(origin)),
-        // Its client has had its answer; if he may not come in by now, each call tells him.
+    let log_in_as = |name: &str| security.log_in_trusted(name, identity.user_id, origin).ok();
+    match &identity.user {
+        _ if security.is_auth_disabled() => Some(security.anonymous(origin)),
+        // The forwarding node has already accepted this login. If the user has since lost access, fall back
+        // to the anonymous user so that each call reports the error.
         user if is_relayed => {
-            Some(user.as_deref().and_then(vouched).unwrap_or_else(|| security.anonymous(origin)))
+            Some(user.as_deref().and_then(log_in_as).unwrap_or_else(|| security.anonymous(origin)))
         }
-        Some(name) if login.user.is_empty() => vouched(name),
+        Some(name) if login.user.is_empty() => log_in_as(name),
         _ => security.log_in(login.user, PasswordProof::Password(login.password), origin).ok(),
     }
 }
 
-/// Reads the login frame, and returns its version and whom `admit` takes it for.
+/// Reads the login frame and authenticates it with `admit`. Returns the login version and the caller.
 async fn read_login(
     stream: &mut Stream,
     buffer: &mut BytesMut,

@@ -1,6 +1,8 @@
-//! The parameters of calls that a client makes to every partition. Whatever the procedure, the client puts a
-//! key in front that says which partition it means, and names the partition besides: a directed procedure
-//! does not know that key, and one of its own key may be given a key of a type that belongs elsewhere.
+//! Adapts the parameters of all-partition calls.
+//!
+//! For these calls, VoltDB clients specify the destination partition and also prepend a partition key to the
+//! parameters. A directed procedure does not declare that key, so it is removed. For a partitioned procedure,
+//! the key is replaced if it hashes to a different partition once converted to the declared type.
 
 use tollgate_engine::call::Target;
 use tollgate_node::calls::router::{AdmissionError, CallRouter};
@@ -16,19 +18,19 @@ use tollgate_schema::{
     types::Type,
 };
 
-/// What the procedure gets.
+/// The change to apply to a call's parameter set.
 pub(crate) enum Adapted {
     AsSent,
-    /// The set begins so many bytes later, with this count where the key's last bytes were.
-    From {
+    /// Skip the first `bytes` bytes, and overwrite the next two with the new parameter count.
+    SkipKey {
         bytes: u32,
         count: i16,
     },
-    /// Another set.
+    /// Use this parameter set instead.
     Replaced(Vec<u8>),
 }
 
-/// Where a call runs, and with which parameters.
+/// Returns the target of a call and the change to apply to its parameters, including tokenization.
 #[inline]
 pub(crate) fn adapt(
     router: &CallRouter,
@@ -54,20 +56,20 @@ pub(crate) fn adapt(
     }
 }
 
-/// The key in front of a directed procedure's own parameters, if it is there, goes.
-fn without_key(own: usize, params: &[u8]) -> Result<Adapted, AdmissionError> {
+/// Removes the partition key, if any, that precedes a directed procedure's declared parameters.
+fn without_key(declared: usize, params: &[u8]) -> Result<Adapted, AdmissionError> {
     let mut reader = ParamReader::new(params).map_err(ParameterError::from)?;
-    if reader.total() != own + 1 {
+    if reader.total() != declared + 1 {
         return Ok(Adapted::AsSent);
     }
     reader.next_param().map_err(ParameterError::from)?;
-    // The new count takes the place of the key's last two bytes; with the old count in front there are at
-    // least two.
+    // The new count overwrites the two bytes before the remaining parameters. These always exist, because the
+    // old count alone occupies two bytes.
     let bytes = (params.len() - reader.rest().len() - 2) as u32;
-    Ok(Adapted::From { bytes, count: own as i16 })
+    Ok(Adapted::SkipKey { bytes, count: declared as i16 })
 }
 
-/// A key of another partition gives way to one of this partition, of the type that the procedure declares.
+/// Replaces a key that does not hash to `partition` with a key of the declared type that does.
 fn with_key_of(
     ring: &Ring,
     partition: u16,
@@ -113,9 +115,8 @@ mod tests {
         Parameter { name: "key".into(), column_type, nullable: false, omittable: false }
     }
 
-    /// Whatever key was sent, the one that arrives belongs to the partition, and the rest is as it was.
     #[test]
-    fn the_key_that_arrives_belongs_to_the_partition() {
+    fn adapted_key_hashes_to_partition_and_other_parameters_are_unchanged() {
         let ring = Ring::new(7);
         let mut rng = SmallRng::seed_from_u64(3);
         for _ in 0..2000 {
@@ -131,29 +132,31 @@ mod tests {
             let rest = [Value::Varchar("rest".into()), Value::BigInt(rng.random_range(0..9))];
             let values = [&[sent][..], &rest[..rng.random_range(0..3)]].concat();
             let (params, partition) = (set(&values), rng.random_range(0..7));
-            let arrives = match with_key_of(&ring, partition, &key, &params).expect("a set") {
+            let adapted = match with_key_of(&ring, partition, &key, &params).expect("valid parameter set") {
                 Adapted::AsSent => params,
                 Adapted::Replaced(params) => params,
-                Adapted::From { .. } => panic!("the key stays"),
+                Adapted::SkipKey { .. } => panic!("the key must not be removed"),
             };
-            let mut reader = ParamReader::new(&arrives).expect("a set");
-            let first = reader.next_param().expect("a parameter").expect("the key");
+            let mut reader = ParamReader::new(&adapted).expect("valid parameter set");
+            let first = reader.next_param().expect("valid parameter").expect("the key is present");
             assert_eq!(partition_of(&ring, key.column_type, &first), Ok(partition), "{values:?} as {key:?}");
             for value in &values[1..] {
-                let raw = reader.next_param().expect("a parameter").expect("as many as before");
+                let raw = reader.next_param().expect("valid parameter").expect("no parameter was dropped");
                 assert_eq!(raw.to_value().as_ref(), Some(value));
             }
-            reader.finish().expect("no more than before");
+            reader.finish().expect("no parameter was added");
         }
     }
 
     #[test]
-    fn a_directed_procedure_gets_its_own_parameters() {
+    fn key_is_removed_for_directed_procedure() {
         let params = set(&[Value::Integer(300), Value::Varchar("own".into())]);
-        let Ok(Adapted::From { bytes, count }) = without_key(1, &params) else { panic!("a key is in front") };
+        let Ok(Adapted::SkipKey { bytes, count }) = without_key(1, &params) else {
+            panic!("expected the key to be removed")
+        };
         let mut own = params[bytes as usize..].to_vec();
         own[..2].copy_from_slice(&count.to_be_bytes());
-        let mut reader = ParamReader::new(&own).expect("a set");
+        let mut reader = ParamReader::new(&own).expect("valid parameter set");
         assert_eq!(reader.next_param(), Ok(Some(RawParam::Varchar("own"))));
         assert!(matches!(without_key(2, &params), Ok(Adapted::AsSent)));
     }

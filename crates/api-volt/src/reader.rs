@@ -1,4 +1,4 @@
-//! The reading half of a connection: what one socket read brings becomes one batch for each executor.
+//! The read half of a connection. The calls from each socket read are dispatched as one batch per executor.
 
 use crate::{dispatch::Dispatcher, relay::Relay, system::SystemState, writer::ConnectionSink};
 use bytes::BytesMut;
@@ -25,71 +25,71 @@ use tollgate_sys::{
     tls::ReadHalf,
 };
 
-/// Reads calls until the peer stops sending; then waits for the replies that are on their way. `begun`: what
-/// came with the login.
+/// Reads calls until the client stops sending, then waits for pending replies. `leftover` holds any bytes
+/// received after the login frame.
 pub(crate) async fn read_calls(
     mut socket: ReadHalf,
-    mut begun: BytesMut,
+    mut leftover: BytesMut,
     sink: Arc<ConnectionSink>,
-    front: &Arc<SystemState>,
-    facts: Arc<ConnectionMetrics>,
-    place: &ConnectionSlot,
+    state: &Arc<SystemState>,
+    metrics: Arc<ConnectionMetrics>,
+    slot: &ConnectionSlot,
     caller: Caller,
 ) -> io::Result<()> {
-    // Whoever never calls takes no large buffer.
-    if begun.is_empty() && socket.read_buf(&mut begun).await? == 0 {
+    // Delay allocating the large buffer until the client sends a call.
+    if leftover.is_empty() && socket.read_buf(&mut leftover).await? == 0 {
         return Ok(());
     }
     let mut buffer = BytesMut::with_capacity(limits::READ_BYTES);
-    buffer.extend_from_slice(&begun);
-    drop(begun);
-    let voucher = caller.voucher(place.peer);
-    let mut dispatcher = Dispatcher::new(front.clone(), sink.clone(), facts.clone(), caller);
-    let mut relay = Relay::new(sink.context.clone(), sink.clone(), voucher);
-    let mut by = RunOn::NetThread;
+    buffer.extend_from_slice(&leftover);
+    drop(leftover);
+    let identity = caller.client_identity(slot.peer);
+    let mut dispatcher = Dispatcher::new(state.clone(), sink.clone(), metrics.clone(), caller);
+    let mut relay = Relay::new(sink.context.clone(), sink.clone(), identity);
+    let mut run_on = RunOn::NetThread;
     let mut full_reads = 0;
     loop {
-        let whole = whole_frames(&buffer)?;
-        // A length that is only claimed takes no memory from others.
-        let is_large = whole.bytes == 0 && buffer.len() >= limits::READ_BYTES / 2;
+        let complete = complete_frames(&buffer)?;
+        // Wait for actual data before reserving memory, so that a length prefix alone cannot drain the pool.
+        let is_large = complete.bytes == 0 && buffer.len() >= limits::READ_BYTES / 2;
         let (bytes, memory) = if is_large {
-            by = RunOn::Owner;
+            run_on = RunOn::Owner;
             let pool = &sink.context.memory_pool;
-            read_large_call(&mut socket, &buffer.split(), whole.missing, pool, &sink).await?.unzip()
+            read_large_call(&mut socket, &buffer.split(), complete.missing, pool, &sink).await?.unzip()
         } else {
-            ((whole.bytes > 0).then(|| buffer.split_to(whole.bytes)), None)
+            ((complete.bytes > 0).then(|| buffer.split_to(complete.bytes)), None)
         };
         if let Some(bytes) = bytes {
-            facts.bytes_read.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+            metrics.bytes_read.fetch_add(bytes.len() as u64, Ordering::Relaxed);
             let received_us = clock::stopwatch_us();
-            place.called_at(received_us);
+            slot.record_call_at(received_us);
             let length = bytes.len();
             let dispatch = pin!(async {
                 match &mut relay {
-                    Some(relay) => relay.dispatch(&mut dispatcher, bytes, by, received_us).await,
-                    None => dispatcher.dispatch(bytes, by, received_us).await,
+                    Some(relay) => relay.dispatch(&mut dispatcher, bytes, run_on, received_us).await,
+                    None => dispatcher.dispatch(bytes, run_on, received_us).await,
                 }
             });
             offload::if_large(length, dispatch).await?;
         }
         drop(memory);
-        sink.room().await;
+        sink.wait_for_capacity().await;
         if sink.is_closed() {
             return Ok(());
         }
         buffer.reserve(limits::READ_BYTES / 4);
         if socket.read_buf(&mut buffer).await.inspect_err(|_| sink.cancellation.cancel())? == 0 {
-            // The leader learns of it, too.
+            // Dropping the relay propagates the disconnect to the leader.
             drop(relay);
-            let patience = Duration::from_millis(limits::QUERY_AFTER_HANG_UP_MAX_MS);
-            if tokio::time::timeout(patience, sink.drained()).await.is_err() {
+            let grace_period = Duration::from_millis(limits::QUERY_AFTER_HANG_UP_MAX_MS);
+            if tokio::time::timeout(grace_period, sink.drained()).await.is_err() {
                 sink.cancellation.cancel();
                 sink.drained().await;
             }
             return Ok(());
         }
         full_reads = if buffer.len() == buffer.capacity() { full_reads + 1 } else { 0 };
-        by = if full_reads > limits::FULL_READS_MAX { RunOn::Owner } else { RunOn::NetThread };
+        run_on = if full_reads > limits::FULL_READS_MAX { RunOn::Owner } else { RunOn::NetThread };
     }
 }
 
@@ -108,7 +108,7 @@ async fn read_large_call(
     };
     let handle = Invocation::read(&start[4..]).map_err(|_| error)?.handle;
     tokio::io::copy(&mut socket.take(missing as u64), &mut tokio::io::sink()).await?;
-    sink.expect(1);
+    sink.add_pending(1);
     sink.fail([(handle, error.into())]);
     Ok(None)
 }
@@ -120,7 +120,7 @@ struct CompleteFrames {
     missing: usize,
 }
 
-fn whole_frames(buffer: &[u8]) -> io::Result<CompleteFrames> {
+fn complete_frames(buffer: &[u8]) -> io::Result<CompleteFrames> {
     let mut rest = buffer;
     loop {
         match frame::split(rest) {

@@ -32,12 +32,12 @@ use tollgate_schema::codec::{
 };
 use tollgate_sys::memory_pool::Reservation;
 
-/// Routes the calls of one connection.
+/// The cluster routing state of one connection.
 pub(crate) struct Relay {
     context: Arc<VoltContext>,
     cluster: Arc<Cluster>,
     sink: Arc<ConnectionSink>,
-    voucher: ClientIdentity,
+    identity: ClientIdentity,
     forwarder: Option<(mpsc::Sender<Calls>, JoinHandle<()>)>,
     /// Limits the bytes retained for resubmission.
     window: Arc<Semaphore>,
@@ -47,7 +47,7 @@ pub(crate) struct Relay {
 /// A call for the leader, and its frame.
 type RemoteCall<'a> = (Invocation<'a>, &'a [u8]);
 
-/// Forwarded frames, which are accounted for until the last of their calls is answered.
+/// Forwarded frames, which count against the window and the memory pool until all their calls complete.
 struct Retained {
     frames: Vec<u8>,
     _window: OwnedSemaphorePermit,
@@ -65,7 +65,7 @@ impl Relay {
     pub(crate) fn new(
         context: Arc<VoltContext>,
         sink: Arc<ConnectionSink>,
-        voucher: ClientIdentity,
+        identity: ClientIdentity,
     ) -> Option<Relay> {
         let (cluster, window) =
             (context.cluster.clone()?, Arc::new(Semaphore::new(limits::FORWARDED_BYTES_MAX)));
@@ -73,37 +73,37 @@ impl Relay {
             context,
             cluster,
             sink,
-            voucher,
+            identity,
             forwarder: None,
             window,
             client: watch::Sender::new(()),
         })
     }
 
-    /// Takes whole frames, as [`Dispatcher::dispatch`] does.
+    /// Dispatches complete frames locally or forwards them to the leader. See [`Dispatcher::dispatch`].
     pub(crate) async fn dispatch(
         &mut self,
-        here: &mut Dispatcher,
+        dispatcher: &mut Dispatcher,
         bytes: BytesMut,
-        by: RunOn,
+        run_on: RunOn,
         received_us: u64,
     ) -> io::Result<()> {
         let cluster = self.cluster.clone();
         let no_route = loop {
             let route = match &self.sink.channel {
-                Some(channel) => cluster.admit(channel).await.map(Route::Here).ok_or(NoRoute::LeadsNoMore),
+                Some(channel) => cluster.admit(channel).await.map(Route::Here).ok_or(NoRoute::NoLongerLeader),
                 None => cluster.route().await,
             };
             let Ok(Route::Here(admission)) = route else { break route.err() };
             let Some((queue, task)) = self.forwarder.take() else {
-                return here.dispatch(bytes, by, received_us).await;
+                return dispatcher.dispatch(bytes, run_on, received_us).await;
             };
             // This node has become the leader. Calls that it forwarded earlier run first.
             drop((admission, queue));
             let _ = timeout(DRAIN_MAX, task).await;
         };
         let (local, calls) = split(&bytes);
-        self.sink.expect(calls.len() as u32);
+        self.sink.add_pending(calls.len() as u32);
         let outcome = match no_route {
             _ if calls.is_empty() => Ok(()),
             Some(no_route) => Err(no_route.to_string()),
@@ -113,7 +113,7 @@ impl Relay {
             let error = || SystemError { status: Status::ServerUnavailable, text: text.clone() };
             self.sink.fail(calls.iter().map(|(call, _)| (call.handle, error())));
         }
-        here.dispatch(local, by, received_us).await
+        dispatcher.dispatch(local, run_on, received_us).await
     }
 
     async fn forward(&mut self, remote: &[RemoteCall<'_>]) -> Result<(), String> {
@@ -150,7 +150,7 @@ impl Relay {
             let forwarder = Forwarder {
                 cluster: self.cluster.clone(),
                 sink: self.sink.clone(),
-                voucher: self.voucher.clone(),
+                identity: self.identity.clone(),
                 client: self.client.subscribe(),
                 in_flight: Default::default(),
             };
@@ -161,13 +161,13 @@ impl Relay {
     }
 }
 
-/// Separates the frames that this node answers itself from the calls for the leader.
+/// Separates the frames that this node handles locally from the calls for the leader.
 fn split(mut bytes: &[u8]) -> (BytesMut, Vec<RemoteCall<'_>>) {
     let (mut local, mut calls) = (BytesMut::new(), Vec::new());
     while let Ok(Frame::Whole { body, rest }) = frame::split(bytes) {
         let whole = &bytes[..bytes.len() - rest.len()];
         match Invocation::read(body) {
-            Ok(call) if !system::is_about_this_node(call.name) => calls.push((call, whole)),
+            Ok(call) if !system::is_node_local(call.name) => calls.push((call, whole)),
             _ => local.extend_from_slice(whole),
         }
         bytes = rest;

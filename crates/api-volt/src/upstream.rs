@@ -1,5 +1,5 @@
-//! The task that forwards one client's calls to the leader. It retains each call until it is answered. When
-//! the leader is lost, committed calls get their replies from the log, and the others are resubmitted in
+//! The task that forwards one client's calls to the leader. It retains each call until it has a response.
+//! When the leader is lost, committed calls get their replies from the log, and the others are resubmitted in
 //! their original order, ahead of any new call.
 
 use crate::writer::{ConnectionSink, HANDLE_CHANNEL_CLOSED};
@@ -35,10 +35,11 @@ use tollgate_sys::{
     tls::{ReadHalf, Stream, WriteHalf},
 };
 
-/// How long new calls wait for earlier ones when the route changes.
+/// The maximum time that new calls wait for earlier ones when the route changes.
 pub(crate) const DRAIN_MAX: Duration = Duration::from_millis(limits::LEADER_WAIT_MAX_MS);
 const UPGRADE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// A call that is retained until its outcome is known.
 pub(crate) struct ForwardedCall {
     pub(crate) ticket: Ticket,
     /// The client's handle, which need not be unique. In `frame`, the request ID replaces it.
@@ -50,18 +51,20 @@ pub(crate) struct ForwardedCall {
 /// The calls of one socket read, and the buffer that holds their frames.
 pub(crate) type Calls = (Vec<ForwardedCall>, Bytes);
 
+/// The state of one connection's forwarding task.
 pub(crate) struct Forwarder {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) sink: Arc<ConnectionSink>,
-    pub(crate) voucher: ClientIdentity,
+    pub(crate) identity: ClientIdentity,
     /// Closes when the client stops sending.
     pub(crate) client: watch::Receiver<()>,
-    /// By request ID, which is the order of arrival.
+    /// Pending calls, keyed by request ID and therefore in arrival order.
     pub(crate) in_flight: Mutex<BTreeMap<u64, ForwardedCall>>,
 }
 
 impl Forwarder {
-    /// Returns when the queue is closed and every call is answered, or when the client is gone.
+    /// Forwards calls until the queue is closed and every call has a response, or until the client
+    /// disconnects.
     pub(crate) async fn run(self, mut queue: mpsc::Receiver<Calls>) {
         while !self.sink.is_closed() {
             if self.in_flight.lock().is_empty() {
@@ -102,15 +105,15 @@ impl Forwarder {
         self.in_flight.lock().values().for_each(|call| receipts.extend_from_slice(call.ticket.receipts()));
         loop {
             let (mut stream, upstream) =
-                self.cluster.open_upstream(Service::Volt, Some(&self.voucher), &receipts, since).await?;
+                self.cluster.open_upstream(Service::Volt, Some(&self.identity), &receipts, since).await?;
             let is_logged_in = tokio::select! {
                 outcome = log_in(&mut stream) => outcome.is_ok(),
-                () = self.cluster.replaced(upstream.leader) => false,
+                () = self.cluster.wait_until_replaced(upstream.leader) => false,
             };
             if is_logged_in {
                 return Ok((stream, upstream));
             }
-            self.cluster.pause_for(upstream.leader).await;
+            self.cluster.back_off(upstream.leader).await;
         }
     }
 
@@ -137,11 +140,12 @@ impl Forwarder {
             _ = sending => {}
             _ = self.receive_replies(read, &is_draining, &progress) => {}
             () = self.drain_when_replaced(upstream, &is_draining) => {}
-            () = self.cluster.lost(upstream.leader) => {}
+            () = self.cluster.wait_until_lost(upstream.leader) => {}
         }
     }
 
-    /// Stops new calls when the route changes, and returns when the remaining ones have had their time.
+    /// Stops sending new calls when the route changes. Returns when the remaining calls can be resubmitted,
+    /// or after `DRAIN_MAX`.
     async fn drain_when_replaced(&self, upstream: &Upstream, is_draining: &watch::Sender<bool>) {
         let outdated = async {
             while !self.cluster.is_outdated(upstream) {
@@ -150,7 +154,7 @@ impl Forwarder {
         };
         tokio::select! {
             () = until_set(is_draining) => {}
-            () = self.cluster.replaced(upstream.leader) => {}
+            () = self.cluster.wait_until_replaced(upstream.leader) => {}
             () = outdated => {}
         }
         is_draining.send_replace(true);
@@ -212,13 +216,14 @@ impl Forwarder {
                         is_draining.send_replace(true);
                     }
                     Some(id) => {
-                        calls += u32::from(self.answer(id as u64, &buffer[..bytes], is_closed, &mut frames))
+                        calls +=
+                            u32::from(self.complete_call(id as u64, &buffer[..bytes], is_closed, &mut frames))
                     }
                     None => {}
                 }
                 buffer.advance(bytes);
             }
-            self.sink.answer(frames, calls);
+            self.sink.enqueue(frames, calls);
             progress.notify_one();
             frame::split(&buffer).map_err(io::Error::other)?;
         }
@@ -226,11 +231,11 @@ impl Forwarder {
     }
 
     /// Appends the client's response to `out`. Returns false if `reply` is unsolicited or not final.
-    fn answer(&self, request: u64, reply: &[u8], is_channel_closed: bool, out: &mut Vec<u8>) -> bool {
+    fn complete_call(&self, request: u64, reply: &[u8], is_channel_closed: bool, out: &mut Vec<u8>) -> bool {
         let mut in_flight = self.in_flight.lock();
         let Some(mut call) = in_flight.remove(&request) else { return false };
         let has_failed =
-            || !Response::of_frame(reply).is_ok_and(|response| response.status == Status::Success);
+            || !Response::from_frame(reply).is_ok_and(|response| response.status == Status::Success);
         // A successful batch call may contain failed rows.
         if is_channel_closed && (call.is_batch || has_failed()) {
             call.ticket.running_since = None;
@@ -244,7 +249,7 @@ impl Forwarder {
         true
     }
 
-    /// Answers the calls of an abandoned connection, except for those that will be resubmitted.
+    /// Completes the calls of an abandoned leader connection, except for those that will be resubmitted.
     async fn recover(&self, upstream: &Upstream) {
         if self.in_flight.lock().is_empty() || self.sink.is_closed() {
             return;
@@ -260,7 +265,7 @@ impl Forwarder {
             }
             false
         });
-        self.sink.answer(frames, (before - in_flight.len()) as u32);
+        self.sink.enqueue(frames, (before - in_flight.len()) as u32);
     }
 }
 

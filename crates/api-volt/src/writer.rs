@@ -1,4 +1,4 @@
-//! The writing half of a connection: replies come from executors, leave in as few writes as possible.
+//! The write half of a connection. It coalesces replies from the executors into as few writes as possible.
 
 use crate::VoltContext;
 use crossbeam::queue::ArrayQueue;
@@ -29,31 +29,33 @@ use tollgate_sys::{
     tls::WriteHalf,
 };
 
-/// The handle of the notice that precedes all responses that a leader sends after the channel closed.
+/// The handle of the "forwarding channel closed" notice. The leader sends this notice to the follower before
+/// any further responses.
 pub(crate) const HANDLE_CHANNEL_CLOSED: i64 = i64::MIN;
 
-/// Where executors put replies. The channel is unbounded because the calls are bounded: a reader takes no
-/// more calls while [`limits::CONNECTION_CALLS_MAX`] wait or [`limits::CONNECTION_REPLY_BYTES_MAX`] are
-/// unsent.
+/// The reply queue of a connection.
+///
+/// The queue can be unbounded because the reader applies backpressure: it stops reading while more than
+/// [`limits::CONNECTION_CALLS_MAX`] calls are pending or more than [`limits::CONNECTION_REPLY_BYTES_MAX`]
+/// bytes are unsent.
 pub(crate) struct ConnectionSink {
     replies: UnboundedSender<Outgoing>,
     waiting_calls: AtomicU32,
     memory: Mutex<ReplyMemory>,
-    /// Told when either went down.
-    eased: Notify,
+    /// Notified when the number of pending calls or unsent bytes decreases.
+    progress: Notify,
     closed: AtomicBool,
-    /// Buffers that were written, to be filled again.
+    /// A pool of reusable reply buffers.
     spare: ArrayQueue<Vec<u8>>,
     pub(crate) context: Arc<VoltContext>,
-    facts: Arc<ConnectionMetrics>,
-    /// Of all its statements, for when the peer has gone.
+    metrics: Arc<ConnectionMetrics>,
+    /// Cancels the connection's SQL statements when the client disconnects.
     pub(crate) cancellation: Cancellation,
     /// Set if a follower forwards the calls. Their handles are then request IDs.
     pub(crate) channel: Option<Arc<Channel>>,
 }
 
-/// Buffers a connection keeps, and how large at most: a thousand connections must not hold memory worth
-/// speaking of.
+/// The size of the buffer pool. It is small so that thousands of connections use little memory.
 const SPARES: usize = 4;
 const SPARE_BYTES_MAX: usize = 256 << 10;
 
@@ -62,24 +64,25 @@ struct ReplyMemory {
     reservation: Reservation,
     /// Large replies that executors hold until their commit.
     pending_bytes: usize,
-    /// Replies that wait for the socket.
+    /// Replies that are queued but not yet written to the socket.
     unsent_bytes: usize,
 }
 
-/// A pending reply is in its partition's buffer, which grows by doubling, and is then copied.
+/// The memory factor for a pending reply: 2x for the partition's buffer, which grows by doubling, plus one
+/// copy.
 const PENDING_COPIES: usize = 3;
 
 pub(crate) struct Outgoing {
     frames: Vec<u8>,
     calls: u32,
-    /// Nothing comes after this.
+    /// Whether the writer stops after this message.
     last: bool,
 }
 
 impl ConnectionSink {
     pub(crate) fn new(
         context: Arc<VoltContext>,
-        facts: Arc<ConnectionMetrics>,
+        metrics: Arc<ConnectionMetrics>,
         channel: Option<Arc<Channel>>,
     ) -> (Arc<ConnectionSink>, UnboundedReceiver<Outgoing>) {
         let (replies, outgoing) = unbounded_channel();
@@ -91,21 +94,21 @@ impl ConnectionSink {
                 pending_bytes: 0,
                 unsent_bytes: 0,
             }),
-            eased: Notify::new(),
+            progress: Notify::new(),
             closed: AtomicBool::new(false),
             spare: ArrayQueue::new(SPARES),
             context,
-            facts,
+            metrics,
             cancellation: Cancellation::default(),
             channel,
         };
         (Arc::new(sink), outgoing)
     }
 
-    /// Calls that were taken in and are not answered.
-    pub(crate) fn expect(&self, calls: u32) {
+    /// Records calls that have been read and now await a reply.
+    pub(crate) fn add_pending(&self, calls: u32) {
         self.waiting_calls.fetch_add(calls, Ordering::AcqRel);
-        self.facts.calls_read.fetch_add(u64::from(calls), Ordering::Relaxed);
+        self.metrics.calls_read.fetch_add(u64::from(calls), Ordering::Relaxed);
     }
 
     pub(crate) fn waiting_calls(&self) -> u32 {
@@ -130,29 +133,29 @@ impl ConnectionSink {
     /// Accounts for replies that were queued for the socket or written to it.
     fn account(&self, queued_bytes: usize, written_bytes: usize) {
         let ReplyMemory { reservation, pending_bytes, unsent_bytes } = &mut *self.memory.lock();
-        // A pending reply never arrives if its leader loses the term.
+        // Reset the count when idle, because pending replies never arrive if the node loses leadership.
         *pending_bytes =
             if self.waiting_calls() == 0 { 0 } else { pending_bytes.saturating_sub(queued_bytes) };
         *unsent_bytes = *unsent_bytes + queued_bytes - written_bytes;
         reservation.force_resize(PENDING_COPIES * *pending_bytes + *unsent_bytes);
     }
 
-    /// Waits until the peer may send more, or will never.
-    pub(crate) async fn room(&self) {
+    /// Waits until the connection can accept more calls or is closed.
+    pub(crate) async fn wait_for_capacity(&self) {
         while self.is_full() && !self.closed.load(Ordering::Acquire) {
-            let eased = self.eased.notified();
+            let progress = self.progress.notified();
             if self.is_full() {
-                eased.await;
+                progress.await;
             }
         }
     }
 
-    /// Waits until every call is answered.
+    /// Waits until no call is pending or the connection is closed.
     pub(crate) async fn drained(&self) {
         while self.waiting_calls() > 0 && !self.closed.load(Ordering::Acquire) {
-            let eased = self.eased.notified();
+            let progress = self.progress.notified();
             if self.waiting_calls() > 0 {
-                eased.await;
+                progress.await;
             }
         }
     }
@@ -161,55 +164,55 @@ impl ConnectionSink {
         self.closed.load(Ordering::Acquire)
     }
 
-    /// A reply the front end made itself.
-    pub(crate) fn answer(&self, frames: Vec<u8>, calls: u32) {
+    /// Queues frames that complete `calls` pending calls, without recording latency.
+    pub(crate) fn enqueue(&self, frames: Vec<u8>, calls: u32) {
         self.account(frames.len(), 0);
-        self.facts.replies_made.fetch_add(u64::from(calls), Ordering::Relaxed);
-        // The writer is gone when the connection is: then nobody waits for the reply.
+        self.metrics.replies_made.fetch_add(u64::from(calls), Ordering::Relaxed);
+        // Sending fails only if the connection has closed, in which case the reply can be dropped.
         let _ = self.replies.send(Outgoing { frames, calls, last: false });
     }
 
-    /// Tells each call, by its handle, why it was not done.
+    /// Queues an error response for each call handle.
     pub(crate) fn fail(&self, failures: impl IntoIterator<Item = (i64, SystemError)>) {
         let (mut frames, mut calls) = (Vec::new(), 0);
         for (handle, error) in failures {
             volt::write_failure(&mut frames, handle, &error);
             calls += 1;
         }
-        self.answer(frames, calls);
+        self.enqueue(frames, calls);
     }
 
-    /// Replies that leave now.
+    /// Queues replies and records their latency.
     pub(crate) fn send(&self, frames: Vec<u8>, arrivals: &[Arrival]) {
         self.send_at(frames, arrivals, clock::stopwatch_us());
     }
 
-    /// Replies that leave at `now_us`.
+    /// Queues replies and records their latency as of `now_us`.
     pub(crate) fn send_at(&self, frames: Vec<u8>, arrivals: &[Arrival], now_us: u64) {
         self.context.latency.record(arrivals, now_us);
-        self.answer(frames, arrivals.iter().map(|arrival| arrival.calls).sum());
+        self.enqueue(frames, arrivals.iter().map(|arrival| arrival.calls).sum());
     }
 
-    /// An empty buffer for replies, best one that was written before.
+    /// Returns an empty reply buffer, from the pool if possible.
     pub(crate) fn buffer(&self) -> Vec<u8> {
         self.spare.pop().unwrap_or_default()
     }
 
-    /// Keeps a buffer that was written, if it is of a usual size and there is room.
-    fn keep(&self, mut frames: Vec<u8>) {
+    /// Returns a buffer to the pool, unless it is oversized or the pool is full.
+    fn recycle(&self, mut frames: Vec<u8>) {
         if (1..=SPARE_BYTES_MAX).contains(&frames.capacity()) {
             frames.clear();
             let _ = self.spare.push(frames);
         }
     }
 
-    /// No more calls are taken in: the writer ends after what it was given so far.
+    /// Stops the writer after it has written the replies queued so far.
     pub(crate) fn finish(&self) {
         let _ = self.replies.send(Outgoing { frames: Vec::new(), calls: 0, last: true });
     }
 }
 
-/// Small messages are put together up to this size before they are written.
+/// The size up to which small messages are coalesced into one write.
 const WRITE_BYTES: usize = 256 << 10;
 
 /// Writes replies until the connection ends.
@@ -224,7 +227,7 @@ pub(crate) async fn write_replies(
             && let Ok(next) = outgoing.try_recv()
         {
             message.frames.extend_from_slice(&next.frames);
-            sink.keep(next.frames);
+            sink.recycle(next.frames);
             message.calls += next.calls;
             message.last |= next.last;
         }
@@ -239,15 +242,15 @@ pub(crate) async fn write_replies(
         }
         sink.waiting_calls.fetch_sub(message.calls, Ordering::AcqRel);
         sink.account(0, message.frames.len());
-        sink.facts.bytes_written.fetch_add(message.frames.len() as u64, Ordering::Relaxed);
-        sink.facts.replies_written.fetch_add(u64::from(message.calls), Ordering::Relaxed);
+        sink.metrics.bytes_written.fetch_add(message.frames.len() as u64, Ordering::Relaxed);
+        sink.metrics.replies_written.fetch_add(u64::from(message.calls), Ordering::Relaxed);
         if let Err(error) = written {
-            tracing::debug!(%error, "replies could not be written");
+            tracing::debug!(%error, "failed to write replies");
             sink.closed.store(true, Ordering::Release);
             sink.cancellation.cancel();
         }
-        sink.keep(message.frames);
-        sink.eased.notify_waiters();
+        sink.recycle(message.frames);
+        sink.progress.notify_waiters();
         if sink.is_closed() || message.last {
             break;
         }
@@ -255,14 +258,14 @@ pub(crate) async fn write_replies(
     let _ = socket.shutdown().await;
 }
 
-/// Gives up on a peer that takes no byte for too long.
+/// Writes all of `bytes`, failing if the client accepts no data for `REPLY_STALL_MAX_MS`.
 async fn write_all(socket: &mut WriteHalf, mut bytes: &[u8]) -> io::Result<()> {
-    // Most writes go through at once, and then no timer is set.
+    // These timeouts are cheap, because no timer is registered for a write that completes immediately.
     let stall_max = Duration::from_millis(limits::REPLY_STALL_MAX_MS);
     while !bytes.is_empty() {
         match tokio::time::timeout(stall_max, socket.write(bytes)).await?? {
             0 => return Err(io::ErrorKind::WriteZero.into()),
-            taken => bytes = &bytes[taken..],
+            written => bytes = &bytes[written..],
         }
     }
     tokio::time::timeout(stall_max, socket.flush()).await?

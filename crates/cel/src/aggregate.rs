@@ -16,7 +16,7 @@ const READ_STEPS: u64 = 4;
 /// Budget steps for looking up and storing an element of `distinct()`.
 const DISTINCT_STEPS: u64 = 16;
 
-/// The times that belong to a window: after the first, up to the second.
+/// The half-open time range `(after_us, until_us]` of a window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Range {
     pub(crate) after_us: i64,
@@ -24,10 +24,10 @@ pub(crate) struct Range {
 }
 
 impl Range {
-    /// The times that belong to all of these windows.
+    /// Returns the intersection of `windows` for the event in `scope`.
     pub(crate) fn of(windows: &[Window], scope: &Scope<'_>) -> Outcome<Range> {
         let at_us = scope.at_us;
-        let mut range = Range::alike_around_all(windows).at(at_us);
+        let mut range = Range::fixed_offsets(windows).at(at_us);
         for window in windows {
             let after_us = match window {
                 Window::Since(time) => scope.integer(*time)?,
@@ -41,38 +41,42 @@ impl Range {
                 }
                 Window::Past | Window::Within(_) | Window::Around(_) => continue,
             };
-            range = range.common(Range { after_us, until_us: at_us });
+            range = range.intersect(Range { after_us, until_us: at_us });
         }
         Ok(range)
     }
 
-    /// The times that belong to all of these windows of an event at time 0, if they are always the same.
-    pub(crate) fn around_event(windows: &[Window]) -> Option<Range> {
-        let are_alike = !windows.iter().any(|window| matches!(window, Window::Since(_) | Window::This(..)));
-        are_alike.then(|| Range::alike_around_all(windows))
+    /// Returns the intersection of `windows` as offsets from the event time, or `None` if the offsets vary
+    /// between events.
+    pub(crate) fn relative(windows: &[Window]) -> Option<Range> {
+        let is_fixed = !windows.iter().any(|window| matches!(window, Window::Since(_) | Window::This(..)));
+        is_fixed.then(|| Range::fixed_offsets(windows))
     }
 
-    /// The same of those windows that lie alike around all events. Without any window it is the past.
-    fn alike_around_all(windows: &[Window]) -> Range {
+    /// Returns the intersection of the fixed-offset windows, relative to the event time. An empty list
+    /// selects everything up to the event.
+    fn fixed_offsets(windows: &[Window]) -> Range {
         let until_us = if windows.is_empty() { 0 } else { i64::MAX };
         windows.iter().fold(Range { after_us: i64::MIN, until_us }, |range, window| match window {
-            Window::Past => range.common(Range { after_us: i64::MIN, until_us: 0 }),
-            Window::Within(width_us) => range.common(Range { after_us: -width_us, until_us: 0 }),
-            Window::Around(width_us) => range.common(Range { after_us: -width_us, until_us: width_us - 1 }),
+            Window::Past => range.intersect(Range { after_us: i64::MIN, until_us: 0 }),
+            Window::Within(width_us) => range.intersect(Range { after_us: -width_us, until_us: 0 }),
+            Window::Around(width_us) => {
+                range.intersect(Range { after_us: -width_us, until_us: width_us - 1 })
+            }
             Window::Since(_) | Window::This(..) => range,
         })
     }
 
-    fn common(self, other: Range) -> Range {
+    fn intersect(self, other: Range) -> Range {
         Range { after_us: self.after_us.max(other.after_us), until_us: self.until_us.min(other.until_us) }
     }
 
-    /// From the earlier beginning to the later end.
+    /// Returns the smallest range that covers both ranges.
     pub(crate) fn widened(self, other: Range) -> Range {
         Range { after_us: self.after_us.min(other.after_us), until_us: self.until_us.max(other.until_us) }
     }
 
-    /// The same around an event at that time.
+    /// Converts a relative range to the absolute range for an event at `at_us`.
     #[inline]
     pub(crate) fn at(self, at_us: i64) -> Range {
         Range { after_us: at_us.saturating_add(self.after_us), until_us: at_us.saturating_add(self.until_us) }
@@ -101,7 +105,7 @@ pub(crate) struct AggregateState<'a> {
 }
 
 impl<'a> AggregateState<'a> {
-    /// Fails when the event or a row around it does not say where the history begins.
+    /// Creates the initial state. Fails if the entity's key or the start of a window is missing.
     pub(crate) fn new(aggregate: &'a Aggregate, scope: &Scope<'a>) -> Outcome<AggregateState<'a>> {
         if !scope.source.is_known(usize::from(aggregate.entity)) {
             return Err(NoValue::Event);
@@ -113,8 +117,8 @@ impl<'a> AggregateState<'a> {
         Ok(AggregateState {
             aggregate,
             scope: scope.inner(),
-            // An overflow here counts as a missing value, as it does in a walk.
-            range: Range::of(&aggregate.windows, scope).map_err(|absence| absence.min(NoValue::Event))?,
+            // Treat an overflow as a missing value, for consistency with `HistoryScan`.
+            range: Range::of(&aggregate.windows, scope).map_err(|no_value| no_value.min(NoValue::Event))?,
             steps: steps.collect(),
             seen: BTreeSet::new(),
             row_cost: READ_STEPS + scope.code.row_weight(aggregate),
@@ -125,21 +129,22 @@ impl<'a> AggregateState<'a> {
         })
     }
 
-    /// The value of a history that is walked for this one alone.
+    /// Evaluates a single aggregate with a dedicated scan of its history.
     pub(crate) fn evaluate(scope: &Scope<'a>, aggregate: &'a Aggregate) -> Outcome<Scalar<'a>> {
         budget::charge(SEEK_STEPS);
-        let mut tally = AggregateState::new(aggregate, scope)?;
-        let until_us = tally.range.until_us;
+        let mut state = AggregateState::new(aggregate, scope)?;
+        let until_us = state.range.until_us;
         let (entity, history) = (usize::from(aggregate.entity), usize::from(aggregate.history));
-        scope.source.visit_history(entity, history, until_us, &mut |row| tally.add(row));
-        tally.finish()
+        scope.source.visit_history(entity, history, until_us, &mut |row| state.add(row));
+        state.finish()
     }
 
     pub(crate) fn range(&self) -> Range {
         self.range
     }
 
-    /// Counts a row in if it belongs here. Whether older rows can still change the result.
+    /// Adds `row` if it is in the window and passes all steps. Returns whether older rows can still change
+    /// the result.
     pub(crate) fn add(&mut self, row: RowRef<'a>) -> bool {
         budget::charge(self.row_cost);
         let time_us = row.integer(self.aggregate.time_offset as usize, 8);
@@ -150,62 +155,63 @@ impl<'a> AggregateState<'a> {
             return false;
         }
         self.scope.set_row(row);
-        match self.pass(time_us) {
-            Ok(StepOutcome::Through) => {}
-            Ok(StepOutcome::Held) | Err(NoValue::Row) => return true,
-            Ok(StepOutcome::Closed) => return false,
-            Err(absence) => return self.spoil(absence),
+        match self.apply_steps(time_us) {
+            Ok(StepOutcome::Include) => {}
+            Ok(StepOutcome::Skip) | Err(NoValue::Row) => return true,
+            Ok(StepOutcome::Stop) => return false,
+            Err(no_value) => return self.record_failure(no_value),
         }
-        let more = self.count_in();
-        more && !self.is_closed()
+        let more = self.accumulate();
+        more && !self.reached_limit()
     }
 
-    fn spoil(&mut self, absence: NoValue) -> bool {
-        self.failure = self.failure.max(Some(absence));
-        // A row that is found decides even then.
-        self.aggregate.end == Reducer::Exists
+    /// Records an evaluation failure. Returns whether the scan should continue.
+    fn record_failure(&mut self, no_value: NoValue) -> bool {
+        self.failure = self.failure.max(Some(no_value));
+        // `exists` is still true if another row matches.
+        self.aggregate.reducer == Reducer::Exists
     }
 
-    fn pass(&mut self, time_us: i64) -> Outcome<StepOutcome> {
+    fn apply_steps(&mut self, time_us: i64) -> Outcome<StepOutcome> {
         for (step, state) in self.aggregate.steps.iter().zip(&mut self.steps) {
             match step {
                 Step::Filter(condition) => {
-                    if !self.scope.truth(*condition)? {
-                        return Ok(StepOutcome::Held);
+                    if !self.scope.boolean(*condition)? {
+                        return Ok(StepOutcome::Skip);
                     }
                 }
                 Step::Recent(_) => {
                     if *state == 0 {
-                        return Ok(StepOutcome::Closed);
+                        return Ok(StepOutcome::Stop);
                     }
                     *state -= 1;
                 }
                 Step::Session(gap_us) => {
                     if state.saturating_sub(time_us) >= *gap_us {
-                        return Ok(StepOutcome::Closed);
+                        return Ok(StepOutcome::Stop);
                     }
                     *state = time_us;
                 }
             }
         }
-        Ok(StepOutcome::Through)
+        Ok(StepOutcome::Include)
     }
 
-    /// Whether a `recent` has let all its rows through.
-    fn is_closed(&self) -> bool {
+    /// Returns whether a `recent` step has reached its row limit.
+    fn reached_limit(&self) -> bool {
         let mut steps = self.aggregate.steps.iter().zip(&self.steps);
         steps.any(|(step, left)| matches!(step, Step::Recent(_)) && *left == 0)
     }
 
-    /// Counts the row that the scope is at. Whether older ones matter.
-    fn count_in(&mut self) -> bool {
-        let is_of_row = matches!(self.aggregate.end, Reducer::OfNewestRow | Reducer::OfOldestRow);
+    /// Adds the current row to the result. Returns whether older rows can still change it.
+    fn accumulate(&mut self) -> bool {
+        let selects_row = matches!(self.aggregate.reducer, Reducer::OfNewestRow | Reducer::OfOldestRow);
         let element = match self.aggregate.element.map(|element| self.scope.scalar(element)) {
             None => None,
             Some(Ok(element)) => Some(element),
-            Some(Err(NoValue::Row)) if is_of_row => None,
+            Some(Err(NoValue::Row)) if selects_row => None,
             Some(Err(NoValue::Row)) => return true,
-            Some(Err(absence)) => return self.spoil(absence),
+            Some(Err(no_value)) => return self.record_failure(no_value),
         };
         if self.aggregate.is_distinct
             && let Some(element) = &element
@@ -216,7 +222,7 @@ impl<'a> AggregateState<'a> {
             }
         }
         self.count += 1;
-        match self.aggregate.end {
+        match self.aggregate.reducer {
             Reducer::Size => true,
             Reducer::Exists => false,
             Reducer::Newest | Reducer::OfNewestRow => {
@@ -228,14 +234,14 @@ impl<'a> AggregateState<'a> {
                 true
             }
             Reducer::Sum | Reducer::Average => {
-                element.is_none_or(|element| self.sum.add(&element) || self.spoil(NoValue::Overflow))
+                element.is_none_or(|element| self.sum.add(&element) || self.record_failure(NoValue::Overflow))
             }
-            Reducer::Least => self.keep(element, Ordering::Less),
-            Reducer::Greatest => self.keep(element, Ordering::Greater),
+            Reducer::Least => self.update_extreme(element, Ordering::Less),
+            Reducer::Greatest => self.update_extreme(element, Ordering::Greater),
         }
     }
 
-    fn keep(&mut self, element: Option<Scalar<'a>>, wanted: Ordering) -> bool {
+    fn update_extreme(&mut self, element: Option<Scalar<'a>>, wanted: Ordering) -> bool {
         let Some(element) = element else { return true };
         if self.result.as_ref().is_none_or(|result| element.compare(result) == wanted) {
             self.result = Some(element);
@@ -243,13 +249,13 @@ impl<'a> AggregateState<'a> {
         true
     }
 
-    /// The value. Without a row there is none but of sums and counts.
+    /// Returns the result. Only `size`, `sum` and `exists` have a value for an empty window.
     pub(crate) fn finish(self) -> Outcome<Scalar<'a>> {
         let kind = self.aggregate.element.map_or(Kind::Integer, |element| self.scope.code.kind(element));
-        match (self.aggregate.end, self.failure) {
-            (Reducer::Exists, _) if self.count > 0 => Ok(Scalar::Truth(true)),
-            (_, Some(absence)) => Err(absence),
-            (Reducer::Exists, _) => Ok(Scalar::Truth(false)),
+        match (self.aggregate.reducer, self.failure) {
+            (Reducer::Exists, _) if self.count > 0 => Ok(Scalar::Bool(true)),
+            (_, Some(no_value)) => Err(no_value),
+            (Reducer::Exists, _) => Ok(Scalar::Bool(false)),
             (Reducer::Size, _) => Ok(Scalar::Integer(self.count)),
             (end @ (Reducer::Sum | Reducer::Average), _) => {
                 self.sum.result(kind, end == Reducer::Average, self.count)
@@ -278,24 +284,24 @@ impl Ord for Ordered<'_> {
 }
 
 enum StepOutcome {
-    Through,
+    Include,
     /// This row is excluded.
-    Held,
+    Skip,
     /// This row and all older rows are excluded.
-    Closed,
+    Stop,
 }
 
-/// What is summed up: exactly, but for FLOAT.
+/// A running sum, which is exact for all types except FLOAT.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Sum {
-    /// Of integers and durations, or of decimals without their point.
+    /// The sum of integers, durations or unscaled decimals.
     exact: i128,
     float: f64,
 }
 
 impl Sum {
-    /// Of numbers that were added already.
-    pub(crate) fn exactly(exact: i128) -> Sum {
+    /// Wraps a precomputed exact sum.
+    pub(crate) fn from_exact(exact: i128) -> Sum {
         Sum { exact, float: 0.0 }
     }
 
@@ -307,7 +313,7 @@ impl Sum {
         }
     }
 
-    /// Whether there was room.
+    /// Adds `element`. Returns false on overflow.
     pub(crate) fn add(&mut self, element: &Scalar<'_>) -> bool {
         let number = match element {
             Scalar::Integer(number) | Scalar::Duration(number) => i128::from(*number),
@@ -323,7 +329,7 @@ impl Sum {
         sum.is_some()
     }
 
-    /// `None` if it is too large for its kind.
+    /// Returns the sum, or `None` if it overflows `kind`.
     fn total(self, kind: Kind) -> Option<Scalar<'static>> {
         match kind {
             Kind::Decimal => Decimal::from_unscaled(self.exact).map(Scalar::Decimal),
@@ -333,7 +339,7 @@ impl Sum {
         }
     }
 
-    /// Of integers and decimals as DECIMAL, so that nothing is lost but after the twelfth place.
+    /// Returns the average. Integers and decimals average to a DECIMAL with 12 fractional digits.
     fn average(self, kind: Kind, count: i64) -> Option<Scalar<'static>> {
         let total = match self.total(kind)? {
             Scalar::Integer(total) => Decimal::from_integer(total),

@@ -1,12 +1,12 @@
 //! The CPU and memory budget of rule evaluation.
 //!
-//! Work is counted in *steps*, not in time, so the budget also applies where no watchdog runs: in backtests,
-//! explanations and compilation. One step is about one expression node, or [`BYTES_PER_STEP`] bytes of a
-//! string. Because strings are charged by length, the budget also bounds the memory they occupy.
+//! Work is counted in *steps* instead of time, so the budget also applies where no watchdog runs: in
+//! backtests, explanations and compilation. One step is about one expression node, or `BYTES_PER_STEP` bytes
+//! of a string. Because strings are charged by length, the budget also bounds the memory they occupy.
 //!
-//! The counter is thread-local and exhaustion unwinds to the enclosing [`limit`], as an
-//! interrupted procedure does. An error value would not do: `||` and `given` absorb their operands'
-//! errors, and running totals would cache the result.
+//! The counter is thread-local. When the budget is exhausted, evaluation unwinds to the enclosing [`limit`].
+//! Returning an error would not work, because `||` and `given` can ignore their operands' errors, and running
+//! totals would cache the incorrect result.
 
 use regex_syntax::hir::{Hir, HirKind};
 use std::{
@@ -14,7 +14,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
 };
 
-/// Steps for evaluating one event. A filtered `distinct()` over a million rows fits.
+/// The budget for evaluating one event. It is enough for a filtered `distinct()` over a million rows.
 pub const EVENT_STEPS: u64 = 50_000_000;
 
 /// Steps for work that is done once: compiling a pack, or building an entity's running totals.
@@ -26,15 +26,15 @@ const BYTES_PER_STEP: usize = 4;
 const SHORT_STRING_BYTES: usize = 64;
 
 thread_local! {
-    /// Outside [`limit`], the initial value is never used up.
+    /// The remaining budget, which is effectively unlimited outside [`limit`].
     static STEPS_LEFT: Cell<u64> = const { Cell::new(u64::MAX) };
 }
 
 /// The error returned when rules need more steps than their budget allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "rule evaluation exceeded its budget of {steps} steps; shorten the windows of nested history scans, bound \
-     them with recent(), or use shorter strings (`tollgate rules check` shows the cost of each rule)"
+    "rule evaluation exceeded its budget of {steps} steps; shorten the windows of nested history scans, \
+     bound them with recent(), or use shorter strings (`tollgate rules check` shows the cost of each rule)"
 )]
 pub struct BudgetExceeded {
     pub steps: u64,
@@ -68,7 +68,7 @@ pub(crate) fn remaining() -> u64 {
     STEPS_LEFT.get()
 }
 
-/// Deducts `steps` from the current budget, or unwinds if it has fewer.
+/// Deducts `steps` from the current budget, or unwinds if too few remain.
 #[inline]
 pub(crate) fn charge(steps: u64) {
     match STEPS_LEFT.get().checked_sub(steps) {
@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_exhausted_inner_budget_leaves_the_outer_one_intact() {
+    fn exhausted_inner_budget_leaves_outer_intact() {
         let (inner, used) = measure(10, || {
             charge(4);
             let inner = limit(100, || charge(101));

@@ -1,5 +1,5 @@
-//! Calendars and time zones: what clocks show at a moment, and when the unit began that it lies in. Never
-//! knows what time it is; the zones' rules come with the program, not with the machine.
+//! Calendar units and time zones. Zone rules come from the bundled IANA database, so results do not depend on
+//! the host.
 
 use jiff::{
     Timestamp,
@@ -7,11 +7,12 @@ use jiff::{
 };
 use tollgate_schema::timestamp::{Date, MICROS_PER_DAY, date_of, days_since_monday};
 
+/// A calendar unit for the `this()` window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Unit {
     Hour,
     Day,
-    /// From Monday on.
+    /// A week that starts on Monday.
     Week,
     Month,
     Year,
@@ -28,7 +29,7 @@ pub(crate) const UNITS: [(&str, Unit); 5] = [
 const MICROS_PER_HOUR: i64 = MICROS_PER_DAY / 24;
 
 impl Unit {
-    /// The first microsecond of the unit around `at_us`, by UTC.
+    /// Returns the start of the UTC calendar unit that contains `at_us`.
     pub(crate) fn start_us(self, at_us: i64) -> i64 {
         let days = at_us.div_euclid(MICROS_PER_DAY);
         let first_day = match self {
@@ -42,11 +43,12 @@ impl Unit {
     }
 }
 
+/// A named time zone or a fixed UTC offset.
 #[derive(Clone, Debug)]
 pub struct Zone(TimeZone);
 
 impl Zone {
-    /// By its name in the IANA's database, `Europe/Berlin`, or as an offset, `+02:00`.
+    /// Looks up an IANA name such as `Europe/Berlin`, or parses an offset such as `+02:00`.
     pub fn find(name: &str) -> Option<Zone> {
         if let Some(offset) = name.strip_prefix(['+', '-']) {
             let (hours, minutes) = offset.split_once(':')?;
@@ -57,29 +59,30 @@ impl Zone {
         TimeZoneDatabase::bundled().get(name).ok().map(Zone)
     }
 
-    /// Names of zones, for hints.
+    /// Returns all zone names, for spelling suggestions.
     pub fn names() -> Vec<String> {
         TimeZoneDatabase::bundled().available().map(|name| name.to_string()).collect()
     }
 
-    /// What clocks there show more than in UTC. Times before the year -9999 or after 9999 are not shifted.
+    /// Returns the UTC offset at `at_us` in microseconds, or 0 outside the years -9999 to 9999.
     pub fn offset_us(&self, at_us: i64) -> i64 {
-        let offset = Timestamp::from_microsecond(at_us).map(|moment| self.0.to_offset(moment).seconds());
+        let offset =
+            Timestamp::from_microsecond(at_us).map(|timestamp| self.0.to_offset(timestamp).seconds());
         offset.map_or(0, |seconds| i64::from(seconds) * 1_000_000)
     }
 
-    /// The first microsecond of the unit around `at_us`, as people there count.
+    /// Returns the start of the local calendar unit that contains `at_us`.
     pub(crate) fn start_us(&self, unit: Unit, at_us: i64) -> i64 {
         let local_us = at_us.saturating_add(self.offset_us(at_us));
         let start_us = unit.start_us(local_us);
         if unit == Unit::Hour {
             let full_hour_us = at_us.saturating_sub(local_us.saturating_sub(start_us));
-            // Clocks that are changed by half an hour begin an hour at half past.
+            // After a 30-minute DST shift, the hour starts at the transition instead of at minute 0.
             let was_changed = self.offset_us(full_hour_us) != self.offset_us(at_us);
-            let change_us = was_changed.then(|| self.last_change_us(at_us)).flatten();
+            let change_us = was_changed.then(|| self.last_transition_us(at_us)).flatten();
             return change_us.map_or(full_hour_us, |change_us| change_us.max(full_hour_us));
         }
-        // Clocks may have been changed since then, and may have jumped over midnight.
+        // The offset may have changed since the start of the unit, and a transition may skip midnight.
         let Date { year, month, day } = date_of(start_us);
         let midnight =
             jiff::civil::Date::new(year as i16, month as i8, day as i8).map(|date| date.at(0, 0, 0, 0));
@@ -87,8 +90,8 @@ impl Zone {
         start.map_or(start_us, Timestamp::as_microsecond)
     }
 
-    /// When the clocks were last changed, at `at_us` or before.
-    fn last_change_us(&self, at_us: i64) -> Option<i64> {
+    /// Returns the time of the latest offset transition at or before `at_us`.
+    fn last_transition_us(&self, at_us: i64) -> Option<i64> {
         let next_second = Timestamp::from_second(at_us.div_euclid(1_000_000) + 1).ok()?;
         Some(self.0.preceding(next_second).next()?.timestamp().as_microsecond())
     }
@@ -100,7 +103,7 @@ mod tests {
     use tollgate_schema::timestamp::parse_timestamp;
 
     #[test]
-    fn units_begin_where_the_calendar_says() {
+    fn unit_start_in_utc() {
         for (unit, start) in [
             (Unit::Hour, "2024-02-29 13:00:00"),
             (Unit::Day, "2024-02-29"),
@@ -117,18 +120,18 @@ mod tests {
     }
 
     #[test]
-    fn units_begin_when_people_there_say_so() {
+    fn unit_start_in_time_zone() {
         for (zone, unit, at, start) in [
             ("Europe/Berlin", Unit::Day, "2026-03-02 23:30:00", "2026-03-02 23:00:00"),
             ("Europe/Berlin", Unit::Day, "2026-03-02 22:30:00", "2026-03-01 23:00:00"),
-            // The clocks were put forward in the night.
+            // DST started earlier that day.
             ("Europe/Berlin", Unit::Day, "2026-03-29 12:00:00", "2026-03-28 23:00:00"),
             ("Europe/Berlin", Unit::Month, "2026-04-10 12:00:00", "2026-03-31 22:00:00"),
             ("Europe/Berlin", Unit::Year, "2026-07-10 12:00:00", "2025-12-31 23:00:00"),
-            // They jumped from midnight to one.
+            // Clocks jumped from 00:00 to 01:00.
             ("America/Santiago", Unit::Day, "2026-09-06 12:00:00", "2026-09-06 04:00:00"),
             ("Asia/Kolkata", Unit::Hour, "2026-03-02 10:45:00", "2026-03-02 10:30:00"),
-            // They jumped from two to half past two, and from two back to half past one.
+            // Clocks jumped from 02:00 to 02:30 in October, and from 02:00 back to 01:30 in April.
             ("Australia/Lord_Howe", Unit::Hour, "2026-10-03 15:45:00", "2026-10-03 15:30:00"),
             ("Australia/Lord_Howe", Unit::Hour, "2026-10-03 15:30:00", "2026-10-03 15:30:00"),
             ("Australia/Lord_Howe", Unit::Hour, "2026-04-04 15:15:00", "2026-04-04 15:00:00"),
@@ -145,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn any_time_has_a_start() {
+    fn unit_start_handles_extreme_timestamps() {
         let zone = Zone::find("Europe/Berlin").unwrap();
         for at in [i64::MIN, i64::MIN + 1, -1, 0, i64::MAX] {
             for (_, unit) in UNITS {

@@ -1,7 +1,7 @@
-//! Conditions as cases: comparisons that hold together. Knows no sets of conditions.
+//! Converts a condition to disjunctive normal form: a list of *cases*, each a conjunction of comparisons.
 //!
-//! Logic with a third value for what is unknown keeps the rules that this needs: `&&` and `||` distribute
-//! over each other, and `!` goes over to their parts.
+//! The conversion is valid with unknown values because three-valued logic preserves distributivity and De
+//! Morgan's laws.
 
 use crate::{
     code::{Code, Node, NodeId},
@@ -10,38 +10,39 @@ use crate::{
 };
 use std::sync::Arc;
 
-/// A condition of more cases is evaluated as it is.
+/// The maximum number of cases per condition. Larger conditions are evaluated directly.
 const CASES_MAX: usize = 16;
 
-/// A part of a condition without `&&` and `||`.
+/// An atomic condition, which contains no top-level `&&` or `||`.
 #[derive(Clone, Debug)]
 pub(crate) struct Comparison {
     pub(crate) condition: NodeId,
     pub(crate) is_negated: bool,
-    /// What it says, if it compares a value with what is the same for every event.
+    /// The normalized form, if the condition compares a value with a constant.
     pub(crate) constant: Option<Constant>,
 }
 
+/// A comparison of the form `value operator key`, where `key` is constant.
 #[derive(Clone, Debug)]
 pub(crate) struct Constant {
     pub(crate) value: NodeId,
-    /// The comparison's, negated if the condition is.
+    /// The operator, with any negation already applied.
     pub(crate) operator: Operator,
     pub(crate) key: Key,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) enum Key {
-    /// Whole numbers in the order of the values, without gaps: the next value has the next number.
+    /// An order-preserving integer encoding in which adjacent values have adjacent keys.
     Number(i128),
     Text(Arc<str>),
 }
 
-/// The cases of a condition; `None` if there are too many.
+/// Returns the cases of a condition, or `None` if there are more than `CASES_MAX`.
 pub(crate) fn cases(code: &Code, condition: NodeId, is_negated: bool) -> Option<Vec<Vec<Comparison>>> {
     match code.node(condition) {
-        Node::Truth(truth) => Some(if *truth != is_negated { vec![Vec::new()] } else { Vec::new() }),
-        Node::Not(of) => cases(code, *of, !is_negated),
+        Node::Bool(boolean) => Some(if *boolean != is_negated { vec![Vec::new()] } else { Vec::new() }),
+        Node::Not(operand) => cases(code, *operand, !is_negated),
         Node::And(left, right) | Node::Or(left, right) => {
             let (left, right) = (cases(code, *left, is_negated)?, cases(code, *right, is_negated)?);
             if matches!(code.node(condition), Node::Or(..)) != is_negated {
@@ -57,13 +58,13 @@ pub(crate) fn cases(code: &Code, condition: NodeId, is_negated: bool) -> Option<
             Some(both.collect())
         }
         Node::Compare(operator, left, right) | Node::CompareIntegers(operator, left, right) => {
-            let operator = if is_negated { operator.opposite() } else { *operator };
+            let operator = if is_negated { operator.negated() } else { *operator };
             let constant = constant(code, operator, *left, *right)
                 .or_else(|| constant(code, operator.mirrored(), *right, *left));
             Some(vec![vec![Comparison { condition, is_negated, constant }]])
         }
         _ => {
-            let constant = is_at_hand(code, condition).then(|| Constant {
+            let constant = is_cheap(code, condition).then(|| Constant {
                 value: condition,
                 operator: Operator::Equal,
                 key: Key::Number(i128::from(!is_negated)),
@@ -78,7 +79,7 @@ fn constant(code: &Code, operator: Operator, value: NodeId, constant: NodeId) ->
         return None;
     }
     let key = match code.constant(constant)? {
-        Scalar::Truth(truth) => Key::Number(i128::from(truth)),
+        Scalar::Bool(boolean) => Key::Number(i128::from(boolean)),
         Scalar::Integer(number) | Scalar::Time(number) | Scalar::Duration(number) => {
             Key::Number(i128::from(number))
         }
@@ -92,29 +93,29 @@ fn constant(code: &Code, operator: Operator, value: NodeId, constant: NodeId) ->
     Some(Constant { value, operator, key })
 }
 
-/// Negative floats have their bits in the opposite order; there is one zero.
+/// Maps a float to an order-preserving integer key. `0.0` and `-0.0` have the same key.
 pub(crate) fn float_key(number: f64) -> i64 {
     let bits = (number + 0.0).to_bits() as i64;
     if bits < 0 { i64::MIN - bits } else { bits }
 }
 
-/// The float that has the key.
-pub(crate) fn float_of(key: i64) -> f64 {
+/// Converts a key from `float_key` back to a float.
+pub(crate) fn float_from_key(key: i64) -> f64 {
     f64::from_bits((if key < 0 { i64::MIN - key } else { key }) as u64)
 }
 
-/// What belongs to both. Each has ranges from the first up to, but not with, the second.
-pub(crate) fn common<T: Copy + Ord>(left: &[(T, T)], right: &[(T, T)]) -> Vec<(T, T)> {
+/// Returns the intersection of two lists of half-open ranges `[start, end)`.
+pub(crate) fn intersect_ranges<T: Copy + Ord>(left: &[(T, T)], right: &[(T, T)]) -> Vec<(T, T)> {
     let pairs = left.iter().flat_map(|left| right.iter().map(move |right| (left, right)));
     let common = pairs.map(|(left, right)| (left.0.max(right.0), left.1.min(right.1)));
     common.filter(|(from, to)| from < to).collect()
 }
 
-/// Whether the value of a node is at hand, so that it costs nothing to ask.
-pub(crate) fn is_at_hand(code: &Code, value: NodeId) -> bool {
+/// Returns whether the node's value is available with almost no computation.
+pub(crate) fn is_cheap(code: &Code, value: NodeId) -> bool {
     match code.node(value) {
         Node::Variable(_) | Node::Observed(_) | Node::Now => true,
-        Node::Converted(of) | Node::Given(of) => is_at_hand(code, *of),
+        Node::Converted(operand) | Node::Given(operand) => is_cheap(code, *operand),
         _ => false,
     }
 }
@@ -124,12 +125,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn floats_have_their_order() {
+    fn float_keys_preserve_order() {
         let numbers = [-1e300, -1.0, -f64::from_bits(1), 0.0, f64::from_bits(1), 0.5, 1e300];
         assert!(numbers.map(float_key).is_sorted());
         assert_eq!(float_key(-0.0), float_key(0.0));
         assert_eq!(float_key(-f64::from_bits(1)) + 1, float_key(0.0));
         assert_eq!(float_key(1.0) + 1, float_key(1.0_f64.next_up()));
-        assert!(numbers.iter().all(|number| float_of(float_key(*number)) == *number));
+        assert!(numbers.iter().all(|number| float_from_key(float_key(*number)) == *number));
     }
 }

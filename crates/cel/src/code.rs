@@ -1,5 +1,4 @@
-//! Expressions after every name and type is known: a graph in which equal parts are one node. Knows neither
-//! texts nor where values come from.
+//! The typed intermediate representation: a graph of nodes in which identical subexpressions are shared.
 
 use crate::{
     calendar::{Unit, Zone},
@@ -13,7 +12,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use std::sync::Arc;
 use tollgate_schema::{row::Slot, types::Type, value::Decimal};
 
-/// Position of a node in [`Code`].
+/// The index of a node in [`Code`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(pub(crate) u32);
 
@@ -32,14 +31,14 @@ pub struct ModelCall {
     pub inputs: Vec<Subexpression>,
 }
 
-/// The index of an observation in [`Code::questions`] and in the observed values.
+/// The index of a query in `Code::queries`, and of its result in the observed values.
 pub(crate) type QueryId = u16;
 
-/// Whoever evaluates a node calls itself so many times at most.
+/// The maximum depth of a node, which bounds recursion during evaluation.
 pub(crate) const NODE_DEPTH_MAX: u16 = 250;
-/// Evaluating a node evaluates so many others at most, but for the rows of histories.
+/// The maximum number of nodes visited to evaluate one node, counting one row per history.
 pub(crate) const NODE_WEIGHT_MAX: u32 = 50_000;
-/// Histories inside of each other's conditions.
+/// The maximum nesting depth of history scans.
 pub(crate) const LEVELS_MAX: usize = 3;
 
 /// The location of a column within a row.
@@ -60,37 +59,38 @@ impl ColumnLocation {
     }
 }
 
-/// Its kind stands beside it, in [`NodeInfo::kind`]: an [`Node::Integer`] may be a time or a duration.
+/// An expression node. Its type is stored separately in `NodeInfo::kind`, so an `Integer` node may also be a
+/// timestamp or a duration.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Node {
-    Truth(bool),
+    Bool(bool),
     Integer(i64),
     Decimal(Decimal),
     /// The bits of a finite double.
     Float(u64),
     Text(Arc<str>),
     Binary(Arc<[u8]>),
-    /// The event's value of that position.
+    /// The event field at this index.
     Variable(u16),
     /// The event's time.
     Now,
-    /// What was observed.
+    /// The result of a query.
     Observed(QueryId),
-    /// A column of the row that the innermost history is at (0), or one further out.
+    /// A column of the current history row. `level` is 0 for the innermost scan and increases outward.
     Column {
         level: u8,
-        place: ColumnLocation,
+        location: ColumnLocation,
         is_nullable: bool,
     },
-    /// Whether the event says which entity it is about.
+    /// Whether the event has a key for this entity.
     Known(u16),
-    /// A column of the entity's own row, and what it holds when there is none.
+    /// A column of the entity's row. `default` applies if the row does not exist.
     EntityColumn {
         entity: u16,
-        place: ColumnLocation,
+        location: ColumnLocation,
         default: Option<NodeId>,
     },
-    /// What the entity holds in one of its ledgers.
+    /// The entity's balance in one of its ledgers.
     Balance {
         entity: u16,
         ledger: u16,
@@ -100,30 +100,30 @@ pub(crate) enum Node {
         value: NodeId,
     },
     Aggregate(u32),
-    /// What a model of [`Code::models`] makes of its inputs.
+    /// The score of the model at this index in `Code::models`.
     Score(u32),
     Not(NodeId),
     And(NodeId, NodeId),
     Or(NodeId, NodeId),
-    Choice(NodeId, NodeId, NodeId),
-    /// Whether there is a value, and no empty text.
+    Conditional(NodeId, NodeId, NodeId),
+    /// Whether the operand has a value other than an empty string or empty bytes.
     Given(NodeId),
-    /// Whether a row does not meet the condition: also where it is unknown.
+    /// Whether the condition is false, or unknown because the row lacks a value.
     Fails(NodeId),
-    /// Of two values of one kind, or of numbers of any kinds.
+    /// A comparison of two values of the same type, or of any two numbers.
     Compare(Operator, NodeId, NodeId),
-    /// The same of integers, times or durations: most comparisons are, and so have a way of their own.
+    /// A comparison of integers, timestamps or durations. This is the common case, so it has a fast path.
     CompareIntegers(Operator, NodeId, NodeId),
     Arithmetic(Operator, NodeId, NodeId),
     Negative(NodeId),
-    /// A number as DECIMAL or as FLOAT: the node's own kind.
+    /// A conversion of a number to this node's type, which is DECIMAL or FLOAT.
     Converted(NodeId),
     Call(Function, Box<[NodeId]>),
-    /// What a function needs beside values, in [`Code::resources`].
+    /// A precompiled function argument, as an index into `Code::resources`.
     Resource(u16),
 }
 
-/// What functions and windows need that takes time to make.
+/// A function or window argument that is expensive to build and is therefore prepared at compile time.
 #[derive(Clone, Debug)]
 pub(crate) enum Resource {
     Pattern(crate::budget::MeteredRegex),
@@ -145,7 +145,7 @@ pub(crate) struct NodeInfo {
     pub(crate) origin: Origin,
 }
 
-/// A piece of one of the texts that were compiled.
+/// A source location: the index of a source string and a span within it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Origin {
     pub text: u32,
@@ -157,42 +157,44 @@ pub struct Origin {
 pub(crate) struct Aggregate {
     pub(crate) entity: u16,
     pub(crate) history: u16,
-    /// Where its rows have their time.
+    /// The byte offset of the timestamp column within a row.
     pub(crate) time_offset: u32,
-    /// All of them hold for each row's time. Without one it is not later than the event's.
+    /// The windows that must all contain a row's timestamp. An empty list means `Window::Past`.
     pub(crate) windows: Vec<Window>,
     pub(crate) steps: Vec<Step>,
-    /// What each row gives; without it the row itself.
+    /// The expression that each row is mapped to, or `None` for the row itself.
     pub(crate) element: Option<NodeId>,
     pub(crate) is_distinct: bool,
-    pub(crate) end: Reducer,
+    pub(crate) reducer: Reducer,
 }
 
-/// Which times belong to it, `t` being the event's.
+/// A time window relative to the event time `t`. Lengths are in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Window {
-    /// Up to `t`.
+    /// `(-∞, t]`
     Past,
     /// `(t - n, t]`
     Within(i64),
-    /// Less than so far from `t`, before or after.
+    /// `(t - n, t + n)`
     Around(i64),
-    /// After that time, up to `t`.
+    /// `(start, t]`
     Since(NodeId),
-    /// The calendar unit of `t`, up to `t`, by UTC or in a zone of [`Code::resources`].
+    /// From the start of the calendar unit that contains `t`, up to `t`. The time zone is an index into
+    /// `Code::resources`, or `None` for UTC.
     This(Unit, Option<u16>),
 }
 
-/// What a row passes, the newest row first.
+/// A row selection step. Rows are processed newest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Step {
     Filter(NodeId),
-    /// So many rows come through.
+    /// At most this many rows.
     Recent(u32),
-    /// Rows come through until one is that much older than the one before, or than the event.
+    /// The rows before the first gap of at least this many microseconds, going back from the event.
     Session(i64),
 }
 
+/// The final operation of an aggregate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Reducer {
     Size,
@@ -213,16 +215,18 @@ pub(crate) enum Reducer {
 #[derive(Clone, Debug, Default)]
 pub struct Code {
     nodes: Vec<Node>,
-    facets: Vec<NodeInfo>,
+    infos: Vec<NodeInfo>,
     pub(crate) aggregates: Vec<Aggregate>,
     pub(crate) resources: Vec<Resource>,
     pub models: Vec<ModelCall>,
     /// The observed score of each model.
     pub scores: Vec<NodeId>,
-    /// What is asked of the store for each event, in an order in which each needs only those before it.
-    pub(crate) questions: Vec<NodeId>,
-    /// Where `sum(x, …)` or the like maps values that are distinct. An aggregate can only say the opposite.
-    pub(crate) mappings_of_distinct: Vec<Origin>,
+    /// The nodes whose values are observed once per event, such as store reads and model scores. Each depends
+    /// only on earlier entries.
+    pub(crate) queries: Vec<NodeId>,
+    /// The locations where a reducer such as `sum(x, …)` maps values after `distinct()`. An `Aggregate`
+    /// cannot represent this, because it always maps first.
+    pub(crate) maps_after_distinct: Vec<Origin>,
 }
 
 impl Code {
@@ -236,32 +240,32 @@ impl Code {
     }
 
     #[inline]
-    pub(crate) fn facet(&self, id: NodeId) -> &NodeInfo {
-        &self.facets[id.0 as usize]
+    pub(crate) fn info(&self, id: NodeId) -> &NodeInfo {
+        &self.infos[id.0 as usize]
     }
 
     #[inline]
     pub fn kind(&self, id: NodeId) -> Kind {
-        self.facet(id).kind
+        self.info(id).kind
     }
 
-    /// Returns the most nodes that evaluating `id` visits, counting one row for each history.
+    /// Returns the maximum number of nodes visited to evaluate `id`, counting one row per history.
     #[inline]
     pub(crate) fn weight(&self, id: NodeId) -> u64 {
-        self.facet(id).weight.into()
+        self.info(id).weight.into()
     }
 
-    /// Returns the most nodes that an aggregate visits for one row.
+    /// Returns the maximum number of nodes that an aggregate visits per row.
     pub(crate) fn row_weight(&self, aggregate: &Aggregate) -> u64 {
         let mut weight = 1 + aggregate.steps.len() as u64;
         aggregate.visit_row_parts(|part| weight += self.weight(part));
         weight
     }
 
-    /// The value of a node that has the same for every event.
+    /// Returns the node's value if it is a constant.
     pub(crate) fn constant(&self, id: NodeId) -> Option<Scalar<'_>> {
         Some(match (self.node(id), self.kind(id)) {
-            (Node::Truth(truth), _) => Scalar::Truth(*truth),
+            (Node::Bool(boolean), _) => Scalar::Bool(*boolean),
             (Node::Integer(micros), Kind::Time) => Scalar::Time(*micros),
             (Node::Integer(micros), Kind::Duration) => Scalar::Duration(*micros),
             (Node::Integer(number), _) => Scalar::Integer(*number),
@@ -273,28 +277,28 @@ impl Code {
         })
     }
 
-    /// Whether some row may have no value there.
-    pub(crate) fn may_miss(&self, id: NodeId) -> bool {
-        // A FLOAT may also be infinite, or no number.
+    /// Returns whether the node can be missing for some row.
+    pub(crate) fn may_be_missing(&self, id: NodeId) -> bool {
+        // Even a NOT NULL FLOAT counts as missing if it is infinite or NaN.
         !matches!(self.node(id), Node::Column { is_nullable: false, .. }) || self.kind(id) == Kind::Float
     }
 
-    /// Gives the questions other numbers: `order` has the present ones in their new order.
-    pub(crate) fn reorder_questions(&mut self, order: &[usize]) {
-        let mut places = vec![0; order.len()];
-        order.iter().enumerate().for_each(|(place, question)| places[*question] = place as QueryId);
-        self.questions = order.iter().map(|question| self.questions[*question]).collect();
+    /// Renumbers the queries. `order` lists the current IDs in their new order.
+    pub(crate) fn reorder_queries(&mut self, order: &[usize]) {
+        let mut new_ids = vec![0; order.len()];
+        order.iter().enumerate().for_each(|(id, query)| new_ids[*query] = id as QueryId);
+        self.queries = order.iter().map(|query| self.queries[*query]).collect();
         for node in &mut self.nodes {
-            if let Node::Observed(question) = node {
-                *question = places[usize::from(*question)];
+            if let Node::Observed(query) = node {
+                *query = new_ids[usize::from(*query)];
             }
         }
     }
 
-    /// Calls `visit` with each node that this one is made of.
+    /// Calls `visit` for each direct operand of the node.
     pub(crate) fn visit_parts(&self, id: NodeId, mut visit: impl FnMut(NodeId)) {
         match self.node(id) {
-            Node::Truth(_)
+            Node::Bool(_)
             | Node::Integer(_)
             | Node::Decimal(_)
             | Node::Float(_)
@@ -308,18 +312,20 @@ impl Code {
             | Node::Balance { .. }
             | Node::Known(_) => {}
             Node::EntityColumn { default, .. } => default.iter().copied().for_each(visit),
-            Node::Listed { value: of, .. }
-            | Node::Not(of)
-            | Node::Given(of)
-            | Node::Fails(of)
-            | Node::Negative(of)
-            | Node::Converted(of) => visit(*of),
+            Node::Listed { value: operand, .. }
+            | Node::Not(operand)
+            | Node::Given(operand)
+            | Node::Fails(operand)
+            | Node::Negative(operand)
+            | Node::Converted(operand) => visit(*operand),
             Node::And(left, right)
             | Node::Or(left, right)
             | Node::Compare(_, left, right)
             | Node::CompareIntegers(_, left, right)
             | Node::Arithmetic(_, left, right) => [*left, *right].into_iter().for_each(visit),
-            Node::Choice(condition, this, that) => [*condition, *this, *that].into_iter().for_each(visit),
+            Node::Conditional(condition, if_true, if_false) => {
+                [*condition, *if_true, *if_false].into_iter().for_each(visit)
+            }
             Node::Score(model) => {
                 self.models[*model as usize].inputs.iter().for_each(|input| visit(input.node))
             }
@@ -339,7 +345,7 @@ impl Aggregate {
         self.visit_row_parts(visit);
     }
 
-    /// The nodes that are evaluated for each row.
+    /// Calls `visit` for each node that is evaluated per row.
     pub(crate) fn visit_row_parts(&self, mut visit: impl FnMut(NodeId)) {
         for step in &self.steps {
             if let Step::Filter(condition) = step {
@@ -350,21 +356,21 @@ impl Aggregate {
     }
 }
 
-/// A node that would be too large to evaluate.
+/// The error returned when a node exceeds the depth, weight or query limit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TooLarge;
 
-/// Code that grows, and knows which nodes it has.
+/// A builder that interns nodes, aggregates and queries so that duplicates are shared.
 #[derive(Debug, Default)]
 pub(crate) struct CodeBuilder {
     pub(crate) code: Code,
     known: FxHashMap<(Node, Kind), NodeId>,
     known_aggregates: FxHashMap<Aggregate, u32>,
-    asked: FxHashMap<NodeId, QueryId>,
+    query_ids: FxHashMap<NodeId, QueryId>,
 }
 
 impl CodeBuilder {
-    /// The node of that content: a new one, or the one there is.
+    /// Returns the ID of an identical existing node, or adds a new one.
     pub(crate) fn node(&mut self, node: Node, kind: Kind, origin: Origin) -> Result<NodeId, TooLarge> {
         let key = (node, kind);
         if let Some(known) = self.known.get(&key) {
@@ -372,42 +378,42 @@ impl CodeBuilder {
         }
         let id = NodeId(self.code.nodes.len() as u32);
         self.code.nodes.push(key.0.clone());
-        let facet = self.facet(id, kind, origin);
-        if facet.depth > NODE_DEPTH_MAX || facet.weight > NODE_WEIGHT_MAX {
+        let info = self.info(id, kind, origin);
+        if info.depth > NODE_DEPTH_MAX || info.weight > NODE_WEIGHT_MAX {
             self.code.nodes.pop();
             return Err(TooLarge);
         }
-        self.code.facets.push(facet);
+        self.code.infos.push(info);
         self.known.insert(key, id);
         Ok(id)
     }
 
-    fn facet(&self, id: NodeId, kind: Kind, origin: Origin) -> NodeInfo {
-        let mut facet = NodeInfo { kind, levels: 0, depth: 1, weight: 1, origin };
+    fn info(&self, id: NodeId, kind: Kind, origin: Origin) -> NodeInfo {
+        let mut info = NodeInfo { kind, levels: 0, depth: 1, weight: 1, origin };
         self.code.visit_parts(id, |part| {
-            let part = self.code.facet(part);
-            facet.depth = facet.depth.max(part.depth + 1);
-            facet.weight = facet.weight.saturating_add(part.weight);
+            let part = self.code.info(part);
+            info.depth = info.depth.max(part.depth + 1);
+            info.weight = info.weight.saturating_add(part.weight);
         });
-        facet.levels = match self.code.node(id) {
+        info.levels = match self.code.node(id) {
             Node::Column { level, .. } => level + 1,
             Node::Aggregate(aggregate) => self.levels_of(&self.code.aggregates[*aggregate as usize]),
             _ => {
                 let mut levels = 0;
-                self.code.visit_parts(id, |part| levels = levels.max(self.code.facet(part).levels));
+                self.code.visit_parts(id, |part| levels = levels.max(self.code.info(part).levels));
                 levels
             }
         };
-        facet
+        info
     }
 
-    /// Its own row is none of those around it.
+    /// Returns the number of enclosing scans that an aggregate depends on, excluding its own scan.
     fn levels_of(&self, aggregate: &Aggregate) -> u8 {
         let mut levels = 0;
-        aggregate.visit_row_parts(|part| levels = levels.max(self.code.facet(part).levels.saturating_sub(1)));
+        aggregate.visit_row_parts(|part| levels = levels.max(self.code.info(part).levels.saturating_sub(1)));
         for window in &aggregate.windows {
             if let Window::Since(time) = window {
-                levels = levels.max(self.code.facet(*time).levels);
+                levels = levels.max(self.code.info(*time).levels);
             }
         }
         levels
@@ -428,38 +434,39 @@ impl CodeBuilder {
                 id
             }
         };
-        self.asked(Node::Aggregate(id), kind, origin)
+        self.query_node(Node::Aggregate(id), kind, origin)
     }
 
-    /// A node that looks at the store. What depends on the event alone is observed once for each event.
-    pub(crate) fn asked(&mut self, node: Node, kind: Kind, origin: Origin) -> Result<NodeId, TooLarge> {
+    /// Interns a node that reads the store. If it does not depend on a history row, it becomes a query that
+    /// runs once per event, and the returned node refers to the result.
+    pub(crate) fn query_node(&mut self, node: Node, kind: Kind, origin: Origin) -> Result<NodeId, TooLarge> {
         let id = self.node(node, kind, origin)?;
-        if self.code.facet(id).levels > 0 {
+        if self.code.info(id).levels > 0 {
             return Ok(id);
         }
-        let question = match self.asked.get(&id) {
-            Some(asked) => *asked,
+        let query = match self.query_ids.get(&id) {
+            Some(existing) => *existing,
             None => {
-                let question = QueryId::try_from(self.code.questions.len()).map_err(|_| TooLarge)?;
-                self.code.questions.push(id);
-                self.asked.insert(id, question);
-                question
+                let query = QueryId::try_from(self.code.queries.len()).map_err(|_| TooLarge)?;
+                self.code.queries.push(id);
+                self.query_ids.insert(id, query);
+                query
             }
         };
-        self.node(Node::Observed(question), kind, origin)
+        self.node(Node::Observed(query), kind, origin)
     }
 }
 
-/// These nodes and those that `follow` leads to from them, each once.
-pub(crate) fn reached(
-    mut open: Vec<NodeId>,
+/// Returns the nodes reachable from `pending`, without duplicates. `follow` pushes a node's successors.
+pub(crate) fn reachable(
+    mut pending: Vec<NodeId>,
     mut follow: impl FnMut(NodeId, &mut Vec<NodeId>),
 ) -> Vec<NodeId> {
     let (mut visited, mut found) = (FxHashSet::default(), Vec::new());
-    while let Some(id) = open.pop() {
+    while let Some(id) = pending.pop() {
         if visited.insert(id) {
             found.push(id);
-            follow(id, &mut open);
+            follow(id, &mut pending);
         }
     }
     found

@@ -1,5 +1,4 @@
-//! Sums, counts and the like over a column of up to 64 rows at once. A bit says of each row whether it
-//! counts.
+//! Batch aggregation over up to 64 rows at a time. A bit mask selects the rows to include.
 
 use crate::{
     aggregate::Sum,
@@ -14,7 +13,7 @@ use crate::{
 use smallvec::SmallVec;
 use tollgate_schema::row::RowRef;
 
-/// What is computed of the rows that count. Columns that are summed up have no NULLs there.
+/// An aggregation that supports batches. For sums, the mask must exclude rows where the column is NULL.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Computation {
     Size,
@@ -28,18 +27,18 @@ pub(crate) enum Computation {
         offset: usize,
         is_average: bool,
     },
-    /// How many different integers there are.
+    /// The number of distinct integers in a column.
     DistinctIntegers {
         offset: usize,
         width: usize,
     },
-    /// The value of the newest row, or of the oldest.
+    /// The value in the newest row. `Oldest` is its counterpart.
     Newest(NodeId),
     Oldest(NodeId),
 }
 
 impl Computation {
-    /// Where rows have the column that it sums up.
+    /// Returns the byte offset of the summed column, if any.
     #[inline]
     pub(crate) fn summand(self) -> Option<usize> {
         match self {
@@ -48,18 +47,18 @@ impl Computation {
         }
     }
 
-    /// The result, when there are no more rows than these.
+    /// Computes the result over a single batch.
     #[inline]
-    pub(crate) fn of<'a>(self, scope: &Scope<'a>, rows: &[RowRef<'a>], mask: u64) -> Observed {
+    pub(crate) fn evaluate<'a>(self, scope: &Scope<'a>, rows: &[RowRef<'a>], mask: u64) -> Observed {
         let count = i64::from(mask.count_ones());
         match self {
             Computation::Size => Observed::Integer(count),
-            Computation::Exists => Observed::Truth(mask != 0),
+            Computation::Exists => Observed::Bool(mask != 0),
             Computation::IntegerSum { offset, width, is_average } => {
-                result(integers(rows, mask, offset, width), Kind::Integer, is_average, count)
+                result(sum_integers(rows, mask, offset, width), Kind::Integer, is_average, count)
             }
             Computation::DecimalSum { offset, is_average } => {
-                result(decimals(rows, mask, offset), Kind::Decimal, is_average, count)
+                result(sum_decimals(rows, mask, offset), Kind::Decimal, is_average, count)
             }
             Computation::DistinctIntegers { offset, width } => {
                 let mut distinct = Distinct::default();
@@ -73,13 +72,13 @@ impl Computation {
     }
 }
 
-/// Writes a sum or an average. The most common one is made in its place: to move it would wait until its
-/// parts are stored.
+/// Writes a sum or an average. The common integer sum is constructed in place, because moving it would cause
+/// a store-forwarding stall.
 #[inline(always)]
-pub(crate) fn put_result(answer: &mut Observed, sum: i128, kind: Kind, is_average: bool, count: i64) {
+pub(crate) fn write_result(output: &mut Observed, sum: i128, kind: Kind, is_average: bool, count: i64) {
     match i64::try_from(sum) {
-        Ok(sum) if kind == Kind::Integer && !is_average => *answer = Observed::Integer(sum),
-        _ => *answer = result(sum, kind, is_average, count),
+        Ok(sum) if kind == Kind::Integer && !is_average => *output = Observed::Integer(sum),
+        _ => *output = result(sum, kind, is_average, count),
     }
 }
 
@@ -88,69 +87,70 @@ fn result(sum: i128, kind: Kind, is_average: bool, count: i64) -> Observed {
     if kind == Kind::Integer && !is_average {
         return i64::try_from(sum).map_or(Observed::Overflow, Observed::Integer);
     }
-    Sum::exactly(sum).result(kind, is_average, count).into()
+    Sum::from_exact(sum).result(kind, is_average, count).into()
 }
 
-/// The running total of a column over the rows that pass a filter. A window is a run of rows, so its sum is
-/// the difference of two totals: eight windows cost little more than one.
-pub(crate) struct RunningTotals<'r, 'a> {
+/// Prefix sums of a column over the rows that pass a filter. A window is a contiguous run of rows, so its sum
+/// is the difference of two prefix sums, and additional windows are almost free.
+pub(crate) struct PrefixSums<'r, 'a> {
     rows: &'r [RowRef<'a>],
     passed: u64,
-    /// The column that was asked for last.
+    /// The offset of the column that `totals` currently holds.
     summand: Option<usize>,
-    /// Before each row, and behind the last.
+    /// Entry `i` is the sum of the first `i` rows.
     totals: &'r mut Totals,
-    /// The numbers are too large for them.
+    /// Whether a prefix sum overflowed.
     overflows: bool,
 }
 
 pub(crate) type Totals = [i128; ROWS_MAX + 1];
 
-impl<'r, 'a> RunningTotals<'r, 'a> {
-    /// `passed`: a bit for each row that counts. `totals`: memory that begins with a zero.
+impl<'r, 'a> PrefixSums<'r, 'a> {
+    /// Creates prefix sums for the rows in the mask `passed`. `totals` is scratch space whose first entry
+    /// must be zero.
     #[inline]
-    pub(crate) fn new(rows: &'r [RowRef<'a>], passed: u64, totals: &'r mut Totals) -> RunningTotals<'r, 'a> {
-        RunningTotals { rows, passed, summand: None, totals, overflows: false }
+    pub(crate) fn new(rows: &'r [RowRef<'a>], passed: u64, totals: &'r mut Totals) -> PrefixSums<'r, 'a> {
+        PrefixSums { rows, passed, summand: None, totals, overflows: false }
     }
 
-    /// As [`Computation::of`]. `window`: a bit for each of some rows that follow each other.
+    /// Computes the result for `window`, which must be a mask of consecutive rows.
     #[inline(always)]
-    pub(crate) fn answer(
+    pub(crate) fn compute(
         &mut self,
         computation: &Computation,
         scope: &Scope<'a>,
         window: u64,
-        answer: &mut Observed,
+        output: &mut Observed,
     ) {
         let mask = self.passed & window;
         if let Computation::Size = computation {
-            return *answer = Observed::Integer(i64::from(mask.count_ones()));
+            return *output = Observed::Integer(i64::from(mask.count_ones()));
         }
         let sum = computation.summand().and_then(|offset| self.sum(offset, computation, mask));
         match (computation, sum) {
             (Computation::IntegerSum { is_average, .. }, Some(sum)) => {
-                put_result(answer, sum, Kind::Integer, *is_average, i64::from(mask.count_ones()));
+                write_result(output, sum, Kind::Integer, *is_average, i64::from(mask.count_ones()));
             }
             (Computation::DecimalSum { is_average, .. }, Some(sum)) => {
-                put_result(answer, sum, Kind::Decimal, *is_average, i64::from(mask.count_ones()));
+                write_result(output, sum, Kind::Decimal, *is_average, i64::from(mask.count_ones()));
             }
-            _ => *answer = computation.of(scope, self.rows, mask),
+            _ => *output = computation.evaluate(scope, self.rows, mask),
         }
     }
 
-    /// `None` if the numbers are too large.
+    /// Returns the sum of the rows in `mask`, or `None` on overflow.
     #[inline(always)]
     fn sum(&mut self, offset: usize, computation: &Computation, mask: u64) -> Option<i128> {
         if self.summand.replace(offset) != Some(offset) {
-            self.add_up(offset, *computation);
+            self.fill_prefix_sums(offset, *computation);
         }
         let end = (u64::BITS - mask.leading_zeros()) as usize;
         let start = end.min(mask.trailing_zeros() as usize);
         self.totals[end].checked_sub(self.totals[start]).filter(|_| !self.overflows)
     }
 
-    /// There is a loop for each width.
-    fn add_up(&mut self, offset: usize, computation: Computation) {
+    /// Computes the prefix sums, with a specialized loop for each common column width.
+    fn fill_prefix_sums(&mut self, offset: usize, computation: Computation) {
         match computation {
             Computation::IntegerSum { width: 8, .. } => self.add(|row| row.integer(offset, 8).into()),
             Computation::IntegerSum { width: 4, .. } => self.add(|row| row.integer(offset, 4).into()),
@@ -162,16 +162,16 @@ impl<'r, 'a> RunningTotals<'r, 'a> {
     #[inline(always)]
     fn add(&mut self, number: impl Fn(&RowRef<'_>) -> i128) {
         let (mut total, mut passed, mut overflows) = (0_i128, self.passed, false);
-        for (place, row) in self.totals[1..].iter_mut().zip(self.rows) {
+        for (slot, row) in self.totals[1..].iter_mut().zip(self.rows) {
             let (sum, overflow) =
                 total.overflowing_add(std::hint::select_unpredictable(passed & 1 == 1, number(row), 0));
-            (*place, total, passed, overflows) = (sum, sum, passed >> 1, overflows | overflow);
+            (*slot, total, passed, overflows) = (sum, sum, passed >> 1, overflows | overflow);
         }
         self.overflows = overflows;
     }
 }
 
-/// What is known of rows that are not at hand any more.
+/// The partial result of an aggregation that spans several batches.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Accumulator {
     count: i64,
@@ -181,7 +181,7 @@ pub(crate) struct Accumulator {
 }
 
 impl Accumulator {
-    /// Whether older rows can still change the result.
+    /// Adds a batch. Returns whether older rows can still change the result.
     pub(crate) fn add<'a>(
         &mut self,
         computation: Computation,
@@ -194,20 +194,22 @@ impl Accumulator {
         match computation {
             Computation::Size => {}
             Computation::Exists => return self.count == 0,
-            Computation::IntegerSum { offset, width, .. } => self.sum += integers(rows, mask, offset, width),
+            Computation::IntegerSum { offset, width, .. } => {
+                self.sum += sum_integers(rows, mask, offset, width)
+            }
             Computation::DecimalSum { offset, .. } => {
-                self.sum = add_decimals(self.sum, decimals(rows, mask, offset));
+                self.sum = add_decimals(self.sum, sum_decimals(rows, mask, offset));
             }
             Computation::DistinctIntegers { offset, width } => self.distinct.add(rows, mask, offset, width),
             Computation::Newest(_) => {
                 if is_first {
-                    self.element = computation.of(scope, rows, mask);
+                    self.element = computation.evaluate(scope, rows, mask);
                 }
                 return self.count == 0;
             }
             Computation::Oldest(_) => {
                 if mask != 0 {
-                    self.element = computation.of(scope, rows, mask);
+                    self.element = computation.evaluate(scope, rows, mask);
                 }
             }
         }
@@ -217,7 +219,7 @@ impl Accumulator {
     pub(crate) fn result(&mut self, computation: Computation) -> Observed {
         match computation {
             Computation::Size => Observed::Integer(self.count),
-            Computation::Exists => Observed::Truth(self.count > 0),
+            Computation::Exists => Observed::Bool(self.count > 0),
             Computation::IntegerSum { is_average, .. } => {
                 result(self.sum, Kind::Integer, is_average, self.count)
             }
@@ -236,17 +238,17 @@ fn element_of<'a>(scope: &Scope<'a>, row: RowRef<'a>, element: NodeId) -> Observ
     scope.scalar(element).into()
 }
 
-/// Calls `visit` with the rows that count, the newest first.
+/// Calls `visit` for each row in `mask`, newest first.
 #[inline]
 fn visit_rows(rows: &[RowRef<'_>], mask: u64, mut visit: impl FnMut(&RowRef<'_>)) {
-    set_bits(mask).for_each(|place| visit(&rows[place]));
+    set_bits(mask).for_each(|index| visit(&rows[index]));
 }
 
-fn integers(rows: &[RowRef<'_>], mask: u64, offset: usize, width: usize) -> i128 {
+fn sum_integers(rows: &[RowRef<'_>], mask: u64, offset: usize, width: usize) -> i128 {
     match width {
-        1 => short_integers::<1>(rows, mask, offset),
-        2 => short_integers::<2>(rows, mask, offset),
-        4 => short_integers::<4>(rows, mask, offset),
+        1 => sum_short_integers::<1>(rows, mask, offset),
+        2 => sum_short_integers::<2>(rows, mask, offset),
+        4 => sum_short_integers::<4>(rows, mask, offset),
         _ => {
             let mut sum = 0_i128;
             visit_rows(rows, mask, |row| sum += i128::from(row.integer(offset, 8)));
@@ -255,27 +257,27 @@ fn integers(rows: &[RowRef<'_>], mask: u64, offset: usize, width: usize) -> i128
     }
 }
 
-/// 64 numbers of 32 bits have room in 64.
-fn short_integers<const WIDTH: usize>(rows: &[RowRef<'_>], mask: u64, offset: usize) -> i128 {
+/// Sums a column of at most 32 bits. The sum of 64 such values cannot overflow an `i64`.
+fn sum_short_integers<const WIDTH: usize>(rows: &[RowRef<'_>], mask: u64, offset: usize) -> i128 {
     let mut sum = 0_i64;
     visit_rows(rows, mask, |row| sum += row.integer(offset, WIDTH));
     i128::from(sum)
 }
 
-/// A sum that has no room is [`i128::MAX`], which is no DECIMAL, and stays so whatever is added.
+/// Adds unscaled decimals. Overflow yields `i128::MAX`, which is not a valid DECIMAL and propagates through
+/// later additions.
 #[inline]
 fn add_decimals(sum: i128, more: i128) -> i128 {
     sum.checked_add(more).filter(|_| sum.max(more) != i128::MAX).unwrap_or(i128::MAX)
 }
 
-fn decimals(rows: &[RowRef<'_>], mask: u64, offset: usize) -> i128 {
+fn sum_decimals(rows: &[RowRef<'_>], mask: u64, offset: usize) -> i128 {
     let mut sum = 0_i128;
     visit_rows(rows, mask, |row| sum = add_decimals(sum, decimal_at(row, offset)));
     sum
 }
 
-/// Different integers. The numbers of stations, countries or channels are small: for these a bit each is
-/// enough.
+/// A set of integers. Values from 0 to 255, such as station or country codes, are stored in a bitmap.
 #[derive(Clone, Debug, Default)]
 struct Distinct {
     small: [u64; 4],

@@ -1,4 +1,4 @@
-//! From texts to a program.
+//! The compiler's entry point, which turns expression source into a `Program`.
 
 use crate::{
     check::Checker,
@@ -14,20 +14,22 @@ use crate::{
 };
 use std::sync::Arc;
 
-/// An expression of a [`Program`], in the order in which they were compiled.
+/// The ID of an expression in a [`Program`]. IDs are assigned in compilation order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ExpressionId(pub(crate) u32);
 
 impl ExpressionId {
-    /// How many expressions were compiled before it.
+    /// Returns the zero-based index of the expression in its program.
     #[inline]
     pub fn position(self) -> usize {
         self.0 as usize
     }
 }
 
-/// Takes the expressions of one program, one after another. An expression that is refused leaves nothing
-/// behind.
+/// A compiler for the expressions of one program.
+///
+/// Its methods return an `ExpressionError` for syntax, name and type errors. A rejected expression gets no
+/// ID, and the compiler remains usable.
 #[derive(Debug)]
 pub struct Compiler<'a> {
     checker: Checker<'a>,
@@ -35,25 +37,26 @@ pub struct Compiler<'a> {
 }
 
 impl Compiler<'_> {
+    /// Creates a compiler whose expressions can refer to `names`.
     pub fn new(names: Names<'_>) -> Compiler<'_> {
         Compiler { checker: Checker::new(names), expressions: Vec::new() }
     }
 
-    /// Gives an expression, a history or a list a name for those that follow: a `[let]`.
+    /// Compiles a `[let]` definition, which names a value, history or list for use in later expressions.
     pub fn define(&mut self, name: &str, text: &str) -> Result<(), ExpressionError> {
         self.checker.begin(text);
         let defined = parser::parse(text).and_then(|syntax| self.checker.define(name, &syntax));
-        defined.inspect_err(|_| self.checker.faulty_names.push(name.to_owned()))
+        defined.inspect_err(|_| self.checker.failed_names.push(name.to_owned()))
     }
 
-    /// An expression for [`Compiler::define_model`].
+    /// Compiles a numeric or boolean input for [`Compiler::define_model`].
     pub fn model_input(&mut self, text: &str) -> Result<ModelInput, ExpressionError> {
         let syntax = parser::parse(text)?;
         self.checker.begin(text);
         self.checker.model_input(&syntax)
     }
 
-    /// Gives a model's score a name for the expressions that follow.
+    /// Makes a model's score available to later expressions as `name`.
     pub fn define_model(
         &mut self,
         name: &str,
@@ -64,12 +67,12 @@ impl Compiler<'_> {
         self.checker.define_model(ModelCall { name: name.to_owned(), model, inputs })
     }
 
-    /// Whether the event has a text of that name.
+    /// Returns whether the event has a string field called `name`.
     pub fn is_text(&self, name: &str) -> bool {
         self.checker.variable(name).is_some_and(|(_, kind)| kind == Kind::Text)
     }
 
-    /// An expression that is true or false.
+    /// Compiles a boolean expression.
     pub fn condition(&mut self, text: &str) -> Result<ExpressionId, ExpressionError> {
         let syntax = parser::parse(text)?;
         self.checker.begin(text);
@@ -78,7 +81,7 @@ impl Compiler<'_> {
         Ok(self.add(Expression::Condition { node, parts }))
     }
 
-    /// An expression of any single value.
+    /// Compiles a scalar expression of any type.
     pub fn value(&mut self, text: &str) -> Result<ExpressionId, ExpressionError> {
         let syntax = parser::parse(text)?;
         self.checker.begin(text);
@@ -86,22 +89,24 @@ impl Compiler<'_> {
         Ok(self.add(Expression::Value(node)))
     }
 
-    /// A text with expressions in braces: `has {account.risk_level}`. A brace itself is written twice.
+    /// Compiles a string with expressions in braces, such as `risk level {account.risk_level}`. Use `{{` and
+    /// `}}` for literal braces.
     pub fn template(&mut self, text: &str) -> Result<ExpressionId, ExpressionError> {
         let pieces = parser::parse_template(text)?;
         self.checker.begin(text);
         let mut checked = Template::default();
         for piece in pieces {
             match piece {
-                Piece::Text(text) => checked.words.push_str(&text),
+                Piece::Text(text) => checked.literal.push_str(&text),
                 Piece::Expression(syntax) => {
-                    checked.values.push((checked.words.len() as u32, self.checker.scalar(&syntax)?))
+                    checked.values.push((checked.literal.len() as u32, self.checker.scalar(&syntax)?))
                 }
             }
         }
         Ok(self.add(Expression::Template(checked)))
     }
 
+    /// Builds the program, including its query plan and rule index.
     pub fn finish(self) -> Program {
         Program::new(self.checker.builder.code, self.checker.texts, self.expressions)
     }
@@ -111,22 +116,22 @@ impl Compiler<'_> {
         ExpressionId(self.expressions.len() as u32 - 1)
     }
 
-    /// The condition's node; its parts between `&&` and `||` are added to `parts`.
+    /// Compiles a condition and appends the operands of its `&&` and `||` operators to `parts`.
     fn parts(
         &mut self,
         syntax: &Syntax<'_>,
         parts: &mut Vec<ConditionPart>,
     ) -> Result<NodeId, ExpressionError> {
-        let (joined, join): (_, fn(NodeId, NodeId) -> _) = match &syntax.form {
-            SyntaxKind::Both(joined) => (joined, crate::code::Node::And),
-            SyntaxKind::Either(joined) => (joined, crate::code::Node::Or),
+        let (joined, join): (_, fn(NodeId, NodeId) -> _) = match &syntax.kind {
+            SyntaxKind::And(joined) => (joined, crate::code::Node::And),
+            SyntaxKind::Or(joined) => (joined, crate::code::Node::Or),
             _ => {
-                let from = self.checker.count_seen();
-                let node = self.checker.truth(syntax)?;
-                let mut seen = self.checker.take_seen(from);
-                seen.retain(|Subexpression { node: seen, .. }| *seen != node);
+                let from = self.checker.recorded_count();
+                let node = self.checker.boolean(syntax)?;
+                let mut inputs = self.checker.take_recorded(from);
+                inputs.retain(|Subexpression { node: input, .. }| *input != node);
                 let origin = Origin { text: self.checker.texts.len() as u32 - 1, span: syntax.span };
-                parts.push(ConditionPart { origin, node, seen });
+                parts.push(ConditionPart { origin, node, inputs });
                 return Ok(node);
             }
         };

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// Units and their microseconds, the longest first.
+/// Unit suffixes and their lengths in microseconds, longest first.
 const UNITS: [(&str, i64); 8] = [
     ("w", 7 * 86_400_000_000),
     ("d", 86_400_000_000),
@@ -14,8 +14,8 @@ const UNITS: [(&str, i64); 8] = [
     ("µs", 1),
 ];
 
-/// Words that people write for the units, and the units.
-const WORDS: [(&str, &str); 21] = [
+/// Unsupported unit spellings and the replacement to suggest for each.
+const SUGGESTIONS: [(&str, &str); 21] = [
     ("week", "w"),
     ("weeks", "w"),
     ("day", "d"),
@@ -39,13 +39,17 @@ const WORDS: [(&str, &str); 21] = [
     ("year", "365d"),
 ];
 
-/// The microseconds of a span; otherwise what is wrong with it.
+/// Parses a duration such as `1h30m` into microseconds.
+///
+/// # Errors
+///
+/// Returns a user-facing message if the duration is malformed or out of range.
 pub fn parse(text: &str) -> Result<i64, String> {
     let (is_negative, mut rest) = match text.strip_prefix('-') {
         Some(rest) => (true, rest),
         None => (false, text),
     };
-    let too_long = || format!("\"{text}\" is longer than any time span can be");
+    let too_long = || format!("duration \"{text}\" is out of range");
     let mut total = 0_i64;
     loop {
         let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
@@ -54,18 +58,18 @@ pub fn parse(text: &str) -> Result<i64, String> {
         let (unit, after) = after.split_at(unit_end);
         let known = UNITS.iter().find(|(name, _)| *name == unit);
         let (Some((_, unit_us)), false) = (known, number.is_empty()) else {
-            return Err(explained(text, number, unit));
+            return Err(syntax_error(text, number, unit));
         };
         let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
         if fraction.contains('.') || whole.is_empty() {
-            return Err(explained(text, number, unit));
+            return Err(syntax_error(text, number, unit));
         }
         let whole: i64 = whole.parse().map_err(|_| too_long())?;
         let mut part = whole.checked_mul(*unit_us).ok_or_else(too_long)?;
-        let mut place_us = *unit_us;
+        let mut digit_us = *unit_us;
         for digit in fraction.bytes() {
-            place_us /= 10;
-            part = part.checked_add(i64::from(digit - b'0') * place_us).ok_or_else(too_long)?;
+            digit_us /= 10;
+            part = part.checked_add(i64::from(digit - b'0') * digit_us).ok_or_else(too_long)?;
         }
         total = total.checked_add(part).ok_or_else(too_long)?;
         if after.is_empty() {
@@ -75,22 +79,25 @@ pub fn parse(text: &str) -> Result<i64, String> {
     }
 }
 
-fn explained(text: &str, number: &str, unit: &str) -> String {
+fn syntax_error(text: &str, number: &str, unit: &str) -> String {
     let number = if number.is_empty() { "1" } else { number };
     let word = unit.trim().to_ascii_lowercase();
-    let meant = WORDS.iter().find(|(name, _)| *name == word).map(|(_, unit)| *unit);
-    match meant {
+    let suggestion = SUGGESTIONS.iter().find(|(name, _)| *name == word).map(|(_, unit)| *unit);
+    match suggestion {
         Some(unit) if unit.len() > 2 => {
-            format!("\"{text}\": months and years differ in length; write days, as in \"{unit}\"")
+            format!(
+                "invalid duration \"{text}\": months and years vary in length; use days, as in \"{unit}\""
+            )
         }
-        Some(unit) => format!("\"{text}\" is no time span; did you mean \"{number}{unit}\"?"),
+        Some(unit) => format!("invalid duration \"{text}\"; did you mean \"{number}{unit}\"?"),
         None => format!(
-            "\"{text}\" is no time span; write \"500ms\", \"30s\", \"10m\", \"1h\", \"30d\" or \"2w\""
+            "invalid duration \"{text}\"; use a value such as \"500ms\", \"30s\", \"10m\", \"1h\", \
+             \"30d\" or \"2w\""
         ),
     }
 }
 
-/// Writes a span in the fewest units: `1h30m`. Weeks are written as days.
+/// Formats a duration such as `1h30m`. The largest unit used is the day.
 pub(crate) fn write(micros: i64, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     if micros == 0 {
         return f.write_str("0s");
@@ -114,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans_and_what_was_meant_by_others() {
+    fn parses_durations_and_suggests_corrections() {
         for (text, micros) in [
             ("30d", 30 * 86_400_000_000),
             ("1h30m", 5_400_000_000),
@@ -131,11 +138,11 @@ mod tests {
             ("10 minutes", "did you mean \"10m\""),
             ("day", "did you mean \"1d\""),
             ("1month", "\"30d\""),
-            ("1x", "write \"500ms\""),
-            ("", "write \"500ms\""),
-            ("5", "write \"500ms\""),
-            ("1.2.3s", "no time span"),
-            ("9999999999999999d", "longer than any"),
+            ("1x", "such as \"500ms\""),
+            ("", "such as \"500ms\""),
+            ("5", "such as \"500ms\""),
+            ("1.2.3s", "invalid duration"),
+            ("9999999999999999d", "out of range"),
         ] {
             let error = parse(text).expect_err(text);
             assert!(error.contains(part), "{error}");

@@ -1,13 +1,13 @@
-//! Why a text is no expression.
+//! The error type for expression compilation.
 
 use std::fmt;
 
-/// What is wrong with an expression, and where.
+/// A syntax, name or type error in an expression.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExpressionError {
-    /// Byte offset in the text; its length when something is missing at the end.
+    /// The byte offset in the source. For an unexpected end of input, this is the source length.
     pub at: usize,
-    /// Says what to write instead where that can be known.
+    /// The description of the problem, with a suggested fix where possible.
     pub message: String,
 }
 

@@ -1,12 +1,12 @@
-//! The value of a node, for one event and, inside of histories, one row. Pure but for [`Source`]: what has
-//! been observed is judged without one.
+//! The tree-walking evaluator. It computes a node's value for one event and, inside a history scan, the
+//! current rows. All store access goes through `Source`.
 
 use crate::{
     aggregate::AggregateState,
     budget,
     code::{Code, ColumnLocation, LEVELS_MAX, Node, NodeId},
     inputs::Source,
-    observed::{Observed, whole},
+    observed::{Observed, decimal_from_halves},
     scalar::{Kind, Scalar},
     syntax::Operator,
 };
@@ -31,6 +31,7 @@ pub enum NoValue {
 
 pub(crate) type Outcome<T> = Result<T, NoValue>;
 
+/// The evaluation context: the code, the event, its observations and the current history rows.
 #[derive(Clone, Copy)]
 pub struct Scope<'a> {
     pub code: &'a Code,
@@ -38,7 +39,7 @@ pub struct Scope<'a> {
     pub at_us: i64,
     pub(crate) observed: &'a [Observed],
     pub source: &'a dyn Source<'a>,
-    /// The rows that the histories around are at, the outermost first; so many of them count.
+    /// The current row of each enclosing scan, outermost first. Only the first `level` entries are valid.
     pub rows: [RowRef<'a>; LEVELS_MAX],
     pub level: usize,
 }
@@ -57,7 +58,7 @@ impl<'a> Scope<'a> {
         Scope { code, event, at_us, observed, source, rows: [NO_ROW; LEVELS_MAX], level: 0 }
     }
 
-    /// The scope inside of a history, before it is at a row.
+    /// Returns the scope for a nested history scan. Call `set_row` before evaluating in it.
     pub fn inner(&self) -> Scope<'a> {
         Scope { level: self.level + 1, ..*self }
     }
@@ -70,50 +71,51 @@ impl<'a> Scope<'a> {
         self.rows[self.level - 1 - usize::from(level)]
     }
 
-    /// That a node has no value, although what it is made of has one.
-    fn absence(&self, id: NodeId) -> NoValue {
-        if self.code.facet(id).levels > 0 { NoValue::Row } else { NoValue::Event }
+    /// Returns the reason to report when a node is undefined even though its operands have values.
+    fn no_value(&self, id: NodeId) -> NoValue {
+        if self.code.info(id).levels > 0 { NoValue::Row } else { NoValue::Event }
     }
 
     #[inline(always)]
-    fn sides<T>(
+    fn operands<T>(
         &self,
         value: impl Fn(&Self, NodeId) -> Outcome<T>,
         left: NodeId,
         right: NodeId,
     ) -> Outcome<(T, T)> {
-        Ok((value(self, left).map_err(|absence| self.absence_beside(absence, right))?, value(self, right)?))
+        Ok((value(self, left).map_err(|no_value| self.merge_no_value(no_value, right))?, value(self, right)?))
     }
 
-    /// What a row lacks must not hide what the event lacks: `p.device == device` is as unknown as
-    /// `device == p.device`.
+    /// Combines the left operand's failure with that of the right operand, `other`. A missing row value must
+    /// not mask a missing event value, or `p.device == device` would differ from `device == p.device`.
     #[cold]
-    fn absence_beside(&self, absence: NoValue, other: NodeId) -> NoValue {
-        if absence == NoValue::Row { self.scalar(other).err().unwrap_or(absence) } else { absence }
+    fn merge_no_value(&self, no_value: NoValue, other: NodeId) -> NoValue {
+        if no_value == NoValue::Row { self.scalar(other).err().unwrap_or(no_value) } else { no_value }
     }
 
-    /// The same within a node for which a row has no value. Only its parts that are the event's alone are
-    /// computed: to do those of rows again would double the work for each call that stands in another.
+    /// Checks whether a node that failed with `NoValue::Row` also depends on a missing event value. Only
+    /// row-independent operands are evaluated, because reevaluating the others would take exponential time
+    /// for nested calls.
     #[cold]
-    fn absence_within(&self, id: NodeId) -> NoValue {
+    fn strongest_no_value(&self, id: NodeId) -> NoValue {
         let of_parts = |parts: &[NodeId]| {
-            parts.iter().map(|part| self.absence_within(*part)).fold(NoValue::Row, NoValue::max)
+            parts.iter().map(|part| self.strongest_no_value(*part)).fold(NoValue::Row, NoValue::max)
         };
         match self.code.node(id) {
             Node::Resource(_) => NoValue::Row,
-            _ if self.code.facet(id).levels == 0 => self.absence_beside(NoValue::Row, id),
+            _ if self.code.info(id).levels == 0 => self.merge_no_value(NoValue::Row, id),
             Node::Call(_, arguments) => of_parts(arguments),
             Node::Arithmetic(_, left, right) => of_parts(&[*left, *right]),
-            Node::Converted(of) | Node::Negative(of) => self.absence_within(*of),
+            Node::Converted(operand) | Node::Negative(operand) => self.strongest_no_value(*operand),
             _ => NoValue::Row,
         }
     }
 
-    /// Why arithmetic on two values has none.
+    /// Classifies an arithmetic failure as a division by zero or an overflow.
     #[cold]
-    fn failure(&self, id: NodeId, operator: Operator, is_right_zero: bool) -> NoValue {
+    fn arithmetic_failure(&self, id: NodeId, operator: Operator, is_right_zero: bool) -> NoValue {
         match operator {
-            Operator::Divide | Operator::Remainder if is_right_zero => self.absence(id),
+            Operator::Divide | Operator::Remainder if is_right_zero => self.no_value(id),
             _ => NoValue::Overflow,
         }
     }
@@ -124,61 +126,64 @@ impl<'a> Scope<'a> {
     }
 
     #[inline]
-    fn observed(&self, question: u16) -> &'a Observed {
-        self.observed.get(usize::from(question)).unwrap_or(&Observed::Missing)
+    fn observed(&self, query: u16) -> &'a Observed {
+        self.observed.get(usize::from(query)).unwrap_or(&Observed::Missing)
     }
 
-    /// A truth value. `&&` and `||` have one wherever one side decides.
-    pub(crate) fn truth(&self, id: NodeId) -> Outcome<bool> {
+    /// Evaluates a boolean node. `&&` and `||` ignore an unknown operand if the other operand determines the
+    /// result.
+    pub(crate) fn boolean(&self, id: NodeId) -> Outcome<bool> {
         match self.code.node(id) {
             Node::CompareIntegers(operator, left, right) => {
-                let (left, right) = self.sides(Scope::integer, *left, *right)?;
+                let (left, right) = self.operands(Scope::integer, *left, *right)?;
                 Ok(operator.holds(left.cmp(&right)))
             }
-            Node::Truth(truth) => Ok(*truth),
-            Node::Observed(question) => match self.observed(*question) {
-                Observed::Truth(truth) => Ok(*truth),
-                other => Err(other.absence()),
+            Node::Bool(boolean) => Ok(*boolean),
+            Node::Observed(query) => match self.observed(*query) {
+                Observed::Bool(boolean) => Ok(*boolean),
+                other => Err(other.no_value()),
             },
-            Node::And(left, right) => self.joined(*left, *right, false),
-            Node::Or(left, right) => self.joined(*left, *right, true),
-            Node::Not(of) => self.truth(*of).map(|truth| !truth),
-            Node::Choice(condition, this, that) => self.truth(self.chosen(*condition, *this, *that)?),
-            Node::Given(of) => self.is_given(*of),
-            Node::Fails(of) => match self.truth(*of) {
+            Node::And(left, right) => self.logical(*left, *right, false),
+            Node::Or(left, right) => self.logical(*left, *right, true),
+            Node::Not(operand) => self.boolean(*operand).map(|boolean| !boolean),
+            Node::Conditional(condition, if_true, if_false) => {
+                self.boolean(self.select_branch(*condition, *if_true, *if_false)?)
+            }
+            Node::Given(operand) => self.is_given(*operand),
+            Node::Fails(operand) => match self.boolean(*operand) {
                 Err(NoValue::Row) => Ok(true),
-                other => other.map(|truth| !truth),
+                other => other.map(|boolean| !boolean),
             },
             Node::Compare(operator, left, right) => self.compare(*operator, *left, *right),
-            _ => match self.other(id)? {
-                Scalar::Truth(truth) => Ok(truth),
-                _ => Err(self.absence(id)),
+            _ => match self.evaluate_generic(id)? {
+                Scalar::Bool(boolean) => Ok(boolean),
+                _ => Err(self.no_value(id)),
             },
         }
     }
 
-    fn joined(&self, left: NodeId, right: NodeId, decisive: bool) -> Outcome<bool> {
-        let left = self.truth(left);
+    fn logical(&self, left: NodeId, right: NodeId, decisive: bool) -> Outcome<bool> {
+        let left = self.boolean(left);
         if left == Ok(decisive) {
             return left;
         }
-        match (left, self.truth(right)) {
+        match (left, self.boolean(right)) {
             (_, Ok(right)) if right == decisive => Ok(decisive),
             (Err(left), Err(right)) => Err(left.max(right)),
-            (Err(absence), _) | (_, Err(absence)) => Err(absence),
+            (Err(no_value), _) | (_, Err(no_value)) => Err(no_value),
             (Ok(_), Ok(_)) => Ok(!decisive),
         }
     }
 
-    fn chosen(&self, condition: NodeId, this: NodeId, that: NodeId) -> Outcome<NodeId> {
-        Ok(if self.truth(condition)? { this } else { that })
+    fn select_branch(&self, condition: NodeId, if_true: NodeId, if_false: NodeId) -> Outcome<NodeId> {
+        Ok(if self.boolean(condition)? { if_true } else { if_false })
     }
 
     fn is_given(&self, id: NodeId) -> Outcome<bool> {
         match self.scalar(id) {
             Ok(Scalar::Text(text)) => Ok(!text.is_empty()),
             Ok(Scalar::Binary(bytes)) => Ok(!bytes.is_empty()),
-            // Else `given(total) && total > 1000` would be false of an enormous total.
+            // Propagate the overflow, or a huge total would make `given(total) && total > 1000` false.
             Err(NoValue::Overflow) => Err(NoValue::Overflow),
             other => Ok(other.is_ok()),
         }
@@ -186,19 +191,23 @@ impl<'a> Scope<'a> {
 
     fn compare(&self, operator: Operator, left: NodeId, right: NodeId) -> Outcome<bool> {
         let ordering = match (self.code.kind(left), self.code.kind(right)) {
-            (Kind::Decimal, Kind::Decimal) => self.sides(Scope::decimal, left, right).map(|(a, b)| a.cmp(&b)),
-            (Kind::Text | Kind::Binary, _) => self.sides(Scope::bytes, left, right).map(|(a, b)| a.cmp(&b)),
-            _ => self.sides(Scope::scalar, left, right).map(|(a, b)| a.compare(&b)),
+            (Kind::Decimal, Kind::Decimal) => {
+                self.operands(Scope::decimal, left, right).map(|(a, b)| a.cmp(&b))
+            }
+            (Kind::Text | Kind::Binary, _) => {
+                self.operands(Scope::bytes, left, right).map(|(a, b)| a.cmp(&b))
+            }
+            _ => self.operands(Scope::scalar, left, right).map(|(a, b)| a.compare(&b)),
         };
         Ok(operator.holds(ordering?))
     }
 
-    /// An integer, or the microseconds of a time or a duration.
+    /// Evaluates an integer, timestamp or duration node. Timestamps and durations are in microseconds.
     #[inline(always)]
     pub fn integer(&self, id: NodeId) -> Outcome<i64> {
         match self.code.node(id) {
             Node::Integer(number) => Ok(*number),
-            Node::Observed(question) => self.observed_integer(*question),
+            Node::Observed(query) => self.observed_integer(*query),
             Node::Variable(position) => self.variable_integer(*position),
             _ => self.computed_integer(id),
         }
@@ -213,22 +222,22 @@ impl<'a> Scope<'a> {
     }
 
     #[inline(always)]
-    fn observed_integer(&self, question: u16) -> Outcome<i64> {
-        if let Some(Observed::Integer(number)) = self.observed.get(usize::from(question)) {
+    fn observed_integer(&self, query: u16) -> Outcome<i64> {
+        if let Some(Observed::Integer(number)) = self.observed.get(usize::from(query)) {
             return Ok(*number);
         }
         std::hint::cold_path();
-        Err(self.observed(question).absence())
+        Err(self.observed(query).no_value())
     }
 
     fn computed_integer(&self, id: NodeId) -> Outcome<i64> {
         match self.code.node(id) {
             Node::Now => Ok(self.at_us),
-            Node::Column { level, place: ColumnLocation::Fixed { offset, width }, .. } => {
+            Node::Column { level, location: ColumnLocation::Fixed { offset, width }, .. } => {
                 fixed_integer(self.row(*level), *offset, *width).ok_or(NoValue::Row)
             }
             Node::Arithmetic(operator, left, right) => {
-                let (left, right) = self.sides(Scope::integer, *left, *right)?;
+                let (left, right) = self.operands(Scope::integer, *left, *right)?;
                 let result = match operator {
                     Operator::Add => left.checked_add(right),
                     Operator::Subtract => left.checked_sub(right),
@@ -236,13 +245,15 @@ impl<'a> Scope<'a> {
                     Operator::Divide => left.checked_div(right),
                     _ => left.checked_rem(right),
                 };
-                result.ok_or_else(|| self.failure(id, *operator, right == 0))
+                result.ok_or_else(|| self.arithmetic_failure(id, *operator, right == 0))
             }
-            Node::Negative(of) => self.integer(*of)?.checked_neg().ok_or(NoValue::Overflow),
-            Node::Choice(condition, this, that) => self.integer(self.chosen(*condition, *this, *that)?),
-            _ => match self.other(id)? {
+            Node::Negative(operand) => self.integer(*operand)?.checked_neg().ok_or(NoValue::Overflow),
+            Node::Conditional(condition, if_true, if_false) => {
+                self.integer(self.select_branch(*condition, *if_true, *if_false)?)
+            }
+            _ => match self.evaluate_generic(id)? {
                 Scalar::Integer(number) | Scalar::Time(number) | Scalar::Duration(number) => Ok(number),
-                _ => Err(self.absence(id)),
+                _ => Err(self.no_value(id)),
             },
         }
     }
@@ -254,13 +265,13 @@ impl<'a> Scope<'a> {
                 Value::Decimal(number) => Ok(*number),
                 other => other.as_integer().map(Decimal::from_integer).ok_or(NoValue::Event),
             },
-            Node::Observed(question) => match self.observed(*question) {
-                Observed::Decimal(high, low) => Ok(whole(*high, *low)),
-                other => Err(other.absence()),
+            Node::Observed(query) => match self.observed(*query) {
+                Observed::Decimal(high, low) => Ok(decimal_from_halves(*high, *low)),
+                other => Err(other.no_value()),
             },
-            Node::Converted(of) => self.integer(*of).map(Decimal::from_integer),
+            Node::Converted(operand) => self.integer(*operand).map(Decimal::from_integer),
             Node::Arithmetic(operator, left, right) => {
-                let (left, right) = self.sides(Scope::decimal, *left, *right)?;
+                let (left, right) = self.operands(Scope::decimal, *left, *right)?;
                 let result = match operator {
                     Operator::Add => left.checked_add(right),
                     Operator::Subtract => left.checked_sub(right),
@@ -268,14 +279,16 @@ impl<'a> Scope<'a> {
                     Operator::Divide => left.checked_div(right),
                     _ => left.0.checked_rem(right.0).map(Decimal),
                 };
-                result.ok_or_else(|| self.failure(id, *operator, right.0 == 0))
+                result.ok_or_else(|| self.arithmetic_failure(id, *operator, right.0 == 0))
             }
-            Node::Negative(of) => self.decimal(*of).map(|number| -number),
-            Node::Choice(condition, this, that) => self.decimal(self.chosen(*condition, *this, *that)?),
-            _ => match self.other(id)? {
+            Node::Negative(operand) => self.decimal(*operand).map(|number| -number),
+            Node::Conditional(condition, if_true, if_false) => {
+                self.decimal(self.select_branch(*condition, *if_true, *if_false)?)
+            }
+            _ => match self.evaluate_generic(id)? {
                 Scalar::Decimal(number) => Ok(number),
                 Scalar::Integer(number) => Ok(Decimal::from_integer(number)),
-                _ => Err(self.absence(id)),
+                _ => Err(self.no_value(id)),
             },
         }
     }
@@ -283,14 +296,14 @@ impl<'a> Scope<'a> {
     pub(crate) fn float(&self, id: NodeId) -> Outcome<f64> {
         let result = match self.code.node(id) {
             Node::Float(bits) => f64::from_bits(*bits),
-            Node::Converted(of) => match self.scalar(*of)? {
+            Node::Converted(operand) => match self.scalar(*operand)? {
                 Scalar::Integer(number) => number as f64,
                 Scalar::Decimal(number) => number.to_f64(),
                 Scalar::Float(number) => number,
-                _ => return Err(self.absence(id)),
+                _ => return Err(self.no_value(id)),
             },
             Node::Arithmetic(operator, left, right) => {
-                let (left, right) = self.sides(Scope::float, *left, *right)?;
+                let (left, right) = self.operands(Scope::float, *left, *right)?;
                 let result = match operator {
                     Operator::Add => left + right,
                     Operator::Subtract => left - right,
@@ -299,21 +312,24 @@ impl<'a> Scope<'a> {
                     _ => left % right,
                 };
                 if !result.is_finite() {
-                    return Err(self.failure(id, *operator, right == 0.0));
+                    return Err(self.arithmetic_failure(id, *operator, right == 0.0));
                 }
                 result
             }
-            Node::Negative(of) => -self.float(*of)?,
-            Node::Choice(condition, this, that) => return self.float(self.chosen(*condition, *this, *that)?),
-            _ => match self.other(id)? {
+            Node::Negative(operand) => -self.float(*operand)?,
+            Node::Conditional(condition, if_true, if_false) => {
+                return self.float(self.select_branch(*condition, *if_true, *if_false)?);
+            }
+            _ => match self.evaluate_generic(id)? {
                 Scalar::Float(number) => number,
                 Scalar::Integer(number) => number as f64,
-                _ => return Err(self.absence(id)),
+                _ => return Err(self.no_value(id)),
             },
         };
-        if result.is_finite() { Ok(result) } else { Err(self.absence(id)) }
+        if result.is_finite() { Ok(result) } else { Err(self.no_value(id)) }
     }
 
+    /// Evaluates a string node and charges the budget for its length.
     pub fn text(&self, id: NodeId) -> Outcome<Cow<'a, str>> {
         self.unmetered_text(id).inspect(|text| budget::charge_string(text.len()))
     }
@@ -322,30 +338,32 @@ impl<'a> Scope<'a> {
         match self.code.node(id) {
             Node::Text(text) => Ok(Cow::Borrowed(text)),
             Node::Arithmetic(_, left, right) => {
-                let (left, right) = self.sides(Scope::text, *left, *right)?;
-                if is_too_long(left.len(), right.len()) { Err(self.absence(id)) } else { Ok(left + right) }
+                let (left, right) = self.operands(Scope::text, *left, *right)?;
+                if is_too_long(left.len(), right.len()) { Err(self.no_value(id)) } else { Ok(left + right) }
             }
-            Node::Choice(condition, this, that) => self.text(self.chosen(*condition, *this, *that)?),
-            Node::Column { level, place: ColumnLocation::Tail { ordinal }, .. } => {
+            Node::Conditional(condition, if_true, if_false) => {
+                self.text(self.select_branch(*condition, *if_true, *if_false)?)
+            }
+            Node::Column { level, location: ColumnLocation::Tail { ordinal }, .. } => {
                 let bytes = self.row(*level).tail_value(*ordinal as usize).ok_or(NoValue::Row)?;
-                // Only text is ever written to a VARCHAR.
+                // A VARCHAR always holds valid UTF-8, so nothing is lost.
                 Ok(String::from_utf8_lossy(bytes))
             }
-            _ => match self.other(id)? {
+            _ => match self.evaluate_generic(id)? {
                 Scalar::Text(text) => Ok(text),
-                _ => Err(self.absence(id)),
+                _ => Err(self.no_value(id)),
             },
         }
     }
 
-    /// The bytes of a text or of a binary value.
+    /// Evaluates a string or binary node as bytes.
     pub fn bytes(&self, id: NodeId) -> Outcome<Cow<'a, [u8]>> {
         self.unmetered_bytes(id).inspect(|bytes| budget::charge_string(bytes.len()))
     }
 
     fn unmetered_bytes(&self, id: NodeId) -> Outcome<Cow<'a, [u8]>> {
         match (self.code.node(id), self.code.kind(id)) {
-            (Node::Column { level, place: ColumnLocation::Tail { ordinal }, .. }, _) => {
+            (Node::Column { level, location: ColumnLocation::Tail { ordinal }, .. }, _) => {
                 let bytes = self.row(*level).tail_value(*ordinal as usize);
                 bytes.map(Cow::Borrowed).ok_or(NoValue::Row)
             }
@@ -355,24 +373,27 @@ impl<'a> Scope<'a> {
                 Cow::Owned(text) => Cow::Owned(text.into_bytes()),
             }),
             (Node::Arithmetic(_, left, right), _) => {
-                let (left, right) = self.sides(Scope::bytes, *left, *right)?;
+                let (left, right) = self.operands(Scope::bytes, *left, *right)?;
                 if is_too_long(left.len(), right.len()) {
-                    Err(self.absence(id))
+                    Err(self.no_value(id))
                 } else {
                     Ok([left, right].concat().into())
                 }
             }
-            (Node::Choice(condition, this, that), _) => self.bytes(self.chosen(*condition, *this, *that)?),
-            _ => match self.other(id)? {
+            (Node::Conditional(condition, if_true, if_false), _) => {
+                self.bytes(self.select_branch(*condition, *if_true, *if_false)?)
+            }
+            _ => match self.evaluate_generic(id)? {
                 Scalar::Binary(bytes) => Ok(bytes),
-                _ => Err(self.absence(id)),
+                _ => Err(self.no_value(id)),
             },
         }
     }
 
+    /// Evaluates a node of any type.
     pub fn scalar(&self, id: NodeId) -> Outcome<Scalar<'a>> {
         Ok(match self.code.kind(id) {
-            Kind::Truth => Scalar::Truth(self.truth(id)?),
+            Kind::Bool => Scalar::Bool(self.boolean(id)?),
             Kind::Integer => Scalar::Integer(self.integer(id)?),
             Kind::Decimal => Scalar::Decimal(self.decimal(id)?),
             Kind::Float => Scalar::Float(self.float(id)?),
@@ -383,12 +404,12 @@ impl<'a> Scope<'a> {
         })
     }
 
-    /// The answer to a question that is no walk.
+    /// Evaluates a query that is not a history aggregate.
     #[inline]
     pub(crate) fn observation(&self, id: NodeId) -> Observed {
         match self.code.node(id) {
             Node::Listed { list, value } => {
-                self.is_listed(*list, *value).map_or_else(Observed::from, Observed::Truth)
+                self.is_listed(*list, *value).map_or_else(Observed::from, Observed::Bool)
             }
             Node::Balance { entity, ledger } if self.code.kind(id) == Kind::Integer => {
                 let points = self.source.balance(usize::from(*entity), usize::from(*ledger));
@@ -409,25 +430,25 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// Nodes of which the same is done whatever their kind is.
-    fn other(&self, id: NodeId) -> Outcome<Scalar<'a>> {
+    /// Evaluates the nodes that have no type-specific fast path.
+    fn evaluate_generic(&self, id: NodeId) -> Outcome<Scalar<'a>> {
         match self.code.node(id) {
             Node::Variable(position) => Scalar::of(self.variable(*position)).ok_or(NoValue::Event),
-            Node::Observed(question) => {
-                let observed = self.observed(*question);
-                observed.scalar(self.code.kind(id)).ok_or(observed.absence())
+            Node::Observed(query) => {
+                let observed = self.observed(*query);
+                observed.scalar(self.code.kind(id)).ok_or(observed.no_value())
             }
-            Node::Column { level, place, .. } => {
-                column(self.row(*level), *place, self.code.kind(id)).ok_or(NoValue::Row)
+            Node::Column { level, location, .. } => {
+                column(self.row(*level), *location, self.code.kind(id)).ok_or(NoValue::Row)
             }
-            Node::Known(entity) => Ok(Scalar::Truth(self.source.is_known(usize::from(*entity)))),
-            Node::EntityColumn { entity, place, default } => {
+            Node::Known(entity) => Ok(Scalar::Bool(self.source.is_known(usize::from(*entity)))),
+            Node::EntityColumn { entity, location, default } => {
                 let entity = usize::from(*entity);
                 if !self.source.is_known(entity) {
                     return Err(NoValue::Event);
                 }
                 match (self.source.row(entity), default) {
-                    (Some(row), _) => column(row, *place, self.code.kind(id)).ok_or(NoValue::Event),
+                    (Some(row), _) => column(row, *location, self.code.kind(id)).ok_or(NoValue::Event),
                     (None, Some(default)) => self.scalar(*default),
                     (None, None) => Err(NoValue::Event),
                 }
@@ -435,44 +456,44 @@ impl<'a> Scope<'a> {
             Node::Balance { entity, ledger } => {
                 let points = self.source.balance(usize::from(*entity), usize::from(*ledger));
                 let points = points.ok_or(NoValue::Event)?;
-                Ok(if self.code.kind(id) == Kind::Truth {
-                    Scalar::Truth(points > 0)
+                Ok(if self.code.kind(id) == Kind::Bool {
+                    Scalar::Bool(points > 0)
                 } else {
                     Scalar::Integer(points)
                 })
             }
-            Node::Listed { list, value } => self.is_listed(*list, *value).map(Scalar::Truth),
+            Node::Listed { list, value } => self.is_listed(*list, *value).map(Scalar::Bool),
             Node::Call(function, arguments) => {
-                let value = function.call(self, arguments).map_err(|why| match why {
-                    NoValue::Row => self.absence_within(id),
+                let value = function.call(self, arguments).map_err(|reason| match reason {
+                    NoValue::Row => self.strongest_no_value(id),
                     other => other,
                 })?;
-                value.ok_or_else(|| self.absence(id))
+                value.ok_or_else(|| self.no_value(id))
             }
             Node::Score(model) => self.code.models[*model as usize].score(self).ok_or(NoValue::Event),
             Node::Aggregate(aggregate) => {
                 AggregateState::evaluate(self, &self.code.aggregates[*aggregate as usize])
             }
-            _ => Err(self.absence(id)),
+            _ => Err(self.no_value(id)),
         }
     }
 }
 
-/// Whether no column could hold both together, of so many bytes: `x + x` in one definition after another
-/// doubles a text each time.
+/// Returns whether a concatenation would exceed the maximum value size. Without this limit, chained
+/// definitions of the form `x + x` would grow a string exponentially.
 fn is_too_long(left: usize, right: usize) -> bool {
     left + right > VALUE_BYTES_MAX as usize
 }
 
-/// The integer or timestamp in that place, `None` for NULL.
+/// Reads an integer or timestamp column. Returns `None` for NULL.
 pub(crate) fn fixed_integer(row: RowRef<'_>, offset: u32, width: u8) -> Option<i64> {
     let number = row.integer(offset as usize, usize::from(width));
     (number != i64::MIN >> (64 - 8 * u32::from(width))).then_some(number)
 }
 
-/// A row's column as that kind, `None` for NULL.
-pub(crate) fn column(row: RowRef<'_>, place: ColumnLocation, kind: Kind) -> Option<Scalar<'_>> {
-    match (place, kind) {
+/// Reads a column as `kind`. Returns `None` for NULL.
+pub(crate) fn column(row: RowRef<'_>, location: ColumnLocation, kind: Kind) -> Option<Scalar<'_>> {
+    match (location, kind) {
         (ColumnLocation::Tail { ordinal }, _) => {
             let bytes = row.tail_value(ordinal as usize)?;
             Some(match kind {

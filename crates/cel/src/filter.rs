@@ -1,5 +1,5 @@
-//! Conditions on rows that are tested for many rows at once: comparisons of a column with what is the same
-//! for all of them, and what joins such comparisons. All others are evaluated row by row.
+//! Row filters that are evaluated in batches. They cover comparisons of a column with a row-independent
+//! value, and boolean combinations of these. Other conditions are evaluated row by row.
 
 use crate::{
     code::{Code, ColumnLocation, Node, NodeId},
@@ -9,19 +9,20 @@ use crate::{
 };
 use tollgate_schema::row::RowRef;
 
-/// So many rows are tested at once: a bit for each.
+/// The batch size, which is one row per bit of a `u64` mask.
 pub(crate) const ROWS_MAX: usize = u64::BITS as usize;
 
-/// A condition that is tested for up to [`ROWS_MAX`] rows at once. Rows for which it is unknown fail it.
+/// A condition that is evaluated for up to `ROWS_MAX` rows at a time. A row does not match if its result is
+/// unknown.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Filter {
-    /// An integer, a time or a duration between two numbers, or not.
+    /// A comparison of an integer or timestamp column with a constant, as a precomputed range check.
     Between {
         offset: usize,
         width: usize,
         limits: Limits,
     },
-    /// The same, compared with a number that the event has.
+    /// A comparison of an integer or timestamp column with a value derived from the event.
     Integer {
         offset: usize,
         width: usize,
@@ -33,22 +34,22 @@ pub(crate) enum Filter {
         operator: Operator,
         operand: NodeId,
     },
-    /// A text or binary value that equals, or does not equal, one that is the same for all rows.
+    /// An equality or inequality test of a string or binary column against a row-independent value.
     Bytes {
         ordinal: usize,
         is_equal: bool,
         operand: NodeId,
     },
-    /// Whether there is a text or a binary value, and it is not empty.
-    Filled {
+    /// A test for a string or binary value that is neither NULL nor empty.
+    NonEmpty {
         ordinal: usize,
-        is_filled: bool,
+        is_non_empty: bool,
     },
-    /// Whether there is a value, whatever it is.
+    /// A test for a non-NULL value.
     Present(ColumnLocation, Kind),
     Absent(ColumnLocation, Kind),
-    /// The same for all rows.
-    Closed {
+    /// A condition that does not depend on the row.
+    RowIndependent {
         node: NodeId,
         is_negated: bool,
     },
@@ -57,14 +58,14 @@ pub(crate) enum Filter {
     Fails(Box<Filter>),
 }
 
-/// Every comparison of integers asks whether a number lies in a range, which takes one instruction. The
-/// smallest number of a width is its NULL and lies in none.
+/// An integer comparison expressed as a range check, which needs only one unsigned comparison. The minimum
+/// value of each width represents NULL and is never in the range.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Limits {
     least: i64,
-    /// Of the range, without its first number. `None`: nothing lies in it.
+    /// The upper bound minus `least`, or `None` if the range is empty.
     size: Option<u64>,
-    /// What lies outside is meant, but for NULL.
+    /// Whether to match the non-NULL values outside the range instead.
     is_outside: bool,
 }
 
@@ -89,37 +90,39 @@ impl Limits {
 }
 
 impl Filter {
-    /// `None` for conditions of another form.
+    /// Compiles a condition to a filter. Returns `None` if it cannot be evaluated in batches.
     pub(crate) fn new(code: &Code, condition: NodeId) -> Option<Filter> {
         Filter::build(code, condition, false)
     }
 
     fn build(code: &Code, condition: NodeId, is_negated: bool) -> Option<Filter> {
-        if code.facet(condition).levels == 0 {
-            return Some(Filter::Closed { node: condition, is_negated });
+        if code.info(condition).levels == 0 {
+            return Some(Filter::RowIndependent { node: condition, is_negated });
         }
         match code.node(condition) {
-            Node::Not(of) => Filter::build(code, *of, !is_negated),
+            Node::Not(inner) => Filter::build(code, *inner, !is_negated),
             Node::And(left, right) | Node::Or(left, right) => {
                 let parts =
                     vec![Filter::build(code, *left, is_negated)?, Filter::build(code, *right, is_negated)?];
                 let is_and = matches!(code.node(condition), Node::And(..)) != is_negated;
                 Some(if is_and { Filter::All(parts) } else { Filter::Any(parts) })
             }
-            Node::Fails(of) if !is_negated => Some(Filter::Fails(Box::new(Filter::build(code, *of, false)?))),
-            Node::Given(of) => {
-                let Node::Column { level: 0, place, .. } = code.node(*of) else { return None };
-                let kind = code.kind(*of);
-                Some(match place {
+            Node::Fails(inner) if !is_negated => {
+                Some(Filter::Fails(Box::new(Filter::build(code, *inner, false)?)))
+            }
+            Node::Given(inner) => {
+                let Node::Column { level: 0, location, .. } = code.node(*inner) else { return None };
+                let kind = code.kind(*inner);
+                Some(match location {
                     ColumnLocation::Tail { ordinal } => {
-                        Filter::Filled { ordinal: *ordinal as usize, is_filled: !is_negated }
+                        Filter::NonEmpty { ordinal: *ordinal as usize, is_non_empty: !is_negated }
                     }
-                    _ if is_negated => Filter::Absent(*place, kind),
-                    _ => Filter::Present(*place, kind),
+                    _ if is_negated => Filter::Absent(*location, kind),
+                    _ => Filter::Present(*location, kind),
                 })
             }
             Node::Compare(operator, left, right) | Node::CompareIntegers(operator, left, right) => {
-                let operator = if is_negated { operator.opposite() } else { *operator };
+                let operator = if is_negated { operator.negated() } else { *operator };
                 Filter::comparison(code, operator, *left, *right)
                     .or_else(|| Filter::comparison(code, operator.mirrored(), *right, *left))
             }
@@ -128,11 +131,11 @@ impl Filter {
     }
 
     fn comparison(code: &Code, operator: Operator, column: NodeId, operand: NodeId) -> Option<Filter> {
-        let Node::Column { level: 0, place, .. } = code.node(column) else { return None };
-        if code.facet(operand).levels > 0 || code.kind(column) != code.kind(operand) {
+        let Node::Column { level: 0, location, .. } = code.node(column) else { return None };
+        if code.info(operand).levels > 0 || code.kind(column) != code.kind(operand) {
             return None;
         }
-        match (place, code.kind(column)) {
+        match (location, code.kind(column)) {
             (ColumnLocation::Tail { ordinal }, _) => {
                 let is_equal = match operator {
                     Operator::Equal => true,
@@ -157,40 +160,42 @@ impl Filter {
         }
     }
 
-    /// Where a row has the column that a node is.
+    /// Returns the location and type of the column if `node` is a column of the innermost row.
     pub(crate) fn column(code: &Code, node: NodeId) -> Option<(ColumnLocation, Kind)> {
         match code.node(node) {
-            Node::Column { level: 0, place, .. } => Some((*place, code.kind(node))),
+            Node::Column { level: 0, location, .. } => Some((*location, code.kind(node))),
             _ => None,
         }
     }
 
-    /// Whether rows are compared with something of the event, which it may not have.
-    pub(crate) fn is_of_event(&self) -> bool {
+    /// Returns whether the filter has an operand that is evaluated per event and may be missing.
+    pub(crate) fn depends_on_event(&self) -> bool {
         match self {
-            Filter::Between { .. } | Filter::Filled { .. } | Filter::Present(..) | Filter::Absent(..) => {
+            Filter::Between { .. } | Filter::NonEmpty { .. } | Filter::Present(..) | Filter::Absent(..) => {
                 false
             }
-            Filter::All(parts) | Filter::Any(parts) => parts.iter().any(Filter::is_of_event),
-            Filter::Fails(of) => of.is_of_event(),
+            Filter::All(parts) | Filter::Any(parts) => parts.iter().any(Filter::depends_on_event),
+            Filter::Fails(inner) => inner.depends_on_event(),
             _ => true,
         }
     }
 
-    /// Whether the event has everything that rows are compared with.
-    pub(crate) fn is_ready(&self, scope: &Scope<'_>) -> bool {
+    /// Returns whether all operands have a value for this event.
+    pub(crate) fn has_operands(&self, scope: &Scope<'_>) -> bool {
         match self {
             Filter::Integer { operand, .. }
             | Filter::Decimal { operand, .. }
             | Filter::Bytes { operand, .. }
-            | Filter::Closed { node: operand, .. } => scope.scalar(*operand).is_ok(),
-            Filter::All(parts) | Filter::Any(parts) => parts.iter().all(|part| part.is_ready(scope)),
-            Filter::Fails(of) => of.is_ready(scope),
-            Filter::Between { .. } | Filter::Filled { .. } | Filter::Present(..) | Filter::Absent(..) => true,
+            | Filter::RowIndependent { node: operand, .. } => scope.scalar(*operand).is_ok(),
+            Filter::All(parts) | Filter::Any(parts) => parts.iter().all(|part| part.has_operands(scope)),
+            Filter::Fails(inner) => inner.has_operands(scope),
+            Filter::Between { .. } | Filter::NonEmpty { .. } | Filter::Present(..) | Filter::Absent(..) => {
+                true
+            }
         }
     }
 
-    /// A bit for each row, the first row's the lowest. Fails when what all rows are compared with is missing.
+    /// Returns a mask in which bit `i` is set if row `i` matches. Fails if an operand has no value.
     pub(crate) fn test(&self, scope: &Scope<'_>, rows: &[RowRef<'_>]) -> Outcome<u64> {
         Ok(match self {
             Filter::Between { offset, width, limits } => between(rows, *offset, *width, *limits),
@@ -210,13 +215,13 @@ impl Filter {
                     row.tail_value(*ordinal).is_some_and(|value| (value == &*operand) == *is_equal)
                 })
             }
-            Filter::Filled { ordinal, is_filled } => bits(rows, |row| {
-                row.tail_value(*ordinal).is_some_and(|value| !value.is_empty()) == *is_filled
+            Filter::NonEmpty { ordinal, is_non_empty } => bits(rows, |row| {
+                row.tail_value(*ordinal).is_some_and(|value| !value.is_empty()) == *is_non_empty
             }),
-            Filter::Present(place, kind) => bits(rows, |row| is_present(row, *place, *kind)),
-            Filter::Absent(place, kind) => bits(rows, |row| !is_present(row, *place, *kind)),
-            Filter::Closed { node, is_negated } => {
-                if scope.truth(*node)? != *is_negated {
+            Filter::Present(location, kind) => bits(rows, |row| is_present(row, *location, *kind)),
+            Filter::Absent(location, kind) => bits(rows, |row| !is_present(row, *location, *kind)),
+            Filter::RowIndependent { node, is_negated } => {
+                if scope.boolean(*node)? != *is_negated {
                     u64::MAX
                 } else {
                     0
@@ -228,13 +233,13 @@ impl Filter {
             Filter::Any(parts) => {
                 parts.iter().try_fold(0, |found, part| Ok(found | part.test(scope, rows)?))?
             }
-            Filter::Fails(of) => !of.test(scope, rows)?,
+            Filter::Fails(inner) => !inner.test(scope, rows)?,
         })
     }
 }
 
 fn bits(rows: &[RowRef<'_>], test: impl Fn(&RowRef<'_>) -> bool) -> u64 {
-    rows.iter().enumerate().fold(0, |found, (place, row)| found | u64::from(test(row)) << place)
+    rows.iter().enumerate().fold(0, |found, (index, row)| found | u64::from(test(row)) << index)
 }
 
 #[inline]
@@ -242,23 +247,23 @@ pub(crate) fn decimal_at(row: &RowRef<'_>, offset: usize) -> i128 {
     i128::from(row.integer(offset + 8, 8)) << 64 | i128::from(row.integer(offset, 8) as u64)
 }
 
-fn is_present(row: &RowRef<'_>, place: ColumnLocation, kind: Kind) -> bool {
-    match place {
+fn is_present(row: &RowRef<'_>, location: ColumnLocation, kind: Kind) -> bool {
+    match location {
         ColumnLocation::Tail { ordinal } => row.tail_value(ordinal as usize).is_some(),
-        _ => crate::evaluate::column(*row, place, kind).is_some(),
+        _ => crate::evaluate::column(*row, location, kind).is_some(),
     }
 }
 
 fn between(rows: &[RowRef<'_>], offset: usize, width: usize, limits: Limits) -> u64 {
     match width {
-        1 => between_of::<1>(rows, offset, limits),
-        2 => between_of::<2>(rows, offset, limits),
-        4 => between_of::<4>(rows, offset, limits),
-        _ => between_of::<8>(rows, offset, limits),
+        1 => between_width::<1>(rows, offset, limits),
+        2 => between_width::<2>(rows, offset, limits),
+        4 => between_width::<4>(rows, offset, limits),
+        _ => between_width::<8>(rows, offset, limits),
     }
 }
 
-fn between_of<const WIDTH: usize>(rows: &[RowRef<'_>], offset: usize, limits: Limits) -> u64 {
+fn between_width<const WIDTH: usize>(rows: &[RowRef<'_>], offset: usize, limits: Limits) -> u64 {
     let Limits { least, size, is_outside } = limits;
     let found = size
         .map_or(0, |size| bits(rows, |row| row.integer(offset, WIDTH).wrapping_sub(least) as u64 <= size));

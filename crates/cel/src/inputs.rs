@@ -28,7 +28,7 @@ pub trait RuleInputs {
     );
 
     /// Returns the same rows as [`RuleInputs::visit_history`] if they are stored contiguously.
-    fn rows_together(&self, _entity: usize, _history: usize, _until_us: i64) -> Option<History<'_>> {
+    fn contiguous_rows(&self, _entity: usize, _history: usize, _until_us: i64) -> Option<History<'_>> {
         None
     }
 
@@ -42,7 +42,7 @@ pub trait RuleInputs {
         until_us: i64,
         visit: impl FnMut(RowRef<'a>) -> bool,
     ) {
-        match self.rows_together(entity, history, until_us) {
+        match self.contiguous_rows(entity, history, until_us) {
             Some(rows) => rows.visit_without_strings(visit),
             None => self.visit_history(entity, history, until_us, visit),
         }
@@ -54,10 +54,11 @@ pub trait RuleInputs {
         None
     }
 
+    /// Returns whether the list at index `list` contains `value`.
     fn is_listed(&self, list: usize, value: &Value) -> bool;
 }
 
-/// The same without type parameters.
+/// A dyn-compatible version of [`RuleInputs`].
 pub trait Source<'a> {
     fn is_known(&self, entity: usize) -> bool;
     fn row(&self, entity: usize) -> Option<RowRef<'a>>;

@@ -5,18 +5,18 @@ use crate::{error::ExpressionError, syntax::Span};
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Token<'t> {
     Name(&'t str),
-    /// Without a sign.
+    /// An integer literal without its sign.
     Integer(u64),
-    /// With a point or an exponent, as written.
+    /// The source of a number with a decimal point or an exponent.
     Number(&'t str),
     Text(String),
     Binary(Vec<u8>),
-    Sign(&'static str),
+    Symbol(&'static str),
     End,
 }
 
-/// All signs; where one begins another, the longer comes first.
-const SIGNS: [&str; 25] = [
+/// Operators and punctuation. Longer symbols precede their prefixes.
+const SYMBOLS: [&str; 25] = [
     "==", "!=", "<=", ">=", "&&", "||", "<", ">", "=", "!", "&", "|", "+", "-", "*", "/", "%", "?", ":", ".",
     ",", "(", ")", "[", "]",
 ];
@@ -29,7 +29,7 @@ pub(crate) struct Lexer<'t> {
 }
 
 impl<'t> Lexer<'t> {
-    /// From that byte on, which begins a character.
+    /// Creates a lexer that starts at byte offset `at`, which must be a character boundary.
     pub(crate) fn new(text: &'t str, at: usize) -> Lexer<'t> {
         Lexer { text, next: at }
     }
@@ -38,11 +38,11 @@ impl<'t> Lexer<'t> {
         &self.text.as_bytes()[self.next..]
     }
 
-    fn take_while(&mut self, belongs: impl Fn(u8) -> bool) {
-        self.next += self.rest().iter().take_while(|byte| belongs(**byte)).count();
+    fn take_while(&mut self, predicate: impl Fn(u8) -> bool) {
+        self.next += self.rest().iter().take_while(|byte| predicate(**byte)).count();
     }
 
-    fn skip_blanks(&mut self) {
+    fn skip_trivia(&mut self) {
         loop {
             self.take_while(|byte| byte.is_ascii_whitespace());
             if !self.rest().starts_with(b"//") {
@@ -52,9 +52,9 @@ impl<'t> Lexer<'t> {
         }
     }
 
-    /// The next word and where it stands.
+    /// Returns the next token and its span.
     pub(crate) fn read(&mut self) -> Result<(Token<'t>, Span), ExpressionError> {
-        self.skip_blanks();
+        self.skip_trivia();
         let start = self.next;
         let token = match self.rest() {
             [] => Token::End,
@@ -69,25 +69,27 @@ impl<'t> Lexer<'t> {
                 self.take_while(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
                 Token::Name(&self.text[start..self.next])
             }
-            rest => match SIGNS.iter().find(|sign| rest.starts_with(sign.as_bytes())) {
-                Some(sign) => {
-                    self.next += sign.len();
-                    Token::Sign(sign)
+            rest => match SYMBOLS.iter().find(|symbol| rest.starts_with(symbol.as_bytes())) {
+                Some(symbol) => {
+                    self.next += symbol.len();
+                    Token::Symbol(symbol)
                 }
-                None => return Err(self.stray(start)),
+                None => return Err(self.unexpected_character(start)),
             },
         };
         Ok((token, Span::new(start, self.next)))
     }
 
-    fn stray(&self, start: usize) -> ExpressionError {
+    fn unexpected_character(&self, start: usize) -> ExpressionError {
         let found = self.text[start..].chars().next().unwrap_or(' ');
         let hint = match found {
-            '{' | '}' => ": maps and messages are not part of the rule language",
-            '“' | '”' | '‘' | '’' | '`' => ": texts stand in straight quotes, \"so\" or 'so'",
+            '{' | '}' => ": maps and messages are not supported",
+            '“' | '”' | '‘' | '’' | '`' => {
+                ": enclose strings in straight quotes, as in \"abc\" or 'abc'"
+            }
             _ => "",
         };
-        ExpressionError::new(start, format!("`{}` has no meaning here{hint}", found.escape_debug()))
+        ExpressionError::new(start, format!("unexpected character `{}`{hint}", found.escape_debug()))
     }
 
     fn number(&mut self) -> Result<Token<'t>, ExpressionError> {
@@ -98,46 +100,46 @@ impl<'t> Lexer<'t> {
             self.take_while(|byte| byte.is_ascii_hexdigit());
             let digits = &self.text[start + 2..self.next];
             return match u64::from_str_radix(digits, 16) {
-                Ok(number) => self.number_ended(start, Token::Integer(number)),
-                Err(_) => error(format!("0x{digits} is no hexadecimal number of at most 16 digits")),
+                Ok(number) => self.reject_suffix(start, Token::Integer(number)),
+                Err(_) => error(format!("invalid hexadecimal number 0x{digits}: expected 1 to 16 digits")),
             };
         }
         self.take_while(|byte| byte.is_ascii_digit());
-        let mut is_whole = true;
+        let mut is_integer = true;
         if let [b'.', b'0'..=b'9', ..] = self.rest() {
-            is_whole = false;
+            is_integer = false;
             self.next += 1;
             self.take_while(|byte| byte.is_ascii_digit());
         }
         if let [b'e' | b'E', b'0'..=b'9', ..] | [b'e' | b'E', b'+' | b'-', b'0'..=b'9', ..] = self.rest() {
-            is_whole = false;
+            is_integer = false;
             self.next += 2;
             self.take_while(|byte| byte.is_ascii_digit());
         }
         let written = &self.text[start..self.next];
-        if !is_whole {
-            return self.number_ended(start, Token::Number(written));
+        if !is_integer {
+            return self.reject_suffix(start, Token::Number(written));
         }
         match written.parse() {
-            Ok(number) => self.number_ended(start, Token::Integer(number)),
+            Ok(number) => self.reject_suffix(start, Token::Integer(number)),
             Err(_) => error(format!("{written} is too large for an integer")),
         }
     }
 
-    /// Letters that follow a number at once belong to neither.
-    fn number_ended(&mut self, start: usize, token: Token<'t>) -> Result<Token<'t>, ExpressionError> {
+    /// Returns `token`, or an error if the number has a suffix, as in `10h` or `5u`.
+    fn reject_suffix(&mut self, start: usize, token: Token<'t>) -> Result<Token<'t>, ExpressionError> {
         let end = self.next;
         self.take_while(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
         if self.next == end {
             return Ok(token);
         }
         let message = match &self.text[end..self.next] {
-            "u" | "U" => "there are no unsigned integers here; leave out the u".to_owned(),
+            "u" | "U" => "unsigned integers are not supported; remove the u suffix".to_owned(),
             "ms" | "s" | "m" | "h" | "d" | "w" => {
                 let written = &self.text[start..self.next];
-                format!("a time span stands in quotes: duration(\"{written}\"), or \"{written}\" in a window")
+                format!("durations must be quoted: use duration(\"{written}\"), or \"{written}\" in a window")
             }
-            letters => format!("`{letters}` can't follow a number"),
+            letters => format!("invalid suffix `{letters}` on a number"),
         };
         Err(ExpressionError::new(end, message))
     }
@@ -151,8 +153,8 @@ impl<'t> Lexer<'t> {
         let start = self.next;
         let quote = self.rest()[0];
         let closing = [quote; 3];
-        let is_long = self.rest().starts_with(&closing);
-        let closing = &closing[..if is_long { 3 } else { 1 }];
+        let is_triple_quoted = self.rest().starts_with(&closing);
+        let closing = &closing[..if is_triple_quoted { 3 } else { 1 }];
         self.next += closing.len();
         let mut bytes = Vec::new();
         loop {
@@ -162,9 +164,12 @@ impl<'t> Lexer<'t> {
                 break;
             }
             match rest {
-                [] => return Err(ExpressionError::new(start, "this text has no closing quote")),
-                [b'\n' | b'\r', ..] if !is_long => {
-                    return Err(ExpressionError::new(start, "this text has no closing quote in its line"));
+                [] => return Err(ExpressionError::new(start, "string has no closing quote")),
+                [b'\n' | b'\r', ..] if !is_triple_quoted => {
+                    return Err(ExpressionError::new(
+                        start,
+                        "string has no closing quote before the end of the line",
+                    ));
                 }
                 [b'\\', ..] if !raw => self.escape(binary, &mut bytes)?,
                 [byte, ..] => {
@@ -177,14 +182,14 @@ impl<'t> Lexer<'t> {
             return Ok(Token::Binary(bytes));
         }
         let text = String::from_utf8(bytes);
-        text.map(Token::Text).map_err(|_| ExpressionError::new(start, "this is no text in UTF-8"))
+        text.map(Token::Text).map_err(|_| ExpressionError::new(start, "string is not valid UTF-8"))
     }
 
-    /// Reads what a backslash begins.
+    /// Decodes the escape sequence at the current position and appends it to `bytes`.
     fn escape(&mut self, binary: bool, bytes: &mut Vec<u8>) -> Result<(), ExpressionError> {
         let start = self.next;
         let error = |message: &str| Err(ExpressionError::new(start, message));
-        let Some(letter) = self.rest().get(1) else { return error("this text has no closing quote") };
+        let Some(letter) = self.rest().get(1) else { return error("string has no closing quote") };
         self.next += 2;
         let (digits, radix) = match letter {
             b'a' => return self.escaped(7, bytes),
@@ -202,19 +207,23 @@ impl<'t> Lexer<'t> {
                 self.next -= 1;
                 (3, 8)
             }
-            _ => return error("no such escape; a backslash itself is written \\\\, or the text r\"so\""),
+            _ => {
+                return error(
+                    "invalid escape sequence; use \\\\ for a backslash, or a raw string such as r\"\\d\"",
+                );
+            }
         };
         let end = self.next + digits;
         let number = self.text.get(self.next..end).filter(|text| text.bytes().all(|b| b.is_ascii_hexdigit()));
         let Some(number) = number.and_then(|text| u32::from_str_radix(text, radix).ok()) else {
-            return error(&format!("this escape needs {digits} digits"));
+            return error(&format!("escape sequence requires {digits} digits"));
         };
         self.next = end;
         if binary {
             bytes.push(number as u8);
             return Ok(());
         }
-        let Some(character) = char::from_u32(number) else { return error("there is no such character") };
+        let Some(character) = char::from_u32(number) else { return error("invalid Unicode code point") };
         bytes.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
         Ok(())
     }
@@ -241,14 +250,14 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_word() {
-        use Token::{Binary, Integer, Name, Number, Sign, Text};
+    fn lexes_every_token_kind() {
+        use Token::{Binary, Integer, Name, Number, Symbol, Text};
         let text = r#"a_1.b>=0x1F 12 .5 1.5e-3 2e3 'it''s' "\u00e9\x41\101\n" r'\d' b'\xff' // the rest"#;
         let expected = [
             Name("a_1"),
-            Sign("."),
+            Symbol("."),
             Name("b"),
-            Sign(">="),
+            Symbol(">="),
             Integer(31),
             Integer(12),
             Number(".5"),
@@ -265,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_tell_the_place_and_the_remedy() {
+    fn errors_include_offset_and_hint() {
         let check = |text: &str, at: usize, part: &str| {
             let error = read(text).expect_err(text);
             assert_eq!(error.at, at, "{text}: {error}");
@@ -274,12 +283,12 @@ mod tests {
         check("a == “x”", 5, "straight quotes");
         check("a > 'x", 4, "no closing quote");
         check("5 > 10h", 6, "duration(\"10h\")");
-        check("a == 5u", 6, "leave out the u");
-        check("'a\\q'", 2, "no such escape");
-        check("'\\ud800'", 1, "no such character");
+        check("a == 5u", 6, "remove the u suffix");
+        check("'a\\q'", 2, "invalid escape sequence");
+        check("'\\ud800'", 1, "invalid Unicode code point");
         check("'\\u12é4'", 1, "4 digits");
         check("99999999999999999999", 0, "too large");
         check("{'a': 1}", 0, "maps");
-        check("a \u{0} b", 2, "no meaning");
+        check("a \u{0} b", 2, "unexpected character");
     }
 }

@@ -63,4 +63,4 @@ pub use operands::{Operand, TextComparison};
 pub use program::{ConditionResults, Missing, Part, Program, Truth};
 pub use reads::{HistoryWindow, Read};
 pub use regions::{Gap, Regions};
-pub use scalar::span_text;
+pub use scalar::format_duration;

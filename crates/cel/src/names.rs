@@ -1,4 +1,4 @@
-//! What an expression may name. Given by whoever compiles expressions; knows no meaning.
+//! The compile-time environment: the event fields, entities, lists and files that expressions can refer to.
 
 use tollgate_schema::{
     catalog::{Catalog, TableId},
@@ -6,22 +6,26 @@ use tollgate_schema::{
     types::Type,
 };
 
-/// Everything that expressions of one program can refer to.
+/// The names in scope for all expressions of a program.
 #[derive(Clone, Debug)]
 pub struct Names<'a> {
-    /// Where the tables of entities and histories are described.
+    /// The catalog that defines the entity and history tables.
     pub catalog: &'a Catalog,
-    /// The event's values, in the order in which they are given later.
+    /// The event fields, in the order in which their values are passed at evaluation time.
     pub variables: Vec<Variable>,
-    /// Whom or what the event is about.
+    /// The entities that an event refers to.
     pub entities: Vec<Entity>,
-    /// `lists.NAME`
+    /// The lists that are available as `lists.NAME`.
     pub lists: Vec<String>,
-    /// Texts by their names, among which `travel_time` finds its timetable.
+    /// The name and contents of each pack file, from which `travel_time` loads timetables.
     pub files: &'a [(String, String)],
 }
 
-/// The name and the text of one of a pack's files. An error says what may have been meant.
+/// Returns the name and contents of the pack file `wanted`.
+///
+/// # Errors
+///
+/// Returns a message with a spelling suggestion if the file does not exist.
 pub fn find_file<'a>(files: &'a [(String, String)], wanted: &str) -> Result<(&'a str, &'a str), String> {
     let mut all = files.iter().map(|(name, text)| (name.as_str(), text.as_str()));
     let names = all.clone().map(|(name, _)| name);
@@ -29,7 +33,7 @@ pub fn find_file<'a>(files: &'a [(String, String)], wanted: &str) -> Result<(&'a
         .ok_or_else(|| format!("the pack has no file {wanted}{}", did_you_mean(wanted, names)))
 }
 
-/// A value of the event.
+/// An event field.
 #[derive(Clone, Debug)]
 pub struct Variable {
     pub name: String,
@@ -37,21 +41,21 @@ pub struct Variable {
     pub nullable: bool,
 }
 
-/// Whom or what an event is about: `account.risk_level`, `user.payments`.
+/// A subject of an event, such as `account` in `account.risk_level`.
 #[derive(Clone, Debug)]
 pub struct Entity {
     pub name: String,
-    /// The table that has a row of its own for it.
+    /// The table that holds one row per entity, if any.
     pub row: Option<TableId>,
     pub histories: Vec<EventHistory>,
     pub ledgers: Vec<LedgerName>,
 }
 
-/// Points that an entity holds: `account.strikes`.
+/// A ledger of an entity, such as `strikes` in `account.strikes`.
 #[derive(Clone, Debug)]
 pub struct LedgerName {
     pub name: String,
-    /// Rules see only whether there are any.
+    /// Whether rules see the ledger as a boolean that is true for a positive balance.
     pub is_tag: bool,
 }
 
@@ -60,6 +64,6 @@ pub struct LedgerName {
 pub struct EventHistory {
     pub name: String,
     pub table: TableId,
-    /// Position of the TIMESTAMP column that says when each was.
+    /// The index of the TIMESTAMP column that holds the event time.
     pub time: usize,
 }

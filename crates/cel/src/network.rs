@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_network_of_ipv4_may_be_written_as_ipv6() {
+    fn ipv4_mapped_network_matches_ipv4_addresses() {
         let has =
             |network, address: &str| Network::parse(network).unwrap().contains(address.parse().unwrap());
         assert!(has("::ffff:10.0.0.0/104", "::ffff:10.1.2.3") && has("::ffff:10.1.2.3", "10.1.2.3"));
@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn networks_hold_the_addresses_that_begin_like_them() {
+    fn network_matches_addresses_by_prefix() {
         let check = |network: &str, address: &str, expected: bool| {
             let found = Network::parse(network).unwrap().contains(address.parse().unwrap());
             assert_eq!(found, expected, "{address} in {network}");

@@ -1,4 +1,5 @@
-//! What was observed for one event: enough, with the event's values, to judge it again at any time.
+//! The query results for one event, and their binary encoding. Together with the event, they are sufficient
+//! to reevaluate a decision later.
 
 use crate::{
     code::Code,
@@ -8,35 +9,35 @@ use crate::{
 };
 use tollgate_schema::value::Decimal;
 
-/// The values of everything that a program asks the store, in the program's order. Only the program that made
-/// them, or one compiled of the same texts and names, understands them.
+/// The results of a program's queries for one event, in query order. They are valid only for a program
+/// compiled from the same source and names.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Observations {
     pub values: Vec<Observed>,
 }
 
-/// Bytes that are no observations of the program they were given to.
+/// The error returned when encoded observations are corrupt or belong to another program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("observation {question} of {questions} can't be read: the bytes are another program's, or damaged")]
+#[error("cannot decode observation {query} of {queries}: the data is corrupt or belongs to another program")]
 pub struct ObservationsError {
-    pub question: usize,
-    pub questions: usize,
+    pub query: usize,
+    pub queries: usize,
 }
 
 const MISSING: u8 = 0;
 const PRESENT: u8 = 1;
-/// 2 is a truth that holds.
+/// The tag for an overflow. Tag 2 (`PRESENT + 1`) encodes `true`.
 const OVERFLOW: u8 = 3;
 
 impl Observations {
-    /// Appends them to `bytes`. Equal observations have equal bytes.
+    /// Appends the encoded observations to `bytes`. The encoding is deterministic.
     pub fn encode(&self, bytes: &mut Vec<u8>) {
         for value in &self.values {
             match value {
                 Observed::Missing => bytes.push(MISSING),
                 Observed::Overflow => bytes.push(OVERFLOW),
-                // A truth is told by the first byte alone.
-                Observed::Truth(truth) => bytes.push(PRESENT + u8::from(*truth)),
+                // A boolean is encoded in the tag byte.
+                Observed::Bool(boolean) => bytes.push(PRESENT + u8::from(*boolean)),
                 Observed::Integer(number) => write_integer(*number, bytes),
                 Observed::Float(number) => {
                     bytes.push(PRESENT);
@@ -53,24 +54,28 @@ impl Observations {
         }
     }
 
-    /// Reads what [`Observations::encode`] wrote, for the same program.
+    /// Decodes the output of [`Observations::encode`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if `bytes` does not hold exactly one valid result for each query of `program`.
     pub fn decode(program: &Program, bytes: &[u8]) -> Result<Observations, ObservationsError> {
         Observations::read(program.code(), bytes)
     }
 
     fn read(code: &Code, mut bytes: &[u8]) -> Result<Observations, ObservationsError> {
-        let questions = code.questions.len();
-        let mut values = Vec::with_capacity(questions);
-        for (question, node) in code.questions.iter().enumerate() {
-            let error = ObservationsError { question, questions };
+        let queries = code.queries.len();
+        let mut values = Vec::with_capacity(queries);
+        for (query, node) in code.queries.iter().enumerate() {
+            let error = ObservationsError { query, queries };
             values.push(read(code.kind(*node), &mut bytes).ok_or(error)?);
         }
-        let is_read = bytes.is_empty();
-        is_read.then_some(Observations { values }).ok_or(ObservationsError { question: questions, questions })
+        let is_consumed = bytes.is_empty();
+        is_consumed.then_some(Observations { values }).ok_or(ObservationsError { query: queries, queries })
     }
 }
 
-/// [`PRESENT`], then seven bits a byte, the lowest first; small numbers of either sign are short.
+/// Writes the `PRESENT` tag followed by a zigzag varint.
 #[inline(always)]
 fn write_integer(number: i64, bytes: &mut Vec<u8>) {
     let mut rest = (number << 1 ^ number >> 63) as u64;
@@ -78,9 +83,9 @@ fn write_integer(number: i64, bytes: &mut Vec<u8>) {
         return bytes.extend_from_slice(&[PRESENT, rest as u8]);
     }
     if rest < 1 << 28 {
-        // The processor can't guess how long a sum is, so its bytes are made without a branch.
+        // The length of a sum is hard to predict, so encode up to four bytes without branching.
         let length = (rest.ilog2() / 7 + 1) as usize;
-        let digits = (0..4).fold(0, |digits, place| digits | (rest & 0x7F << (7 * place)) << place);
+        let digits = (0..4).fold(0, |digits, index| digits | (rest & 0x7F << (7 * index)) << index);
         let end = bytes.len() + 1 + length;
         let digits = digits | 0x80_80_80 >> (32 - 8 * length);
         bytes.extend_from_slice(&(digits << 8 | u64::from(PRESENT)).to_le_bytes());
@@ -128,14 +133,14 @@ fn read(kind: Kind, bytes: &mut &[u8]) -> Option<Observed> {
         OVERFLOW => return Some(Observed::Overflow),
         _ => {}
     }
-    if kind == Kind::Truth {
-        return (first <= PRESENT + 1).then_some(Observed::Truth(first > PRESENT));
+    if kind == Kind::Bool {
+        return (first <= PRESENT + 1).then_some(Observed::Bool(first > PRESENT));
     }
     if first != PRESENT {
         return None;
     }
     Some(match kind {
-        Kind::Integer | Kind::Time | Kind::Duration | Kind::Truth => Observed::Integer(read_integer(bytes)?),
+        Kind::Integer | Kind::Time | Kind::Duration | Kind::Bool => Observed::Integer(read_integer(bytes)?),
         Kind::Float => Scalar::float(f64::from_le_bytes(take(bytes, 8)?.try_into().ok()?))?.into(),
         Kind::Decimal => {
             let unscaled = i128::from_le_bytes(take(bytes, 16)?.try_into().ok()?);
@@ -157,9 +162,9 @@ fn read(kind: Kind, bytes: &mut &[u8]) -> Option<Observed> {
 mod tests {
     use super::*;
 
-    /// Stored decisions have these bytes.
+    /// Stored decisions use this encoding, so it must not change.
     #[test]
-    fn an_integer_has_as_few_bytes_as_it_needs() {
+    fn integer_encoding_is_minimal() {
         let around = |power: i64| [power - 1, power, -power, -power - 1];
         for number in (0..63).flat_map(|bits| around(1 << bits)).chain([i64::MIN, i64::MAX, 0x0123_4567]) {
             let mut bytes = vec![9];

@@ -1,4 +1,4 @@
-//! A value that was observed, small enough for many to lie side by side.
+//! The compact in-memory representation of a query result.
 
 use crate::{
     evaluate::{NoValue, Outcome},
@@ -6,18 +6,18 @@ use crate::{
 };
 use tollgate_schema::value::Decimal;
 
-/// Its kind is the question's.
+/// The result of one query. The query's node determines its exact type.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub enum Observed {
     #[default]
     Missing,
-    /// It is too large for its type, or something that it is computed of is.
+    /// The result or an intermediate value overflowed its type.
     Overflow,
-    Truth(bool),
-    /// Also the microseconds of times and durations.
+    Bool(bool),
+    /// An integer, or a timestamp or duration in microseconds.
     Integer(i64),
     Float(f64),
-    /// The upper and the lower half: as a whole it would make all others larger.
+    /// The high and low halves of a decimal. The alignment of an `i128` would enlarge the enum.
     Decimal(i64, u64),
     Text(Box<str>),
     Binary(Box<[u8]>),
@@ -28,36 +28,37 @@ impl Observed {
         Observed::Decimal((number.0 >> 64) as i64, number.0 as u64)
     }
 
-    /// Why it is no value of the kind that was asked for.
+    /// Returns the reason to report when this result holds no value of the expected type.
     #[inline]
-    pub(crate) fn absence(&self) -> NoValue {
+    pub(crate) fn no_value(&self) -> NoValue {
         if matches!(self, Observed::Overflow) { NoValue::Overflow } else { NoValue::Event }
     }
 
+    /// Returns the result as a scalar of type `kind`, or `None` if it has no value.
     #[inline]
     pub fn scalar(&self, kind: Kind) -> Option<Scalar<'_>> {
         Some(match (self, kind) {
             (Observed::Missing | Observed::Overflow, _) => return None,
-            (Observed::Truth(truth), _) => Scalar::Truth(*truth),
+            (Observed::Bool(boolean), _) => Scalar::Bool(*boolean),
             (Observed::Integer(micros), Kind::Time) => Scalar::Time(*micros),
             (Observed::Integer(micros), Kind::Duration) => Scalar::Duration(*micros),
             (Observed::Integer(number), _) => Scalar::Integer(*number),
             (Observed::Float(number), _) => Scalar::Float(*number),
-            (Observed::Decimal(high, low), _) => Scalar::Decimal(whole(*high, *low)),
+            (Observed::Decimal(high, low), _) => Scalar::Decimal(decimal_from_halves(*high, *low)),
             (Observed::Text(text), _) => Scalar::Text((&**text).into()),
             (Observed::Binary(bytes), _) => Scalar::Binary((&**bytes).into()),
         })
     }
 }
 
-pub(crate) fn whole(high: i64, low: u64) -> Decimal {
+pub(crate) fn decimal_from_halves(high: i64, low: u64) -> Decimal {
     Decimal(i128::from(high) << 64 | i128::from(low))
 }
 
 impl From<Scalar<'_>> for Observed {
     fn from(value: Scalar<'_>) -> Observed {
         match value {
-            Scalar::Truth(truth) => Observed::Truth(truth),
+            Scalar::Bool(boolean) => Observed::Bool(boolean),
             Scalar::Integer(number) | Scalar::Time(number) | Scalar::Duration(number) => {
                 Observed::Integer(number)
             }
@@ -70,8 +71,8 @@ impl From<Scalar<'_>> for Observed {
 }
 
 impl From<NoValue> for Observed {
-    fn from(absence: NoValue) -> Observed {
-        match absence {
+    fn from(no_value: NoValue) -> Observed {
+        match no_value {
             NoValue::Row | NoValue::Event => Observed::Missing,
             NoValue::Overflow => Observed::Overflow,
         }

@@ -1,5 +1,5 @@
-//! Reads expressions by CEL's grammar. Knows no names and no types; whatever the text, it ends in a tree of
-//! limited depth or in an error.
+//! A recursive descent parser for CEL expressions and message templates. Source length and nesting depth are
+//! limited, so it is safe for untrusted input.
 
 use crate::{
     error::ExpressionError,
@@ -7,10 +7,10 @@ use crate::{
     syntax::{DEPTH_MAX, Name, Operator, Span, Syntax, SyntaxKind},
 };
 
-/// The longest text of an expression or a template.
+/// The maximum length of an expression or template.
 pub(crate) const TEXT_BYTES_MAX: usize = 16 << 10;
 
-/// A piece of a template: its text as it is, or an expression in braces.
+/// A piece of a template: literal text or an expression in braces.
 #[derive(Debug)]
 pub(crate) enum Piece<'t> {
     Text(String),
@@ -21,40 +21,40 @@ struct Parser<'t> {
     tokens: Lexer<'t>,
     token: Token<'t>,
     span: Span,
-    /// How many expressions the present one stands in.
+    /// The current nesting depth.
     depth: u16,
-    /// Where the last token before the present one ended.
+    /// The end offset of the previous token.
     end: u32,
 }
 
-/// The whole text as one expression.
+/// Parses all of `text` as one expression.
 pub(crate) fn parse(text: &str) -> Result<Syntax<'_>, ExpressionError> {
     check_length(text)?;
     let mut parser = Parser::new(text, 0)?;
     let syntax = parser.expression()?;
     match parser.token {
         Token::End => Ok(syntax),
-        _ => Err(parser.unexpected("the expression should end here")),
+        _ => Err(parser.unexpected("the end of the expression")),
     }
 }
 
-/// A text with expressions in braces; `{{` and `}}` stand for the braces themselves.
+/// Parses a string with expressions in braces. `{{` and `}}` are literal braces.
 pub(crate) fn parse_template(text: &str) -> Result<Vec<Piece<'_>>, ExpressionError> {
     check_length(text)?;
     let mut pieces = Vec::new();
     let mut plain = String::new();
     let mut rest = text;
-    while let Some(place) = rest.find(['{', '}']) {
-        let at = text.len() - rest.len() + place;
-        plain.push_str(&rest[..place]);
-        let brace = &rest[place..place + 1];
-        if rest[place + 1..].starts_with(brace) {
+    while let Some(offset) = rest.find(['{', '}']) {
+        let at = text.len() - rest.len() + offset;
+        plain.push_str(&rest[..offset]);
+        let brace = &rest[offset..offset + 1];
+        if rest[offset + 1..].starts_with(brace) {
             plain.push_str(brace);
-            rest = &rest[place + 2..];
+            rest = &rest[offset + 2..];
             continue;
         }
         if brace == "}" {
-            return Err(ExpressionError::new(at, "this brace closes nothing; write }} for the brace itself"));
+            return Err(ExpressionError::new(at, "unmatched closing brace; use }} for a literal brace"));
         }
         if !plain.is_empty() {
             pieces.push(Piece::Text(std::mem::take(&mut plain)));
@@ -63,7 +63,7 @@ pub(crate) fn parse_template(text: &str) -> Result<Vec<Piece<'_>>, ExpressionErr
         let mut parser = Parser::new(&text[..end], at + 1)?;
         pieces.push(Piece::Expression(parser.expression()?));
         if parser.token != Token::End {
-            return Err(parser.unexpected("a closing brace should stand here"));
+            return Err(parser.unexpected("a closing brace"));
         }
         rest = &text[end + 1..];
     }
@@ -78,23 +78,23 @@ fn check_length(text: &str) -> Result<(), ExpressionError> {
     if text.len() <= TEXT_BYTES_MAX {
         return Ok(());
     }
-    let message = format!("the text has {} bytes; {TEXT_BYTES_MAX} are allowed", text.len());
+    let message = format!("expression is {} bytes long; the limit is {TEXT_BYTES_MAX}", text.len());
     Err(ExpressionError::new(0, message))
 }
 
-/// Where the brace at that byte is closed; braces in quotes are none.
+/// Returns the offset of the brace that closes the one at `at`, skipping string literals.
 fn end_of_braces(text: &str, at: usize) -> Result<usize, ExpressionError> {
     let mut rest = at + 1;
     loop {
-        let Some(place) = text[rest..].find(['}', '"', '\'']) else {
-            let message = "this brace is not closed; write {{ for the brace itself";
+        let Some(offset) = text[rest..].find(['}', '"', '\'']) else {
+            let message = "unclosed brace; use {{ for a literal brace";
             return Err(ExpressionError::new(at, message));
         };
-        if text.as_bytes()[rest + place] == b'}' {
-            return Ok(rest + place);
+        if text.as_bytes()[rest + offset] == b'}' {
+            return Ok(rest + offset);
         }
-        // A raw text's backslashes escape nothing.
-        let quote = rest + place;
+        // Include the `r` prefix so that the lexer does not treat backslashes as escapes.
+        let quote = rest + offset;
         let start = if text[..quote].ends_with(['r', 'R']) { quote - 1 } else { quote };
         rest = Lexer::new(text, start).read()?.1.end as usize;
     }
@@ -113,53 +113,55 @@ impl<'t> Parser<'t> {
         Ok((std::mem::replace(&mut self.token, token), std::mem::replace(&mut self.span, span)))
     }
 
-    fn take(&mut self, sign: &str) -> Result<bool, ExpressionError> {
-        let is_it = matches!(self.token, Token::Sign(found) if found == sign);
-        if is_it {
+    fn take(&mut self, symbol: &str) -> Result<bool, ExpressionError> {
+        let is_match = matches!(self.token, Token::Symbol(found) if found == symbol);
+        if is_match {
             self.advance()?;
         }
-        Ok(is_it)
+        Ok(is_match)
     }
 
-    fn expect(&mut self, sign: &str, what: &str) -> Result<(), ExpressionError> {
-        if self.take(sign)? { Ok(()) } else { Err(self.unexpected(what)) }
+    fn expect(&mut self, symbol: &str, expected: &str) -> Result<(), ExpressionError> {
+        if self.take(symbol)? { Ok(()) } else { Err(self.unexpected(expected)) }
     }
 
     fn unexpected(&self, expected: &str) -> ExpressionError {
         let hint = match self.token {
-            Token::Sign("=") => "; to compare, write ==",
-            Token::Sign("&") => "; to join conditions, write &&",
-            Token::Sign("|") => "; to join conditions, write ||",
-            Token::Name("and" | "AND") => "; write && for and",
-            Token::Name("or" | "OR") => "; write || for or",
+            Token::Symbol("=") => "; use == to compare",
+            Token::Symbol("&") => "; use && to combine conditions",
+            Token::Symbol("|") => "; use || to combine conditions",
+            Token::Name("and" | "AND") => "; use && instead",
+            Token::Name("or" | "OR") => "; use || instead",
             _ => "",
         };
         let message = match self.token {
-            Token::End => format!("the text ends too early: {expected}"),
-            _ => format!("`{}` stands here, but {expected}{hint}", self.span.of(self.tokens.text)),
+            Token::End => format!("unexpected end of input: expected {expected}"),
+            _ => format!("expected {expected}, found `{}`{hint}", self.span.of(self.tokens.text)),
         };
         ExpressionError::new(self.span.start as usize, message)
     }
 
-    /// From the start to the last token that was read.
-    fn since(&self, start: u32) -> Span {
+    /// Returns the span from `start` to the end of the last consumed token.
+    fn span_from(&self, start: u32) -> Span {
         Span { start, end: self.end }
     }
 
-    /// `condition ? this : that`, or what binds tighter.
+    /// Parses a full expression, starting with the lowest-precedence operator, `?:`.
     fn expression(&mut self) -> Result<Syntax<'t>, ExpressionError> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
-            let message = format!("the expression is nested more than {DEPTH_MAX} deep; split it by [let]");
+            let message = format!(
+                "expression is nested more than {DEPTH_MAX} levels deep; split it into [let] definitions"
+            );
             return Err(ExpressionError::new(self.span.start as usize, message));
         }
-        let condition = self.either()?;
+        let condition = self.logical_or()?;
         let syntax = if self.take("?")? {
-            let this = self.either()?;
-            self.expect(":", "a choice goes on with `:` and what counts otherwise")?;
-            let that = self.expression()?;
-            let span = condition.span.to(that.span);
-            Syntax::new(span, SyntaxKind::Choice(Box::new([condition, this, that])))?
+            let if_true = self.logical_or()?;
+            self.expect(":", "`:` followed by the else branch")?;
+            let if_false = self.expression()?;
+            let span = condition.span.to(if_false.span);
+            Syntax::new(span, SyntaxKind::Conditional(Box::new([condition, if_true, if_false])))?
         } else {
             condition
         };
@@ -167,31 +169,31 @@ impl<'t> Parser<'t> {
         Ok(syntax)
     }
 
-    fn either(&mut self) -> Result<Syntax<'t>, ExpressionError> {
-        let first = self.both()?;
-        if self.token != Token::Sign("||") {
+    fn logical_or(&mut self) -> Result<Syntax<'t>, ExpressionError> {
+        let first = self.logical_and()?;
+        if self.token != Token::Symbol("||") {
             return Ok(first);
         }
         let mut parts = vec![first];
         while self.take("||")? {
-            parts.push(self.both()?);
+            parts.push(self.logical_and()?);
         }
-        Syntax::new(self.since(parts[0].span.start), SyntaxKind::Either(parts))
+        Syntax::new(self.span_from(parts[0].span.start), SyntaxKind::Or(parts))
     }
 
-    fn both(&mut self) -> Result<Syntax<'t>, ExpressionError> {
+    fn logical_and(&mut self) -> Result<Syntax<'t>, ExpressionError> {
         let first = self.operation(1)?;
-        if self.token != Token::Sign("&&") {
+        if self.token != Token::Symbol("&&") {
             return Ok(first);
         }
         let mut parts = vec![first];
         while self.take("&&")? {
             parts.push(self.operation(1)?);
         }
-        Syntax::new(self.since(parts[0].span.start), SyntaxKind::Both(parts))
+        Syntax::new(self.span_from(parts[0].span.start), SyntaxKind::And(parts))
     }
 
-    /// Comparisons, sums and products, of at least that precedence.
+    /// Parses comparison and arithmetic operators that bind at least as tightly as `precedence`.
     fn operation(&mut self, precedence: u8) -> Result<Syntax<'t>, ExpressionError> {
         let mut left = self.unary()?;
         while let Some(operator) = self.operator().filter(|found| found.precedence() >= precedence) {
@@ -205,44 +207,48 @@ impl<'t> Parser<'t> {
 
     fn operator(&self) -> Option<Operator> {
         Some(match self.token {
-            Token::Sign("==") => Operator::Equal,
-            Token::Sign("!=") => Operator::NotEqual,
-            Token::Sign("<") => Operator::Less,
-            Token::Sign("<=") => Operator::LessOrEqual,
-            Token::Sign(">") => Operator::Greater,
-            Token::Sign(">=") => Operator::GreaterOrEqual,
+            Token::Symbol("==") => Operator::Equal,
+            Token::Symbol("!=") => Operator::NotEqual,
+            Token::Symbol("<") => Operator::Less,
+            Token::Symbol("<=") => Operator::LessOrEqual,
+            Token::Symbol(">") => Operator::Greater,
+            Token::Symbol(">=") => Operator::GreaterOrEqual,
             Token::Name("in") => Operator::In,
-            Token::Sign("+") => Operator::Add,
-            Token::Sign("-") => Operator::Subtract,
-            Token::Sign("*") => Operator::Multiply,
-            Token::Sign("/") => Operator::Divide,
-            Token::Sign("%") => Operator::Remainder,
+            Token::Symbol("+") => Operator::Add,
+            Token::Symbol("-") => Operator::Subtract,
+            Token::Symbol("*") => Operator::Multiply,
+            Token::Symbol("/") => Operator::Divide,
+            Token::Symbol("%") => Operator::Remainder,
             _ => return None,
         })
     }
 
     fn unary(&mut self) -> Result<Syntax<'t>, ExpressionError> {
-        let (start, sign) = (self.span.start, self.token.clone());
-        if sign != Token::Sign("!") && sign != Token::Sign("-") {
+        let (start, symbol) = (self.span.start, self.token.clone());
+        if symbol != Token::Symbol("!") && symbol != Token::Symbol("-") {
             return self.member();
         }
         self.advance()?;
         // The smallest integer has no positive counterpart.
-        if sign == Token::Sign("-")
+        if symbol == Token::Symbol("-")
             && let Token::Integer(magnitude) = self.token
             && magnitude == i64::MIN.unsigned_abs()
         {
             self.advance()?;
-            return Syntax::new(self.since(start), SyntaxKind::Integer(i64::MIN));
+            return Syntax::new(self.span_from(start), SyntaxKind::Integer(i64::MIN));
         }
         self.depth += 1;
         if self.depth > DEPTH_MAX {
-            return Err(ExpressionError::new(start as usize, "there are too many signs in a row"));
+            return Err(ExpressionError::new(start as usize, "too many consecutive unary operators"));
         }
-        let of = Box::new(self.unary()?);
+        let operand = Box::new(self.unary()?);
         self.depth -= 1;
-        let form = if sign == Token::Sign("!") { SyntaxKind::Not(of) } else { SyntaxKind::Negative(of) };
-        Syntax::new(self.since(start), form)
+        let kind = if symbol == Token::Symbol("!") {
+            SyntaxKind::Not(operand)
+        } else {
+            SyntaxKind::Negative(operand)
+        };
+        Syntax::new(self.span_from(start), kind)
     }
 
     fn member(&mut self) -> Result<Syntax<'t>, ExpressionError> {
@@ -250,16 +256,17 @@ impl<'t> Parser<'t> {
         let mut syntax = self.primary()?;
         loop {
             if self.take(".")? {
-                let name = self.name("a name follows a dot")?;
-                let form = match self.arguments()? {
+                let name = self.name("a name after the dot")?;
+                let kind = match self.arguments()? {
                     Some(arguments) => {
                         SyntaxKind::Call { target: Some(Box::new(syntax)), function: name, arguments }
                     }
                     None => SyntaxKind::Member(Box::new(syntax), name),
                 };
-                syntax = Syntax::new(self.since(start), form)?;
-            } else if self.token == Token::Sign("[") {
-                let message = "nothing has places here; of a history, .last().column is the newest row's";
+                syntax = Syntax::new(self.span_from(start), kind)?;
+            } else if self.token == Token::Symbol("[") {
+                let message =
+                    "indexing is not supported; use .last().column to read the newest row of a history";
                 return Err(ExpressionError::new(self.span.start as usize, message));
             } else {
                 return Ok(syntax);
@@ -267,14 +274,14 @@ impl<'t> Parser<'t> {
         }
     }
 
-    fn name(&mut self, what: &str) -> Result<Name<'t>, ExpressionError> {
+    fn name(&mut self, expected: &str) -> Result<Name<'t>, ExpressionError> {
         match self.token {
             Token::Name(text) => Ok(Name { text, span: self.advance()?.1 }),
-            _ => Err(self.unexpected(what)),
+            _ => Err(self.unexpected(expected)),
         }
     }
 
-    /// What stands in parentheses, if they follow.
+    /// Parses a parenthesized argument list, if one follows.
     fn arguments(&mut self) -> Result<Option<Vec<Syntax<'t>>>, ExpressionError> {
         if !self.take("(")? { Ok(None) } else { self.list(")").map(Some) }
     }
@@ -283,8 +290,8 @@ impl<'t> Parser<'t> {
         let mut items = Vec::new();
         while !self.take(closing)? {
             if !items.is_empty() {
-                self.expect(",", &format!("`,` or `{closing}` should"))?;
-                // A comma may stand behind the last one.
+                self.expect(",", &format!("`,` or `{closing}`"))?;
+                // List literals allow a trailing comma.
                 if closing == "]" && self.take(closing)? {
                     break;
                 }
@@ -296,21 +303,21 @@ impl<'t> Parser<'t> {
 
     fn primary(&mut self) -> Result<Syntax<'t>, ExpressionError> {
         if matches!(self.token, Token::End)
-            || matches!(self.token, Token::Sign(sign) if sign != "(" && sign != "[")
+            || matches!(self.token, Token::Symbol(symbol) if symbol != "(" && symbol != "[")
         {
-            return Err(self.unexpected("a value should"));
+            return Err(self.unexpected("a value"));
         }
         let (token, span) = self.advance()?;
-        let form = match token {
-            Token::Sign("(") => {
+        let kind = match token {
+            Token::Symbol("(") => {
                 let mut inner = self.expression()?;
-                self.expect(")", "the parenthesis should be closed")?;
-                inner.span = self.since(span.start);
+                self.expect(")", "a closing parenthesis")?;
+                inner.span = self.span_from(span.start);
                 return Ok(inner);
             }
-            Token::Sign(_) => SyntaxKind::List(self.list("]")?),
-            Token::Name("true") => SyntaxKind::Truth(true),
-            Token::Name("false") => SyntaxKind::Truth(false),
+            Token::Symbol(_) => SyntaxKind::List(self.list("]")?),
+            Token::Name("true") => SyntaxKind::Bool(true),
+            Token::Name("false") => SyntaxKind::Bool(false),
             Token::Name("null") => SyntaxKind::Null,
             Token::Name(text) => match self.arguments()? {
                 Some(arguments) => {
@@ -328,8 +335,8 @@ impl<'t> Parser<'t> {
             Token::Number(text) => SyntaxKind::Number(text),
             Token::Text(text) => SyntaxKind::Text(text),
             Token::Binary(bytes) => SyntaxKind::Binary(bytes),
-            Token::End => return Err(self.unexpected("a value should")),
+            Token::End => return Err(self.unexpected("a value")),
         };
-        Syntax::new(self.since(span.start), form)
+        Syntax::new(self.span_from(span.start), kind)
     }
 }

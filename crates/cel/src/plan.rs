@@ -1,7 +1,8 @@
-//! In which order a program's questions are answered, and which of them together.
+//! Query planning. Queries are ordered by their dependencies, and aggregates over the same history share a
+//! scan.
 
 use crate::{
-    code::{Code, Node, NodeId, reached},
+    code::{Code, Node, NodeId, reachable},
     evaluate::Scope,
     inputs::RuleInputs,
     observed::Observed,
@@ -11,7 +12,7 @@ use crate::{
 use std::sync::Arc;
 use tollgate_schema::value::Value;
 
-/// Answers all questions of a program, in their order. Each step only needs what those before it answered.
+/// The steps that execute a program's queries. Each step depends only on the results of earlier steps.
 #[derive(Debug)]
 pub(crate) struct Plan {
     steps: Vec<Step>,
@@ -19,35 +20,35 @@ pub(crate) struct Plan {
 
 #[derive(Debug)]
 struct Step {
-    /// The first question that it answers; the others follow.
+    /// The ID of the first of `count` consecutive queries that this step executes.
     first: usize,
     count: usize,
-    /// Without one, the question is a single value.
-    walk: Option<HistoryScan>,
-    /// Spares large entities the walk, or a part of it.
+    /// The history scan, or `None` if the step is a single non-aggregate query.
+    scan: Option<HistoryScan>,
+    /// Running totals that replace all or part of the scan for long histories.
     totals: Option<WindowTotals>,
 }
 
 impl Plan {
-    /// Gives the code's questions the order in which they are answered.
+    /// Builds the plan and renumbers the queries of `code` in execution order.
     pub(crate) fn new(mut code: Code) -> (Arc<Code>, Plan) {
         let groups = groups(&code);
         let order: Vec<usize> = groups.iter().flatten().copied().collect();
-        code.reorder_questions(&order);
+        code.reorder_queries(&order);
         let code = Arc::new(code);
         let mut first = 0;
         let steps = groups.iter().map(|group| {
-            let mut walk: Option<HistoryScan> = None;
-            let mut questions = Vec::new();
-            for question in first..first + group.len() {
-                if let Node::Aggregate(aggregate) = code.node(code.questions[question]) {
-                    let place = *aggregate as usize;
-                    let walk = walk.get_or_insert_with(|| HistoryScan::new(&code.aggregates[place]));
-                    walk.add(&code, question, place);
-                    questions.push((question, place));
+            let mut scan: Option<HistoryScan> = None;
+            let mut queries = Vec::new();
+            for query in first..first + group.len() {
+                if let Node::Aggregate(aggregate) = code.node(code.queries[query]) {
+                    let index = *aggregate as usize;
+                    let scan = scan.get_or_insert_with(|| HistoryScan::new(&code.aggregates[index]));
+                    scan.add(&code, query, index);
+                    queries.push((query, index));
                 }
             }
-            let step = Step { first, count: group.len(), walk, totals: WindowTotals::new(&code, &questions) };
+            let step = Step { first, count: group.len(), scan, totals: WindowTotals::new(&code, &queries) };
             first += group.len();
             step
         });
@@ -55,38 +56,38 @@ impl Plan {
         (code, Plan { steps })
     }
 
-    /// `answers`: one for each question. Whatever they hold is overwritten.
+    /// Executes all queries and overwrites `results`, which must have one entry per query.
     pub(crate) fn observe(
         &self,
         code: &Code,
         event: &[Value],
         at_us: i64,
-        facts: &impl RuleInputs,
-        answers: &mut [Observed],
+        inputs: &impl RuleInputs,
+        results: &mut [Observed],
     ) {
         for step in &self.steps {
-            let (known, open) = answers.split_at_mut(step.first);
-            let scope = Scope::new(code, event, at_us, known, &facts);
-            let open = &mut open[..step.count];
-            match (&step.walk, &step.totals) {
-                (Some(walk), Some(totals)) => totals.observe(walk, &scope, facts, step.first, open),
-                (Some(walk), None) => _ = walk.observe(&scope, facts, step.first, open),
-                (None, _) => open[0] = scope.observation(code.questions[step.first]),
+            let (computed, pending) = results.split_at_mut(step.first);
+            let scope = Scope::new(code, event, at_us, computed, &inputs);
+            let pending = &mut pending[..step.count];
+            match (&step.scan, &step.totals) {
+                (Some(scan), Some(totals)) => totals.observe(scan, &scope, inputs, step.first, pending),
+                (Some(scan), None) => _ = scan.observe(&scope, inputs, step.first, pending),
+                (None, _) => pending[0] = scope.observation(code.queries[step.first]),
             }
         }
     }
 }
 
-/// The round of some questions, the entity and the history that their walk is over, and the questions.
+/// A dependency level, the entity and history to scan (if any), and the query IDs.
 type Group = (usize, Option<(u16, u16)>, Vec<usize>);
 
-/// The questions in the order in which they can be answered, those together that one walk answers.
+/// Groups the queries that can share a scan, and returns the groups in dependency order.
 fn groups(code: &Code) -> Vec<Vec<usize>> {
-    let mut rounds = vec![0_usize; code.questions.len()];
+    let mut levels = vec![0_usize; code.queries.len()];
     let mut groups: Vec<Group> = Vec::new();
-    for (question, node) in code.questions.iter().enumerate() {
-        let round = needed(code, *node).into_iter().map(|needed| rounds[needed] + 1).max().unwrap_or(0);
-        rounds[question] = round;
+    for (query, node) in code.queries.iter().enumerate() {
+        let level = dependencies(code, *node).into_iter().map(|needed| levels[needed] + 1).max().unwrap_or(0);
+        levels[query] = level;
         let history = match code.node(*node) {
             Node::Aggregate(aggregate) => {
                 let aggregate = &code.aggregates[*aggregate as usize];
@@ -94,23 +95,24 @@ fn groups(code: &Code) -> Vec<Vec<usize>> {
             }
             _ => None,
         };
-        let group =
-            groups.iter_mut().find(|(other, of, _)| history.is_some() && (*other, *of) == (round, history));
+        let group = groups
+            .iter_mut()
+            .find(|(other, source, _)| history.is_some() && (*other, *source) == (level, history));
         match group {
-            Some((_, _, questions)) => questions.push(question),
-            None => groups.push((round, history, vec![question])),
+            Some((_, _, queries)) => queries.push(query),
+            None => groups.push((level, history, vec![query])),
         }
     }
-    groups.sort_by_key(|(round, ..)| *round);
-    groups.into_iter().map(|(_, _, questions)| questions).collect()
+    groups.sort_by_key(|(level, ..)| *level);
+    groups.into_iter().map(|(_, _, queries)| queries).collect()
 }
 
-/// The questions whose answers a node needs.
-fn needed(code: &Code, node: NodeId) -> Vec<usize> {
-    let parts = reached(vec![node], |node, open| code.visit_parts(node, |part| open.push(part)));
-    let question = |part| match code.node(part) {
-        Node::Observed(question) => Some(usize::from(*question)),
+/// Returns the queries that `node` depends on.
+fn dependencies(code: &Code, node: NodeId) -> Vec<usize> {
+    let parts = reachable(vec![node], |node, pending| code.visit_parts(node, |part| pending.push(part)));
+    let query = |part| match code.node(part) {
+        Node::Observed(query) => Some(usize::from(*query)),
         _ => None,
     };
-    parts.into_iter().filter_map(question).collect()
+    parts.into_iter().filter_map(query).collect()
 }

@@ -1,16 +1,17 @@
-//! What a history must at least hold for any condition of a program to hit. Rules that count events ("ten
-//! entries in an hour") cannot hit for an entity with few of them, and most entities have few. The times of
-//! its newest rows say so; nothing has to be filtered, counted or compared.
+//! A cheap test that skips evaluation when a history has too few rows for any condition to be true.
+//!
+//! A rule such as "ten entries in an hour" cannot match an entity with few events, which is the common case.
+//! The test reads only the timestamps of the newest rows.
 
 use crate::{
     aggregate::Range,
     cases::{Comparison, Constant, Key, cases},
-    code::{Aggregate, Code, Node, NodeId, Reducer, reached},
+    code::{Aggregate, Code, Node, NodeId, Reducer, reachable},
     inputs::RuleInputs,
     syntax::Operator,
 };
 
-/// A condition that needs more rows is treated as if it needed so many.
+/// The maximum number of rows to inspect. Larger row requirements are capped at this value.
 const ROWS_MAX: i128 = 64;
 
 #[derive(Debug)]
@@ -18,15 +19,16 @@ pub(crate) struct Precondition {
     entity: u16,
     history: u16,
     time_offset: usize,
-    /// The times that any condition counts, around an event at time 0.
+    /// The range that covers all counted windows, relative to the event time.
     range: Range,
-    /// For the newest row, the one before it and so on: a condition may hit if the row is after this time,
-    /// for an event at time 0. `None`: no condition needs just so many rows.
+    /// Relative time limits, newest row first. A condition may be true if row `i` is later than entry `i`.
+    /// The entry is `None` if no condition requires exactly `i + 1` rows.
     after_us: Vec<Option<i64>>,
 }
 
 impl Precondition {
-    /// `None` unless each case of each condition needs some rows of one and the same history.
+    /// Derives the precondition. Returns `None` unless every case of every condition requires rows from the
+    /// same history.
     pub(crate) fn new(code: &Code, conditions: impl Iterator<Item = NodeId>) -> Option<Precondition> {
         let mut found: Option<Precondition> = None;
         for condition in conditions {
@@ -47,13 +49,13 @@ impl Precondition {
         found
     }
 
-    /// Whether the history has enough rows for an event at that time.
+    /// Returns whether the history has enough rows for an event at `at_us`.
     #[inline]
-    pub(crate) fn is_met(&self, at_us: i64, facts: &impl RuleInputs) -> bool {
+    pub(crate) fn is_met(&self, at_us: i64, inputs: &impl RuleInputs) -> bool {
         let range = self.range.at(at_us);
         let (mut limits, mut is_met) = (self.after_us.iter(), false);
         let (entity, history) = (usize::from(self.entity), usize::from(self.history));
-        facts.visit_history_without_strings(entity, history, range.until_us, |row| {
+        inputs.visit_history_without_strings(entity, history, range.until_us, |row| {
             let Some(limit) = limits.next() else { return false };
             let time_us = row.integer(self.time_offset, 8);
             is_met = limit.is_some_and(|after_us| time_us > at_us.saturating_add(after_us));
@@ -63,21 +65,22 @@ impl Precondition {
     }
 }
 
-/// What a comparison counts, in which times, and how many rows there must be for it to hold: at least one.
+/// Returns the aggregate, relative time range and minimum row count that a comparison requires, or `None` if
+/// it is not known to require any rows.
 fn rows_needed<'a>(code: &'a Code, comparison: &Comparison) -> Option<(&'a Aggregate, Range, usize)> {
     let Constant { value, operator, key: Key::Number(key) } = comparison.constant.as_ref()? else {
         return None;
     };
-    let Node::Observed(question) = code.node(*value) else { return None };
-    let Node::Aggregate(place) = code.node(code.questions[usize::from(*question)]) else { return None };
-    let aggregate = &code.aggregates[*place as usize];
-    let rows = match (aggregate.end, operator) {
+    let Node::Observed(query) = code.node(*value) else { return None };
+    let Node::Aggregate(index) = code.node(code.queries[usize::from(*query)]) else { return None };
+    let aggregate = &code.aggregates[*index as usize];
+    let rows = match (aggregate.reducer, operator) {
         (Reducer::Size | Reducer::Exists, Operator::Equal | Operator::GreaterOrEqual) => *key,
         (Reducer::Size, Operator::Greater) => key + 1,
         _ => return None,
     };
-    let range = Range::around_event(&aggregate.windows)?;
-    // A rule hits if it overflows, and one row is enough for that.
+    let range = Range::relative(&aggregate.windows)?;
+    // An overflow counts as a match, and a single row can cause one.
     let rows_max = if may_overflow(code, aggregate) { 1 } else { ROWS_MAX };
     (rows > 0).then_some((aggregate, range, rows.min(rows_max) as usize))
 }
@@ -85,7 +88,7 @@ fn rows_needed<'a>(code: &'a Code, comparison: &Comparison) -> Option<(&'a Aggre
 fn may_overflow(code: &Code, aggregate: &Aggregate) -> bool {
     let mut roots = Vec::new();
     aggregate.visit_row_parts(|part| roots.push(part));
-    let parts = reached(roots, |id, open| code.visit_parts(id, |part| open.push(part)));
+    let parts = reachable(roots, |id, pending| code.visit_parts(id, |part| pending.push(part)));
     parts.into_iter().any(|id| {
         matches!(
             code.node(id),

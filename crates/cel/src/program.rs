@@ -1,11 +1,11 @@
-//! Compiled expressions: what they observe of the store for an event, and how they judge it afterwards.
+//! A compiled program, with methods to run its queries, evaluate its expressions and explain the results.
 
 use crate::{
     budget,
     code::{Code, Node, NodeId, Origin, Subexpression},
     compiler::ExpressionId,
     evaluate::{NoValue, Scope},
-    index::{Index, Verdicts},
+    index::{Index, IndexResults},
     inputs::{NoInputs, RuleInputs},
     observations::Observations,
     observed::Observed,
@@ -18,21 +18,21 @@ use smallvec::SmallVec;
 use std::{borrow::Cow, sync::Arc};
 use tollgate_schema::value::Value;
 
-/// Whether a condition holds.
+/// The three-valued result of a condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Truth {
     No,
     Yes,
-    /// Something that decides it is missing, or can't be computed.
+    /// A required value is missing or cannot be computed.
     Unknown,
 }
 
 /// The result of each condition of a program.
 #[derive(Clone, Debug)]
-pub struct ConditionResults(Verdicts);
+pub struct ConditionResults(IndexResults);
 
 impl ConditionResults {
-    /// Whether a condition holds.
+    /// Returns the result of the condition `id`.
     pub fn holds(&self, id: ExpressionId) -> Truth {
         match (self.0.holds(id.0), self.0.unknown.binary_search(&id.0)) {
             (true, _) => Truth::Yes,
@@ -41,51 +41,52 @@ impl ConditionResults {
         }
     }
 
-    /// The conditions that can't be judged.
+    /// Returns the conditions whose result is unknown.
     #[inline]
     pub fn unknown(&self) -> impl ExactSizeIterator<Item = ExpressionId> {
         self.0.unknown.iter().copied().map(ExpressionId)
     }
 
-    /// Those that can't be judged, if some of them may [overflow](Program::overflows).
+    /// Returns the unknown conditions if any overflow occurred. Use [`Program::overflows`] to check each one.
     #[inline]
     pub fn overflow_suspects(&self) -> Option<impl Iterator<Item = ExpressionId>> {
         self.0.has_overflow.then(|| self.unknown())
     }
 
-    /// From now on these conditions hold, which could not be judged.
-    pub fn assume(&mut self, conditions: impl IntoIterator<Item = ExpressionId>) {
-        let Verdicts { holding, unknown, .. } = &mut self.0;
-        holding.extend(conditions.into_iter().map(|id| id.0));
-        holding.sort_unstable();
-        unknown.retain(|id| holding.binary_search(id).is_err());
+    /// Marks the given unknown conditions as true.
+    pub fn assume_true(&mut self, conditions: impl IntoIterator<Item = ExpressionId>) {
+        let IndexResults { matched, unknown, .. } = &mut self.0;
+        matched.extend(conditions.into_iter().map(|id| id.0));
+        matched.sort_unstable();
+        unknown.retain(|id| matched.binary_search(id).is_err());
     }
 
-    /// The conditions that hold, in the order in which they were compiled.
+    /// Returns the true conditions in compilation order.
     #[inline]
     pub fn hits(&self) -> impl Iterator<Item = ExpressionId> {
-        self.0.holding.iter().copied().map(ExpressionId)
+        self.0.matched.iter().copied().map(ExpressionId)
     }
 }
 
-/// Why an expression has no value.
+/// The error returned when an expression has no value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{what} has no value")]
+#[error("{expression} has no value")]
 pub struct Missing {
-    /// The smallest part of the expression without a value, as it is written.
-    pub what: String,
+    /// The source text of the innermost subexpression that has no value.
+    pub expression: String,
 }
 
-/// A piece of a condition, between `&&` and `||`.
+/// The explanation of one operand of a condition's `&&` and `||` operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Part {
-    /// As it is written.
+    /// The source text of the operand.
     pub text: String,
     pub holds: Truth,
-    /// What it looked at, as it is written, and the value; `?` if there was none.
-    pub seen: Vec<(String, String)>,
+    /// The source text and value of each input. A missing value is shown as `?`.
+    pub inputs: Vec<(String, String)>,
 }
 
+/// A compiled top-level expression.
 #[derive(Debug)]
 pub enum Expression {
     Condition { node: NodeId, parts: Vec<ConditionPart> },
@@ -93,28 +94,33 @@ pub enum Expression {
     Template(Template),
 }
 
+/// One operand of a condition's `&&` and `||` operators, with the inputs to show in explanations.
 #[derive(Debug)]
 pub struct ConditionPart {
     pub origin: Origin,
     pub(crate) node: NodeId,
-    pub seen: Vec<Subexpression>,
+    pub inputs: Vec<Subexpression>,
 }
 
+/// A compiled message template.
 #[derive(Debug, Default)]
 pub struct Template {
-    /// All that is not in braces.
-    pub(crate) words: String,
-    /// Each with the byte of the words before which it stands.
+    /// The text with all placeholders removed.
+    pub(crate) literal: String,
+    /// The placeholders, each with the byte offset in `literal` at which its value is inserted.
     pub values: SmallVec<[(u32, NodeId); 2]>,
 }
 
-/// How a missing value is shown in texts.
+/// The text that represents a missing value.
 const UNKNOWN: &str = "?";
 
-/// What a [`Compiler`](crate::Compiler) made of the expressions that it was given.
+/// A set of expressions built by a [`Compiler`](crate::Compiler).
 ///
-/// For each event, [`Program::observe`] looks at the store once. Everything else is a pure function of the
-/// event and of what was observed, today and in a year.
+/// [`Program::observe`] reads the store once per event. Evaluation is then a pure function of the event and
+/// its observations, so it can be repeated later.
+///
+/// Methods that take an `ExpressionId` may panic if the ID belongs to another program or to the wrong kind of
+/// expression (condition, value or template).
 #[derive(Debug)]
 pub struct Program {
     code: Arc<Code>,
@@ -127,10 +133,11 @@ pub struct Program {
 }
 
 impl Program {
+    /// Builds the query plan, rule index and precondition for compiled expressions.
     pub fn new(code: Code, texts: Vec<Arc<str>>, expressions: Vec<Expression>) -> Program {
         let (code, plan) = Plan::new(code);
-        let conditions = expressions.iter().enumerate().filter_map(|(place, expression)| match expression {
-            Expression::Condition { node, .. } => Some((place as u32, *node)),
+        let conditions = expressions.iter().enumerate().filter_map(|(index, expression)| match expression {
+            Expression::Condition { node, .. } => Some((index as u32, *node)),
             _ => None,
         });
         let conditions: Vec<_> = conditions.collect();
@@ -138,7 +145,7 @@ impl Program {
         let precondition = Precondition::new(&code, conditions.iter().map(|(_, node)| *node));
         let mut program = Program { code, texts, expressions, plan, index, precondition, base_cost: 0 };
         let roots = (0..program.expressions.len() as u32).flat_map(|id| program.roots(ExpressionId(id)));
-        let nodes = roots.chain(program.code.questions.iter().copied());
+        let nodes = roots.chain(program.code.queries.iter().copied());
         program.base_cost = nodes.map(|node| program.code.weight(node)).sum();
         program
     }
@@ -148,113 +155,132 @@ impl Program {
         self.base_cost
     }
 
-    /// What its texts for people have in braces, as it is written: the expressions whose values they show.
+    /// Returns, for each template, the source text from its first opening brace up to its last closing brace.
     pub fn placeholders(&self) -> impl Iterator<Item = &str> {
         self.texts.iter().filter_map(|text| text.get(text.find('{')?..text.rfind('}')?))
     }
 
-    /// The text of an expression that is a value, or of an earlier one that means the same.
-    pub fn value_as_written(&self, id: ExpressionId) -> String {
-        let Expression::Value(node) = self.expression(id) else { panic!("{id:?} is no value") };
-        self.written(self.code.facet(*node).origin)
+    /// Returns the source text of a value expression, or of the first equivalent expression.
+    pub fn value_source(&self, id: ExpressionId) -> String {
+        let Expression::Value(node) = self.expression(id) else { panic!("{id:?} is not a value expression") };
+        self.source_text(self.code.info(*node).origin)
     }
 
-    /// False if no condition can hold for an event at that time, which is much cheaper to find out than to
-    /// observe and judge it. True promises nothing.
+    /// Returns false if no condition can be true for an event at `at_us`. This is much cheaper than full
+    /// evaluation, but can return false positives.
     #[inline]
-    pub fn may_hit(&self, at_us: i64, facts: &impl RuleInputs) -> bool {
-        self.precondition.as_ref().is_none_or(|precondition| precondition.is_met(at_us, facts))
+    pub fn may_match(&self, at_us: i64, inputs: &impl RuleInputs) -> bool {
+        self.precondition.as_ref().is_none_or(|precondition| precondition.is_met(at_us, inputs))
     }
 
-    /// Looks at everything that the expressions ask of the store about an event. `event`: its values in the
-    /// order of [`Names::variables`](crate::Names); `at_us`: its time.
-    pub fn observe(&self, event: &[Value], at_us: i64, facts: &impl RuleInputs) -> Observations {
-        let mut seen = Observations { values: Vec::with_capacity(self.code.questions.len()) };
-        self.observe_into(&mut seen, event, at_us, facts);
-        seen
+    /// Runs all queries for an event. `event` holds the fields in the order of
+    /// [`Names::variables`](crate::Names), and `at_us` is the event time in microseconds.
+    pub fn observe(&self, event: &[Value], at_us: i64, inputs: &impl RuleInputs) -> Observations {
+        let mut observations = Observations { values: Vec::with_capacity(self.code.queries.len()) };
+        self.observe_into(&mut observations, event, at_us, inputs);
+        observations
     }
 
-    /// The same into observations of an earlier event, whose memory is used again.
+    /// Works like [`Program::observe`], but overwrites `observations` to reuse its allocation.
     pub fn observe_into(
         &self,
-        seen: &mut Observations,
+        observations: &mut Observations,
         event: &[Value],
         at_us: i64,
-        facts: &impl RuleInputs,
+        inputs: &impl RuleInputs,
     ) {
         budget::charge(self.base_cost);
-        seen.values.resize_with(self.code.questions.len(), Observed::default);
-        self.plan.observe(&self.code, event, at_us, facts, &mut seen.values);
+        observations.values.resize_with(self.code.queries.len(), Observed::default);
+        self.plan.observe(&self.code, event, at_us, inputs, &mut observations.values);
     }
 
-    /// Judges all conditions at once, which costs much less than to ask for each.
+    /// Evaluates all conditions with the rule index, which is much faster than evaluating each one.
     #[inline]
-    pub fn judge(&self, event: &[Value], at_us: i64, seen: &Observations) -> ConditionResults {
-        ConditionResults(self.index.judge(&self.judging(event, at_us, seen)))
+    pub fn evaluate(&self, event: &[Value], at_us: i64, observations: &Observations) -> ConditionResults {
+        ConditionResults(self.index.evaluate(&self.scope(event, at_us, observations)))
     }
 
-    /// Whether a condition is [`Truth::Unknown`] because a number is too large for its type.
+    /// Returns whether a condition is [`Truth::Unknown`] because of a numeric overflow.
     #[cold]
-    pub fn overflows(&self, id: ExpressionId, event: &[Value], at_us: i64, seen: &Observations) -> bool {
-        self.judging(event, at_us, seen).truth(self.condition(id)) == Err(NoValue::Overflow)
+    pub fn overflows(
+        &self,
+        id: ExpressionId,
+        event: &[Value],
+        at_us: i64,
+        observations: &Observations,
+    ) -> bool {
+        self.scope(event, at_us, observations).boolean(self.condition(id)) == Err(NoValue::Overflow)
     }
 
-    /// Whether a condition holds.
+    /// Evaluates a single condition.
     ///
     /// # Panics
-    /// Here as everywhere, if the expression is another program's or of another kind.
-    pub fn holds(&self, id: ExpressionId, event: &[Value], at_us: i64, seen: &Observations) -> Truth {
-        self.truth(&self.judging(event, at_us, seen), self.condition(id))
+    ///
+    /// Panics if `id` is not a condition.
+    pub fn holds(&self, id: ExpressionId, event: &[Value], at_us: i64, observations: &Observations) -> Truth {
+        self.truth(&self.scope(event, at_us, observations), self.condition(id))
     }
 
-    /// The value of an expression; a truth is a TINYINT, a duration its microseconds.
+    /// Evaluates a value expression. A boolean is returned as a TINYINT, and a duration as a BIGINT in
+    /// microseconds.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Missing`] if the value is unknown.
     pub fn value(
         &self,
         id: ExpressionId,
         event: &[Value],
         at_us: i64,
-        seen: &Observations,
+        observations: &Observations,
     ) -> Result<Value, Missing> {
-        let Expression::Value(node) = self.expression(id) else { panic!("{id:?} is no value") };
-        if let (Node::Observed(question), Kind::Integer) = (self.code.node(*node), self.code.kind(*node))
-            && let Some(Observed::Integer(number)) = seen.values.get(usize::from(*question))
+        let Expression::Value(node) = self.expression(id) else { panic!("{id:?} is not a value expression") };
+        if let (Node::Observed(query), Kind::Integer) = (self.code.node(*node), self.code.kind(*node))
+            && let Some(Observed::Integer(number)) = observations.values.get(usize::from(*query))
         {
             return Ok(Value::BigInt(*number));
         }
-        let scope = self.judging(event, at_us, seen);
+        let scope = self.scope(event, at_us, observations);
         budget::charge(self.code.weight(*node));
         scope.scalar(*node).map(Scalar::into_value).map_err(|_| self.missing(&scope, *node))
     }
 
-    /// The text of a template. A missing value is shown as `?`.
-    pub fn text(&self, id: ExpressionId, event: &[Value], at_us: i64, seen: &Observations) -> Cow<'_, str> {
-        let Template { words, values } = self.template(id);
+    /// Renders a template. A missing value is shown as `?`.
+    pub fn text(
+        &self,
+        id: ExpressionId,
+        event: &[Value],
+        at_us: i64,
+        observations: &Observations,
+    ) -> Cow<'_, str> {
+        let Template { literal, values } = self.template(id);
         if values.is_empty() {
-            return Cow::Borrowed(words);
+            return Cow::Borrowed(literal);
         }
         let mut text = String::with_capacity(64);
-        self.text_writer(event, at_us, seen)(id, &mut text);
+        self.text_writer(event, at_us, observations)(id, &mut text);
         Cow::Owned(text)
     }
 
-    /// The same for many templates: it appends the text of each that it is given.
+    /// Returns a function that appends a rendered template to a string. Use it to render several templates
+    /// for the same event.
     #[inline]
     pub fn text_writer<'a>(
         &'a self,
         event: &'a [Value],
         at_us: i64,
-        seen: &'a Observations,
+        observations: &'a Observations,
     ) -> impl FnMut(ExpressionId, &mut String) {
-        let scope = self.judging(event, at_us, seen);
-        // Many rules show the same number, such as the amount, so the digits of the last one are kept.
+        let scope = self.scope(event, at_us, observations);
+        // Many rules show the same number, such as the amount, so cache the last formatted integer.
         let (mut shown_node, mut shown) = (None, ArrayString::<20>::new());
         #[inline(always)]
         move |id, out| {
-            let (Template { words, values }, mut written) = (self.template(id), 0);
-            for &(place, node) in values {
-                if written < place as usize {
-                    out.push_str(&words[written..place as usize]);
-                    written = place as usize;
+            let (Template { literal, values }, mut written) = (self.template(id), 0);
+            for &(index, node) in values {
+                if written < index as usize {
+                    out.push_str(&literal[written..index as usize]);
+                    written = index as usize;
                 }
                 if shown_node == Some(node) {
                     out.push_str(&shown);
@@ -274,34 +300,49 @@ impl Program {
                     out.push_str(UNKNOWN);
                 }
             }
-            out.push_str(&words[written..]);
+            out.push_str(&literal[written..]);
         }
     }
 
     #[inline]
     fn template(&self, id: ExpressionId) -> &Template {
-        let Expression::Template(template) = self.expression(id) else { panic!("{id:?} is no template") };
+        let Expression::Template(template) = self.expression(id) else { panic!("{id:?} is not a template") };
         template
     }
 
-    /// What a condition that is [`Truth::Unknown`] lacks.
-    pub fn lacks(&self, id: ExpressionId, event: &[Value], at_us: i64, seen: &Observations) -> Missing {
-        self.missing(&self.judging(event, at_us, seen), self.condition(id))
+    /// Returns the missing value that makes a condition [`Truth::Unknown`].
+    pub fn missing_value(
+        &self,
+        id: ExpressionId,
+        event: &[Value],
+        at_us: i64,
+        observations: &Observations,
+    ) -> Missing {
+        self.missing(&self.scope(event, at_us, observations), self.condition(id))
     }
 
-    /// The parts of a condition, whether each holds, and what it saw.
-    pub fn explain(&self, id: ExpressionId, event: &[Value], at_us: i64, seen: &Observations) -> Vec<Part> {
+    /// Returns the result and the input values of each part of a condition.
+    pub fn explain(
+        &self,
+        id: ExpressionId,
+        event: &[Value],
+        at_us: i64,
+        observations: &Observations,
+    ) -> Vec<Part> {
         let Expression::Condition { parts, .. } = self.expression(id) else {
-            panic!("{id:?} is no condition")
+            panic!("{id:?} is not a condition")
         };
-        let scope = self.judging(event, at_us, seen);
+        let scope = self.scope(event, at_us, observations);
         let explained = parts.iter().map(|part| {
-            let mut seen = Vec::new();
-            for piece in part.seen.iter().map(|piece| (self.written(piece.origin), shown(&scope, piece.node)))
+            let mut inputs = Vec::new();
+            for piece in part
+                .inputs
+                .iter()
+                .map(|piece| (self.source_text(piece.origin), display_value(&scope, piece.node)))
             {
-                seen.extend(Some(piece).filter(|piece| !seen.contains(piece)));
+                inputs.extend(Some(piece).filter(|piece| !inputs.contains(piece)));
             }
-            Part { text: self.written(part.origin), holds: self.truth(&scope, part.node), seen }
+            Part { text: self.source_text(part.origin), holds: self.truth(&scope, part.node), inputs }
         });
         explained.collect()
     }
@@ -310,15 +351,19 @@ impl Program {
         &self.code
     }
 
-    /// Panics if it is no condition.
+    /// Returns the root node of a condition.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `id` is not a condition.
     pub fn condition(&self, id: ExpressionId) -> NodeId {
         let Expression::Condition { node, .. } = self.expression(id) else {
-            panic!("{id:?} is no condition")
+            panic!("{id:?} is not a condition")
         };
         *node
     }
 
-    /// The nodes that an expression of any kind evaluates.
+    /// Returns the root nodes of a condition, value or template.
     pub(crate) fn roots(&self, id: ExpressionId) -> Vec<NodeId> {
         match self.expression(id) {
             Expression::Condition { node, .. } | Expression::Value(node) => vec![*node],
@@ -330,52 +375,57 @@ impl Program {
         &self.expressions[id.0 as usize]
     }
 
-    /// Where everything is known that will ever be.
+    /// Returns a scope that evaluates from observations alone, without store access.
     #[inline]
-    pub(crate) fn judging<'a>(&'a self, event: &'a [Value], at_us: i64, seen: &'a Observations) -> Scope<'a> {
-        Scope::new(&self.code, event, at_us, &seen.values, &NoInputs)
+    pub(crate) fn scope<'a>(
+        &'a self,
+        event: &'a [Value],
+        at_us: i64,
+        observations: &'a Observations,
+    ) -> Scope<'a> {
+        Scope::new(&self.code, event, at_us, &observations.values, &NoInputs)
     }
 
     fn truth(&self, scope: &Scope<'_>, node: NodeId) -> Truth {
         budget::charge(self.code.weight(node));
-        match scope.truth(node) {
+        match scope.boolean(node) {
             Ok(true) => Truth::Yes,
             Ok(false) => Truth::No,
             Err(_) => Truth::Unknown,
         }
     }
 
-    /// A piece of an expression, as it is written.
-    pub fn written(&self, origin: Origin) -> String {
+    /// Returns the source text at `origin`.
+    pub fn source_text(&self, origin: Origin) -> String {
         origin.span.of(&self.texts[origin.text as usize]).to_owned()
     }
 
-    /// The smallest part of a node that has no value.
+    /// Finds the innermost subexpression of `node` that has no value.
     fn missing(&self, scope: &Scope<'_>, mut node: NodeId) -> Missing {
         loop {
             let mut below = None;
-            // A question to the store may lack one of the event's values.
+            // Descend into queries too, because the cause may be a missing event field.
             let whole = match self.code.node(node) {
-                Node::Observed(question) => self.code.questions[usize::from(*question)],
+                Node::Observed(query) => self.code.queries[usize::from(*query)],
                 _ => node,
             };
             budget::charge(self.code.weight(whole));
             self.code.visit_parts(whole, |part| {
-                let is_open =
-                    self.code.facet(part).levels == 0 && !matches!(self.code.node(part), Node::Resource(_));
-                if below.is_none() && is_open && scope.scalar(part).is_err() {
+                let is_evaluable =
+                    self.code.info(part).levels == 0 && !matches!(self.code.node(part), Node::Resource(_));
+                if below.is_none() && is_evaluable && scope.scalar(part).is_err() {
                     below = Some(part);
                 }
             });
             match below {
                 Some(part) => node = part,
-                None => return Missing { what: self.written(self.code.facet(node).origin) },
+                None => return Missing { expression: self.source_text(self.code.info(node).origin) },
             }
         }
     }
 }
 
-pub(crate) fn shown(scope: &Scope<'_>, node: NodeId) -> String {
+pub(crate) fn display_value(scope: &Scope<'_>, node: NodeId) -> String {
     budget::charge(scope.code.weight(node));
     scope.scalar(node).map_or_else(|_| UNKNOWN.to_owned(), |value| value.to_string())
 }

@@ -1,9 +1,9 @@
-//! What a program looks at in the store, told before it runs: so that whoever runs it chooses where, and
-//! finds out what no index leads to.
+//! Static analysis of a program's store accesses. Callers use it to decide where to run the program, to find
+//! missing indexes and to estimate costs.
 
 use crate::{
     calendar::Unit,
-    code::{Aggregate, ColumnLocation, Node, NodeId, Reducer, Step, Window, reached},
+    code::{Aggregate, ColumnLocation, Node, NodeId, Reducer, Step, Window, reachable},
     compiler::ExpressionId,
     program::Program,
     scan::computation,
@@ -11,60 +11,61 @@ use crate::{
 };
 use tollgate_schema::{catalog::TableDef, timestamp::MICROS_PER_DAY};
 
-/// A window of a history that ends somewhere in the past.
+/// A history window with a bounded lookback.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HistoryWindow {
     pub entity: usize,
     pub history: usize,
-    /// How far it reaches back from the event's time, in microseconds.
+    /// The maximum lookback from the event time, in microseconds.
     pub reach_us: i64,
-    /// What is computed of it, as it is written.
+    /// The source text of the aggregate that uses the window.
     pub text: String,
 }
 
-/// One look at the store, which is what a condition costs: all else takes nanoseconds.
+/// A store access or model call. These dominate the cost of a condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Read {
-    /// A lookup in the list at that position, once or for each row of a walk.
+    /// A lookup in the list at index `list`. A nested lookup runs once per scanned row.
     List { list: usize, is_nested: bool },
-    /// A lookup of that entity's own row.
+    /// A lookup of this entity's row.
     Row(usize),
-    /// A lookup in a ledger of that entity.
+    /// A lookup in one of this entity's ledgers.
     Ledger(usize),
-    /// A window that is walked while the entity has few events, and taken from running totals otherwise.
+    /// An aggregate that scans short histories and uses running totals for long ones.
     Totals { entity: usize, history: usize, reach_us: Option<i64> },
-    /// A walk over rows of a history.
+    /// A history scan.
     History {
         entity: usize,
         history: usize,
-        /// How far back it goes at most, in microseconds; `None`: no length of time says so.
+        /// The maximum lookback in microseconds, or `None` if there is no fixed limit.
         reach_us: Option<i64>,
-        /// How many rows it takes at most, if that is known.
+        /// The maximum number of rows, if known.
         rows: Option<u32>,
-        /// An expression is evaluated for each row, which takes several times as long as to compare columns.
+        /// Whether rows are evaluated one at a time, which is several times slower than batch evaluation.
         is_row_by_row: bool,
-        /// It is done anew for each row of another walk.
+        /// Whether the scan is repeated for each row of an enclosing scan.
         is_nested: bool,
     },
-    /// The score of the model at that position.
+    /// A call to the model at this index.
     Model(usize),
 }
 
 impl Program {
-    /// What some expressions look at, each once.
+    /// Returns the reads that `expressions` perform, sorted and deduplicated.
     pub fn reads_of(&self, expressions: impl Iterator<Item = ExpressionId>) -> Vec<Read> {
         let code = self.code();
         let (mut reads, mut signatures) = (Vec::new(), Signatures::new(code));
-        reached(expressions.flat_map(|id| self.roots(id)).collect(), |node, open| {
+        reachable(expressions.flat_map(|id| self.roots(id)).collect(), |node, pending| {
             match code.node(node) {
-                Node::Observed(question) => open.push(code.questions[usize::from(*question)]),
-                Node::Listed { list, .. } => reads
-                    .push(Read::List { list: usize::from(*list), is_nested: code.facet(node).levels > 0 }),
+                Node::Observed(query) => pending.push(code.queries[usize::from(*query)]),
+                Node::Listed { list, .. } => {
+                    reads.push(Read::List { list: usize::from(*list), is_nested: code.info(node).levels > 0 })
+                }
                 Node::Balance { entity, .. } => reads.push(Read::Ledger(usize::from(*entity))),
                 Node::EntityColumn { entity, .. } => reads.push(Read::Row(usize::from(*entity))),
                 Node::Score(model) => reads.push(Read::Model(*model as usize)),
-                Node::Aggregate(place) => {
-                    let aggregate = &code.aggregates[*place as usize];
+                Node::Aggregate(index) => {
+                    let aggregate = &code.aggregates[*index as usize];
                     let (entity, history) = (usize::from(aggregate.entity), usize::from(aggregate.history));
                     if signatures.of_aggregate(aggregate).is_some() {
                         reads.push(Read::Totals { entity, history, reach_us: reach_us(aggregate) });
@@ -74,30 +75,30 @@ impl Program {
                         entity,
                         history,
                         reach_us: reach_us(aggregate),
-                        rows: match (aggregate.steps.first(), aggregate.end) {
+                        rows: match (aggregate.steps.first(), aggregate.reducer) {
                             (Some(Step::Recent(rows)), _) => Some(*rows),
                             (None, Reducer::OfNewestRow) => Some(1),
                             _ => None,
                         },
                         is_row_by_row: computation(code, aggregate).is_none(),
-                        is_nested: code.facet(node).levels > 0,
+                        is_nested: code.info(node).levels > 0,
                     });
                 }
                 _ => {}
             }
-            code.visit_parts(node, |part| open.push(part));
+            code.visit_parts(node, |part| pending.push(part));
         });
         reads.sort_unstable();
         reads.dedup();
         reads
     }
 
-    /// Whether any expression asks for the row or a history of that entity.
-    pub fn asks(&self, entity: usize) -> bool {
-        self.reads().any(|(asked, _)| asked == entity)
+    /// Returns whether any expression reads the entity's row, ledgers or histories.
+    pub fn reads_entity(&self, entity: usize) -> bool {
+        self.reads().any(|(read, _)| read == entity)
     }
 
-    /// The columns of the entity's own row that expressions read. `table`: the row's.
+    /// Returns the indexes of the columns that expressions read from the entity's row in `table`.
     pub fn row_columns(&self, entity: usize, table: &TableDef) -> Vec<usize> {
         let code = self.code();
         let is_read = |column: &usize| {
@@ -105,52 +106,53 @@ impl Program {
                 entity,
                 ColumnLocation::new(table.layout.slots[*column], table.columns[*column].column_type),
             );
-            code.questions.iter().any(|question| match code.node(*question) {
-                Node::EntityColumn { entity, place, .. } => (usize::from(*entity), *place) == wanted,
+            code.queries.iter().any(|query| match code.node(*query) {
+                Node::EntityColumn { entity, location, .. } => (usize::from(*entity), *location) == wanted,
                 _ => false,
             })
         };
         (0..table.visible().len()).filter(is_read).collect()
     }
 
-    /// Whether any expression reads that history of the entity.
+    /// Returns whether any expression reads the given history.
     pub fn reads_history(&self, entity: usize, history: usize) -> bool {
-        self.reads().any(|asked| asked == (entity, Some(history)))
+        self.reads().any(|read| read == (entity, Some(history)))
     }
 
-    /// The windows that expressions look at, but for those that reach back as far as there are events.
+    /// Returns the query windows that have a bounded lookback.
     pub fn windows(&self) -> impl Iterator<Item = HistoryWindow> {
         let code = self.code();
-        code.questions.iter().filter_map(move |question| {
-            let Node::Aggregate(place) = code.node(*question) else { return None };
-            let aggregate = &code.aggregates[*place as usize];
+        code.queries.iter().filter_map(move |query| {
+            let Node::Aggregate(index) = code.node(*query) else { return None };
+            let aggregate = &code.aggregates[*index as usize];
             Some(HistoryWindow {
                 entity: usize::from(aggregate.entity),
                 history: usize::from(aggregate.history),
                 reach_us: reach_us(aggregate)?,
-                text: self.written(code.facet(*question).origin),
+                text: self.source_text(code.info(*query).origin),
             })
         })
     }
 
-    /// The entities that are asked for, each with the history; `None`: its own row.
+    /// Returns the entity and history of each read. The history is `None` for a row or ledger lookup.
     fn reads(&self) -> impl Iterator<Item = (usize, Option<usize>)> {
         let code = self.code();
         let histories = code.aggregates.iter();
-        let histories = histories.map(|of| (usize::from(of.entity), Some(usize::from(of.history))));
-        let mut open: Vec<NodeId> = code.questions.clone();
+        let histories =
+            histories.map(|aggregate| (usize::from(aggregate.entity), Some(usize::from(aggregate.history))));
+        let mut pending: Vec<NodeId> = code.queries.clone();
         let mut rows = Vec::new();
-        while let Some(node) = open.pop() {
+        while let Some(node) = pending.pop() {
             if let Node::EntityColumn { entity, .. } | Node::Balance { entity, .. } = code.node(node) {
                 rows.push((usize::from(*entity), None));
             }
-            code.visit_parts(node, |part| open.push(part));
+            code.visit_parts(node, |part| pending.push(part));
         }
         histories.chain(rows)
     }
 }
 
-/// How far back from the event's time the rows of an aggregate lie at most.
+/// Returns the maximum lookback of an aggregate, if it has a fixed limit.
 fn reach_us(aggregate: &Aggregate) -> Option<i64> {
     let reaches = aggregate.windows.iter().filter_map(|window| match window {
         Window::Within(reach_us) | Window::Around(reach_us) => Some(*reach_us),
@@ -160,7 +162,7 @@ fn reach_us(aggregate: &Aggregate) -> Option<i64> {
     reaches.min()
 }
 
-/// The length of the longest unit of that name.
+/// Returns the maximum length of a calendar unit, ignoring DST.
 fn longest_us(unit: Unit) -> i64 {
     match unit {
         Unit::Hour => MICROS_PER_DAY / 24,

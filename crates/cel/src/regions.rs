@@ -1,9 +1,8 @@
-//! For which events conditions can hold, as far as they compare values with constants. Finds what is allowed
-//! and probably not meant: a condition that never holds, one that says what another one says, and what falls
-//! between two of them. Rules are looked at so when they are compiled, never when an event is judged.
+//! Compile-time analysis of the events that conditions match, based on their comparisons with constants. It
+//! finds likely mistakes: unsatisfiable conditions, duplicate conditions and gaps between adjacent ranges.
 
 use crate::{
-    cases::{self, Comparison, Constant, Key, cases, common, float_key},
+    cases::{self, Comparison, Constant, Key, cases, float_key, intersect_ranges},
     code::NodeId,
     compiler::ExpressionId,
     program::Program,
@@ -17,65 +16,72 @@ use std::{
 };
 use tollgate_schema::value::Decimal;
 
-/// What several conditions of a program leave open is not followed into more pieces than this.
+/// The number of uncovered regions above which a gap search is abandoned.
 const PIECES_MAX: usize = 64;
 
-/// So many times it is searched for what falls between two conditions.
+/// The maximum number of gap searches.
 const SEARCHES_MAX: usize = 32;
 
-/// Conditions of a program, each as the regions in which it holds. They are known by their places among those
-/// that were given.
+/// A list of conditions, each represented as the union of the regions in which it is true. Methods identify a
+/// condition by its index in the slice passed to [`Regions::new`].
 #[derive(Debug)]
 pub struct Regions<'a> {
     program: &'a Program,
     conditions: Vec<Condition>,
-    /// The regions in which a value begins at a number: the condition, and which of its regions.
-    beginnings: FxHashMap<(NodeId, i128), Vec<(usize, usize)>>,
+    /// A map from a value and its lower bound to the regions that start there, as pairs of condition index
+    /// and region index.
+    lower_bounds: FxHashMap<(NodeId, i128), Vec<(usize, usize)>>,
 }
 
-/// Events that no condition holds for, though it looks as if one of two should.
+/// A set of events that fall between two adjacent conditions and match no condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gap {
-    pub place: usize,
-    /// The condition that goes on where that one ends.
+    /// The index of the condition below the gap.
+    pub index: usize,
+    /// The index of the condition that starts where the first one ends.
     pub next: usize,
-    /// Values of such an event: `amount = 10000.01, account.risk_level = 2`.
+    /// An example event in the gap, such as `amount = 10000.01, account.risk_level = 2`.
     pub example: String,
 }
 
 #[derive(Debug)]
 struct Condition {
     regions: Vec<Region>,
-    /// A value of which more is asked than it can be.
+    /// A value whose constraints contradict each other.
     contradiction: Option<NodeId>,
-    /// The first condition with the same regions.
-    first_alike: Option<usize>,
+    /// The first earlier condition with identical regions.
+    duplicate_of: Option<usize>,
 }
 
-/// What has to be together.
+/// A conjunction of constraints.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 struct Region {
     values: BTreeMap<NodeId, Allowed>,
-    /// Conditions that compare nothing with a constant, and whether each has to fail.
+    /// The conditions that are not comparisons with a constant, each with a flag that is set if it is
+    /// negated.
     others: BTreeSet<(NodeId, bool)>,
 }
 
-/// What a value may be.
+/// The set of values that a constraint allows.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 enum Allowed {
-    /// Ranges of [`Key::Number`] in their order, from the first up to, but not with, the second.
+    /// Sorted half-open ranges of `Key::Number` keys.
     Numbers(Vec<(i128, i128)>),
-    /// One of them, or none of them.
+    /// The listed strings, or all other strings if `are_excluded` is set.
     Texts { listed: BTreeSet<Arc<str>>, are_excluded: bool },
 }
 
 impl Regions<'_> {
-    /// Panics if one of them is no condition.
+    /// Analyzes `conditions`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if an ID is not a condition.
     pub fn new<'a>(program: &'a Program, conditions: &[ExpressionId]) -> Regions<'a> {
         let mut first: FxHashMap<Vec<Region>, usize> = FxHashMap::default();
         let mut all = Vec::with_capacity(conditions.len());
-        let mut beginnings: FxHashMap<_, Vec<_>> = FxHashMap::default();
-        for (place, id) in conditions.iter().enumerate() {
+        let mut lower_bounds: FxHashMap<_, Vec<_>> = FxHashMap::default();
+        for (index, id) in conditions.iter().enumerate() {
             let node = program.condition(*id);
             let whole = || vec![vec![Comparison { condition: node, is_negated: false, constant: None }]];
             let (mut regions, mut contradiction) = (Vec::new(), None);
@@ -89,92 +95,97 @@ impl Regions<'_> {
             for (number, region) in regions.iter().enumerate() {
                 for (value, allowed) in &region.values {
                     if let Some((begin, _)) = allowed.ranges().first().filter(|range| range.0 > i128::MIN) {
-                        beginnings.entry((*value, *begin)).or_default().push((place, number));
+                        lower_bounds.entry((*value, *begin)).or_default().push((index, number));
                     }
                 }
             }
             let known = first.get(&regions).copied();
             if known.is_none() && !regions.is_empty() {
-                first.insert(regions.clone(), place);
+                first.insert(regions.clone(), index);
             }
-            all.push(Condition { regions, contradiction, first_alike: known });
+            all.push(Condition { regions, contradiction, duplicate_of: known });
         }
-        Regions { program, conditions: all, beginnings }
+        Regions { program, conditions: all, lower_bounds }
     }
 
-    /// Why a condition never holds; `None` if it may.
-    pub fn contradiction(&self, place: usize) -> Option<String> {
-        let condition = &self.conditions[place];
+    /// Returns the reason a condition is never true, or `None` if it may be satisfiable.
+    pub fn contradiction(&self, index: usize) -> Option<String> {
+        let condition = &self.conditions[index];
         if !condition.regions.is_empty() {
             return None;
         }
         Some(match condition.contradiction {
-            Some(value) => format!("`{}` can't be all that it asks", self.written(value)),
-            None => "its condition is false".to_owned(),
+            Some(value) => format!("the constraints on `{}` contradict each other", self.source_text(value)),
+            None => "its condition is always false".to_owned(),
         })
     }
 
-    /// The first of the conditions that hold for the same events, if it is another one.
-    pub fn first_alike(&self, place: usize) -> Option<usize> {
-        self.conditions[place].first_alike
+    /// Returns the first earlier condition that matches the same events.
+    pub fn duplicate_of(&self, index: usize) -> Option<usize> {
+        self.conditions[index].duplicate_of
     }
 
-    /// Whether another condition holds wherever this one does.
-    pub fn is_within(&self, place: usize, other: usize) -> bool {
-        let (these, those) = (&self.conditions[place].regions, &self.conditions[other].regions);
+    /// Returns whether the condition at `index` is known to imply the condition at `other`.
+    pub fn is_within(&self, index: usize, other: usize) -> bool {
+        let (these, those) = (&self.conditions[index].regions, &self.conditions[other].regions);
         !these.is_empty() && these.iter().all(|this| those.iter().any(|that| this.is_within(that)))
     }
 
-    /// Where a value grows out of one condition and into another one, but some events then meet no condition
-    /// at all. The first ones that are found: after so many, nobody reads on.
+    /// Finds boundaries where one condition's range ends and another's begins, but some events beyond the
+    /// boundary match no condition. The search is bounded, so the result may be incomplete.
     pub fn gaps(&self) -> Vec<Gap> {
         let regions = self.conditions.iter().enumerate();
         let regions =
-            regions.flat_map(|(place, condition)| condition.regions.iter().map(move |r| (place, r)));
-        let ends = regions.flat_map(|(place, region)| {
+            regions.flat_map(|(index, condition)| condition.regions.iter().map(move |r| (index, r)));
+        let ends = regions.flat_map(|(index, region)| {
             region.values.iter().filter_map(move |(value, allowed)| {
-                // Single numbers are names of something more often than a range.
+                // Skip single values, which are usually codes or IDs and not thresholds.
                 let (_, end) = allowed.ranges().last().filter(|(begin, end)| *begin < end - 1)?;
-                (*end < i128::MAX).then_some((place, region, *value, *end))
+                (*end < i128::MAX).then_some((index, region, *value, *end))
             })
         });
-        let open = ends.filter_map(|(place, region, value, end)| {
-            let next = self.next(place, region, value, end)?;
-            Some((place, next, region, value, end))
+        let candidates = ends.filter_map(|(index, region, value, end)| {
+            let next = self.adjacent_condition(index, region, value, end)?;
+            Some((index, next, region, value, end))
         });
-        let found = open.take(SEARCHES_MAX).filter_map(|(place, next, region, value, end)| {
-            let example = self.example(&self.missed(region, value, end)?);
-            Some(Gap { place, next, example })
+        let found = candidates.take(SEARCHES_MAX).filter_map(|(index, next, region, value, end)| {
+            let example = self.example(&self.find_uncovered(region, value, end)?);
+            Some(Gap { index, next, example })
         });
         found.collect()
     }
 
-    /// The condition into which the value grows where the region ends, unless it takes over all of it.
-    fn next(&self, place: usize, region: &Region, value: NodeId, end: i128) -> Option<usize> {
-        // `< 100` and `> 100` leave out a single number.
+    /// Returns a condition whose range for `value` starts where `region` ends. Returns `None` if there is
+    /// none, or if one covers the whole boundary.
+    fn adjacent_condition(&self, index: usize, region: &Region, value: NodeId, end: i128) -> Option<usize> {
+        // Also try `end + 1`, because `< 100` and `> 100` leave a gap of a single value.
         [end, end + 1].into_iter().find_map(|begin| {
-            let beginning = self.beginnings.get(&(value, begin))?;
+            let starting_here = self.lower_bounds.get(&(value, begin))?;
             let mut moved = region.clone();
             moved.values.insert(value, Allowed::Numbers(vec![(begin, begin + 1)]));
-            let mut others = beginning.iter().filter(|(other, _)| *other != place);
+            let mut others = starting_here.iter().filter(|(other, _)| *other != index);
             let region = |(other, number): &(usize, usize)| &self.conditions[*other].regions[*number];
             if begin == end && others.clone().any(|other| moved.is_within(region(other))) {
                 return None;
             }
-            others.find(|other| moved.meets(region(other))).map(|(other, _)| *other)
+            others.find(|other| moved.overlaps(region(other))).map(|(other, _)| *other)
         })
     }
 
-    /// Something of the region that no condition holds for, the value being from that number on.
-    fn missed(&self, region: &Region, value: NodeId, begin: i128) -> Option<Region> {
+    /// Moves the range of `value` in `region` to start at `begin`, and returns a part of the result that no
+    /// condition covers.
+    fn find_uncovered(&self, region: &Region, value: NodeId, begin: i128) -> Option<Region> {
         let mut beyond = region.clone();
-        let known =
-            self.beginnings.keys().filter(|(of, key)| *of == value && *key > begin).map(|(_, key)| *key);
+        let known = self
+            .lower_bounds
+            .keys()
+            .filter(|(node, key)| *node == value && *key > begin)
+            .map(|(_, key)| *key);
         let end = known.min().unwrap_or(i128::MAX);
         beyond.values.insert(value, Allowed::Numbers(vec![(begin, end)]));
         let mut pieces = vec![beyond];
         for other in self.conditions.iter().flat_map(|condition| &condition.regions) {
-            pieces = pieces.iter().flat_map(|piece| piece.without(other)).collect();
+            pieces = pieces.iter().flat_map(|piece| piece.subtract(other)).collect();
             if pieces.len() > PIECES_MAX {
                 return None;
             }
@@ -182,83 +193,83 @@ impl Regions<'_> {
         pieces.into_iter().next()
     }
 
-    /// `amount = 10000.01, account.risk_level = 2`
+    /// Formats an example event in `region`, such as `amount = 10000.01, account.risk_level = 2`.
     fn example(&self, region: &Region) -> String {
         let values = region.values.iter().filter_map(|(value, allowed)| {
             let example = allowed.example(self.program.code().kind(*value))?;
-            Some(format!("{} = {example}", self.written(*value)))
+            Some(format!("{} = {example}", self.source_text(*value)))
         });
         values.collect::<Vec<_>>().join(", ")
     }
 
-    fn written(&self, node: NodeId) -> String {
-        self.program.written(self.program.code().facet(node).origin)
+    fn source_text(&self, node: NodeId) -> String {
+        self.program.source_text(self.program.code().info(node).origin)
     }
 }
 
 impl Region {
-    /// An error: the value that can't be all that is asked.
+    /// Builds the region of a case. If the case is unsatisfiable, returns the conflicting node as the error.
     fn new(case: &[Comparison]) -> Result<Region, NodeId> {
         let mut region = Region::default();
         for Comparison { condition, is_negated, constant } in case {
-            let (fits, about) = match constant {
+            let (fits, node) = match constant {
                 Some(constant) => (region.restrict(constant.value, &Allowed::new(constant)), constant.value),
-                None => (region.ask(*condition, *is_negated), *condition),
+                None => (region.require(*condition, *is_negated), *condition),
             };
             if !fits {
-                return Err(about);
+                return Err(node);
             }
         }
         Ok(region)
     }
 
-    /// `false`: nothing is left.
+    /// Adds a constraint on `value`. Returns false if the region becomes empty.
     fn restrict(&mut self, value: NodeId, to: &Allowed) -> bool {
-        let allowed = self.values.get(&value).map_or_else(|| to.clone(), |allowed| allowed.common(to));
-        let is_left = !allowed.is_empty();
+        let allowed = self.values.get(&value).map_or_else(|| to.clone(), |allowed| allowed.intersect(to));
+        let is_satisfiable = !allowed.is_empty();
         self.values.insert(value, allowed);
-        is_left
+        is_satisfiable
     }
 
-    /// `false`: nothing is left.
-    fn ask(&mut self, condition: NodeId, is_negated: bool) -> bool {
+    /// Adds an opaque condition. Returns false if the region becomes empty.
+    fn require(&mut self, condition: NodeId, is_negated: bool) -> bool {
         self.others.insert((condition, is_negated));
         !self.others.contains(&(condition, !is_negated))
     }
 
     fn is_within(&self, other: &Region) -> bool {
-        let is_so = |(value, allowed): (&NodeId, &Allowed)| {
-            self.values.get(value).is_some_and(|own| own.common(&allowed.opposite()).is_empty())
+        let is_implied = |(value, allowed): (&NodeId, &Allowed)| {
+            self.values.get(value).is_some_and(|own| own.intersect(&allowed.complement()).is_empty())
         };
-        other.values.iter().all(is_so) && other.others.is_subset(&self.others)
+        other.values.iter().all(is_implied) && other.others.is_subset(&self.others)
     }
 
-    /// Whether some event is in both.
-    fn meets(&self, other: &Region) -> bool {
-        let fits = |(value, allowed)| self.values.get(value).is_none_or(|own| own.meets(allowed));
+    /// Returns whether the regions overlap.
+    fn overlaps(&self, other: &Region) -> bool {
+        let fits = |(value, allowed)| self.values.get(value).is_none_or(|own| own.overlaps(allowed));
         other.values.iter().all(fits)
-            && other.others.iter().all(|(of, is_negated)| !self.others.contains(&(*of, !is_negated)))
+            && other.others.iter().all(|(node, is_negated)| !self.others.contains(&(*node, !is_negated)))
     }
 
-    /// What is left of it without the other one, in pieces that have nothing in common.
-    fn without(&self, other: &Region) -> Vec<Region> {
-        if !self.meets(other) {
+    /// Subtracts `other` and returns the remainder as disjoint regions.
+    fn subtract(&self, other: &Region) -> Vec<Region> {
+        if !self.overlaps(other) {
             return vec![self.clone()];
         }
         let (mut pieces, mut rest) = (Vec::new(), self.clone());
         for (value, allowed) in &other.values {
             let mut outside = rest.clone();
-            if outside.restrict(*value, &allowed.opposite()) {
+            if outside.restrict(*value, &allowed.complement()) {
                 pieces.push(outside);
             }
             rest.restrict(*value, allowed);
         }
         for (condition, is_negated) in &other.others {
             let mut outside = rest.clone();
-            if outside.ask(*condition, !is_negated) {
+            if outside.require(*condition, !is_negated) {
                 pieces.push(outside);
             }
-            rest.ask(*condition, *is_negated);
+            rest.require(*condition, *is_negated);
         }
         pieces
     }
@@ -285,7 +296,7 @@ impl Allowed {
         })
     }
 
-    /// Of numbers.
+    /// Returns the numeric ranges, or an empty slice for strings.
     fn ranges(&self) -> &[(i128, i128)] {
         match self {
             Allowed::Numbers(ranges) => ranges,
@@ -300,37 +311,39 @@ impl Allowed {
         }
     }
 
-    fn opposite(&self) -> Allowed {
+    fn complement(&self) -> Allowed {
         let ranges = match self {
             Allowed::Numbers(ranges) => ranges,
             Allowed::Texts { listed, are_excluded } => {
                 return Allowed::Texts { listed: listed.clone(), are_excluded: !are_excluded };
             }
         };
-        let mut opposite = Vec::with_capacity(ranges.len() + 1);
+        let mut complement = Vec::with_capacity(ranges.len() + 1);
         let mut next = i128::MIN;
         for (begin, end) in ranges {
-            opposite.push((next, *begin));
+            complement.push((next, *begin));
             next = *end;
         }
-        opposite.push((next, i128::MAX));
-        opposite.retain(|(begin, end)| begin < end);
-        Allowed::Numbers(opposite)
+        complement.push((next, i128::MAX));
+        complement.retain(|(begin, end)| begin < end);
+        Allowed::Numbers(complement)
     }
 
-    fn meets(&self, other: &Allowed) -> bool {
+    fn overlaps(&self, other: &Allowed) -> bool {
         match (self, other) {
             (Allowed::Numbers(left), Allowed::Numbers(right)) => {
                 left.iter().any(|left| right.iter().any(|right| left.0 < right.1 && right.0 < left.1))
             }
-            _ => !self.common(other).is_empty(),
+            _ => !self.intersect(other).is_empty(),
         }
     }
 
-    /// What both allow. A value has one type, and so both are of the same form.
-    fn common(&self, other: &Allowed) -> Allowed {
+    /// Returns the intersection. Both sets constrain the same value, so they have the same variant.
+    fn intersect(&self, other: &Allowed) -> Allowed {
         match (self, other) {
-            (Allowed::Numbers(left), Allowed::Numbers(right)) => Allowed::Numbers(common(left, right)),
+            (Allowed::Numbers(left), Allowed::Numbers(right)) => {
+                Allowed::Numbers(intersect_ranges(left, right))
+            }
             (
                 Allowed::Texts { listed: left, are_excluded: left_excludes },
                 Allowed::Texts { listed: right, are_excluded: right_excludes },
@@ -347,7 +360,7 @@ impl Allowed {
         }
     }
 
-    /// One of the values, as it is written; `None` if almost anything is allowed.
+    /// Formats one allowed value. Returns `None` if the set is too broad for a useful example.
     fn example(&self, kind: Kind) -> Option<String> {
         let (begin, end) = match self {
             Allowed::Numbers(ranges) => *ranges.first()?,
@@ -360,18 +373,18 @@ impl Allowed {
             (i128::MIN, end) => end - 1,
             (begin, _) => begin,
         };
-        /// Of a DECIMAL, which has twelve places.
+        /// 0.01 as an unscaled DECIMAL, which has 12 fractional digits.
         const HUNDREDTH: i128 = 10_000_000_000;
         let hundredth = match kind {
             Kind::Decimal => -(-key).div_euclid(HUNDREDTH) * HUNDREDTH,
-            Kind::Float => i128::from(float_key((cases::float_of(key as i64) * 100.0).ceil() / 100.0)),
+            Kind::Float => i128::from(float_key((cases::float_from_key(key as i64) * 100.0).ceil() / 100.0)),
             _ => key,
         };
         let key = if (begin..end).contains(&hundredth) { hundredth } else { key };
         let value = match kind {
-            Kind::Truth => Scalar::Truth(key != 0),
+            Kind::Bool => Scalar::Bool(key != 0),
             Kind::Decimal => Scalar::Decimal(Decimal(key)),
-            Kind::Float => Scalar::Float(cases::float_of(key as i64)),
+            Kind::Float => Scalar::Float(cases::float_from_key(key as i64)),
             Kind::Time => Scalar::Time(key as i64),
             Kind::Duration => Scalar::Duration(key as i64),
             Kind::Integer | Kind::Text | Kind::Binary => Scalar::Integer(key as i64),

@@ -1,4 +1,4 @@
-//! A single value inside of the language, and how it is shown to people. Knows no expressions.
+//! Scalar types and values of the rule language, with their ordering and formatting.
 
 use crate::durations;
 use std::{
@@ -12,10 +12,10 @@ use tollgate_schema::{
     value::{Decimal, NULL_FLOAT, Value, compare},
 };
 
-/// What a value is. Columns of all integer types are [`Kind::Integer`].
+/// The type of an expression. All integer column types map to [`Kind::Integer`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Kind {
-    Truth,
+    Bool,
     Integer,
     Decimal,
     Float,
@@ -28,6 +28,7 @@ pub enum Kind {
 }
 
 impl Kind {
+    /// Returns the expression type for a column type.
     pub fn of(column_type: Type) -> Kind {
         match column_type {
             Type::TinyInt | Type::SmallInt | Type::Integer | Type::BigInt => Kind::Integer,
@@ -43,25 +44,26 @@ impl Kind {
         matches!(self, Kind::Integer | Kind::Decimal | Kind::Float)
     }
 
-    /// In a message: `a number`.
-    pub(crate) fn described(self) -> &'static str {
+    /// Returns the type's name for error messages, such as `a number`.
+    pub(crate) fn description(self) -> &'static str {
         match self {
-            Kind::Truth => "true or false",
+            Kind::Bool => "a boolean",
             Kind::Integer | Kind::Decimal | Kind::Float => "a number",
-            Kind::Text => "a text",
-            Kind::Binary => "binary",
-            Kind::Time => "a time",
+            Kind::Text => "a string",
+            Kind::Binary => "a byte string",
+            Kind::Time => "a timestamp",
             Kind::Duration => "a duration",
         }
     }
 }
 
+/// A non-null value. Timestamps and durations are in microseconds.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Scalar<'a> {
-    Truth(bool),
+    Bool(bool),
     Integer(i64),
     Decimal(Decimal),
-    /// Finite.
+    /// A finite number.
     Float(f64),
     Text(Cow<'a, str>),
     Binary(Cow<'a, [u8]>),
@@ -69,13 +71,13 @@ pub enum Scalar<'a> {
     Duration(i64),
 }
 
-/// A time span as people write it: `1h30m`.
-pub fn span_text(micros: i64) -> String {
+/// Formats a duration given in microseconds, for example as `1h30m`.
+pub fn format_duration(micros: i64) -> String {
     Scalar::Duration(micros).to_string()
 }
 
 impl<'a> Scalar<'a> {
-    /// `None` for NULL, and for a FLOAT that is no number.
+    /// Converts a stored value. Returns `None` for NULL, NaN and infinity.
     pub fn of(value: &'a Value) -> Option<Scalar<'a>> {
         Some(match value {
             Value::Null => return None,
@@ -94,7 +96,7 @@ impl<'a> Scalar<'a> {
 
     pub fn kind(&self) -> Kind {
         match self {
-            Scalar::Truth(_) => Kind::Truth,
+            Scalar::Bool(_) => Kind::Bool,
             Scalar::Integer(_) => Kind::Integer,
             Scalar::Decimal(_) => Kind::Decimal,
             Scalar::Float(_) => Kind::Float,
@@ -109,7 +111,7 @@ impl<'a> Scalar<'a> {
         match self {
             Scalar::Text(text) => Scalar::Text(Cow::Owned(text.into_owned())),
             Scalar::Binary(bytes) => Scalar::Binary(Cow::Owned(bytes.into_owned())),
-            Scalar::Truth(truth) => Scalar::Truth(truth),
+            Scalar::Bool(boolean) => Scalar::Bool(boolean),
             Scalar::Integer(number) => Scalar::Integer(number),
             Scalar::Decimal(number) => Scalar::Decimal(number),
             Scalar::Float(number) => Scalar::Float(number),
@@ -118,10 +120,11 @@ impl<'a> Scalar<'a> {
         }
     }
 
-    /// As the rest of the store has it: a truth is a TINYINT, a duration its microseconds.
+    /// Converts to a stored value. A boolean becomes a TINYINT, and a duration becomes a BIGINT in
+    /// microseconds.
     pub fn into_value(self) -> Value {
         match self {
-            Scalar::Truth(truth) => Value::from(truth),
+            Scalar::Bool(boolean) => Value::from(boolean),
             Scalar::Integer(number) | Scalar::Duration(number) => Value::BigInt(number),
             Scalar::Decimal(number) => Value::Decimal(number),
             Scalar::Float(number) => Value::Float(number),
@@ -131,19 +134,19 @@ impl<'a> Scalar<'a> {
         }
     }
 
-    /// As it is displayed. Reasons mostly show integers and texts, for which a formatter is slow.
+    /// Appends the `Display` form to `out`. Strings bypass the formatter for speed.
     #[inline]
     pub(crate) fn append_to(&self, out: &mut String) {
         match self {
             Scalar::Text(text) => out.push_str(text),
-            other => write!(out, "{other}").expect("a String takes all text"),
+            other => write!(out, "{other}").expect("writing to a String cannot fail"),
         }
     }
 
-    /// The order of values of one kind; numbers of any kind compare by magnitude, without loss.
+    /// Compares two values of the same type, or any two numbers, without loss of precision.
     pub fn compare(&self, other: &Scalar<'_>) -> Ordering {
         match (self, other) {
-            (Scalar::Truth(left), Scalar::Truth(right)) => left.cmp(right),
+            (Scalar::Bool(left), Scalar::Bool(right)) => left.cmp(right),
             (
                 Scalar::Integer(left) | Scalar::Time(left) | Scalar::Duration(left),
                 Scalar::Integer(right) | Scalar::Time(right) | Scalar::Duration(right),
@@ -155,24 +158,24 @@ impl<'a> Scalar<'a> {
     }
 }
 
-/// As people write it: `12.5`, `2026-03-02 10:00:00`, `1h30m`.
+/// Formats values as, for example, `12.5`, `2026-03-02 10:00:00` or `1h30m`.
 impl fmt::Display for Scalar<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Scalar::Truth(truth) => truth.fmt(f),
+            Scalar::Bool(boolean) => boolean.fmt(f),
             Scalar::Integer(number) => number.fmt(f),
-            Scalar::Decimal(number) => f.write_str(without_zeros(&number.to_string())),
-            Scalar::Float(number) => f.write_str(without_zeros(&Value::Float(*number).to_string())),
+            Scalar::Decimal(number) => f.write_str(trim_zeros(&number.to_string())),
+            Scalar::Float(number) => f.write_str(trim_zeros(&Value::Float(*number).to_string())),
             Scalar::Text(text) => f.write_str(text),
             Scalar::Binary(bytes) => bytes.iter().try_for_each(|byte| write!(f, "{byte:02X}")),
-            Scalar::Time(micros) => f.write_str(without_zeros(&timestamp::Display(*micros).to_string())),
+            Scalar::Time(micros) => f.write_str(trim_zeros(&timestamp::Display(*micros).to_string())),
             Scalar::Duration(micros) => durations::write(*micros, f),
         }
     }
 }
 
-/// Without the zeros that end a fraction, and without its point if nothing is left.
-fn without_zeros(number: &str) -> &str {
+/// Strips trailing fractional zeros, and the decimal point if no fraction remains.
+fn trim_zeros(number: &str) -> &str {
     if !number.contains('.') || number.contains('E') {
         return number;
     }
@@ -184,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_shown_as_people_write_them() {
+    fn display_formats() {
         let check = |scalar: Scalar<'_>, text: &str| assert_eq!(scalar.to_string(), text);
         check(Scalar::Decimal(Decimal::new(12_000, 0)), "12000");
         check(Scalar::Decimal(Decimal::new(-1250, 2)), "-12.5");

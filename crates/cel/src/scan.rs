@@ -5,7 +5,7 @@ use crate::{
     aggregate::{AggregateState, Range},
     budget,
     code::{Aggregate, Code, ColumnLocation, Node, NodeId, Reducer, Step, Window},
-    column_sums::{Accumulator, Computation, RunningTotals},
+    column_sums::{Accumulator, Computation, PrefixSums},
     evaluate::Scope,
     filter::{Filter, ROWS_MAX},
     inputs::RuleInputs,
@@ -34,9 +34,9 @@ pub(crate) struct HistoryScan {
     /// Groups of queries that select the same rows except for their windows.
     groups: Vec<Group>,
     /// The number of queries in `groups`.
-    answers: usize,
+    output_count: usize,
     /// The remaining aggregates, as pairs of query ID and index into [`Code::aggregates`].
-    others: Vec<(usize, usize)>,
+    row_aggregates: Vec<(usize, usize)>,
     /// Whether any query may read a string column.
     reads_strings: bool,
     /// The fast path, present as long as it supports every query.
@@ -45,17 +45,17 @@ pub(crate) struct HistoryScan {
 
 #[derive(Debug)]
 struct Group {
-    /// Rows have to pass all of them.
+    /// The filters that a row must pass.
     filters: Vec<Filter>,
-    /// Whether one compares rows with something of the event, which it may not have.
-    are_of_event: bool,
-    answers: Vec<Answer>,
+    /// Whether a filter has an operand that may be missing for an event.
+    depends_on_event: bool,
+    outputs: Vec<Output>,
 }
 
-/// An aggregate that is computed for many rows at once.
+/// A query whose aggregate is computed in batches.
 #[derive(Clone, Copy, Debug)]
-struct Answer {
-    question: usize,
+struct Output {
+    query: usize,
     aggregate: usize,
     window: usize,
     computation: Computation,
@@ -69,73 +69,72 @@ impl HistoryScan {
             time_offset: aggregate.time_offset as usize,
             windows: Vec::new(),
             spans: Vec::new(),
-            all: Some(NEVER),
+            all: Some(EMPTY_RANGE),
             groups: Vec::new(),
-            answers: 0,
-            others: Vec::new(),
+            output_count: 0,
+            row_aggregates: Vec::new(),
             reads_strings: false,
             sliding_sums: Some(SlidingSums::default()),
         }
     }
 
-    /// Answers one more question on the way.
-    pub(crate) fn add(&mut self, code: &Code, question: usize, place: usize) {
-        let aggregate = &code.aggregates[place];
+    /// Adds a query to the scan. `index` is the index of its aggregate in `Code::aggregates`.
+    pub(crate) fn add(&mut self, code: &Code, query: usize, index: usize) {
+        let aggregate = &code.aggregates[index];
         aggregate.visit_row_parts(|part| self.reads_strings |= reads_strings(code, part));
         let sliding_sums = self.sliding_sums.take();
         let Some((filters, computation)) = computation(code, aggregate) else {
-            self.others.push((question, place));
+            self.row_aggregates.push((query, index));
             return;
         };
         let window = self.windows.iter().position(|windows| *windows == aggregate.windows);
         let window = window.unwrap_or_else(|| {
             self.windows.push(aggregate.windows.clone());
-            let span = Range::around_event(&aggregate.windows);
+            let span = Range::relative(&aggregate.windows);
             self.spans.push(span);
             self.all = self.all.zip(span).map(|(all, span)| all.widened(span));
             self.windows.len() - 1
         });
         let sliding = sliding_sums.zip(self.spans[window]).filter(|_| filters.is_empty());
-        self.sliding_sums = sliding.and_then(|(sums, span)| sums.with(question, span, computation));
-        let answer = Answer { question, aggregate: place, window, computation };
-        self.answers += 1;
+        self.sliding_sums = sliding.and_then(|(sums, span)| sums.with_query(query, span, computation));
+        let output = Output { query, aggregate: index, window, computation };
+        self.output_count += 1;
         match self.groups.iter_mut().find(|group| group.filters == filters) {
             Some(group) => {
-                // Sums of one column follow each other, so that they share its running total.
-                let is_before = |other: &Answer| other.computation.summand() <= computation.summand();
-                group.answers.insert(group.answers.partition_point(is_before), answer);
+                // Keep sums of the same column adjacent so that they share its prefix sums.
+                let is_before = |other: &Output| other.computation.summand() <= computation.summand();
+                group.outputs.insert(group.outputs.partition_point(is_before), output);
             }
             None => {
-                let are_of_event = filters.iter().any(Filter::is_of_event);
-                self.groups.push(Group { filters, are_of_event, answers: vec![answer] });
+                let depends_on_event = filters.iter().any(Filter::depends_on_event);
+                self.groups.push(Group { filters, depends_on_event, outputs: vec![output] });
             }
         }
     }
 
-    /// Answers all questions, and says how many rows that took.
-    /// `answers`: the places from the question `first` on.
+    /// Executes all queries and returns the number of rows scanned. `results[0]` belongs to query `first`.
     pub(crate) fn observe<'a>(
         &'a self,
         scope: &Scope<'a>,
-        facts: &'a impl RuleInputs,
+        inputs: &'a impl RuleInputs,
         first: usize,
-        answers: &mut [Observed],
+        results: &mut [Observed],
     ) -> usize {
-        if !facts.is_known(self.entity) {
-            self.answer_nothing(first, answers);
+        if !inputs.is_known(self.entity) {
+            self.set_all_missing(first, results);
             return 0;
         }
         let HistoryScan { entity, history, time_offset, .. } = *self;
-        let past = PastRows { facts, entity, history, time_offset, at_us: scope.at_us };
-        let rows = self.sliding_sums.as_ref().and_then(|sums| sums.observe(past, first, answers));
-        rows.unwrap_or_else(|| self.observe_in_batches(scope, facts, first, answers))
+        let past = PastRows { inputs, entity, history, time_offset, at_us: scope.at_us };
+        let rows = self.sliding_sums.as_ref().and_then(|sums| sums.observe(past, first, results));
+        rows.unwrap_or_else(|| self.observe_in_batches(scope, inputs, first, results))
     }
 
-    /// Answers that nothing is known.
-    fn answer_nothing(&self, first: usize, answers: &mut [Observed]) {
-        let grouped = self.groups.iter().flat_map(|group| &group.answers).map(|answer| answer.question);
-        for question in grouped.chain(self.others.iter().map(|(question, _)| *question)) {
-            answers[question - first] = Observed::Missing;
+    /// Sets the result of every query to missing.
+    fn set_all_missing(&self, first: usize, results: &mut [Observed]) {
+        let grouped = self.groups.iter().flat_map(|group| &group.outputs).map(|output| output.query);
+        for query in grouped.chain(self.row_aggregates.iter().map(|(query, _)| *query)) {
+            results[query - first] = Observed::Missing;
         }
     }
 
@@ -143,156 +142,156 @@ impl HistoryScan {
     fn observe_in_batches<'a>(
         &'a self,
         scope: &Scope<'a>,
-        facts: &'a impl RuleInputs,
+        inputs: &'a impl RuleInputs,
         first: usize,
-        answers: &mut [Observed],
+        results: &mut [Observed],
     ) -> usize {
         let mut ranges = Ranges::new(self, scope);
-        let mut selected = Selected::new(self.windows.len());
-        let mut others = Vec::new();
-        for (question, aggregate) in &self.others {
-            let Ok(tally) = AggregateState::new(&scope.code.aggregates[*aggregate], scope) else {
-                answers[question - first] = Observed::Missing;
+        let mut selected = WindowMasks::new(self.windows.len());
+        let mut row_aggregates = Vec::new();
+        for (query, aggregate) in &self.row_aggregates {
+            let Ok(state) = AggregateState::new(&scope.code.aggregates[*aggregate], scope) else {
+                results[query - first] = Observed::Missing;
                 continue;
             };
-            ranges.all = ranges.all.widened(tally.range());
-            others.push((*question, tally, true));
+            ranges.all = ranges.all.widened(state.range());
+            row_aggregates.push((*query, state, true));
         }
 
-        let mut rows = Rows::default();
-        // Only long histories have to remember what came before.
-        let mut long: Option<Vec<Accumulator>> = None;
+        let mut rows = Batch::default();
+        // Accumulators are needed only if the scan spans more than one batch.
+        let mut accumulators: Option<Vec<Accumulator>> = None;
         let mut earlier_rows = 0;
-        let mut make_room = |rows: &mut Rows<'a>| {
-            let sums = long.get_or_insert_with(|| vec![Accumulator::default(); self.answers]);
-            let goes_on =
-                self.add_up(scope, rows, &ranges, &mut selected, sums) | tally(&mut others, &rows.rows);
+        let mut flush = |rows: &mut Batch<'a>| {
+            let sums = accumulators.get_or_insert_with(|| vec![Accumulator::default(); self.output_count]);
+            let needs_more = self.accumulate(scope, rows, &ranges, &mut selected, sums)
+                | add_rows(&mut row_aggregates, &rows.rows);
             rows.clear();
             earlier_rows += ROWS_MAX;
-            goes_on
+            needs_more
         };
-        self.gather(facts, ranges.all, &mut rows, &mut make_room);
+        self.gather(inputs, ranges.all, &mut rows, &mut flush);
 
-        tally(&mut others, &rows.rows);
-        match &mut long {
+        add_rows(&mut row_aggregates, &rows.rows);
+        match &mut accumulators {
             None => {
                 let selected = selected.masks();
                 ranges.select(&rows, selected);
                 let mut memory = [0; ROWS_MAX + 1];
                 for group in &self.groups {
                     let passed = group.passed(scope, &rows.rows);
-                    let mut totals = RunningTotals::new(&rows.rows, passed, &mut memory);
-                    for Answer { question, window, computation, .. } in &group.answers {
-                        totals.answer(computation, scope, selected[*window], &mut answers[question - first]);
+                    let mut totals = PrefixSums::new(&rows.rows, passed, &mut memory);
+                    for Output { query, window, computation, .. } in &group.outputs {
+                        totals.compute(computation, scope, selected[*window], &mut results[query - first]);
                     }
                 }
             }
             Some(sums) => {
-                self.add_up(scope, &rows, &ranges, &mut selected, sums);
-                for (answer, sum) in self.groups.iter().flat_map(|group| &group.answers).zip(sums) {
-                    answers[answer.question - first] = sum.result(answer.computation);
+                self.accumulate(scope, &rows, &ranges, &mut selected, sums);
+                for (output, sum) in self.groups.iter().flat_map(|group| &group.outputs).zip(sums) {
+                    results[output.query - first] = sum.result(output.computation);
                 }
             }
         }
-        for (question, tally, _) in others {
-            answers[question - first] = tally.finish().into();
+        for (query, state, _) in row_aggregates {
+            results[query - first] = state.finish().into();
         }
-        for group in self.groups.iter().filter(|group| group.are_of_event) {
-            group.answer_slowly(scope, first, answers);
+        for group in self.groups.iter().filter(|group| group.depends_on_event) {
+            group.fall_back_to_rows(scope, first, results);
         }
-        if ranges.are_missing {
-            for answer in self.groups.iter().flat_map(|group| &group.answers) {
-                if ranges.of(answer.window) == NEVER {
-                    answers[answer.question - first] = Observed::Missing;
+        if ranges.has_missing_start {
+            for output in self.groups.iter().flat_map(|group| &group.outputs) {
+                if ranges.range(output.window) == EMPTY_RANGE {
+                    results[output.query - first] = Observed::Missing;
                 }
             }
         }
         earlier_rows + rows.rows.len()
     }
 
-    /// Collects the rows of a range. `make_room` takes them when there are too many, and says whether older
-    /// ones still matter; it is out of line, so that the loop keeps all that it needs in registers.
+    /// Collects the rows in a range. `flush` consumes each full batch and returns whether to continue. It is
+    /// called out of line so that the loop's state stays in registers.
     #[inline]
     fn gather<'a>(
         &self,
-        facts: &'a impl RuleInputs,
+        inputs: &'a impl RuleInputs,
         Range { after_us, until_us }: Range,
-        rows: &mut Rows<'a>,
-        make_room: &mut dyn FnMut(&mut Rows<'a>) -> bool,
+        rows: &mut Batch<'a>,
+        flush: &mut dyn FnMut(&mut Batch<'a>) -> bool,
     ) {
         let time_offset = self.time_offset;
         let take = move |row: RowRef<'a>| {
             let time_us = row.integer(time_offset, 8);
-            let is_taken = time_us > after_us && (!rows.rows.is_full() || make_room(rows));
+            let is_taken = time_us > after_us && (!rows.rows.is_full() || flush(rows));
             if is_taken {
                 rows.push(row, time_us);
             }
             is_taken
         };
         match self.reads_strings {
-            true => facts.visit_history(self.entity, self.history, until_us, take),
-            false => facts.visit_history_without_strings(self.entity, self.history, until_us, take),
+            true => inputs.visit_history(self.entity, self.history, until_us, take),
+            false => inputs.visit_history_without_strings(self.entity, self.history, until_us, take),
         }
     }
 
-    /// Adds rows of a long history. Whether older ones can still change anything.
-    fn add_up<'a>(
+    /// Adds a batch to the accumulators. Returns whether older rows can still change a result.
+    fn accumulate<'a>(
         &self,
         scope: &Scope<'a>,
-        rows: &Rows<'a>,
+        rows: &Batch<'a>,
         ranges: &Ranges<'_>,
-        selected: &mut Selected,
+        selected: &mut WindowMasks,
         sums: &mut [Accumulator],
     ) -> bool {
         let selected = selected.masks();
         let oldest_us = ranges.select(rows, selected);
-        let (rows, mut goes_on) = (&rows.rows, false);
+        let (rows, mut needs_more) = (&rows.rows, false);
         let mut sums = sums.iter_mut();
         for group in &self.groups {
-            budget::charge(BATCH_STEPS * (group.filters.len() + group.answers.len()) as u64);
+            budget::charge(BATCH_STEPS * (group.filters.len() + group.outputs.len()) as u64);
             let passed = group.passed(scope, rows);
-            for (answer, sum) in group.answers.iter().zip(&mut sums) {
-                let is_open = sum.add(answer.computation, scope, rows, passed & selected[answer.window]);
-                goes_on |= is_open && ranges.of(answer.window).after_us < oldest_us;
+            for (output, sum) in group.outputs.iter().zip(&mut sums) {
+                let is_open = sum.add(output.computation, scope, rows, passed & selected[output.window]);
+                needs_more |= is_open && ranges.range(output.window).after_us < oldest_us;
             }
         }
-        goes_on
+        needs_more
     }
 }
 
 impl Group {
-    /// A bit for each row that counts.
+    /// Returns the mask of rows that pass all filters.
     #[inline]
     fn passed(&self, scope: &Scope<'_>, rows: &[RowRef<'_>]) -> u64 {
         let test = |passed, filter: &Filter| passed & filter.test(scope, rows).unwrap_or(0);
         self.filters.iter().fold(u64::MAX, test)
     }
 
-    /// Answers again if a filter needs what the event does not have: row by row it shows whether that
-    /// matters.
-    fn answer_slowly(&self, scope: &Scope<'_>, first: usize, answers: &mut [Observed]) {
-        if self.filters.iter().all(|filter| filter.is_ready(scope)) {
+    /// Reevaluates the group row by row if a filter operand is missing. Batch evaluation cannot determine
+    /// whether the missing value affects the result.
+    fn fall_back_to_rows(&self, scope: &Scope<'_>, first: usize, results: &mut [Observed]) {
+        if self.filters.iter().all(|filter| filter.has_operands(scope)) {
             return;
         }
-        for answer in &self.answers {
-            let aggregate = &scope.code.aggregates[answer.aggregate];
-            answers[answer.question - first] = AggregateState::evaluate(scope, aggregate).into();
+        for output in &self.outputs {
+            let aggregate = &scope.code.aggregates[output.aggregate];
+            results[output.query - first] = AggregateState::evaluate(scope, aggregate).into();
         }
     }
 }
 
-/// The rows at hand, newest first.
+/// The current batch of rows, newest first.
 #[derive(Default)]
-struct Rows<'a> {
+struct Batch<'a> {
     rows: ArrayVec<RowRef<'a>, ROWS_MAX>,
     times_us: ArrayVec<i64, ROWS_MAX>,
 }
 
-impl<'a> Rows<'a> {
+impl<'a> Batch<'a> {
     #[inline(always)]
     fn push(&mut self, row: RowRef<'a>, time_us: i64) {
         let pushed = self.rows.try_push(row).is_ok() && self.times_us.try_push(time_us).is_ok();
-        assert!(pushed, "there is room for a row");
+        assert!(pushed, "row batch is full");
     }
 
     fn clear(&mut self) {
@@ -301,79 +300,80 @@ impl<'a> Rows<'a> {
     }
 }
 
-/// Whether a node may look at a string of a row.
+/// Returns whether a node may read a string column of a history row.
 fn reads_strings(code: &Code, node: NodeId) -> bool {
     let mut reads = matches!(
         code.node(node),
-        Node::Column { place: ColumnLocation::Tail { .. }, .. } | Node::Aggregate(_)
+        Node::Column { location: ColumnLocation::Tail { .. }, .. } | Node::Aggregate(_)
     );
-    code.visit_parts(node, |part| reads = reads || code.facet(part).levels > 0 && reads_strings(code, part));
+    code.visit_parts(node, |part| reads = reads || code.info(part).levels > 0 && reads_strings(code, part));
     reads
 }
 
-/// Takes rows one by one. Whether older ones matter.
+/// Passes rows to the unfinished row-by-row aggregates. Returns whether any of them needs older rows.
 #[inline]
-fn tally<'a>(tallies: &mut [(usize, AggregateState<'a>, bool)], rows: &[RowRef<'a>]) -> bool {
-    let mut goes_on = false;
-    for (_, tally, is_open) in tallies {
-        *is_open = *is_open && rows.iter().all(|row| tally.add(*row));
-        goes_on |= *is_open;
+fn add_rows<'a>(states: &mut [(usize, AggregateState<'a>, bool)], rows: &[RowRef<'a>]) -> bool {
+    let mut needs_more = false;
+    for (_, state, is_open) in states {
+        *is_open = *is_open && rows.iter().all(|row| state.add(*row));
+        needs_more |= *is_open;
     }
-    goes_on
+    needs_more
 }
 
-/// The times of a walk's windows.
+/// The absolute time ranges of a scan's windows for one event.
 struct Ranges<'w> {
-    walk: &'w HistoryScan,
+    scan: &'w HistoryScan,
     at_us: i64,
-    /// One for each window, if some lie otherwise around each event.
+    /// The range of each window. Empty if all windows have fixed offsets from the event time.
     computed: Vec<Range>,
-    /// The times that belong to any of them.
+    /// The range that covers all windows.
     all: Range,
-    /// Whether the event does not say when one of them begins.
-    are_missing: bool,
+    /// Whether the start of any window is missing for this event.
+    has_missing_start: bool,
 }
 
-/// No time belongs to it.
-const NEVER: Range = Range { after_us: i64::MAX, until_us: i64::MIN };
+/// The empty range.
+const EMPTY_RANGE: Range = Range { after_us: i64::MAX, until_us: i64::MIN };
 
 impl<'w> Ranges<'w> {
     #[inline]
-    fn new(walk: &'w HistoryScan, scope: &Scope<'_>) -> Ranges<'w> {
+    fn new(scan: &'w HistoryScan, scope: &Scope<'_>) -> Ranges<'w> {
         let at_us = scope.at_us;
-        let mut ranges = Ranges { walk, at_us, computed: Vec::new(), all: NEVER, are_missing: false };
-        match walk.all {
-            Some(all) if !walk.windows.is_empty() => ranges.all = all.at(at_us),
+        let mut ranges =
+            Ranges { scan, at_us, computed: Vec::new(), all: EMPTY_RANGE, has_missing_start: false };
+        match scan.all {
+            Some(all) if !scan.windows.is_empty() => ranges.all = all.at(at_us),
             _ => ranges.compute(scope),
         }
         ranges
     }
 
     fn compute(&mut self, scope: &Scope<'_>) {
-        for windows in &self.walk.windows {
+        for windows in &self.scan.windows {
             let range = Range::of(windows, scope);
-            self.are_missing |= range.is_err();
-            let range = range.unwrap_or(NEVER);
+            self.has_missing_start |= range.is_err();
+            let range = range.unwrap_or(EMPTY_RANGE);
             self.all = self.all.widened(range);
             self.computed.push(range);
         }
     }
 
     #[inline]
-    fn of(&self, window: usize) -> Range {
+    fn range(&self, window: usize) -> Range {
         match self.computed.get(window) {
             Some(range) => *range,
-            None => self.walk.spans[window].map_or(NEVER, |span| span.at(self.at_us)),
+            None => self.scan.spans[window].map_or(EMPTY_RANGE, |span| span.at(self.at_us)),
         }
     }
 
-    /// Finds the rows of each window. The time of the oldest row.
+    /// Writes each window's row mask to `selected`. Returns the timestamp of the oldest row.
     #[inline]
-    fn select(&self, rows: &Rows<'_>, selected: &mut [u64]) -> i64 {
+    fn select(&self, rows: &Batch<'_>, selected: &mut [u64]) -> i64 {
         let times = &rows.times_us[..];
         let oldest_us = times.last().copied().unwrap_or(i64::MAX);
         for (window, selected) in selected.iter_mut().enumerate() {
-            let range = self.of(window);
+            let range = self.range(window);
             *selected = first_bits(times.partition_point(|time| *time > range.after_us));
             if range.until_us < self.all.until_us {
                 let later = times.iter().take_while(|time| **time > range.until_us);
@@ -384,26 +384,26 @@ impl<'w> Ranges<'w> {
     }
 }
 
-/// Of the rows at hand those that belong to each window.
-struct Selected {
-    few: [u64; WINDOWS_FEW],
-    /// If there are more.
-    many: Vec<u64>,
+/// The row mask of each window for the current batch.
+struct WindowMasks {
+    inline: [u64; INLINE_WINDOWS],
+    /// The storage used if there are more than `INLINE_WINDOWS` windows.
+    heap: Vec<u64>,
     windows: usize,
 }
 
-const WINDOWS_FEW: usize = 8;
+const INLINE_WINDOWS: usize = 8;
 
-impl Selected {
+impl WindowMasks {
     #[inline]
-    fn new(windows: usize) -> Selected {
-        let many = if windows <= WINDOWS_FEW { Vec::new() } else { vec![0; windows] };
-        Selected { few: [0; WINDOWS_FEW], many, windows }
+    fn new(windows: usize) -> WindowMasks {
+        let heap = if windows <= INLINE_WINDOWS { Vec::new() } else { vec![0; windows] };
+        WindowMasks { inline: [0; INLINE_WINDOWS], heap, windows }
     }
 
     #[inline]
     fn masks(&mut self) -> &mut [u64] {
-        if self.windows <= WINDOWS_FEW { &mut self.few[..self.windows] } else { &mut self.many }
+        if self.windows <= INLINE_WINDOWS { &mut self.inline[..self.windows] } else { &mut self.heap }
     }
 }
 
@@ -412,18 +412,18 @@ fn first_bits(count: usize) -> u64 {
     !u64::MAX.unbounded_shl(count as u32)
 }
 
-/// The places of the bits that are set, the lowest first.
+/// Returns the indexes of the set bits in ascending order.
 #[inline]
 pub(crate) fn set_bits(mut bits: u64) -> impl Iterator<Item = usize> {
     std::iter::from_fn(move || {
-        let place = bits.trailing_zeros() as usize;
+        let index = bits.trailing_zeros() as usize;
         let is_set = bits != 0;
         bits &= bits.wrapping_sub(1);
-        is_set.then_some(place)
+        is_set.then_some(index)
     })
 }
 
-/// The form in which an aggregate is computed for many rows at once, if there is one.
+/// Returns the batch form of an aggregate, or `None` if it must be evaluated row by row.
 pub(crate) fn computation(code: &Code, aggregate: &Aggregate) -> Option<(Vec<Filter>, Computation)> {
     let filters = aggregate.steps.iter().map(|step| match step {
         Step::Filter(condition) => Filter::new(code, *condition),
@@ -434,12 +434,12 @@ pub(crate) fn computation(code: &Code, aggregate: &Aggregate) -> Option<(Vec<Fil
         None => None,
         Some(element) => Some(Filter::column(code, element)?),
     };
-    let is_of_row = matches!(aggregate.end, Reducer::OfNewestRow | Reducer::OfOldestRow);
-    let may_miss = aggregate.element.is_some_and(|element| code.may_miss(element));
-    if let (Some((place, kind)), true) = (column, may_miss && !is_of_row) {
-        filters.push(Filter::Present(place, kind));
+    let selects_row = matches!(aggregate.reducer, Reducer::OfNewestRow | Reducer::OfOldestRow);
+    let may_be_missing = aggregate.element.is_some_and(|element| code.may_be_missing(element));
+    if let (Some((location, kind)), true) = (column, may_be_missing && !selects_row) {
+        filters.push(Filter::Present(location, kind));
     }
-    let computation = match (aggregate.end, column) {
+    let computation = match (aggregate.reducer, column) {
         (Reducer::Exists, _) => Computation::Exists,
         (Reducer::Size, Some((ColumnLocation::Fixed { offset, width }, Kind::Integer | Kind::Time)))
             if aggregate.is_distinct =>
@@ -449,7 +449,7 @@ pub(crate) fn computation(code: &Code, aggregate: &Aggregate) -> Option<(Vec<Fil
         _ if aggregate.is_distinct => return None,
         (Reducer::Size, _) => Computation::Size,
         (Reducer::Sum | Reducer::Average, Some((ColumnLocation::Fixed { offset, width }, kind))) => {
-            let (offset, is_average) = (offset as usize, aggregate.end == Reducer::Average);
+            let (offset, is_average) = (offset as usize, aggregate.reducer == Reducer::Average);
             match kind {
                 Kind::Decimal => Computation::DecimalSum { offset, is_average },
                 Kind::Integer => Computation::IntegerSum { offset, width: usize::from(width), is_average },

@@ -1,21 +1,21 @@
-//! The scores of models in a program. A score is an observation: it is computed once for an event, however
-//! many rules ask, and kept with the decision, so an explanation never runs the model again.
+//! Model scores in a program. A score is an observation: it is computed once per event and stored with the
+//! decision, so explanations never rerun the model.
 
 use crate::{
     code::{ModelCall, NodeId, Subexpression},
     evaluate::Scope,
     observations::Observations,
-    program::{Program, shown},
+    program::{Program, display_value},
     scalar::Scalar,
 };
 use tollgate_schema::value::Value;
 
-/// An expression that a model can take: a number, or true or false.
+/// A compiled model input, which is a numeric or boolean expression.
 #[derive(Clone, Copy, Debug)]
 pub struct ModelInput(pub(crate) Subexpression);
 
 impl ModelCall {
-    // The model's numbers stay out of the frames of the evaluation, which recurses.
+    // Inlining would add the model's buffers to every stack frame of the recursive evaluator.
     #[inline(never)]
     pub fn score(&self, scope: &Scope<'_>) -> Option<Scalar<'static>> {
         self.model.score(self.inputs.iter().map(|input| float(scope, input.node))).map(Scalar::Decimal)
@@ -24,7 +24,7 @@ impl ModelCall {
 
 fn float(scope: &Scope<'_>, node: NodeId) -> Option<f32> {
     match scope.scalar(node).ok()? {
-        Scalar::Truth(truth) => Some(f32::from(truth)),
+        Scalar::Bool(boolean) => Some(f32::from(boolean)),
         Scalar::Integer(number) => Some(number as f32),
         Scalar::Decimal(number) => Some(number.to_f64() as f32),
         Scalar::Float(number) => Some(number as f32),
@@ -32,29 +32,30 @@ fn float(scope: &Scope<'_>, node: NodeId) -> Option<f32> {
     }
 }
 
-/// What a model said of an event. A missing value is shown as `?`.
+/// A model's score and inputs for one event. A missing value is shown as `?`.
 #[derive(Debug, serde::Serialize)]
 pub struct ModelScore<'a> {
     name: &'a str,
     score: String,
-    /// Each as it is written, and its value.
+    /// The source text and value of each input.
     inputs: Vec<(String, String)>,
 }
 
 impl Program {
-    /// The scores of all models, also of those that no rule asks.
-    pub fn scores(&self, event: &[Value], at_us: i64, seen: &Observations) -> Vec<ModelScore<'_>> {
-        let (code, scope) = (self.code(), self.judging(event, at_us, seen));
-        let input = |input: &Subexpression| (self.written(input.origin), shown(&scope, input.node));
+    /// Returns the scores of all models, including those that no rule uses.
+    pub fn scores(&self, event: &[Value], at_us: i64, observations: &Observations) -> Vec<ModelScore<'_>> {
+        let (code, scope) = (self.code(), self.scope(event, at_us, observations));
+        let input =
+            |input: &Subexpression| (self.source_text(input.origin), display_value(&scope, input.node));
         let scores = code.models.iter().zip(&code.scores).map(|(call, score)| ModelScore {
             name: &call.name,
-            score: shown(&scope, *score),
+            score: display_value(&scope, *score),
             inputs: call.inputs.iter().map(input).collect(),
         });
         scores.collect()
     }
 
-    /// The name of the model at that position, and how many operations its score takes at most.
+    /// Returns the name of the model at `position` and its maximum number of operations per score.
     pub fn model_cost(&self, position: usize) -> (&str, usize) {
         let call = &self.code().models[position];
         (&call.name, call.model.operations)

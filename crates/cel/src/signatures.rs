@@ -4,18 +4,18 @@ use crate::scalar::Kind;
 
 /// The group of functions that one module implements.
 pub(crate) enum Family {
-    Texts,
+    Strings,
     Numbers,
     Times,
     Identifiers,
-    Places,
+    Geo,
 }
 
 /// The type of a function parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Parameter {
     Value(Kind),
-    /// A number of any type, taken as FLOAT.
+    /// A number of any type, converted to FLOAT.
     Number,
     /// A regular expression, known at compile time.
     Pattern,
@@ -80,7 +80,7 @@ use Parameter::{
     Network as NETWORK, Number as NUMBER, Pattern as PATTERN, Timetable as TIMETABLE, Zone as ZONE,
 };
 
-const TRUTH: Parameter = Parameter::Value(Kind::Truth);
+const BOOL: Parameter = Parameter::Value(Kind::Bool);
 const INTEGER: Parameter = Parameter::Value(Kind::Integer);
 const DECIMAL: Parameter = Parameter::Value(Kind::Decimal);
 const FLOAT: Parameter = Parameter::Value(Kind::Float);
@@ -90,13 +90,13 @@ const TIME: Parameter = Parameter::Value(Kind::Time);
 const DURATION: Parameter = Parameter::Value(Kind::Duration);
 
 functions! {
-    Texts {
+    Strings {
         Characters "size" (TEXT) -> Integer, "size(name)";
         Bytes "size" (BINARY) -> Integer, "size(token)";
-        Contains "contains" (TEXT, TEXT) -> Truth, "name.contains(\"ltd\")";
-        StartsWith "startsWith" (TEXT, TEXT) -> Truth, "merchant_id.startsWith(\"m-\")";
-        EndsWith "endsWith" (TEXT, TEXT) -> Truth, "email.endsWith(\".example\")";
-        Matches "matches" (TEXT, PATTERN) -> Truth, "name.matches(\"^[A-Z]+$\")";
+        Contains "contains" (TEXT, TEXT) -> Bool, "name.contains(\"ltd\")";
+        StartsWith "startsWith" (TEXT, TEXT) -> Bool, "merchant_id.startsWith(\"m-\")";
+        EndsWith "endsWith" (TEXT, TEXT) -> Bool, "email.endsWith(\".example\")";
+        Matches "matches" (TEXT, PATTERN) -> Bool, "name.matches(\"^[A-Z]+$\")";
         LowerAscii "lowerAscii" (TEXT) -> Text, "country.lowerAscii()";
         UpperAscii "upperAscii" (TEXT) -> Text, "country.upperAscii()";
         Trim "trim" (TEXT) -> Text, "name.trim()";
@@ -107,9 +107,9 @@ functions! {
         Between "substring" (TEXT, INTEGER, INTEGER) -> Text, "phone.substring(0, 3)";
         IndexOf "indexOf" (TEXT, TEXT) -> Integer, "name.indexOf(\" \")";
         LastIndexOf "lastIndexOf" (TEXT, TEXT) -> Integer, "name.lastIndexOf(\" \")";
-        TruthOfTruth "bool" (TRUTH) -> Truth, "bool(flag)";
-        TruthOfText "bool" (TEXT) -> Truth, "bool(flag)";
-        TextOfTruth "string" (TRUTH) -> Text, "string(flag)";
+        BoolOfBool "bool" (BOOL) -> Bool, "bool(flag)";
+        BoolOfText "bool" (TEXT) -> Bool, "bool(flag)";
+        TextOfBool "string" (BOOL) -> Text, "string(flag)";
         TextOfInteger "string" (INTEGER) -> Text, "string(code)";
         TextOfDecimal "string" (DECIMAL) -> Text, "string(amount)";
         TextOfFloat "string" (FLOAT) -> Text, "string(rate)";
@@ -125,7 +125,7 @@ functions! {
         IntegerOfDecimal "int" (DECIMAL) -> Integer, "int(amount)";
         IntegerOfFloat "int" (FLOAT) -> Integer, "int(amount)";
         IntegerOfText "int" (TEXT) -> Integer, "int(code)";
-        IntegerOfTruth "int" (TRUTH) -> Integer, "int(given(device_id))";
+        IntegerOfBool "int" (BOOL) -> Integer, "int(given(device_id))";
         FloatOfNumber "double" (NUMBER) -> Float, "double(amount)";
         FloatOfText "double" (TEXT) -> Float, "double(code)";
         DecimalOfInteger "decimal" (INTEGER) -> Decimal, "decimal(cents)";
@@ -171,9 +171,9 @@ functions! {
         Bin "bin" (TEXT) -> Text, "bin(card_number)";
         BinOfNumber "bin" (INTEGER) -> Text, "bin(card_number)";
         BinOfLength "bin" (TEXT, INTEGER) -> Text, "bin(card_number, 8)";
-        InNetwork "in_network" (TEXT, NETWORK) -> Truth, "in_network(ip, \"10.0.0.0/8\")";
+        InNetwork "in_network" (TEXT, NETWORK) -> Bool, "in_network(ip, \"10.0.0.0/8\")";
     }
-    Places {
+    Geo {
         Distance "distance_km" (NUMBER, NUMBER, NUMBER, NUMBER) -> Float, "distance_km(lat, lon, p.lat, p.lon)";
         Speed "speed_kmh" (NUMBER, NUMBER, TIME, NUMBER, NUMBER, TIME) -> Float,
             "speed_kmh(lat, lon, now, p.lat, p.lon, p.at)";

@@ -1,10 +1,11 @@
-//! The commonest questions about a history: how many rows each of some sliding windows has, and what one of
-//! their columns adds up to. Such windows lie one within the other, so one count and one sum, noted at each
-//! window's beginning, answer all of them, and no row has to be kept. Never knows: where the rows are.
+//! The fast path for the most common history queries: row counts and sums of one column over sliding windows.
+//!
+//! All windows end at the event time, so they are nested. One scan maintains a running count and sum and
+//! records them at each window boundary, without buffering rows.
 
 use crate::{
     aggregate::Range,
-    column_sums::{Computation, put_result},
+    column_sums::{Computation, write_result},
     filter::decimal_at,
     inputs::RuleInputs,
     observed::Observed,
@@ -17,41 +18,41 @@ use tollgate_schema::row::RowRef;
 
 const WINDOWS_MAX: usize = 12;
 
-/// The bytes of a DECIMAL, which no integer has.
+/// The width of a DECIMAL in bytes, which distinguishes it from every integer type.
 const DECIMAL_WIDTH: usize = size_of::<i128>();
 
 #[derive(Debug, Default)]
 pub(crate) struct SlidingSums {
-    /// Where the windows begin for an event at time 0, the shortest first.
-    beginnings_us: Vec<i64>,
-    /// Offset and width of the column that is summed up.
+    /// The start of each window relative to the event time, shortest window first.
+    starts_us: Vec<i64>,
+    /// The offset and width of the summed column.
     summand: Option<(usize, usize)>,
-    answers: Vec<Answer>,
+    outputs: Vec<Output>,
 }
 
 #[derive(Debug)]
-struct Answer {
-    question: usize,
+struct Output {
+    query: usize,
     window: usize,
     computation: Computation,
 }
 
-/// How many rows there are, and what they add up to.
 type CountAndSum = (i64, i128);
 
 /// The totals of the windows that a scan has completed.
 struct ClosedWindows<'a> {
-    beginnings_us: &'a [i64],
+    starts_us: &'a [i64],
     at_us: i64,
     totals: ArrayVec<CountAndSum, WINDOWS_MAX>,
 }
 
 impl ClosedWindows<'_> {
-    /// Leaves the windows that a row of that time is too old for, and answers where the next one begins.
+    /// Closes the windows that a row at `time_us` is too old for. Returns the start of the next open window,
+    /// if any.
     #[inline(always)]
-    fn leave_windows(&mut self, time_us: i64, totals: CountAndSum) -> Option<i64> {
+    fn close_windows(&mut self, time_us: i64, totals: CountAndSum) -> Option<i64> {
         loop {
-            let after_us = self.at_us.saturating_add(*self.beginnings_us.get(self.totals.len())?);
+            let after_us = self.at_us.saturating_add(*self.starts_us.get(self.totals.len())?);
             if time_us > after_us {
                 return Some(after_us);
             }
@@ -60,77 +61,78 @@ impl ClosedWindows<'_> {
     }
 }
 
-/// The rows of a history that are not later than an event.
+/// The rows of a history at or before the event time.
 pub(crate) struct PastRows<'a, F> {
-    pub(crate) facts: &'a F,
+    pub(crate) inputs: &'a F,
     pub(crate) entity: usize,
     pub(crate) history: usize,
-    /// Where they have their time.
+    /// The byte offset of the timestamp column within a row.
     pub(crate) time_offset: usize,
     pub(crate) at_us: i64,
 }
 
 impl SlidingSums {
-    /// The same with one more question, about all rows of a span around the event. `None` if it is of another
-    /// kind.
-    pub(crate) fn with(mut self, question: usize, span: Range, computation: Computation) -> Option<Self> {
+    /// Adds an unfiltered query over the relative range `span`. Returns `None` if the fast path cannot
+    /// support it.
+    pub(crate) fn with_query(mut self, query: usize, span: Range, computation: Computation) -> Option<Self> {
         let summand = match computation {
             Computation::Size | Computation::Exists => self.summand,
             Computation::IntegerSum { offset, width, .. } => Some((offset, width)),
             Computation::DecimalSum { offset, .. } => Some((offset, DECIMAL_WIDTH)),
             _ => return None,
         };
-        let window = self.beginnings_us.partition_point(|other| *other > span.after_us);
-        if self.beginnings_us.get(window) != Some(&span.after_us) {
-            self.beginnings_us.insert(window, span.after_us);
-            self.answers.iter_mut().for_each(|other| other.window += usize::from(other.window >= window));
+        let window = self.starts_us.partition_point(|other| *other > span.after_us);
+        if self.starts_us.get(window) != Some(&span.after_us) {
+            self.starts_us.insert(window, span.after_us);
+            self.outputs.iter_mut().for_each(|other| other.window += usize::from(other.window >= window));
         }
-        self.answers.push(Answer { question, window, computation });
+        self.outputs.push(Output { query, window, computation });
         let has_one_summand =
             std::mem::replace(&mut self.summand, summand).is_none_or(|it| Some(it) == summand);
-        (span.until_us == 0 && has_one_summand && self.beginnings_us.len() <= WINDOWS_MAX).then_some(self)
+        (span.until_us == 0 && has_one_summand && self.starts_us.len() <= WINDOWS_MAX).then_some(self)
     }
 
-    /// Answers all questions, and says how many rows that took. `None`, and no answer, if a number is so
-    /// large that the order of the rows might matter. `answers`: the places from the question `first` on.
+    /// Executes all queries and returns the number of rows scanned. `results[0]` belongs to query `first`.
+    ///
+    /// Returns `None` without writing results if a value is so large that overflow could depend on row order.
     #[inline]
     pub(crate) fn observe(
         &self,
         past: PastRows<'_, impl RuleInputs>,
         first: usize,
-        answers: &mut [Observed],
+        results: &mut [Observed],
     ) -> Option<usize> {
-        let mut notes =
-            ClosedWindows { beginnings_us: &self.beginnings_us, at_us: past.at_us, totals: ArrayVec::new() };
+        let mut closed =
+            ClosedWindows { starts_us: &self.starts_us, at_us: past.at_us, totals: ArrayVec::new() };
         let is_regular = Cell::new(true);
         let all = match self.summand {
-            None => past.add_up(|_| 0, &mut notes),
-            Some((offset, 8)) => past.add_up(move |row| row.integer(offset, 8).into(), &mut notes),
+            None => past.scan(|_| 0, &mut closed),
+            Some((offset, 8)) => past.scan(move |row| row.integer(offset, 8).into(), &mut closed),
             Some((offset, DECIMAL_WIDTH)) => {
                 let summand = |row: RowRef<'_>| {
                     let number = decimal_at(&row, offset);
                     is_regular.set(is_regular.get() & (number.unsigned_abs() <= SUMMAND_MAX));
                     number
                 };
-                past.add_up(summand, &mut notes)
+                past.scan(summand, &mut closed)
             }
-            Some((offset, width)) => past.add_up(move |row| row.integer(offset, width).into(), &mut notes),
+            Some((offset, width)) => past.scan(move |row| row.integer(offset, width).into(), &mut closed),
         };
         if !is_regular.get() {
             return None;
         }
-        for Answer { question, window, computation } in &self.answers {
-            let (count, sum) = *notes.totals.get(*window).unwrap_or(&all);
-            let answer = &mut answers[question - first];
+        for Output { query, window, computation } in &self.outputs {
+            let (count, sum) = *closed.totals.get(*window).unwrap_or(&all);
+            let output = &mut results[query - first];
             match *computation {
-                Computation::Size => *answer = Observed::Integer(count),
+                Computation::Size => *output = Observed::Integer(count),
                 Computation::IntegerSum { is_average, .. } => {
-                    put_result(answer, sum, Kind::Integer, is_average, count);
+                    write_result(output, sum, Kind::Integer, is_average, count);
                 }
                 Computation::DecimalSum { is_average, .. } => {
-                    put_result(answer, sum, Kind::Decimal, is_average, count);
+                    write_result(output, sum, Kind::Decimal, is_average, count);
                 }
-                _ => *answer = Observed::Truth(count > 0),
+                _ => *output = Observed::Bool(count > 0),
             }
         }
         Some(all.0 as usize)
@@ -138,22 +140,22 @@ impl SlidingSums {
 }
 
 impl<'a, F: RuleInputs> PastRows<'a, F> {
-    /// Walks as far as the longest window goes, and answers the totals of all that it has seen.
+    /// Scans to the start of the longest window and returns the totals of the rows in it.
     #[inline(never)]
-    fn add_up(self, summand: impl Fn(RowRef<'a>) -> i128, notes: &mut ClosedWindows<'_>) -> CountAndSum {
-        let PastRows { facts, entity, history, time_offset, at_us } = self;
+    fn scan(self, summand: impl Fn(RowRef<'a>) -> i128, closed: &mut ClosedWindows<'_>) -> CountAndSum {
+        let PastRows { inputs, entity, history, time_offset, at_us } = self;
         let start = ScanPosition { time_offset, after_us: i64::MAX, totals: (0, 0) };
-        // Each way has a cursor of its own: one that the slower way may borrow can't stay in registers.
-        if let Some(rows) = facts.rows_together(entity, history, at_us) {
+        // Use a separate cursor for each path. If the slow path borrowed it, it could not stay in registers.
+        if let Some(rows) = inputs.contiguous_rows(entity, history, at_us) {
             let mut cursor = start;
             rows.visit_without_strings(
                 #[inline(always)]
-                |row| cursor.take(row, &summand, notes),
+                |row| cursor.take(row, &summand, closed),
             );
             return cursor.totals;
         }
         let mut cursor = start;
-        facts.visit_history(entity, history, at_us, |row| cursor.take(row, &summand, notes));
+        inputs.visit_history(entity, history, at_us, |row| cursor.take(row, &summand, closed));
         cursor.totals
     }
 }
@@ -168,19 +170,19 @@ struct ScanPosition {
 }
 
 impl ScanPosition {
-    /// False if the row is too old for all windows.
+    /// Adds a row. Returns false if the row is too old for every window.
     #[inline(always)]
     fn take<'a>(
         &mut self,
         row: RowRef<'a>,
         summand: impl Fn(RowRef<'a>) -> i128,
-        notes: &mut ClosedWindows<'_>,
+        closed: &mut ClosedWindows<'_>,
     ) -> bool {
         let time_us = row.integer(self.time_offset, 8);
         if time_us <= self.after_us {
-            // The loop over rows is to have the registers, not the one over windows.
+            // Make register allocation favor the row loop over the window loop.
             std::hint::cold_path();
-            let Some(after_us) = notes.leave_windows(time_us, self.totals) else { return false };
+            let Some(after_us) = closed.close_windows(time_us, self.totals) else { return false };
             self.after_us = after_us;
         }
         let (count, sum) = self.totals;
@@ -195,7 +197,7 @@ mod tests {
     use proptest::prelude::*;
     use tollgate_schema::value::Value;
 
-    /// Rows of a time and a number, oldest first.
+    /// Rows that hold a timestamp and a number, oldest first.
     struct Rows(Vec<Vec<u8>>);
 
     impl RuleInputs for Rows {
@@ -227,33 +229,36 @@ mod tests {
         Computation::IntegerSum { offset, width, is_average: false }
     }
 
-    fn of(questions: &[(i64, Computation)]) -> Option<SlidingSums> {
-        questions.iter().enumerate().try_fold(
+    fn build(queries: &[(i64, Computation)]) -> Option<SlidingSums> {
+        queries.iter().enumerate().try_fold(
             SlidingSums::default(),
-            |sums, (question, (width_us, computation))| {
-                sums.with(question, Range { after_us: -width_us, until_us: 0 }, *computation)
+            |sums, (query, (width_us, computation))| {
+                sums.with_query(query, Range { after_us: -width_us, until_us: 0 }, *computation)
             },
         )
     }
 
     fn observe(sums: &SlidingSums, rows: &[(i64, i128)], at_us: i64) -> Option<Vec<Observed>> {
         let row = |(time, number): &(i64, i128)| [&time.to_le_bytes()[..], &number.to_le_bytes()].concat();
-        let facts = &Rows(rows.iter().map(row).collect());
-        let mut answers = vec![Observed::Text("of the event before".into()); sums.answers.len()];
-        sums.observe(PastRows { facts, entity: 0, history: 0, time_offset: 0, at_us }, 0, &mut answers)?;
-        Some(answers)
+        let inputs = &Rows(rows.iter().map(row).collect());
+        let mut results = vec![Observed::Text("of the event before".into()); sums.outputs.len()];
+        sums.observe(PastRows { inputs, entity: 0, history: 0, time_offset: 0, at_us }, 0, &mut results)?;
+        Some(results)
     }
 
     #[test]
-    fn other_questions_and_enormous_numbers_are_left_to_the_walk() {
-        assert!(of(&[(5, sum_of(8, 8)), (5, Computation::Size), (5, sum_of(16, 8))]).is_none());
+    fn unsupported_queries_and_huge_values_fall_back() {
+        assert!(build(&[(5, sum_of(8, 8)), (5, Computation::Size), (5, sum_of(16, 8))]).is_none());
         assert!(
-            of(&Vec::from_iter((0..=WINDOWS_MAX as i64).map(|width| (width, Computation::Size)))).is_none()
+            build(&Vec::from_iter((0..=WINDOWS_MAX as i64).map(|width| (width, Computation::Size))))
+                .is_none()
         );
         assert!(
-            SlidingSums::default().with(0, Range { after_us: -5, until_us: 4 }, Computation::Size).is_none()
+            SlidingSums::default()
+                .with_query(0, Range { after_us: -5, until_us: 4 }, Computation::Size)
+                .is_none()
         );
-        let decimals = of(&[(5, Computation::DecimalSum { offset: 8, is_average: false })]).unwrap();
+        let decimals = build(&[(5, Computation::DecimalSum { offset: 8, is_average: false })]).unwrap();
         assert_eq!(observe(&decimals, &[(1, -3), (2, 10)], 2), Some(vec![Observed::Decimal(0, 7)]));
         assert_eq!(observe(&decimals, &[(1, 1 << 100), (2, -1 << 100)], 2), None);
     }
@@ -264,25 +269,25 @@ mod tests {
 
     proptest! {
         #[test]
-        fn each_window_has_what_a_list_has(
+        fn results_match_naive_sums(
             mut rows in prop::collection::vec((0..30_i64, number()), 0..90),
-            questions in prop::collection::vec((1..=WINDOWS_MAX as i64, 0..3_usize), 1..20),
+            queries in prop::collection::vec((1..=WINDOWS_MAX as i64, 0..3_usize), 1..20),
             at_us in 0..35_i64,
         ) {
             rows.sort_by_key(|(time, _)| *time);
             let rows = Vec::from_iter(rows.iter().map(|(time, number)| (*time, i128::from(*number))));
-            let expected = questions.iter().map(|(width_us, kind)| {
+            let expected = queries.iter().map(|(width_us, kind)| {
                 let inside = || rows.iter().filter(|(time, _)| at_us - width_us < *time && *time <= at_us);
                 let sum = i64::try_from(inside().map(|(_, number)| number).sum::<i128>());
                 match kind {
                     0 => Observed::Integer(inside().count() as i64),
-                    1 => Observed::Truth(inside().next().is_some()),
+                    1 => Observed::Bool(inside().next().is_some()),
                     _ => sum.map_or(Observed::Overflow, Observed::Integer),
                 }
             });
             let kinds = [Computation::Size, Computation::Exists, sum_of(8, 8)];
-            let asked = Vec::from_iter(questions.iter().map(|(width_us, kind)| (*width_us, kinds[*kind])));
-            let sums = of(&asked).unwrap();
+            let computations = Vec::from_iter(queries.iter().map(|(width_us, kind)| (*width_us, kinds[*kind])));
+            let sums = build(&computations).unwrap();
             prop_assert_eq!(observe(&sums, &rows, at_us), Some(expected.collect()));
         }
     }

@@ -1,9 +1,9 @@
-//! The form of an expression, before anybody asks what its names mean.
+//! The abstract syntax tree of an expression, before name resolution.
 
 use crate::error::ExpressionError;
 use std::cmp::Ordering;
 
-/// Where a piece of a text begins and ends, in bytes.
+/// A byte range in the source text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Span {
     pub start: u32,
@@ -19,21 +19,22 @@ impl Span {
         Span { start: self.start, end: end.end }
     }
 
+    /// Returns the part of `text` that the span covers.
     pub fn of(self, text: &str) -> &str {
         &text[self.start as usize..self.end as usize]
     }
 }
 
-/// Whoever follows an expression down to its leaves calls itself so many times at most.
+/// The maximum depth of a syntax tree, which bounds recursion in the parser and the checker.
 pub(crate) const DEPTH_MAX: u16 = 100;
 
-/// A node of the tree.
+/// A syntax tree node.
 #[derive(Debug)]
 pub(crate) struct Syntax<'t> {
     pub(crate) span: Span,
-    /// Nodes from here down to the deepest leaf.
+    /// The height of this subtree.
     depth: u16,
-    pub(crate) form: SyntaxKind<'t>,
+    pub(crate) kind: SyntaxKind<'t>,
 }
 
 #[derive(Debug)]
@@ -43,7 +44,7 @@ pub(crate) enum SyntaxKind<'t> {
     Number(&'t str),
     Text(String),
     Binary(Vec<u8>),
-    Truth(bool),
+    Bool(bool),
     Null,
     Name(&'t str),
     Member(Box<Syntax<'t>>, Name<'t>),
@@ -57,21 +58,21 @@ pub(crate) enum SyntaxKind<'t> {
     Negative(Box<Syntax<'t>>),
     Operation(Operator, Box<[Syntax<'t>; 2]>),
     /// Two or more operands joined by `&&`.
-    Both(Vec<Syntax<'t>>),
+    And(Vec<Syntax<'t>>),
     /// Two or more operands joined by `||`.
-    Either(Vec<Syntax<'t>>),
-    /// `condition ? this : that`
-    Choice(Box<[Syntax<'t>; 3]>),
+    Or(Vec<Syntax<'t>>),
+    /// `condition ? if_true : if_false`
+    Conditional(Box<[Syntax<'t>; 3]>),
 }
 
-/// A name and where it stands.
+/// An identifier and its source location.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Name<'t> {
     pub(crate) text: &'t str,
     pub(crate) span: Span,
 }
 
-/// Operators with two sides, but `&&` and `||`.
+/// A binary operator other than `&&` and `||`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Operator {
     Equal,
@@ -106,8 +107,8 @@ impl Operator {
         }
     }
 
-    /// The comparison that holds where this one fails.
-    pub(crate) fn opposite(self) -> Operator {
+    /// Returns the logical negation of a comparison.
+    pub(crate) fn negated(self) -> Operator {
         match self {
             Operator::Equal => Operator::NotEqual,
             Operator::NotEqual => Operator::Equal,
@@ -119,7 +120,7 @@ impl Operator {
         }
     }
 
-    /// The comparison that says the same with its sides exchanged.
+    /// Returns the equivalent comparison for swapped operands.
     pub(crate) fn mirrored(self) -> Operator {
         match self {
             Operator::Less => Operator::Greater,
@@ -130,7 +131,7 @@ impl Operator {
         }
     }
 
-    /// Whether values in that order compare so.
+    /// Returns whether operands with the given ordering satisfy the comparison.
     #[inline]
     pub(crate) fn holds(self, ordering: Ordering) -> bool {
         match self {
@@ -143,7 +144,7 @@ impl Operator {
         }
     }
 
-    /// How tightly it binds: 1 for comparisons, 2 for sums, 3 for products.
+    /// Returns 1 for comparisons, 2 for additive operators and 3 for multiplicative operators.
     pub(crate) fn precedence(self) -> u8 {
         match self {
             Operator::Add | Operator::Subtract => 2,
@@ -154,23 +155,27 @@ impl Operator {
 }
 
 impl<'t> Syntax<'t> {
-    /// Refuses a tree that is too deep.
-    pub(crate) fn new(span: Span, form: SyntaxKind<'t>) -> Result<Syntax<'t>, ExpressionError> {
+    /// Creates a node. Fails if the tree would be deeper than `DEPTH_MAX`.
+    pub(crate) fn new(span: Span, kind: SyntaxKind<'t>) -> Result<Syntax<'t>, ExpressionError> {
         let deepest = |nodes: &[Syntax<'_>]| nodes.iter().map(|node| node.depth).max().unwrap_or(0);
-        let below = match &form {
-            SyntaxKind::Member(of, _) | SyntaxKind::Not(of) | SyntaxKind::Negative(of) => of.depth,
-            SyntaxKind::Call { target, arguments, .. } => {
-                deepest(arguments).max(target.as_ref().map_or(0, |of| of.depth))
+        let below = match &kind {
+            SyntaxKind::Member(operand, _) | SyntaxKind::Not(operand) | SyntaxKind::Negative(operand) => {
+                operand.depth
             }
-            SyntaxKind::List(nodes) | SyntaxKind::Both(nodes) | SyntaxKind::Either(nodes) => deepest(nodes),
+            SyntaxKind::Call { target, arguments, .. } => {
+                deepest(arguments).max(target.as_ref().map_or(0, |operand| operand.depth))
+            }
+            SyntaxKind::List(nodes) | SyntaxKind::And(nodes) | SyntaxKind::Or(nodes) => deepest(nodes),
             SyntaxKind::Operation(_, sides) => deepest(&sides[..]),
-            SyntaxKind::Choice(parts) => deepest(&parts[..]),
+            SyntaxKind::Conditional(parts) => deepest(&parts[..]),
             _ => 0,
         };
         if below >= DEPTH_MAX {
-            let message = format!("the expression is nested more than {DEPTH_MAX} deep; split it by [let]");
+            let message = format!(
+                "expression is nested more than {DEPTH_MAX} levels deep; split it into [let] definitions"
+            );
             return Err(ExpressionError::new(span.start as usize, message));
         }
-        Ok(Syntax { span, depth: below + 1, form })
+        Ok(Syntax { span, depth: below + 1, kind })
     }
 }

@@ -1,11 +1,11 @@
-//! Counts and sums over the windows of an entity with many events, taken from running totals that the store
-//! keeps. They give what a [`HistoryScan`] gives, so nothing but time depends on whether an entity has them.
+//! Window counts and sums for long histories, computed from running totals that the store maintains. The
+//! results equal those of a `HistoryScan`, so totals affect only performance.
 
 use crate::{
     aggregate::Range,
     budget,
     code::{Aggregate, Code, ColumnLocation, Node, NodeId, Reducer, Step, Window},
-    column_sums::put_result,
+    column_sums::write_result,
     evaluate::{NoValue, Outcome, Scope, fixed_integer},
     filter::Filter,
     inputs::{NoInputs, RuleInputs},
@@ -20,67 +20,70 @@ use std::{collections::BTreeMap, fmt::Debug, sync::Arc};
 use tollgate_schema::row::RowRef;
 use tollgate_storage::{Measure, Summands, Timeline};
 
-/// No table has enough rows for a sum of such numbers to overflow. With larger ones it depends on the order
-/// of the rows whether it does.
+/// The largest summand that cannot overflow an `i128` sum at any table size. With larger values, overflow can
+/// depend on row order.
 pub(crate) const SUMMAND_MAX: u128 = 1 << 90;
 
 /// Budget steps for one term of one row. Writes update totals outside any event's budget, so a row that needs
 /// more is marked irregular and left to a scan.
 const SUMMAND_STEPS: u64 = 100_000;
 
-/// The questions about one history, as they are answered for a large entity.
+/// The plan for executing one history's queries with running totals.
 #[derive(Debug)]
 pub(crate) struct WindowTotals {
     entity: usize,
     history: usize,
     time_offset: usize,
-    /// Its edges are the beginning of each window, then the event's time.
+    /// The definition of the totals. Its edges are the start of each window, followed by the event time.
     measure: Measure,
     windows: Vec<Vec<Window>>,
-    /// Where they lie around the event, if that is always the same.
+    /// The range of each window relative to the event time, if constant.
     spans: Vec<Option<Range>>,
-    answers: Vec<Answer>,
-    /// Answers the questions that totals can't.
+    outputs: Vec<Output>,
+    /// The scan for queries that totals cannot compute.
     rest: Option<HistoryScan>,
 }
 
 #[derive(Debug)]
-struct Answer {
-    question: usize,
-    end: Reducer,
+struct Output {
+    query: usize,
+    reducer: Reducer,
     kind: Kind,
     window: usize,
-    /// Places among the totals; one and the same unless it is an average.
+    /// The indexes of the sum and count terms. They differ only for an average.
     sum: usize,
     count: usize,
 }
 
 impl WindowTotals {
-    /// `questions`: each with its place among [`Code::aggregates`]. `None` if totals answer none of them.
-    pub(crate) fn new(code: &Arc<Code>, questions: &[(usize, usize)]) -> Option<WindowTotals> {
+    /// Builds the plan from pairs of query ID and index into `Code::aggregates`. Returns `None` if no query
+    /// can use totals.
+    pub(crate) fn new(code: &Arc<Code>, queries: &[(usize, usize)]) -> Option<WindowTotals> {
         // Terms and windows are ordered by their signatures, so that the order of rules does not matter.
         let (mut terms, mut windows) = (BTreeMap::new(), BTreeMap::new());
-        let (mut signatures, mut answers, mut rest) = (Signatures::new(code), Vec::new(), None);
-        for &(question, place) in questions {
-            let aggregate = &code.aggregates[place];
+        let (mut signatures, mut outputs, mut rest) = (Signatures::new(code), Vec::new(), None);
+        for &(query, index) in queries {
+            let aggregate = &code.aggregates[index];
             let Some((window, selection)) = signatures.of_aggregate(aggregate) else {
-                rest.get_or_insert_with(|| HistoryScan::new(aggregate)).add(code, question, place);
+                rest.get_or_insert_with(|| HistoryScan::new(aggregate)).add(code, query, index);
                 continue;
             };
             windows.insert(window, aggregate.windows.clone());
-            let are_sums =
-                [matches!(aggregate.end, Reducer::Sum | Reducer::Average), aggregate.end == Reducer::Sum];
-            terms.extend(are_sums.map(|is_sum| ((selection, is_sum), Term::new(code, place, is_sum))));
-            answers.push((question, aggregate, window, are_sums.map(|is_sum| (selection, is_sum))));
+            let are_sums = [
+                matches!(aggregate.reducer, Reducer::Sum | Reducer::Average),
+                aggregate.reducer == Reducer::Sum,
+            ];
+            terms.extend(are_sums.map(|is_sum| ((selection, is_sum), Term::new(code, index, is_sum))));
+            outputs.push((query, aggregate, window, are_sums.map(|is_sum| (selection, is_sum))));
         }
-        let first = answers.first()?.1;
+        let first = outputs.first()?.1;
         let (term_keys, terms): (Vec<_>, Vec<_>) = terms.into_iter().unzip();
         let (window_keys, windows): (Vec<_>, Vec<_>) = windows.into_iter().unzip();
-        let answers = answers.into_iter().map(|(question, aggregate, window, keys)| {
+        let outputs = outputs.into_iter().map(|(query, aggregate, window, keys)| {
             let [sum, count] = keys.map(|key| term_keys.partition_point(|other| *other < key));
             let window = window_keys.partition_point(|other| *other < window);
             let kind = aggregate.element.map_or(Kind::Integer, |element| code.kind(element));
-            Answer { question, end: aggregate.end, kind, window, sum, count }
+            Output { query, reducer: aggregate.reducer, kind, window, sum, count }
         });
         Some(WindowTotals {
             entity: usize::from(first.entity),
@@ -92,40 +95,42 @@ impl WindowTotals {
                 edges: windows.len() + 1,
                 summands: Arc::new(Terms { code: code.clone(), terms }),
             },
-            answers: answers.collect(),
-            spans: windows.iter().map(|windows| Range::around_event(windows)).collect(),
+            outputs: outputs.collect(),
+            spans: windows.iter().map(|windows| Range::relative(windows)).collect(),
             windows,
             rest,
         })
     }
 
-    /// Answers as `walk` does, and by it unless the entity has totals. One that turns out large gets them.
+    /// Executes the queries with the entity's totals if it has them. Otherwise runs `scan`, and builds totals
+    /// if the history turns out to be long.
     #[inline]
     pub(crate) fn observe<'a>(
         &'a self,
-        walk: &'a HistoryScan,
+        scan: &'a HistoryScan,
         scope: &Scope<'a>,
-        facts: &'a impl RuleInputs,
+        inputs: &'a impl RuleInputs,
         first: usize,
-        answers: &mut [Observed],
+        results: &mut [Observed],
     ) {
-        let timeline = facts.timeline(self.entity, self.history);
+        let timeline = inputs.timeline(self.entity, self.history);
         if let Some(timeline) = timeline.filter(|timeline| timeline.has_totals(&self.measure)) {
             let totals = timeline.totals(&self.measure, &self.edges_us(scope));
-            let rest = if self.answer(&totals, first, answers) { self.rest.as_ref() } else { Some(walk) };
+            let rest = if self.compute(&totals, first, results) { self.rest.as_ref() } else { Some(scan) };
             if let Some(rest) = rest {
-                rest.observe(scope, facts, first, answers);
+                rest.observe(scope, inputs, first, results);
             }
             return;
         }
         let (rows, steps) =
-            budget::measure(budget::remaining(), || walk.observe(scope, facts, first, answers));
-        // An entity that is too large to scan still gets totals, or none of its events could ever be decided.
+            budget::measure(budget::remaining(), || scan.observe(scope, inputs, first, results));
+        // Build totals even if the scan exceeded its budget. Otherwise, every later event of this entity
+        // would fail too.
         if let Some(timeline) = timeline
-            && let Some(lacking) = timeline.rows_for_totals(&self.measure, rows.unwrap_or(usize::MAX))
+            && let Some(rows_needed) = timeline.rows_for_totals(&self.measure, rows.unwrap_or(usize::MAX))
         {
             // If even this budget is too small, the next event scans again.
-            let _ = budget::limit(budget::SETUP_STEPS, || self.build(timeline, scope, lacking));
+            let _ = budget::limit(budget::SETUP_STEPS, || self.build(timeline, scope, rows_needed));
         }
         match rows {
             Ok(_) => budget::charge(steps),
@@ -133,17 +138,17 @@ impl WindowTotals {
         }
     }
 
-    /// Builds the entity's totals if its windows hold at least `lacking` rows.
-    fn build(&self, timeline: Timeline<'_>, scope: &Scope<'_>, mut lacking: usize) {
-        // The walk may have been long for the sake of other questions.
+    /// Builds the entity's totals if its windows hold at least `rows_needed` rows.
+    fn build(&self, timeline: Timeline<'_>, scope: &Scope<'_>, mut rows_needed: usize) {
+        // Count again, because the scan may have been long only for queries that cannot use totals.
         let edges_us = self.edges_us(scope);
         let after_us = edges_us.iter().copied().fold(scope.at_us, i64::min);
         timeline.visit(scope.at_us, |row| {
             let is_inside = row.integer(self.time_offset, 8) > after_us;
-            lacking -= usize::from(is_inside);
-            is_inside && lacking > 0
+            rows_needed -= usize::from(is_inside);
+            is_inside && rows_needed > 0
         });
-        if lacking == 0 {
+        if rows_needed == 0 {
             timeline.totals(&self.measure, &edges_us);
         }
     }
@@ -157,67 +162,67 @@ impl WindowTotals {
         ranges.map(|range| range.map_or(at_us, |range| range.after_us.min(at_us))).chain([at_us]).collect()
     }
 
-    /// False if a window has an irregular row.
-    fn answer(&self, totals: &[i128], first: usize, answers: &mut [Observed]) -> bool {
+    /// Computes the results from `totals`. Returns false if a window contains an irregular row.
+    fn compute(&self, totals: &[i128], first: usize, results: &mut [Observed]) -> bool {
         let width = self.measure.width;
         let at_event = &totals[self.windows.len() * width..];
         let total = |window: usize, term: usize| at_event[term].wrapping_sub(totals[window * width + term]);
         if (0..self.windows.len()).any(|window| total(window, width - 1) != 0) {
             return false;
         }
-        for &Answer { question, end, kind, window, sum, count } in &self.answers {
+        for &Output { query, reducer, kind, window, sum, count } in &self.outputs {
             let (sum, count) = (total(window, sum), total(window, count) as i64);
-            let answer = &mut answers[question - first];
-            match end {
-                Reducer::Size => *answer = Observed::Integer(count),
-                Reducer::Exists => *answer = Observed::Truth(count > 0),
-                _ => put_result(answer, sum, kind, end == Reducer::Average, count),
+            let output = &mut results[query - first];
+            match reducer {
+                Reducer::Size => *output = Observed::Integer(count),
+                Reducer::Exists => *output = Observed::Bool(count > 0),
+                _ => write_result(output, sum, kind, reducer == Reducer::Average, count),
             }
         }
         true
     }
 }
 
-/// One total for each term, and a last one that counts irregular rows: those with an enormous number, or for
-/// which an expression fails. Only a walk tells what comes of them.
+/// The terms to total. An extra, final total counts *irregular* rows, whose value is too large or whose
+/// expression fails. A window that contains such a row must be scanned.
 #[derive(Debug)]
 struct Terms {
     code: Arc<Code>,
     terms: Vec<Term>,
 }
 
-/// The count or the sum of an aggregate's elements, whatever its window.
+/// The count or sum of an aggregate's elements, independent of its window.
 #[derive(Debug)]
 enum Term {
     /// The count of all rows.
     Rows,
     /// The sum of an integer column over all rows.
     Column { offset: u32, width: u8 },
-    /// Any other takes the evaluation of the aggregate's filters and element.
+    /// A term that requires evaluating the aggregate's filters and element.
     Expression { aggregate: usize, is_sum: bool },
 }
 
 impl Summands for Terms {
     fn add(&self, row: RowRef<'_>, totals: &mut [i128]) {
-        for (place, term) in self.terms.iter().enumerate() {
-            let (place, summand) = match *term {
-                Term::Rows => (place, 1),
+        for (index, term) in self.terms.iter().enumerate() {
+            let (index, summand) = match *term {
+                Term::Rows => (index, 1),
                 Term::Column { offset, width } => {
-                    (place, fixed_integer(row, offset, width).unwrap_or(0).into())
+                    (index, fixed_integer(row, offset, width).unwrap_or(0).into())
                 }
                 Term::Expression { aggregate, is_sum } => match self.summand(aggregate, is_sum, row) {
-                    Ok(summand) if summand.unsigned_abs() <= SUMMAND_MAX => (place, summand),
+                    Ok(summand) if summand.unsigned_abs() <= SUMMAND_MAX => (index, summand),
                     Err(NoValue::Row) => continue,
                     _ => (self.terms.len(), 1),
                 },
             };
-            totals[place] = totals[place].wrapping_add(summand);
+            totals[index] = totals[index].wrapping_add(summand);
         }
     }
 }
 
 impl Term {
-    /// `aggregate`: its place among [`Code::aggregates`].
+    /// Creates the term for the entry of `Code::aggregates` at index `aggregate`.
     fn new(code: &Code, aggregate: usize, is_sum: bool) -> Term {
         let Aggregate { steps, element, .. } = &code.aggregates[aggregate];
         match (&steps[..], element.map(|element| Filter::column(code, element))) {
@@ -244,7 +249,7 @@ impl Terms {
         budget::charge(self.code.row_weight(aggregate));
         for step in &aggregate.steps {
             if let Step::Filter(condition) = step
-                && !scope.truth(*condition)?
+                && !scope.boolean(*condition)?
             {
                 return Ok(0);
             }
@@ -258,8 +263,8 @@ impl Terms {
     }
 }
 
-/// Names what depends on a row alone by its meaning, alike in all programs: rules that are deployed anew, and
-/// shadow rules, find the totals of others that ask the same.
+/// Structural hashes of expressions that depend only on a row. They are the same in every program, so
+/// redeployed rules and shadow rules can reuse existing totals.
 pub(crate) struct Signatures<'a> {
     code: &'a Code,
     known: FxHashMap<NodeId, Option<u128>>,
@@ -270,12 +275,13 @@ impl<'a> Signatures<'a> {
         Signatures { code, known: FxHashMap::default() }
     }
 
-    /// The signatures of its window, and of its filters and element. `None` if totals can't answer it.
+    /// Returns one signature for the aggregate's windows and one for its filters and element, or `None` if it
+    /// cannot use totals.
     pub(crate) fn of_aggregate(&mut self, aggregate: &Aggregate) -> Option<(u128, u128)> {
         let code = self.code;
-        let is_additive = match aggregate.end {
+        let is_additive = match aggregate.reducer {
             Reducer::Size | Reducer::Exists => true,
-            // A sum of floats depends on their order.
+            // Floats are excluded because their sum depends on the order of addition.
             Reducer::Sum | Reducer::Average => {
                 matches!(code.kind(aggregate.element?), Kind::Integer | Kind::Decimal | Kind::Duration)
             }
@@ -306,10 +312,10 @@ impl<'a> Signatures<'a> {
         }
         let (code, node) = (self.code, self.code.node(id));
         let content: &dyn Debug = match node {
-            Node::Truth(_) | Node::Integer(_) | Node::Float(_) | Node::Text(_) | Node::Binary(_) => node,
+            Node::Bool(_) | Node::Integer(_) | Node::Float(_) | Node::Text(_) | Node::Binary(_) => node,
             Node::Decimal(number) => &number.0,
-            Node::Column { level: 0, place, .. } => place,
-            Node::Not(_) | Node::And(..) | Node::Or(..) | Node::Choice(..) => &(),
+            Node::Column { level: 0, location, .. } => location,
+            Node::Not(_) | Node::And(..) | Node::Or(..) | Node::Conditional(..) => &(),
             Node::Given(_) | Node::Fails(_) | Node::Negative(_) | Node::Converted(_) => &(),
             Node::Compare(operator, ..)
             | Node::CompareIntegers(operator, ..)
@@ -327,7 +333,8 @@ impl<'a> Signatures<'a> {
     }
 }
 
-/// Signatures never leave the process, so the text that they are made of may change between releases.
-fn signature(of: impl Debug) -> u128 {
-    Sha256::digest(format!("{of:?}")).iter().take(16).fold(0, |all, byte| all << 8 | u128::from(*byte))
+/// Hashes a value's `Debug` output. Signatures never leave the process, so that output may change between
+/// releases.
+fn signature(value: impl Debug) -> u128 {
+    Sha256::digest(format!("{value:?}")).iter().take(16).fold(0, |all, byte| all << 8 | u128::from(*byte))
 }

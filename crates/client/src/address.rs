@@ -1,31 +1,31 @@
-//! Where a server is: `host`, `host:port`, `[::1]:port`.
+//! Server addresses of the form `host`, `host:port` or `[::1]:port`.
 
 use std::{fmt, net::SocketAddr, str::FromStr};
 
-/// The port of VoltDB clients.
+/// Default port of the VoltDB protocol.
 pub const VOLT_PORT: u16 = 21212;
-/// The port of HTTP.
+/// Default port of the HTTP API.
 pub const HTTP_PORT: u16 = 8080;
 
-/// A host and maybe a port. The host is looked up when a connection is made.
+/// A host with an optional port. The host name is resolved when connecting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerAddress {
     host: String,
     port: Option<u16>,
 }
 
-/// Text that is no address.
+/// The error for a string that is not a valid server address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not host or host:port")]
+#[error("invalid address {0:?}: expected host or host:port")]
 pub struct AddressError(String);
 
 impl ServerAddress {
-    /// Without brackets around an IPv6 address.
+    /// Returns the host. An IPv6 address is returned without brackets.
     pub fn host(&self) -> &str {
         &self.host
     }
 
-    /// The port given, or this one.
+    /// Returns the port, or `default` if none was specified.
     pub fn port_or(&self, default: u16) -> u16 {
         self.port.unwrap_or(default)
     }
@@ -35,7 +35,7 @@ impl ServerAddress {
         ServerAddress { host: self.host.clone(), port: Some(port) }
     }
 
-    /// The same host, with this port where none was given.
+    /// Returns a copy of this address that uses port `default` if none was specified.
     pub fn with_default_port(&self, default: u16) -> ServerAddress {
         ServerAddress { host: self.host.clone(), port: Some(self.port_or(default)) }
     }
@@ -45,14 +45,14 @@ impl FromStr for ServerAddress {
     type Err = AddressError;
 
     fn from_str(text: &str) -> Result<ServerAddress, AddressError> {
-        let wrong = || AddressError(text.to_string());
-        let port_of = |digits: &str| digits.parse::<u16>().map_err(|_| wrong());
+        let invalid = || AddressError(text.to_string());
+        let port_of = |digits: &str| digits.parse::<u16>().map_err(|_| invalid());
         let (host, port) = if let Some(rest) = text.strip_prefix('[') {
-            let (host, after) = rest.split_once(']').ok_or_else(wrong)?;
+            let (host, after) = rest.split_once(']').ok_or_else(invalid)?;
             match after.strip_prefix(':') {
                 Some(digits) => (host, Some(port_of(digits)?)),
                 None if after.is_empty() => (host, None),
-                None => return Err(wrong()),
+                None => return Err(invalid()),
             }
         } else {
             match text.split_once(':') {
@@ -63,7 +63,7 @@ impl FromStr for ServerAddress {
             }
         };
         if host.is_empty() || host.contains(char::is_whitespace) || host.contains('/') {
-            return Err(wrong());
+            return Err(invalid());
         }
         Ok(ServerAddress { host: host.to_string(), port })
     }
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_an_address() {
+    fn valid_addresses_round_trip() {
         let check = |text: &str, host: &str, port: Option<u16>| {
             let address: ServerAddress = text.parse().expect(text);
             assert_eq!((address.host(), address.port), (host, port), "{text}");
@@ -100,18 +100,21 @@ mod tests {
         check("127.0.0.1:21212", "127.0.0.1", Some(21212));
         check("[::1]:8080", "::1", Some(8080));
         check("::1", "::1", None);
-        assert_eq!("[::1]".parse::<ServerAddress>().expect("brackets alone").host(), "::1");
+        assert_eq!(
+            "[::1]".parse::<ServerAddress>().expect("a bracketed address without a port").host(),
+            "::1"
+        );
     }
 
     #[test]
-    fn what_is_not() {
+    fn invalid_addresses_are_rejected() {
         for text in ["", ":21212", "host:", "host:99999", "host:x", "[::1", "[::1]x", "http://host", "a b"] {
             assert_eq!(text.parse::<ServerAddress>(), Err(AddressError(text.to_string())));
         }
     }
 
     #[test]
-    fn a_default_port_fills_in() {
+    fn default_port_applies_only_if_unspecified() {
         let address: ServerAddress = "gate".parse().expect("a host");
         assert_eq!(address.with_default_port(VOLT_PORT).to_string(), "gate:21212");
         let address: ServerAddress = "gate:1".parse().expect("a host and a port");

@@ -23,7 +23,7 @@ pub struct DeclaredField {
 /// A table with its columns in order.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DeclaredTable {
-    /// As the server spells it.
+    /// The name as reported by the server.
     pub name: String,
     pub columns: Vec<DeclaredField>,
 }
@@ -31,25 +31,25 @@ pub struct DeclaredTable {
 /// A procedure with its parameters in order.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DeclaredProcedure {
-    /// As the server spells it.
+    /// The name as reported by the server.
     pub name: String,
     pub parameters: Vec<DeclaredField>,
 }
 
 impl DeclaredField {
-    /// A value of this type from its text.
+    /// Parses `text` as a value of the declared type. The error message starts with the field name.
     pub fn parse(&self, text: &str) -> Result<Value, String> {
         let value = convert(&Value::Varchar(text.to_string()), self.declared_type);
         value.map_err(|error| match error {
-            // The other errors show the value themselves.
-            ConvertError::TooLong { .. } => format!("{}: {error}: '{}'", self.name, beginning(text)),
+            // The other errors already include the value.
+            ConvertError::TooLong { .. } => format!("{}: {error}: '{}'", self.name, abbreviate(text)),
             _ => format!("{}: {error}", self.name),
         })
     }
 }
 
-/// As much of a value as an error shows.
-fn beginning(text: &str) -> String {
+/// Truncates a value for display in an error message.
+fn abbreviate(text: &str) -> String {
     const SHOWN_CHARS_MAX: usize = 40;
     let mut shown: String = text.chars().take(SHOWN_CHARS_MAX).collect();
     if shown.len() < text.len() {
@@ -58,69 +58,78 @@ fn beginning(text: &str) -> String {
     shown
 }
 
-/// The table of that name, in any case.
+/// Looks up a table by name, ignoring case.
+///
+/// # Errors
+///
+/// Fails if the table does not exist or the catalog cannot be read.
 pub fn table(connection: &mut Connection, name: &str) -> Result<DeclaredTable> {
     let columns = catalog(connection, "COLUMNS")?;
-    let (spelt, declared) = named(&columns, "TABLE_NAME", name)?;
-    match spelt {
+    let (canonical_name, declared) = fields_of(&columns, "TABLE_NAME", name)?;
+    match canonical_name {
         Some(name) => Ok(DeclaredTable { name, columns: declared }),
-        None => bail!("there is no table {name}{}", meant(&columns, "TABLE_NAME", name)),
+        None => bail!("unknown table {name}{}", name_hint(&columns, "TABLE_NAME", name)),
     }
 }
 
-/// The procedure of that name, exactly or else in any case.
+/// Looks up a procedure by name, ignoring case but preferring an exact match.
+///
+/// # Errors
+///
+/// Fails if the procedure does not exist or the catalog cannot be read.
 pub fn procedure(connection: &mut Connection, name: &str) -> Result<DeclaredProcedure> {
     let known = catalog(connection, "PROCEDURES")?;
-    let spelt = known
+    let canonical_name = known
         .rows
         .iter()
         .filter_map(|row| known.text(row, "PROCEDURE_NAME"))
         .filter(|known| known.eq_ignore_ascii_case(name))
         .max_by_key(|known| *known == name);
-    let Some(spelt) = spelt else {
-        bail!("there is no procedure {name}{}", meant(&known, "PROCEDURE_NAME", name));
+    let Some(canonical_name) = canonical_name else {
+        bail!("unknown procedure {name}{}", name_hint(&known, "PROCEDURE_NAME", name));
     };
     let columns = catalog(connection, "PROCEDURECOLUMNS")?;
-    let (_, parameters) = named(&columns, "PROCEDURE_NAME", spelt)?;
-    Ok(DeclaredProcedure { name: spelt.to_string(), parameters })
+    let (_, parameters) = fields_of(&columns, "PROCEDURE_NAME", canonical_name)?;
+    Ok(DeclaredProcedure { name: canonical_name.to_string(), parameters })
 }
 
 /// Returns the result of `@SystemCatalog` for a selector such as `PROCEDURES`.
 pub fn catalog(connection: &mut Connection, selector: &str) -> Result<ResultTable> {
-    let answer = connection.call("@SystemCatalog", &[Value::Varchar(selector.to_string())])?;
-    ensure!(answer.is_success(), "@SystemCatalog {selector}: {}", answer.status_text);
-    Ok(answer.into_first_table())
+    let response = connection.call("@SystemCatalog", &[Value::Varchar(selector.to_string())])?;
+    ensure!(response.is_success(), "@SystemCatalog {selector}: {}", response.status_text);
+    Ok(response.into_first_table())
 }
 
-/// The columns that belong to `owner`, in order, and how the server spells it if there are any.
-fn named(
+/// Returns the canonical name of the table or procedure `owner`, and its fields in order. The name is `None`
+/// if there are no fields.
+fn fields_of(
     columns: &ResultTable,
     owner_column: &str,
     owner: &str,
 ) -> Result<(Option<String>, Vec<DeclaredField>)> {
-    let mut spelt = None;
+    let mut canonical_name = None;
     let mut found = Vec::new();
     for row in &columns.rows {
         let Some(name) = columns.text(row, owner_column) else { continue };
         if !name.eq_ignore_ascii_case(owner) {
             continue;
         }
-        spelt.get_or_insert_with(|| name.to_string());
+        canonical_name.get_or_insert_with(|| name.to_string());
         let position =
-            columns.integer(row, "ORDINAL_POSITION").context("a column without ORDINAL_POSITION")?;
-        let name = columns.text(row, "COLUMN_NAME").context("a column without COLUMN_NAME")?.to_string();
+            columns.integer(row, "ORDINAL_POSITION").context("catalog row has no ORDINAL_POSITION")?;
+        let name = columns.text(row, "COLUMN_NAME").context("catalog row has no COLUMN_NAME")?.to_string();
         let declared_type = type_of(columns, row)?;
         let default = columns.text(row, "COLUMN_DEF");
         let default_now = default == Some("CURRENT_TIMESTAMP");
-        let default = default.and_then(|text| constant(text, declared_type));
+        let default = default.and_then(|text| parse_default(text, declared_type));
         found.push((position, DeclaredField { name, declared_type, default, default_now }));
     }
     found.sort_by_key(|(position, _)| *position);
-    Ok((spelt, found.into_iter().map(|(_, declared)| declared).collect()))
+    Ok((canonical_name, found.into_iter().map(|(_, declared)| declared).collect()))
 }
 
-/// A default as the catalogue writes it: a number, or a text in quotes.
-fn constant(text: &str, declared_type: Type) -> Option<Value> {
+/// Parses a column default from the catalog, which is a number or a quoted literal.
+fn parse_default(text: &str, declared_type: Type) -> Option<Value> {
     let quoted = text.strip_prefix("x'").or_else(|| text.strip_prefix('\''));
     let text = quoted.and_then(|q| q.strip_suffix('\'')).map_or(text.to_string(), |q| q.replace("''", "'"));
     convert(&Value::Varchar(text), declared_type).ok()
@@ -131,7 +140,7 @@ fn type_of(columns: &ResultTable, row: &[Value]) -> Result<Type> {
     let size = columns.integer(row, "COLUMN_SIZE").or_else(|| columns.integer(row, "PRECISION"));
     let max = size.and_then(|size| u32::try_from(size).ok());
     let octets = columns.integer(row, "CHAR_OCTET_LENGTH");
-    let name = columns.text(row, "TYPE_NAME").context("a column without TYPE_NAME")?;
+    let name = columns.text(row, "TYPE_NAME").context("catalog row has no TYPE_NAME")?;
     Ok(match (name, max) {
         ("TINYINT", _) => Type::TinyInt,
         ("SMALLINT", _) => Type::SmallInt,
@@ -142,20 +151,20 @@ fn type_of(columns: &ResultTable, row: &[Value]) -> Result<Type> {
         ("TIMESTAMP", _) => Type::Timestamp,
         ("VARCHAR", Some(max)) => Type::Varchar { max, in_bytes: octets == Some(i64::from(max)) },
         ("VARBINARY", Some(max)) => Type::Varbinary { max },
-        _ => bail!("values of type {name} are not known to this tool"),
+        _ => bail!("unsupported type {name}"),
     })
 }
 
-/// What goes behind an error about an unknown name: the one that was meant, or else all there are.
-fn meant(table: &ResultTable, column: &str, name: &str) -> String {
+/// Returns the suffix for an unknown-name error: a similar name if there is one, or else the available names.
+fn name_hint(table: &ResultTable, column: &str, name: &str) -> String {
     let known = table.rows.iter().filter_map(|row| table.text(row, column));
     match did_you_mean(name, known) {
-        hint if hint.is_empty() => format!("; there are {}", names(table, column)),
+        hint if hint.is_empty() => format!("; available: {}", names(table, column)),
         hint => hint,
     }
 }
 
-/// Different names, in order, shortened when there are many.
+/// Formats the distinct names in `column` as a list, which is truncated if it is long.
 fn names(table: &ResultTable, column: &str) -> String {
     const SHOWN_MAX: usize = 40;
     let mut names: Vec<&str> = table.rows.iter().filter_map(|row| table.text(row, column)).collect();
@@ -200,31 +209,34 @@ mod tests {
     }
 
     #[test]
-    fn columns_come_in_order_with_their_types() {
-        let (spelt, found) = named(&columns(), "TABLE_NAME", "stations").unwrap();
-        assert_eq!(spelt.as_deref(), Some("STATIONS"));
+    fn columns_are_ordered_and_typed() {
+        let (canonical_name, found) = fields_of(&columns(), "TABLE_NAME", "stations").unwrap();
+        assert_eq!(canonical_name.as_deref(), Some("STATIONS"));
         let types: Vec<_> = found.iter().map(|c| (c.name.as_str(), c.declared_type)).collect();
         let name_type = Type::Varchar { max: 25, in_bytes: true };
         assert_eq!(types, [("STATION_ID", Type::SmallInt), ("NAME", name_type)]);
         assert!(found.iter().all(|column| column.default.is_none()));
-        let (_, trains) = named(&columns(), "TABLE_NAME", "TRAINS").unwrap();
+        let (_, trains) = fields_of(&columns(), "TABLE_NAME", "TRAINS").unwrap();
         assert_eq!(trains[0].declared_type, Type::Varchar { max: 25, in_bytes: false });
-        assert_eq!(named(&columns(), "TABLE_NAME", "MOON").unwrap(), (None, vec![]));
-        assert_eq!(meant(&columns(), "TABLE_NAME", "MOON"), "; there are STATIONS, TRAINS");
-        assert_eq!(meant(&columns(), "TABLE_NAME", "station"), "; did you mean STATIONS?");
+        assert_eq!(fields_of(&columns(), "TABLE_NAME", "MOON").unwrap(), (None, vec![]));
+        assert_eq!(name_hint(&columns(), "TABLE_NAME", "MOON"), "; available: STATIONS, TRAINS");
+        assert_eq!(name_hint(&columns(), "TABLE_NAME", "station"), "; did you mean STATIONS?");
     }
 
     #[test]
     fn defaults_are_constants() {
         let text = Type::Varchar { max: 9, in_bytes: false };
-        assert_eq!(constant("250", Type::SmallInt), Some(Value::SmallInt(250)));
-        assert_eq!(constant("'it''s'", text), Some(Value::Varchar("it's".to_string())));
-        assert_eq!(constant("x'0AFF'", Type::Varbinary { max: 9 }), Some(Value::Varbinary(vec![10, 255])));
-        assert_eq!(constant("CURRENT_TIMESTAMP", Type::Timestamp), None);
+        assert_eq!(parse_default("250", Type::SmallInt), Some(Value::SmallInt(250)));
+        assert_eq!(parse_default("'it''s'", text), Some(Value::Varchar("it's".to_string())));
+        assert_eq!(
+            parse_default("x'0AFF'", Type::Varbinary { max: 9 }),
+            Some(Value::Varbinary(vec![10, 255]))
+        );
+        assert_eq!(parse_default("CURRENT_TIMESTAMP", Type::Timestamp), None);
     }
 
     #[test]
-    fn text_becomes_a_value_or_an_error_that_names_the_column() {
+    fn parse_errors_name_the_column() {
         let column = |name: &str, declared_type| {
             let name = name.to_string();
             DeclaredField { name, declared_type, default: None, default_now: false }

@@ -1,4 +1,4 @@
-//! A blocking connection, encrypted or not, which one thread may read while another writes.
+//! A blocking TCP connection with optional TLS. One thread can read while another writes.
 
 use parking_lot::Mutex;
 use rustls::{ClientConfig, ClientConnection, pki_types::ServerName};
@@ -8,30 +8,31 @@ use std::{
     sync::Arc,
 };
 
-/// As much as one record of TLS holds.
+/// Maximum plaintext size of a TLS record.
 const RECORD_BYTES: usize = 16 << 10;
 
 pub(crate) struct Channel {
-    /// Only TLS reads through its buffer.
+    /// The socket. Its read buffer is used only with TLS.
     socket: BufReader<TcpStream>,
-    /// Its lock is never held while the socket is waited for.
+    /// The TLS session. The lock is never held during blocking socket I/O.
     tls: Option<Arc<Mutex<ClientConnection>>>,
 }
 
 impl Channel {
-    /// Shakes hands, if there is TLS. `host`: the name that the server's certificate must have.
+    /// Wraps a socket and, if `tls` is set, performs the handshake. The server's certificate must be valid
+    /// for `host`.
     pub(crate) fn new(
         mut socket: TcpStream,
         tls: Option<Arc<ClientConfig>>,
         host: &str,
     ) -> io::Result<Channel> {
-        let shake_hands = |config| {
+        let handshake = |config| {
             let name = ServerName::try_from(host.to_string()).map_err(io::Error::other)?;
             let mut connection = ClientConnection::new(config, name).map_err(io::Error::other)?;
             connection.complete_io(&mut socket)?;
             io::Result::Ok(Arc::new(Mutex::new(connection)))
         };
-        let tls = tls.map(shake_hands).transpose()?;
+        let tls = tls.map(handshake).transpose()?;
         Ok(Channel { socket: BufReader::new(socket), tls })
     }
 
@@ -39,7 +40,7 @@ impl Channel {
         self.socket.get_ref()
     }
 
-    /// A second handle for the thread that writes; this one goes on reading.
+    /// Returns a second handle for the writer thread. Only the original handle may be used for reading.
     pub(crate) fn writer(&self) -> io::Result<Channel> {
         Ok(Channel { socket: BufReader::with_capacity(0, self.socket().try_clone()?), tls: self.tls.clone() })
     }
@@ -55,8 +56,8 @@ impl Read for Channel {
             }
             let mut received = self.socket.fill_buf()?;
             let mut tls = tls.lock();
-            let taken = tls.read_tls(&mut received)?;
-            self.socket.consume(taken);
+            let consumed = tls.read_tls(&mut received)?;
+            self.socket.consume(consumed);
             tls.process_new_packets().map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         }
     }
@@ -66,12 +67,12 @@ impl Write for Channel {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let Some(tls) = &self.tls else { return self.socket().write(bytes) };
         let (mut tls, mut records) = (tls.lock(), Vec::new());
-        let taken = tls.writer().write(&bytes[..bytes.len().min(RECORD_BYTES)])?;
+        let consumed = tls.writer().write(&bytes[..bytes.len().min(RECORD_BYTES)])?;
         while tls.wants_write() {
             tls.write_tls(&mut records)?;
         }
         drop(tls);
-        self.socket().write_all(&records).map(|()| taken)
+        self.socket().write_all(&records).map(|()| consumed)
     }
 
     fn flush(&mut self) -> io::Result<()> {

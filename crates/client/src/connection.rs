@@ -1,4 +1,4 @@
-//! One call at a time.
+//! A blocking VoltDB connection that makes one call at a time.
 
 use crate::{
     CallResponse, ClientError, Credentials, ServerAddress,
@@ -13,7 +13,7 @@ use tollgate_schema::{
     value::Value,
 };
 
-/// A connection that is logged in.
+/// An authenticated connection to the VoltDB port.
 pub struct Connection {
     stream: Channel,
     server: ServerAddress,
@@ -24,30 +24,37 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects and logs in as the environment says. The port is 21212 unless the address has one.
+    /// Connects and logs in with the credentials from the environment. The port defaults to 21212.
     pub fn open(server: &ServerAddress) -> Result<Connection, ClientError> {
-        Connection::open_as(server, &Credentials::of_environment()?)
+        Connection::open_as(server, &Credentials::from_env()?)
     }
 
+    /// Connects and logs in with the given credentials.
     pub fn open_as(server: &ServerAddress, credentials: &Credentials) -> Result<Connection, ClientError> {
         let (stream, server) = socket::log_in(server, credentials)?;
         let frames = FrameBuffer::new(FRAME_BYTES_MAX);
         Ok(Connection { stream, server, frames, request: Vec::new(), parameters: Vec::new(), next_handle: 1 })
     }
 
-    /// Where it is connected to.
+    /// Returns the server's address, including the port.
     pub fn server(&self) -> &ServerAddress {
         &self.server
     }
 
-    /// What another thread calls to give up: the server then soon ends the queries of this connection.
-    pub fn hang_up_handle(&self) -> Result<impl FnOnce() + Send + use<>, ClientError> {
+    /// Returns a closure that lets another thread shut down the connection. The server then cancels the
+    /// connection's running queries.
+    pub fn cancel_handle(&self) -> Result<impl FnOnce() + Send + use<>, ClientError> {
         let socket = self.stream.socket().try_clone().map_err(|error| self.lost(error))?;
-        // It fails only if the connection has ended already.
+        // The shutdown fails only if the connection is already closed.
         Ok(move || drop(socket.shutdown(Shutdown::Write)))
     }
 
-    /// Calls a procedure and waits for its answer, whatever its status.
+    /// Calls a procedure and waits for the response.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the request is too large, the connection is lost or the response is malformed. A response
+    /// with a failure status is returned as `Ok`.
     pub fn call(&mut self, procedure: &str, parameters: &[Value]) -> Result<CallResponse, ClientError> {
         self.call_with(procedure, |params| {
             for value in parameters {
@@ -56,7 +63,7 @@ impl Connection {
         })
     }
 
-    /// As [`Connection::call`], with the parameters that `fill` puts.
+    /// Like [`Connection::call`], but `fill` writes the parameters.
     pub fn call_with(
         &mut self,
         procedure: &str,
@@ -75,8 +82,8 @@ impl Connection {
                 .map_err(|reason| malformed(server, reason))?;
             let response = Response::read(body).map_err(|error| malformed(server, error.into()))?;
             match response.handle {
-                answered if answered == handle => {
-                    return CallResponse::of(&response).map_err(|reason| malformed(server, reason));
+                received if received == handle => {
+                    return CallResponse::decode(&response).map_err(|reason| malformed(server, reason));
                 }
                 HANDLE_PUSH_PROCEDURES | HANDLE_PUSH_TOPOLOGY => {}
                 unknown => return Err(malformed(server, Malformed::UnknownHandle(unknown))),
@@ -93,8 +100,8 @@ fn malformed(server: &ServerAddress, reason: Malformed) -> ClientError {
     ClientError::Malformed { server: server.clone(), reason }
 }
 
-/// Appends a call's frame, with `parameters` as a place to work in; nothing is appended if it would be longer
-/// than a frame can be.
+/// Appends an invocation frame to `out`, using `parameters` as a scratch buffer. Fails without appending
+/// anything if the frame would exceed the size limit.
 pub(crate) fn write_call(
     out: &mut Vec<u8>,
     parameters: &mut Vec<u8>,
@@ -114,7 +121,7 @@ pub(crate) fn write_call(
     Ok(())
 }
 
-/// Everything of a call's frame but name and parameters.
+/// Upper bound on the size of an invocation frame, excluding the procedure name and parameters.
 const CALL_HEAD_BYTES_MAX: usize = 64;
 
 #[cfg(test)]
@@ -128,7 +135,7 @@ mod tests {
     };
 
     #[test]
-    fn calls_one_by_one_whatever_is_pushed_between() {
+    fn sequential_calls_skip_pushed_messages() {
         let server = testing::serve(|call, out| {
             response::write_success(out, HANDLE_PUSH_TOPOLOGY, Tables::default());
             let mut params = ParamReader::new(call.params).unwrap();
@@ -138,31 +145,32 @@ mod tests {
         });
         let mut connection = Connection::open(&server).unwrap();
         for count in 0..3 {
-            let answer = connection.call("P", &vec![Value::TinyInt(1); count]).unwrap();
-            assert_eq!(answer.status, Status::UserAbort);
-            assert_eq!(answer.status_text, format!("P of {count} parameters"));
+            let result = connection.call("P", &vec![Value::TinyInt(1); count]).unwrap();
+            assert_eq!(result.status, Status::UserAbort);
+            assert_eq!(result.status_text, format!("P of {count} parameters"));
         }
     }
 
     fn message(result: Result<impl Sized, ClientError>) -> String {
-        result.err().expect("it fails").to_string()
+        result.err().expect("the operation should fail").to_string()
     }
 
     #[test]
-    fn nothing_listens() {
+    fn connection_refused_suggests_a_remedy() {
         // A released ephemeral port could be taken by another test.
         let free = std::net::SocketAddr::from(([127, 0, 0, 1], 1));
         let text = message(Connection::open(&free.into()));
         assert_eq!(
             text,
             format!(
-                "nothing listens on {free}; start a server there with `tollgate serve`, or name another with --server"
+                "no server is listening on {free}; start one with `tollgate serve`, or specify another \
+                 address with --server"
             )
         );
     }
 
     #[test]
-    fn another_protocol_listens() {
+    fn wrong_protocol_is_reported() {
         let server = testing::listen(|mut stream: TcpStream| {
             stream.read_exact(&mut [0; 8]).unwrap();
             stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").unwrap();
@@ -172,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn the_server_goes_away_or_answers_nonsense() {
+    fn disconnect_and_unknown_handle_are_errors() {
         let server = testing::serve(|_, _| false);
         let mut connection = Connection::open(&server).unwrap();
         let text = message(connection.call("P", &[]));
@@ -184,18 +192,18 @@ mod tests {
         });
         let mut connection = Connection::open(&server).unwrap();
         let text = message(connection.call("P", &[]));
-        assert!(text.contains("a call that was not made"), "{text}");
+        assert!(text.contains("response for unknown call handle"), "{text}");
     }
 
     #[test]
-    fn a_call_longer_than_a_frame_is_not_sent() {
+    fn oversized_call_is_not_sent() {
         let server = testing::serve(|call, out| {
             response::write_success(out, call.handle, Tables::default());
             true
         });
         let mut connection = Connection::open(&server).unwrap();
         let text = message(connection.call("P", &[Value::Varbinary(vec![0; FRAME_BYTES_MAX])]));
-        assert!(text.contains("at most 50 MiB"), "{text}");
-        assert!(connection.call("P", &[]).unwrap().is_success(), "the connection is as good as before");
+        assert!(text.contains("the limit is 50 MiB"), "{text}");
+        assert!(connection.call("P", &[]).unwrap().is_success(), "the connection should remain usable");
     }
 }

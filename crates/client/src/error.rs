@@ -1,54 +1,60 @@
-//! What can go wrong between a tool and its server, in words that say what to do.
+//! Client errors. The messages are shown to command-line users and suggest a remedy where possible.
 
 use crate::ServerAddress;
 use std::io;
 use tollgate_protocol::volt::login::LoginFailure;
 use tollgate_schema::codec::{CodecError, frame::FrameError, response::ResponseError};
 
-/// Why a tool has no answer from its server. An answer is no error here, whatever its status.
+/// A connection, authentication or protocol error. Procedure failures are reported in the response status
+/// instead.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     #[error(
-        "nothing listens on {server}; start a server there with `tollgate serve`, or name another with {option}"
+        "no server is listening on {server}; start one with `tollgate serve`, or specify another address \
+         with {option}"
     )]
-    NothingListens { server: ServerAddress, option: &'static str },
-    #[error("the host of {server} is not known: {error}")]
+    ConnectionRefused { server: ServerAddress, option: &'static str },
+    #[error("cannot resolve {server}: {error}")]
     UnknownHost { server: ServerAddress, error: io::Error },
-    #[error("{server} could not be reached: {error}")]
+    #[error("cannot connect to {server}: {error}")]
     Unreachable { server: ServerAddress, error: io::Error },
     #[error("{0}")]
     Credentials(String),
     #[error("invalid request: {0}")]
     InvalidRequest(String),
     #[error(
-        "TLS with {server} failed: {error}; it needs [tls], and a certificate for that name that an authority of TOLLGATE_CA_FILE has signed, not the authority's own (docs/operations/security.md)"
+        "TLS handshake with {server} failed: {error}; check that the server has [tls] configured, and \
+         that its certificate matches the host name, is signed by a CA in TOLLGATE_CA_FILE and is not \
+         itself a CA certificate (see docs/operations/security.md)"
     )]
     Tls { server: ServerAddress, error: io::Error },
-    #[error("{server} refused the login: {failure}{}", advice(*.failure))]
+    #[error("{server} rejected the login: {failure}{}", login_hint(*.failure))]
     Login { server: ServerAddress, failure: LoginFailure },
-    #[error("{server} does not speak {protocol} ({reason}); is it the right port?")]
-    NotAServer { server: ServerAddress, protocol: &'static str, reason: String },
-    #[error("{server} answers: {reason}")]
+    #[error("{server} does not speak {protocol} ({reason}); check the port number")]
+    WrongProtocol { server: ServerAddress, protocol: &'static str, reason: String },
+    #[error("{server} returned an error: {reason}")]
     Refused { server: ServerAddress, reason: String },
     #[error("the connection to {server} was lost: {error}")]
     Lost { server: ServerAddress, error: io::Error },
-    #[error("{server} sent what cannot be read: {reason}")]
+    #[error("malformed response from {server}: {reason}")]
     Malformed { server: ServerAddress, reason: Malformed },
-    #[error("the call of {procedure} is {bytes} bytes long, and a call has at most 50 MiB")]
+    #[error("the call to {procedure} is too large ({bytes} bytes); the limit is 50 MiB")]
     TooLong { procedure: String, bytes: usize },
 }
 
-fn advice(failure: LoginFailure) -> &'static str {
+fn login_hint(failure: LoginFailure) -> &'static str {
     match failure {
         LoginFailure::Authentication => {
-            "; set TOLLGATE_USER and TOLLGATE_PASSWORD. Too many wrong passwords lock a user out for a while"
+            "; set TOLLGATE_USER and TOLLGATE_PASSWORD (repeated failures lock the user out temporarily)"
         }
-        LoginFailure::TlsRequired => "; name the authority of its certificate in TOLLGATE_CA_FILE",
+        LoginFailure::TlsRequired => {
+            "; set TOLLGATE_CA_FILE to the CA certificate that signed the server's certificate"
+        }
         _ => "",
     }
 }
 
-/// What about a server's bytes cannot be read.
+/// The reason a server message could not be decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum Malformed {
     #[error(transparent)]
@@ -57,6 +63,6 @@ pub enum Malformed {
     Response(#[from] ResponseError),
     #[error("result table: {0}")]
     Table(#[from] CodecError),
-    #[error("a reply to a call that was not made (handle {0})")]
+    #[error("response for unknown call handle {0}")]
     UnknownHandle(i64),
 }

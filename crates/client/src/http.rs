@@ -37,30 +37,30 @@ impl HttpResponse {
 
 /// Sends `GET` with the credentials from the environment. A denial of access is returned as an error.
 pub fn get(server: &ServerAddress, path: &str) -> Result<HttpResponse, ClientError> {
-    check_access(server, request(server, &Credentials::of_environment()?, "GET", path, b"")?)
+    check_access(server, request(server, &Credentials::from_env()?, "GET", path, b"")?)
 }
 
 /// Like [`get`], with the method `DELETE`.
 pub fn delete(server: &ServerAddress, path: &str) -> Result<HttpResponse, ClientError> {
-    check_access(server, request(server, &Credentials::of_environment()?, "DELETE", path, b"{}")?)
+    check_access(server, request(server, &Credentials::from_env()?, "DELETE", path, b"{}")?)
 }
 
-fn check_access(server: &ServerAddress, answer: HttpResponse) -> Result<HttpResponse, ClientError> {
-    let is_denied = match answer.status {
+fn check_access(server: &ServerAddress, response: HttpResponse) -> Result<HttpResponse, ClientError> {
+    let is_denied = match response.status {
         401 | 403 | 429 => true,
-        400.. => answer.error_field("code").is_some_and(|code| code == "tls_required"),
+        400.. => response.error_field("code").is_some_and(|code| code == "tls_required"),
         _ => false,
     };
-    if is_denied && let Some(reason) = answer.error_field("message") {
+    if is_denied && let Some(reason) = response.error_field("message") {
         return Err(ClientError::Refused { server: server.with_default_port(HTTP_PORT), reason });
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// Sends `POST` with the credentials from the environment and streams the response body, which may have any
 /// length. A status other than 200 or 202 is returned as an error.
 pub fn post(server: &ServerAddress, path: &str, json: &[u8]) -> Result<impl Read + use<>, ClientError> {
-    let client = HttpClient::new(server, &Credentials::of_environment()?)?;
+    let client = HttpClient::new(server, &Credentials::from_env()?)?;
     let response = client.send("POST", path, json)?;
     let status = response.status();
     if matches!(status.as_u16(), 200 | 202) {
@@ -128,7 +128,7 @@ impl HttpClient {
         let read = response.take(RESPONSE_BYTES_MAX + 1).read_to_end(&mut body);
         if read.map_err(|error| lost(&self.server, &error))? as u64 > RESPONSE_BYTES_MAX {
             let reason = format!("the response exceeds {} MiB", RESPONSE_BYTES_MAX >> 20);
-            return Err(ClientError::NotAServer { server: self.server.clone(), protocol: "HTTP", reason });
+            return Err(ClientError::WrongProtocol { server: self.server.clone(), protocol: "HTTP", reason });
         }
         Ok(HttpResponse { status, body })
     }
@@ -142,12 +142,12 @@ impl HttpClient {
         let error = io::Error::new(kind.unwrap_or(ErrorKind::Other), RequestError::from(failure));
         match kind {
             _ if is_malformed => {
-                ClientError::NotAServer { server, protocol: "HTTP", reason: error.to_string() }
+                ClientError::WrongProtocol { server, protocol: "HTTP", reason: error.to_string() }
             }
             _ if !is_connect => ClientError::Lost { server, error },
             _ if is_proxy => ClientError::Unreachable { server, error },
             _ if is_dns => ClientError::UnknownHost { server, error },
-            Some(ErrorKind::ConnectionRefused) => ClientError::NothingListens { server, option: "--http" },
+            Some(ErrorKind::ConnectionRefused) => ClientError::ConnectionRefused { server, option: "--http" },
             // The operating system never reports these kinds; they come from the handshake.
             Some(ErrorKind::Other | ErrorKind::InvalidData | ErrorKind::UnexpectedEof)
                 if self.base.is_https =>
@@ -225,9 +225,9 @@ mod tests {
 
     #[test]
     fn errors_distinguish_unsent_requests_from_unknown_outcomes() {
-        assert!(matches!(failure(&"127.0.0.1:1".parse().unwrap()), ClientError::NothingListens { .. }));
+        assert!(matches!(failure(&"127.0.0.1:1".parse().unwrap()), ClientError::ConnectionRefused { .. }));
         assert!(matches!(failure(&serve(&[""])), ClientError::Lost { .. }));
-        assert!(matches!(failure(&serve(&["SSH-2.0\r\n\r\n"])), ClientError::NotAServer { .. }));
+        assert!(matches!(failure(&serve(&["SSH-2.0\r\n\r\n"])), ClientError::WrongProtocol { .. }));
     }
 
     #[test]

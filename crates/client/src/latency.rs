@@ -1,16 +1,16 @@
-//! How long calls took, in a histogram of three digits.
+//! A histogram of call latencies, accurate to three significant digits.
 
 use hdrhistogram::Histogram;
 use std::time::Duration;
 
-/// Longer ones count as this: two minutes.
+/// The largest recordable latency (two minutes). Larger values are clamped.
 const LONGEST_US: u64 = 120_000_000;
 
-/// Durations of calls, in microseconds.
+/// A histogram of call latencies in microseconds.
 #[derive(Clone, Debug)]
 pub struct Latency(Histogram<u64>);
 
-/// What is told of them.
+/// The sample count, percentiles and maximum of a [`Latency`] histogram.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct LatencySummary {
     pub count: u64,
@@ -28,12 +28,12 @@ impl Default for Latency {
 }
 
 impl Latency {
-    pub fn record(&mut self, took: Duration) {
-        let us = u64::try_from(took.as_micros()).unwrap_or(LONGEST_US);
+    pub fn record(&mut self, elapsed: Duration) {
+        let us = u64::try_from(elapsed.as_micros()).unwrap_or(LONGEST_US);
         self.0.saturating_record(us.clamp(1, LONGEST_US));
     }
 
-    /// Starts again.
+    /// Discards all samples.
     pub fn clear(&mut self) {
         self.0.reset();
     }
@@ -68,14 +68,14 @@ mod tests {
             (summary.p999_ms, 999.0),
             (summary.max_ms, 1000.0),
         ] {
-            assert!((got / expected - 1.0).abs() < 0.002, "{got} is not {expected}");
+            assert!((got / expected - 1.0).abs() < 0.002, "expected {expected}, got {got}");
         }
         latency.clear();
         assert_eq!(latency.summary(), LatencySummary::default());
     }
 
     #[test]
-    fn a_call_that_hung_counts_as_the_longest() {
+    fn out_of_range_latencies_are_clamped() {
         let mut latency = Latency::default();
         latency.record(Duration::from_secs(100_000));
         latency.record(Duration::ZERO);

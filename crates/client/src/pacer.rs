@@ -1,7 +1,9 @@
-//! When calls are due at a rate. Open loop: a slow server does not slow the calls down, and each call's
-//! duration counts from the moment it was due, so that no delay is hidden. Pure: time is an argument.
+//! Open-loop scheduling of calls at a fixed rate.
+//!
+//! The schedule does not slow down when the server does. Measuring latency from each call's scheduled time
+//! therefore avoids coordinated omission. The caller supplies the current time.
 
-/// Says when the next call is due. Times are microseconds from any zero.
+/// A fixed-rate schedule. Times are in microseconds since an arbitrary origin.
 #[derive(Clone, Debug)]
 pub struct Pacer {
     start_us: u64,
@@ -10,18 +12,22 @@ pub struct Pacer {
 }
 
 impl Pacer {
-    /// The first call is due at `start_us`.
+    /// Creates a schedule whose first call is due at `start_us`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `per_second` is not positive.
     pub fn new(per_second: f64, start_us: u64) -> Pacer {
-        assert!(per_second > 0.0, "a rate is more than nothing");
+        assert!(per_second > 0.0, "the rate must be positive");
         Pacer { start_us, per_second, taken: 0 }
     }
 
-    /// When the next call is due.
+    /// Returns the scheduled time of the next call.
     pub fn next_us(&self) -> u64 {
         self.start_us + (self.taken as f64 * 1e6 / self.per_second) as u64
     }
 
-    /// Takes the next call if it is due, and says when it was.
+    /// Advances past the next call and returns its scheduled time, or returns `None` if it is not due yet.
     pub fn take(&mut self, now_us: u64) -> Option<u64> {
         let due_us = self.next_us();
         (due_us <= now_us).then(|| {
@@ -36,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rate_is_kept_whatever_the_pauses() {
+    fn schedule_is_independent_of_polling_times() {
         let mut pacer = Pacer::new(5_000.0, 1_000);
         let mut due = Vec::new();
         for now_us in [0, 1_000, 1_100, 1_200, 2_000, 1_001_000] {
@@ -44,13 +50,13 @@ mod tests {
                 due.push(at);
             }
         }
-        assert_eq!(due.len(), 5_001, "five thousand in a second, and the one that begins the next");
+        assert_eq!(due.len(), 5_001, "5,000 calls in the first second, plus the first call of the next");
         assert!(due.iter().enumerate().all(|(n, &at)| at == 1_000 + n as u64 * 200));
         assert_eq!(pacer.next_us(), 1_001_200);
     }
 
     #[test]
-    fn odd_rates_do_not_drift() {
+    fn fractional_intervals_do_not_drift() {
         let mut pacer = Pacer::new(3.0, 0);
         let taken = std::iter::from_fn(|| pacer.take(1_000_000_000)).count();
         assert_eq!(taken, 3_001);

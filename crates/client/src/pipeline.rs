@@ -1,6 +1,8 @@
-//! Many calls under way on one connection. The caller's thread writes; one thread reads, and gives each reply
-//! to a function together with what the caller noted about the call. At most a window of calls is unanswered;
-//! then the caller waits.
+//! Pipelined calls on a single connection.
+//!
+//! The caller's thread writes requests. A reader thread passes each reply to a callback, together with the
+//! tag supplied for that call. The number of in-flight calls is limited by a window, and the caller blocks
+//! while the window is full.
 
 use crate::{
     ClientError, Credentials, ServerAddress,
@@ -22,43 +24,44 @@ use tollgate_protocol::volt::invocation::{HANDLE_PUSH_PROCEDURES, HANDLE_PUSH_TO
 use tollgate_schema::codec::{ParamWriter, frame::FRAME_BYTES_MAX, response::Response};
 use tollgate_sys::clock;
 
-/// Calls are sent when this many bytes have gathered, at the latest.
+/// The send buffer is flushed automatically when it reaches this size.
 const SEND_BYTES: usize = 64 << 10;
 
-/// What a call came to.
+/// The outcome of a pipelined call.
 pub struct Reply<'a> {
-    /// `None`: the connection was lost before the answer came; the call may or may not have been done.
+    /// The response, or `None` if the connection was lost first. In that case the call may or may not have
+    /// been executed.
     pub response: Option<Response<'a>>,
-    /// From the moment the call was meant to be sent until its answer was read.
-    pub took: Duration,
+    /// Time from the call's scheduled start until its response was read.
+    pub latency: Duration,
 }
 
 struct Call<T> {
     tag: T,
-    intended: Instant,
+    scheduled_at: Instant,
 }
 
 struct State<T> {
     calls: Slots<Call<T>>,
-    /// Why no more replies come.
-    ended: Option<Ended>,
-    /// Whether calls were under way then.
+    /// The reason the reader stopped, or `None` while it is running.
+    ended: Option<CloseReason>,
+    /// Whether calls were still in flight when the reader stopped.
     lost_calls: bool,
 }
 
-enum Ended {
+enum CloseReason {
     Io(io::Error),
     Malformed(Malformed),
 }
 
 struct Shared<T> {
     state: Mutex<State<T>>,
-    /// Told when calls have ended.
-    room: Condvar,
+    /// Notified when calls complete or the connection closes.
+    slot_freed: Condvar,
 }
 
-/// A connection with many calls under way, each with a note of the caller's. Dropping it without
-/// [`Pipeline::finish`] closes the connection at once.
+/// A connection with multiple in-flight calls, each carrying a caller-defined tag of type `T`. Dropping it
+/// without calling [`Pipeline::finish`] closes the connection immediately.
 pub struct Pipeline<T> {
     stream: Channel,
     server: ServerAddress,
@@ -69,17 +72,19 @@ pub struct Pipeline<T> {
 }
 
 impl<T: Send + 'static> Pipeline<T> {
-    /// Connects and logs in. `on_reply` runs on the reading thread and must not block: it gets the tag of
-    /// each call and what the call came to, exactly once a call.
+    /// Connects and logs in. At most `window` calls can be in flight.
+    ///
+    /// `on_reply` is invoked exactly once per call, with its tag and outcome. It runs on the reader thread
+    /// and must not block.
     pub fn open(
         server: &ServerAddress,
         window: u32,
         on_reply: impl FnMut(T, Reply<'_>) + Send + 'static,
     ) -> Result<Pipeline<T>, ClientError> {
-        let (reading, server) = socket::log_in(server, &Credentials::of_environment()?)?;
+        let (reading, server) = socket::log_in(server, &Credentials::from_env()?)?;
         let lost = |error| ClientError::Lost { server: server.clone(), error };
         let state = Mutex::new(State { calls: Slots::new(window), ended: None, lost_calls: false });
-        let shared = Arc::new(Shared { state, room: Condvar::new() });
+        let shared = Arc::new(Shared { state, slot_freed: Condvar::new() });
         let stream = reading.writer().map_err(lost)?;
         let thread = std::thread::Builder::new().name("replies".to_string());
         let for_reader = shared.clone();
@@ -87,16 +92,16 @@ impl<T: Send + 'static> Pipeline<T> {
         Ok(Pipeline { stream, server, shared, reader: Some(reader), out: Vec::new(), parameters: Vec::new() })
     }
 
-    /// Makes a call, after waiting for room in the window. It is sent at [`Pipeline::flush`] or when enough
-    /// has gathered. `intended`: when the call was due, from which its duration counts.
+    /// Queues a call, blocking while the window is full. The call is sent by [`Pipeline::flush`] or when the
+    /// send buffer fills up. Its latency is measured from `scheduled_at`.
     pub fn call(
         &mut self,
         procedure: &str,
         tag: T,
-        intended: Instant,
+        scheduled_at: Instant,
         fill: impl FnOnce(&mut ParamWriter<'_>),
     ) -> Result<(), ClientError> {
-        let handle = self.admit(Call { tag, intended })?;
+        let handle = self.admit(Call { tag, scheduled_at })?;
         let written = write_call(&mut self.out, &mut self.parameters, procedure, handle, fill);
         if written.is_err() {
             self.shared.state.lock().calls.take(handle);
@@ -110,31 +115,31 @@ impl<T: Send + 'static> Pipeline<T> {
             Ok(handle) => return Ok(handle),
             Err(call) => call,
         };
-        // What waits to be sent must be, or its replies would never make room.
+        // Buffered calls must be sent before waiting, because only their replies can free slots.
         self.flush()?;
         let mut call = call;
         let mut state = self.shared.state.lock();
         loop {
             if let Some(ended) = &state.ended {
-                return Err(self.ended(ended));
+                return Err(self.close_error(ended));
             }
             match state.calls.put(call) {
                 Ok(handle) => return Ok(handle),
-                Err(back) => call = back,
+                Err(rejected) => call = rejected,
             }
-            self.shared.room.wait(&mut state);
+            self.shared.slot_freed.wait(&mut state);
         }
     }
 
     fn try_admit(&self, call: Call<T>) -> Result<Result<i64, Call<T>>, ClientError> {
         let mut state = self.shared.state.lock();
         match &state.ended {
-            Some(ended) => Err(self.ended(ended)),
+            Some(ended) => Err(self.close_error(ended)),
             None => Ok(state.calls.put(call)),
         }
     }
 
-    /// Sends what has gathered.
+    /// Sends all buffered calls.
     pub fn flush(&mut self) -> Result<(), ClientError> {
         if self.out.is_empty() {
             return Ok(());
@@ -142,26 +147,31 @@ impl<T: Send + 'static> Pipeline<T> {
         let sent = self.stream.write_all(&self.out);
         self.out.clear();
         sent.map_err(|error| {
-            // Ends the reader too: it tells every call under way that it is lost.
+            // This also stops the reader, which reports all in-flight calls as lost.
             let _ = self.stream.socket().shutdown(Shutdown::Both);
             ClientError::Lost { server: self.server.clone(), error }
         })
     }
 
-    /// Sends what has gathered and waits until every call is answered, at most this long. Then the connection
-    /// is closed; calls still under way are told that they are lost, before this returns.
+    /// Flushes, waits up to `wait_max` for outstanding replies and closes the connection.
+    ///
+    /// # Errors
+    ///
+    /// Fails if any call gets no response. Such calls are reported to the callback before this returns.
     pub fn finish(mut self, wait_max: Duration) -> Result<(), ClientError> {
         let flushed = self.flush();
         let deadline = clock::now() + wait_max;
         let mut state = self.shared.state.lock();
         while state.ended.is_none() && state.calls.len() > 0 {
-            if self.shared.room.wait_until(&mut state, deadline).timed_out() {
+            if self.shared.slot_freed.wait_until(&mut state, deadline).timed_out() {
                 break;
             }
         }
         let outcome = match &state.ended {
-            Some(ended) if state.lost_calls => Err(self.ended(ended)),
-            None if state.calls.len() > 0 => Err(self.ended(&Ended::Io(io::ErrorKind::TimedOut.into()))),
+            Some(ended) if state.lost_calls => Err(self.close_error(ended)),
+            None if state.calls.len() > 0 => {
+                Err(self.close_error(&CloseReason::Io(io::ErrorKind::TimedOut.into())))
+            }
             _ => Ok(()),
         };
         drop(state);
@@ -169,13 +179,13 @@ impl<T: Send + 'static> Pipeline<T> {
         flushed.and(outcome)
     }
 
-    fn ended(&self, ended: &Ended) -> ClientError {
+    fn close_error(&self, ended: &CloseReason) -> ClientError {
         let server = self.server.clone();
         match ended {
-            Ended::Io(error) => {
+            CloseReason::Io(error) => {
                 ClientError::Lost { server, error: io::Error::new(error.kind(), error.to_string()) }
             }
-            Ended::Malformed(reason) => {
+            CloseReason::Malformed(reason) => {
                 let error = io::Error::new(io::ErrorKind::InvalidData, reason.to_string());
                 ClientError::Lost { server, error }
             }
@@ -215,14 +225,14 @@ fn read_replies<T>(mut stream: Channel, shared: &Shared<T>, mut on_reply: impl F
             }
             let call = shared.state.lock().calls.take(response.handle);
             let call = call.ok_or(Malformed::UnknownHandle(response.handle))?;
-            let took = received.saturating_duration_since(call.intended);
-            on_reply(call.tag, Reply { response: Some(response), took });
+            let latency = received.saturating_duration_since(call.scheduled_at);
+            on_reply(call.tag, Reply { response: Some(response), latency });
             Ok(())
         });
         match read {
-            Ok(Ok(())) => shared.room.notify_one(),
-            Ok(Err(malformed)) => break Ended::Malformed(malformed),
-            Err(error) => break Ended::Io(error),
+            Ok(Ok(())) => shared.slot_freed.notify_one(),
+            Ok(Err(malformed)) => break CloseReason::Malformed(malformed),
+            Err(error) => break CloseReason::Io(error),
         };
     };
     let lost = {
@@ -234,10 +244,10 @@ fn read_replies<T>(mut stream: Channel, shared: &Shared<T>, mut on_reply: impl F
     };
     let now = clock::now();
     for call in lost {
-        let took = now.saturating_duration_since(call.intended);
-        on_reply(call.tag, Reply { response: None, took });
+        let latency = now.saturating_duration_since(call.scheduled_at);
+        on_reply(call.tag, Reply { response: None, latency });
     }
-    shared.room.notify_all();
+    shared.slot_freed.notify_all();
 }
 
 #[cfg(test)]
@@ -249,11 +259,11 @@ mod tests {
     const WAIT: Duration = Duration::from_secs(30);
 
     #[test]
-    fn every_call_gets_its_own_reply_though_they_come_in_another_order() {
+    fn out_of_order_replies_match_their_calls() {
         let mut held = Vec::new();
         let server = testing::serve(move |call, out| {
             held.push(call.handle);
-            // Four at a time, the last one first.
+            // Reply in batches of four, in reverse order.
             if held.len() == 4 {
                 for handle in held.drain(..).rev() {
                     let text = handle.to_string();
@@ -268,7 +278,7 @@ mod tests {
         });
         let (sender, replies) = mpsc::channel();
         let mut pipeline = Pipeline::open(&server, 8, move |tag: u32, reply| {
-            let response = reply.response.expect("answered");
+            let response = reply.response.expect("a response");
             assert_eq!(response.status_text, Some(response.handle.to_string().as_str()));
             sender.send(tag).unwrap();
         })
@@ -284,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_under_way_when_the_connection_ends_are_told() {
+    fn disconnect_reports_in_flight_calls() {
         let mut answered = 0;
         let server = testing::serve(move |call, out| {
             response::write_success(out, call.handle, Tables::default());
@@ -308,13 +318,13 @@ mod tests {
         drop(pipeline);
         let outcomes: Vec<bool> = replies.iter().collect();
         let done = outcomes.iter().filter(|done| **done).count();
-        // The call that failed to go out may be among those that are told.
+        // The call that failed to send may also have been reported.
         assert!(outcomes.len() == made || outcomes.len() == made + 1, "{} of {made}", outcomes.len());
         assert!(done <= 10);
     }
 
     #[test]
-    fn finish_gives_up_in_the_end() {
+    fn finish_times_out() {
         let server = testing::serve(|_, _| true);
         let (sender, replies) = mpsc::channel();
         let mut pipeline = Pipeline::open(&server, 4, move |tag: u8, reply: Reply<'_>| {
@@ -328,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_from_the_server_ends_it() {
+    fn malformed_frame_closes_the_pipeline() {
         let server = testing::serve(|_, out| {
             out.extend_from_slice(&[0xff; 8]);
             true
@@ -336,6 +346,6 @@ mod tests {
         let mut pipeline = Pipeline::open(&server, 1, |(), _: Reply<'_>| ()).unwrap();
         pipeline.call("P", (), clock::now(), |_| ()).unwrap();
         let error = pipeline.finish(WAIT).unwrap_err();
-        assert!(error.to_string().contains("a frame of -1 bytes"), "{error}");
+        assert!(error.to_string().contains("invalid frame length -1"), "{error}");
     }
 }

@@ -24,9 +24,9 @@ pub struct ResultTable {
 }
 
 impl CallResponse {
-    /// Reads the tables of a response.
-    pub fn of(response: &Response<'_>) -> Result<CallResponse, Malformed> {
-        let tables = response.tables.iter().map(|table| ResultTable::of(&table?));
+    /// Decodes a response and its tables into owned values.
+    pub fn decode(response: &Response<'_>) -> Result<CallResponse, Malformed> {
+        let tables = response.tables.iter().map(|table| ResultTable::decode(&table?));
         Ok(CallResponse {
             status: response.status,
             status_text: response.status_text.unwrap_or_default().to_string(),
@@ -38,24 +38,25 @@ impl CallResponse {
         self.status == Status::Success
     }
 
-    /// The first table, or an empty one.
+    /// Returns the first table, or an empty table if there is none.
     pub fn into_first_table(mut self) -> ResultTable {
         if self.tables.is_empty() { ResultTable::default() } else { self.tables.swap_remove(0) }
     }
 }
 
 impl ResultTable {
-    fn of(table: &TableReader<'_>) -> Result<ResultTable, Malformed> {
+    fn decode(table: &TableReader<'_>) -> Result<ResultTable, Malformed> {
         let columns = table.columns().map(|(name, code)| (name.to_string(), code)).collect();
         Ok(ResultTable { columns, rows: table.to_values()? })
     }
 
-    /// The position of a column, by name in any case.
+    /// Returns the index of the named column, ignoring case.
     pub fn column(&self, name: &str) -> Option<usize> {
         self.columns.iter().position(|(known, _)| known.eq_ignore_ascii_case(name))
     }
 
-    /// The text in a column of a row; `None` for NULL, for no such column and for no text.
+    /// Returns the string in the named column of `row`, or `None` if the column is missing, NULL or of
+    /// another type.
     pub fn text<'a>(&self, row: &'a [Value], name: &str) -> Option<&'a str> {
         match row.get(self.column(name)?)? {
             Value::Varchar(text) => Some(text),
@@ -63,14 +64,15 @@ impl ResultTable {
         }
     }
 
-    /// The integer in a column of a row; `None` as above.
+    /// Returns the integer in the named column of `row`, or `None` if the column is missing, NULL or of
+    /// another type.
     pub fn integer(&self, row: &[Value], name: &str) -> Option<i64> {
         row.get(self.column(name)?)?.as_integer()
     }
 }
 
 /// The failure reason for a call that received no response.
-pub const LOST: &str = "the connection was lost before the answer came";
+pub const LOST: &str = "the connection was lost before a response arrived";
 
 /// Returns the reason for a failed call as a single line.
 pub fn reason_of(response: &Response<'_>) -> String {
@@ -97,9 +99,9 @@ mod tests {
             row.put_i64(7).put_str("Davis");
         });
         let response = Response::success(1, Tables { count: 1, bytes: &bytes });
-        let answer = CallResponse::of(&response).unwrap();
-        assert!(answer.is_success());
-        let table = answer.into_first_table();
+        let decoded = CallResponse::decode(&response).unwrap();
+        assert!(decoded.is_success());
+        let table = decoded.into_first_table();
         assert_eq!(table.integer(&table.rows[0], "id"), Some(7));
         assert_eq!(table.text(&table.rows[0], "Name"), Some("Davis"));
         assert_eq!(table.integer(&table.rows[0], "name"), None);
@@ -107,9 +109,9 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_table_is_an_error() {
+    fn malformed_table_is_an_error() {
         let bytes = [0, 0, 0, 4, 0, 0, 0, 9];
         let response = Response::success(1, Tables { count: 1, bytes: &bytes });
-        assert!(matches!(CallResponse::of(&response), Err(Malformed::Table(_))));
+        assert!(matches!(CallResponse::decode(&response), Err(Malformed::Table(_))));
     }
 }

@@ -1,60 +1,61 @@
-//! Which call a reply belongs to: a bounded set of calls under way, each found by its handle. Pure.
+//! A bounded table of in-flight calls, used to match replies to calls by handle.
 
-/// At most `window` calls, each with what its caller wants to know again.
+/// A fixed number of slots, each holding the state of one call. A handle contains the slot's generation in
+/// its upper 32 bits and the slot's index in its lower 32 bits.
 pub(crate) struct Slots<T> {
     slots: Vec<Slot<T>>,
     free: Vec<u32>,
 }
 
 struct Slot<T> {
-    /// How often the slot was used: a handle of an earlier use finds nothing.
-    uses: u32,
+    /// A counter incremented on each use, so that stale handles do not match.
+    generation: u32,
     call: Option<T>,
 }
 
-/// Uses are counted in this many bits, so that handles stay positive and far below those of pushes.
-const USES_MASK: u32 = 0x3fff_ffff;
+/// Mask that keeps handles positive and well below those reserved for server push messages.
+const GENERATION_MASK: u32 = 0x3fff_ffff;
 
 impl<T> Slots<T> {
     pub(crate) fn new(window: u32) -> Slots<T> {
-        assert!(window > 0, "a window of no calls lets none out");
-        let slots = (0..window).map(|_| Slot { uses: 0, call: None }).collect();
+        assert!(window > 0, "the window must allow at least one call");
+        let slots = (0..window).map(|_| Slot { generation: 0, call: None }).collect();
         Slots { slots, free: (0..window).rev().collect() }
     }
 
-    /// Calls under way.
+    /// Returns the number of in-flight calls.
     pub(crate) fn len(&self) -> usize {
         self.slots.len() - self.free.len()
     }
 
-    /// Notes a call and says what its handle is; gives it back if there is no room.
+    /// Stores a call and returns its handle, or returns the call as an error if all slots are in use.
     pub(crate) fn put(&mut self, call: T) -> Result<i64, T> {
-        let Some(place) = self.free.pop() else { return Err(call) };
-        let slot = &mut self.slots[place as usize];
-        slot.uses = (slot.uses + 1) & USES_MASK;
+        let Some(index) = self.free.pop() else { return Err(call) };
+        let slot = &mut self.slots[index as usize];
+        slot.generation = (slot.generation + 1) & GENERATION_MASK;
         slot.call = Some(call);
-        Ok(i64::from(slot.uses) << 32 | i64::from(place))
+        Ok(i64::from(slot.generation) << 32 | i64::from(index))
     }
 
-    /// The call with that handle, which is over now.
+    /// Removes and returns the call with this handle.
     pub(crate) fn take(&mut self, handle: i64) -> Option<T> {
-        let place = handle as u32;
-        let slot = self.slots.get_mut(place as usize)?;
-        if handle >> 32 != i64::from(slot.uses) {
+        let index = handle as u32;
+        let slot = self.slots.get_mut(index as usize)?;
+        if handle >> 32 != i64::from(slot.generation) {
             return None;
         }
         let call = slot.call.take()?;
-        self.free.push(place);
+        self.free.push(index);
         Some(call)
     }
 
-    /// All calls under way; none is any more.
+    /// Removes and returns all in-flight calls.
     pub(crate) fn take_all(&mut self) -> Vec<T> {
         let mut calls = Vec::new();
-        for (place, slot) in self.slots.iter_mut().enumerate() {
+        for (index, slot) in self.slots.iter_mut().enumerate() {
             if let Some(call) = slot.call.take() {
                 calls.push(call);
-                self.free.push(place as u32);
+                self.free.push(index as u32);
             }
         }
         calls
@@ -68,11 +69,11 @@ mod tests {
     use rustc_hash::FxHashMap;
 
     #[test]
-    fn as_a_map_would() {
+    fn matches_hash_map_model() {
         let mut rng = SmallRng::seed_from_u64(3);
         let mut slots = Slots::new(16);
         let mut model = FxHashMap::default();
-        let mut over = Vec::new();
+        let mut completed = Vec::new();
         for n in 0..20_000 {
             if rng.random_bool(0.5) {
                 match slots.put(n) {
@@ -81,10 +82,10 @@ mod tests {
                 }
             } else if let Some(&handle) = model.keys().nth(rng.random_range(0..16)) {
                 assert_eq!(slots.take(handle), model.remove(&handle));
-                over.push(handle);
+                completed.push(handle);
             }
-            if let Some(&handle) = over.get(rng.random_range(0..over.len().max(1))) {
-                assert_eq!(slots.take(handle), None, "a handle is good once");
+            if let Some(&handle) = completed.get(rng.random_range(0..completed.len().max(1))) {
+                assert_eq!(slots.take(handle), None, "a handle is valid only once");
             }
             assert_eq!(slots.len(), model.len());
         }
@@ -97,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_handle() {
+    fn invalid_handles_match_nothing() {
         let mut slots = Slots::new(2);
         let handle = slots.put('a').unwrap();
         for wrong in [handle + 1, handle ^ (1 << 32), -1, i64::MAX, i64::MIN, 0] {

@@ -1,4 +1,4 @@
-//! Connecting and logging in; reading frames from a blocking socket.
+//! Connection setup, login and frame reading on a blocking socket.
 
 use crate::{
     ClientError, Credentials, ServerAddress, address::VOLT_PORT, channel::Channel, error::Malformed,
@@ -11,42 +11,42 @@ use std::{
 use tollgate_protocol::volt::login::{LoginReply, LoginRequest};
 use tollgate_schema::codec::frame::{self, Frame};
 
-/// A server that does not answer the first packet within this is unreachable.
-const CONNECT_MAX: Duration = Duration::from_secs(10);
-/// A server that does not answer the login within this is none.
-const LOGIN_MAX: Duration = Duration::from_secs(10);
-/// A login reply is about fifty bytes; what claims more is another protocol.
+/// Timeout for establishing the TCP connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Read timeout during the TLS handshake and login.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// Size limit of a login reply. A real one is about 50 bytes, so a larger length indicates another protocol.
 const LOGIN_REPLY_BYTES_MAX: usize = 4096;
 
 /// Connects to the VoltDB port, using TLS if the credentials include a CA file.
 fn connect(server: &ServerAddress, credentials: &Credentials) -> Result<Channel, ClientError> {
     let (tls, socket) = (credentials.tls()?, dial(server)?);
     let server = server.with_default_port(VOLT_PORT);
-    let tuned = socket.set_nodelay(true).and_then(|()| socket.set_read_timeout(Some(LOGIN_MAX)));
+    let tuned = socket.set_nodelay(true).and_then(|()| socket.set_read_timeout(Some(LOGIN_TIMEOUT)));
     tuned.map_err(|error| ClientError::Lost { server: server.clone(), error })?;
     Channel::new(socket, tls, server.host()).map_err(|error| ClientError::Tls { server, error })
 }
 
-/// A connection over TCP to the first address of the host that answers.
+/// Tries each resolved address of the host and returns the first successful TCP connection.
 fn dial(server: &ServerAddress) -> Result<TcpStream, ClientError> {
     let addresses = (server.host(), server.port_or(VOLT_PORT))
         .to_socket_addrs()
         .map_err(|error| ClientError::UnknownHost { server: server.clone(), error })?;
     let mut last = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
     for address in addresses {
-        match TcpStream::connect_timeout(&address, CONNECT_MAX) {
+        match TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) {
             Ok(stream) => return Ok(stream),
             Err(error) => last = error,
         }
     }
     let server = server.with_default_port(VOLT_PORT);
     Err(match last.kind() {
-        io::ErrorKind::ConnectionRefused => ClientError::NothingListens { server, option: "--server" },
+        io::ErrorKind::ConnectionRefused => ClientError::ConnectionRefused { server, option: "--server" },
         _ => ClientError::Unreachable { server, error: last },
     })
 }
 
-/// A connection to the Volt port, logged in.
+/// Connects to the VoltDB port and logs in. Returns the channel and the address including its port.
 pub(crate) fn log_in(
     server: &ServerAddress,
     credentials: &Credentials,
@@ -56,15 +56,15 @@ pub(crate) fn log_in(
     match exchange_login(&mut stream, &server, credentials) {
         Ok(()) => Ok((stream, server)),
         Err(LoginError::Io(error)) if is_timeout(&error) => {
-            Err(not_a_server(&server, "no answer to the login".to_string()))
+            Err(wrong_protocol(&server, "the login timed out".to_string()))
         }
         Err(LoginError::Io(error)) => Err(ClientError::Lost { server, error }),
         Err(LoginError::Client(error)) => Err(error),
     }
 }
 
-fn not_a_server(server: &ServerAddress, reason: String) -> ClientError {
-    ClientError::NotAServer { server: server.clone(), protocol: "the VoltDB protocol", reason }
+fn wrong_protocol(server: &ServerAddress, reason: String) -> ClientError {
+    ClientError::WrongProtocol { server: server.clone(), protocol: "the VoltDB protocol", reason }
 }
 
 enum LoginError {
@@ -87,10 +87,10 @@ fn exchange_login(
     LoginRequest::write(&mut request, &credentials.user, &credentials.password);
     stream.write_all(&request)?;
     let mut frames = FrameBuffer::new(LOGIN_REPLY_BYTES_MAX);
-    let not_a_server = |reason: String| LoginError::Client(not_a_server(server, reason));
+    let wrong_protocol = |reason: String| LoginError::Client(wrong_protocol(server, reason));
     let body = match frames.next_frame(stream)? {
         Ok(body) => body,
-        Err(error) => return Err(not_a_server(error.to_string())),
+        Err(error) => return Err(wrong_protocol(error.to_string())),
     };
     LoginReply::read(body)
         .map_err(|failure| LoginError::Client(ClientError::Login { server: server.clone(), failure }))?;
@@ -102,7 +102,7 @@ fn is_timeout(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
 }
 
-/// Received bytes, and where the next frame in them begins.
+/// A receive buffer that splits a byte stream into frames.
 pub(crate) struct FrameBuffer {
     bytes: Vec<u8>,
     start: usize,
@@ -110,16 +110,16 @@ pub(crate) struct FrameBuffer {
     frame_bytes_max: usize,
 }
 
-/// Read at once where the socket has that much.
+/// Initial size of the receive buffer.
 const READ_BYTES: usize = 256 << 10;
 
 impl FrameBuffer {
-    /// `frame_bytes_max`: a longer frame than this is malformed, whatever the protocol allows.
+    /// Creates a buffer that treats frames longer than `frame_bytes_max` as malformed.
     pub(crate) fn new(frame_bytes_max: usize) -> FrameBuffer {
         FrameBuffer { bytes: Vec::new(), start: 0, end: 0, frame_bytes_max }
     }
 
-    /// The next frame's body, after reading as much as it takes. An end of the stream is an error.
+    /// Blocks until a complete frame has arrived and returns its body. EOF is an error.
     pub(crate) fn next_frame(&mut self, stream: &mut impl Read) -> io::Result<Result<&[u8], Malformed>> {
         loop {
             match self.buffered() {
@@ -130,7 +130,7 @@ impl FrameBuffer {
         }
     }
 
-    /// The next frame's place in the buffer if all of it is there; it is taken off.
+    /// Consumes the next frame if it is fully buffered, and returns the range of its body.
     fn buffered(&mut self) -> Result<Option<std::ops::Range<usize>>, Malformed> {
         let received = &self.bytes[self.start..self.end];
         match frame::split(received)? {
@@ -141,9 +141,9 @@ impl FrameBuffer {
                 Ok(Some(range))
             }
             Frame::Partial { missing } => {
-                let whole = received.len() + missing;
-                if whole > self.frame_bytes_max.saturating_add(4) {
-                    let length = i32::try_from(whole - 4).unwrap_or(i32::MAX);
+                let frame_bytes = received.len() + missing;
+                if frame_bytes > self.frame_bytes_max.saturating_add(4) {
+                    let length = i32::try_from(frame_bytes - 4).unwrap_or(i32::MAX);
                     return Err(Malformed::Frame(frame::FrameError { length }));
                 }
                 Ok(None)
@@ -151,17 +151,17 @@ impl FrameBuffer {
         }
     }
 
-    /// All frames that are there after one read, each given to `each`. An end of the stream is an error.
+    /// Reads from the stream once and passes every complete frame to `on_frame`. EOF is an error.
     pub(crate) fn read_frames(
         &mut self,
         stream: &mut impl Read,
-        mut each: impl FnMut(&[u8]) -> Result<(), Malformed>,
+        mut on_frame: impl FnMut(&[u8]) -> Result<(), Malformed>,
     ) -> io::Result<Result<(), Malformed>> {
         self.fill(stream)?;
         loop {
             match self.buffered() {
                 Ok(Some(range)) => {
-                    if let Err(error) = each(&self.bytes[range]) {
+                    if let Err(error) = on_frame(&self.bytes[range]) {
                         return Ok(Err(error));
                     }
                 }
@@ -172,11 +172,11 @@ impl FrameBuffer {
     }
 
     fn fill(&mut self, stream: &mut impl Read) -> io::Result<()> {
-        self.make_room();
+        self.reserve();
         loop {
             match stream.read(&mut self.bytes[self.end..]) {
                 Ok(0) => {
-                    return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the server closed it"));
+                    return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "closed by the server"));
                 }
                 Ok(count) => {
                     self.end += count;
@@ -188,8 +188,9 @@ impl FrameBuffer {
         }
     }
 
-    /// Moves what is left to the front; grows only after a buffer's worth of a frame has really arrived.
-    fn make_room(&mut self) {
+    /// Moves unread bytes to the front. The buffer grows only when it is full, so a bogus length prefix
+    /// cannot cause a large allocation.
+    fn reserve(&mut self) {
         if self.start > 0 {
             self.bytes.copy_within(self.start..self.end, 0);
             (self.start, self.end) = (0, self.end - self.start);
@@ -205,7 +206,7 @@ mod tests {
     use super::*;
     use rand::{Rng, SeedableRng, rngs::SmallRng};
 
-    /// Gives a few bytes at a time.
+    /// A reader that returns a few bytes at a time.
     struct Trickle<'a>(&'a [u8], SmallRng);
 
     impl Read for Trickle<'_> {
@@ -218,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_come_whole_however_they_arrive() {
+    fn fragmented_frames_are_reassembled() {
         let mut rng = SmallRng::seed_from_u64(1);
         let bodies: Vec<Vec<u8>> = (0..200).map(|n| vec![n as u8; rng.random_range(1..50)]).collect();
         let mut bytes = Vec::new();
@@ -247,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_beyond_the_bound_is_not_waited_for() {
+    fn invalid_frame_length_fails_immediately() {
         for bytes in [&b"HTTP/1.1 400 Bad Request"[..], &[0, 0, 3, 233, 0], &[0, 0, 0, 0]] {
             let mut buffer = FrameBuffer::new(1000);
             let frame = buffer.next_frame(&mut &bytes[..]).unwrap();

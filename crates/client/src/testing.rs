@@ -13,17 +13,17 @@ use tollgate_protocol::volt::{
 };
 use tollgate_schema::codec::frame::FRAME_BYTES_MAX;
 
-/// Serves one VoltDB connection. `answer` appends the response, and returns `false` to disconnect.
-pub fn serve(answer: impl FnMut(&Invocation<'_>, &mut Vec<u8>) -> bool + Send + 'static) -> ServerAddress {
-    serve_many(1, answer)
+/// Serves one VoltDB connection. `respond` appends the response, and returns `false` to disconnect.
+pub fn serve(respond: impl FnMut(&Invocation<'_>, &mut Vec<u8>) -> bool + Send + 'static) -> ServerAddress {
+    serve_many(1, respond)
 }
 
 /// Like [`serve`], for several connections with one thread each.
 pub fn serve_many(
     connections: usize,
-    answer: impl FnMut(&Invocation<'_>, &mut Vec<u8>) -> bool + Send + 'static,
+    respond: impl FnMut(&Invocation<'_>, &mut Vec<u8>) -> bool + Send + 'static,
 ) -> ServerAddress {
-    let answer = Arc::new(Mutex::new(answer));
+    let respond = Arc::new(Mutex::new(respond));
     listen_many(connections, move |mut stream| {
         let mut frames = FrameBuffer::new(FRAME_BYTES_MAX);
         let login = frames.next_frame(&mut stream).expect("the client sends a login").expect("a valid frame");
@@ -41,28 +41,28 @@ pub fn serve_many(
         while let Ok(frame) = frames.next_frame(&mut stream) {
             out.clear();
             let invocation = Invocation::read(frame.expect("a valid frame")).expect("a valid invocation");
-            let goes_on = answer.lock()(&invocation, &mut out);
-            if stream.write_all(&out).is_err() || !goes_on {
+            let keep_open = respond.lock()(&invocation, &mut out);
+            if stream.write_all(&out).is_err() || !keep_open {
                 break;
             }
         }
     })
 }
 
-/// Accepts one TCP connection and passes it to `with` on a new thread.
-pub fn listen(with: impl Fn(TcpStream) + Send + Sync + 'static) -> ServerAddress {
-    listen_many(1, with)
+/// Accepts one TCP connection and passes it to `handler` on a new thread.
+pub fn listen(handler: impl Fn(TcpStream) + Send + Sync + 'static) -> ServerAddress {
+    listen_many(1, handler)
 }
 
 /// Like [`listen`], for several connections.
-pub fn listen_many(connections: usize, with: impl Fn(TcpStream) + Send + Sync + 'static) -> ServerAddress {
-    let with = Arc::new(with);
+pub fn listen_many(connections: usize, handler: impl Fn(TcpStream) + Send + Sync + 'static) -> ServerAddress {
+    let handler = Arc::new(handler);
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("a bound socket");
     std::thread::spawn(move || {
         for _ in 0..connections {
-            let (stream, with) = (listener.accept().expect("a connection").0, with.clone());
-            std::thread::spawn(move || with(stream));
+            let (stream, handler) = (listener.accept().expect("a connection").0, handler.clone());
+            std::thread::spawn(move || handler(stream));
         }
     });
     address.into()

@@ -1,5 +1,5 @@
-//! `[backup]`: where the node that leads keeps a continuous backup (docs/operations/backup.md). The commands `backup`
-//! and `restore` name a place in the same words.
+//! The `[backup]` section, which configures continuous backup on the leader (docs/operations/backup.md). The
+//! `backup` and `restore` commands share its syntax for storage locations.
 
 use crate::units;
 use anyhow::{Result, anyhow, ensure};
@@ -7,33 +7,33 @@ use serde::{Deserialize, Deserializer, de};
 use std::{fmt, path::PathBuf, str::FromStr, time::Duration};
 use tollgate_sys::http_client::Url;
 
-/// `[backup]`.
+/// Continuous backup settings.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct BackupConfig {
-    /// `None`: the node makes no backups by itself.
-    #[serde(deserialize_with = "place")]
+    /// Backup destination. `None` disables continuous backup.
+    #[serde(deserialize_with = "optional_location")]
     pub to: Option<StorageLocation>,
-    /// What is new is copied this often.
+    /// Interval between incremental uploads.
     #[serde(deserialize_with = "units::milliseconds")]
     pub every_ms: u64,
-    /// Every moment of so long a time can be restored.
+    /// Length of the point-in-time recovery window.
     #[serde(deserialize_with = "units::milliseconds")]
     pub keep_ms: u64,
     pub s3: S3Config,
 }
 
-/// How an object store is reached. What is empty is taken from AWS's usual environment variables.
+/// Object store connection settings. Empty values fall back to the standard AWS environment variables.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct S3Config {
-    /// `http(s)://host:port` of a store that is not AWS's.
+    /// URL of an S3-compatible store other than AWS, as `http(s)://host:port`.
     pub endpoint: String,
     pub region: String,
-    /// In the form of `~/.aws/credentials`.
+    /// Credentials file in the format of `~/.aws/credentials`.
     #[serde(deserialize_with = "units::path")]
     pub credentials_file: PathBuf,
-    /// A PEM file with the authorities that the store's certificate may be of.
+    /// PEM file with the CA certificates used to verify the store.
     #[serde(deserialize_with = "units::path")]
     pub ca: PathBuf,
 }
@@ -42,7 +42,7 @@ pub struct S3Config {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StorageLocation {
     Directory(PathBuf),
-    /// The prefix is empty or ends with `/`.
+    /// An S3 bucket. The prefix is empty or ends with `/`.
     Bucket {
         name: String,
         prefix: String,
@@ -56,12 +56,12 @@ impl Default for BackupConfig {
 }
 
 impl BackupConfig {
-    pub fn every(&self) -> Duration {
+    pub fn interval(&self) -> Duration {
         Duration::from_millis(self.every_ms)
     }
 
     pub(crate) fn check(&self) -> Result<()> {
-        ensure!(self.every_ms >= 10, "backup.every_ms must be at least \"10ms\"; the usual is \"3s\"");
+        ensure!(self.every_ms >= 10, "backup.every_ms must be at least \"10ms\" (the default is \"3s\")");
         if !self.s3.endpoint.is_empty() {
             self.s3.endpoint.parse::<Url>().map_err(|error| anyhow!("backup.s3.endpoint {error}"))?;
         }
@@ -69,7 +69,10 @@ impl BackupConfig {
     }
 }
 
-pub(crate) fn place<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<StorageLocation>, D::Error> {
+/// Deserializes a storage location. An empty string yields `None`.
+pub(crate) fn optional_location<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<StorageLocation>, D::Error> {
     let text = String::deserialize(deserializer)?;
     (!text.is_empty()).then(|| text.parse()).transpose().map_err(de::Error::custom)
 }
@@ -79,18 +82,20 @@ impl FromStr for StorageLocation {
 
     fn from_str(text: &str) -> Result<StorageLocation, String> {
         let rest = match text.split_once("://") {
-            None => return units::at_home(text.into()).map(StorageLocation::Directory),
+            None => return units::expand_home(text.into()).map(StorageLocation::Directory),
             Some(("s3", rest)) => rest,
-            Some(_) => return Err("a place is a directory or s3://BUCKET/PREFIX".to_string()),
+            Some(_) => {
+                return Err("unsupported URL scheme; expected a directory or s3://BUCKET/PREFIX".to_string());
+            }
         };
         let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
-        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
-        if name.is_empty() || !name.bytes().all(is_plain) {
-            return Err("s3:// is followed by the name of a bucket alone: letters, digits and - _ .".into());
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+        if name.is_empty() || !name.bytes().all(is_allowed) {
+            return Err("invalid bucket name after s3://; use only letters, digits, '-', '_' and '.'".into());
         }
         let parts = prefix.split('/').filter(|part| !part.is_empty());
         if parts.clone().any(|part| matches!(part, "." | "..")) {
-            return Err("a prefix in a bucket has neither . nor .. as a part".to_string());
+            return Err("an S3 prefix cannot contain the path segments '.' or '..'".to_string());
         }
         Ok(StorageLocation::Bucket {
             name: name.to_string(),
@@ -115,18 +120,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places() {
+    fn parses_storage_locations() {
         let bucket = |prefix: &str| Ok(StorageLocation::Bucket { name: "b".into(), prefix: prefix.into() });
         assert_eq!("s3://b".parse(), bucket(""));
         assert_eq!("s3://b/gate".parse(), bucket("gate/"));
         assert_eq!("s3://b//gate/one/".parse(), bucket("gate/one/"));
         assert_eq!(
-            bucket("gate/").map(|place: StorageLocation| place.to_string()),
+            bucket("gate/").map(|location: StorageLocation| location.to_string()),
             Ok::<_, String>("s3://b/gate".into())
         );
         assert_eq!("copies/gate".parse(), Ok(StorageLocation::Directory("copies/gate".into())));
-        for wrong in ["s3://", "s3://key:secret@b/gate", "s3://b/../c", "gs://b"] {
-            let error = wrong.parse::<StorageLocation>().unwrap_err();
+        for invalid in ["s3://", "s3://key:secret@b/gate", "s3://b/../c", "gs://b"] {
+            let error = invalid.parse::<StorageLocation>().unwrap_err();
             assert!(!error.contains("secret"), "{error}");
         }
     }

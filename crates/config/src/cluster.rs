@@ -1,4 +1,4 @@
-//! `[cluster]`: what makes a node one of several (docs/operations/cluster.md).
+//! The `[cluster]` section: node identity, peer discovery and peer TLS (docs/operations/cluster.md).
 
 use crate::{Config, Durability, units};
 use anyhow::{Result, ensure};
@@ -6,30 +6,29 @@ use serde::Deserialize;
 use std::{net::SocketAddr, path::PathBuf};
 use tollgate_cluster::consensus::DEFAULT_ELECTION_TIMEOUT_MS;
 
-/// This node in its cluster.
+/// Cluster membership settings of this node.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ClusterConfig {
-    /// What operators call this node; empty for a node alone.
+    /// Unique node name. Empty for a standalone node.
     pub name: String,
-    /// Where the other nodes come in.
+    /// Listen address for connections from other nodes.
     #[serde(deserialize_with = "units::address")]
     pub listen: SocketAddr,
-    /// The name or address by which nodes and clients reach all ports of this node; empty: those that it
-    /// listens on.
+    /// Host name or IP address advertised to peers and clients. If empty, the listen addresses are used.
     pub host: String,
-    /// `host:port` of some nodes, looked up again at each attempt.
+    /// Seed nodes as `host:port`. Names are resolved on every connection attempt.
     pub seeds: Vec<String>,
-    /// The copies of each partition are compared this often.
+    /// Interval between consistency checks of each partition's replicas.
     #[serde(deserialize_with = "units::milliseconds")]
     pub compare_every_ms: u64,
-    /// A follower starts an election after one to two times this long without a leader.
+    /// Election timeout. Each follower waits between one and two times this value for the leader.
     #[serde(deserialize_with = "units::milliseconds")]
     pub election_timeout_ms: u64,
     pub tls: PeerTlsConfig,
 }
 
-/// PEM files by which nodes prove to each other who they are; all three or none.
+/// PEM files for mutual TLS between nodes. Either all three are set or none is.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct PeerTlsConfig {
@@ -37,7 +36,7 @@ pub struct PeerTlsConfig {
     pub certificate: PathBuf,
     #[serde(deserialize_with = "units::path")]
     pub key: PathBuf,
-    /// Whoever has a certificate of these authorities may join.
+    /// CA certificates. Any node with a certificate issued by one of them can join.
     #[serde(deserialize_with = "units::path")]
     pub ca: PathBuf,
 }
@@ -57,19 +56,23 @@ impl Default for ClusterConfig {
 }
 
 impl ClusterConfig {
-    pub fn is_on(&self) -> bool {
+    pub fn is_enabled(&self) -> bool {
         !self.name.is_empty()
     }
 }
 
 impl PeerTlsConfig {
-    pub fn is_on(&self) -> bool {
+    pub fn is_enabled(&self) -> bool {
         !self.certificate.as_os_str().is_empty()
     }
 }
 
 impl Config {
-    /// Checks `[cluster]`, once the command line has had its say.
+    /// Validates `[cluster]`. Call it after applying command-line overrides.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error that names the invalid key.
     pub fn check_cluster(&self) -> Result<()> {
         let ClusterConfig { name, listen, host, seeds, compare_every_ms, election_timeout_ms, tls } =
             &self.cluster;
@@ -77,47 +80,45 @@ impl Config {
             (300..=60_000).contains(election_timeout_ms),
             "cluster.election_timeout_ms is {election_timeout_ms}; set it between \"300ms\" and \"60s\""
         );
-        if !self.cluster.is_on() {
-            ensure!(
-                seeds.is_empty(),
-                "cluster.seeds is set and cluster.name is not: give each node a name of its own"
-            );
+        if !self.cluster.is_enabled() {
+            ensure!(seeds.is_empty(), "cluster.seeds requires cluster.name; give each node a unique name");
             return Ok(());
         }
-        let is_plain = |text: &str| text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b));
+        let is_valid_name =
+            |text: &str| text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b));
         ensure!(
-            is_plain(name) && name.len() <= 63,
-            "cluster.name has up to 63 letters, digits and - _ . , not {name:?}"
+            is_valid_name(name) && name.len() <= 63,
+            "invalid cluster.name {name:?}; use at most 63 letters, digits, '-', '_' and '.'"
         );
         ensure!(
-            is_plain(host) || host.parse::<std::net::IpAddr>().is_ok(),
-            "cluster.host is a name or an address without a port, as in \"risk-1.example\", not {host:?}"
+            is_valid_name(host) || host.parse::<std::net::IpAddr>().is_ok(),
+            "cluster.host must be a host name or IP address without a port, such as \"risk-1.example\", \
+             not {host:?}"
         );
         ensure!(
             self.durability == Durability::Sync,
-            "a cluster needs durability = \"sync\": a node that forgets what it has acknowledged can make a majority \
-             forget it"
+            "a cluster requires durability = \"sync\"; otherwise a crash of one node could lose committed \
+             transactions"
         );
         let ports = [*listen, self.listen.volt, self.listen.http, self.listen.kafka];
         ensure!(
             !host.is_empty() || !ports.iter().any(|port| port.ip().is_unspecified()),
-            "cluster.host must say by which name or address others reach this node, for it listens on all of them"
+            "cluster.host must be set when listening on all interfaces; use the name or address at which \
+             peers and clients reach this node"
         );
         ensure!(
             listen.ip().is_loopback() || !ports.iter().any(|port| port.ip().is_loopback()),
-            "cluster.listen is open to other machines, so [listen] has to be: clients are told the ports of all \
-             nodes"
+            "[listen] cannot use loopback addresses unless cluster.listen does, because clients must be \
+             able to reach every node"
         );
         for seed in seeds {
             let has_port = seed.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
-            ensure!(
-                has_port,
-                "cluster.seeds: {seed:?} must be a host and a port, as in \"risk-1.example:3021\""
-            );
+            ensure!(has_port, "cluster.seeds: {seed:?} must be host:port, such as \"risk-1.example:3021\"");
         }
         ensure!(*compare_every_ms >= 1_000, "cluster.compare_every_ms must be at least \"1s\"");
-        let is_whole = [&tls.key, &tls.ca].iter().all(|file| file.as_os_str().is_empty() != tls.is_on());
-        ensure!(is_whole, "[cluster.tls] needs certificate, key and ca together");
+        let is_consistent =
+            [&tls.key, &tls.ca].iter().all(|file| file.as_os_str().is_empty() != tls.is_enabled());
+        ensure!(is_consistent, "[cluster.tls] requires certificate, key and ca to be set together");
         Ok(())
     }
 }
@@ -127,17 +128,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_could_not_work_is_refused_by_its_key() {
+    fn validation_errors_name_the_key() {
         let check = |text: &str| Config::parse(text).unwrap().check_cluster();
         check("[cluster]\nname = 'a'\nseeds = ['b:3021', '[::1]:3021']").unwrap();
         for (text, part) in [
-            ("[cluster]\nseeds = ['b:1']", "cluster.name is not"),
-            ("[cluster]\nname = 'a b'", "cluster.name has"),
+            ("[cluster]\nseeds = ['b:1']", "requires cluster.name"),
+            ("[cluster]\nname = 'a b'", "invalid cluster.name"),
             ("[cluster]\nname = 'a'\nelection_timeout_ms = 100", "election_timeout_ms is 100"),
             ("durability = 'async'\n[cluster]\nname = 'a'", "durability"),
             ("[cluster]\nname = 'a'\nlisten = '0.0.0.0:1'", "cluster.host must"),
             ("[cluster]\nname = 'a'\nhost = 'a:1'", "without a port"),
-            ("[cluster]\nname = 'a'\nlisten = '10.0.0.1:1'", "[listen] has to be"),
+            ("[cluster]\nname = 'a'\nlisten = '10.0.0.1:1'", "[listen] cannot use loopback"),
             ("[cluster]\nname = 'a'\nseeds = ['b']", "cluster.seeds"),
             ("[cluster]\nname = 'a'\ntls.key = 'k'", "together"),
         ] {

@@ -1,5 +1,4 @@
-//! `[[export]]` of the configuration: what leaves for which Kafka cluster or lake, and how. Never knows: how
-//! it is done.
+//! The `[[export]]` sections, which select the streams and tables to export to Kafka or to a data lake.
 
 use crate::{S3Config, StorageLocation, backup, units};
 use serde::{Deserialize, Serialize};
@@ -11,41 +10,42 @@ use tollgate_schema::{
 };
 use tollgate_sys::http_client::Url;
 
-/// One export: streams that leave for one Kafka cluster, or streams and tables that leave as Parquet files.
+/// An export of streams to a Kafka cluster, or of streams and tables to Parquet files.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ExportConfig {
-    /// Positions are kept under it.
+    /// Unique name under which the export's offsets are stored.
     pub name: String,
-    /// `host:port`, with commas between.
+    /// Comma-separated Kafka brokers, each as `host:port`.
     pub brokers: String,
-    /// The lake, in the place of brokers.
-    #[serde(deserialize_with = "backup::place")]
+    /// Destination of a Parquet export. Mutually exclusive with `brokers`.
+    #[serde(deserialize_with = "backup::optional_location")]
     pub to: Option<StorageLocation>,
     pub streams: Vec<String>,
-    /// The lake gets whole pictures of them.
+    /// Tables to export in full at regular intervals (Parquet only).
     pub tables: Vec<String>,
-    /// `None`: what [`ExportConfig::mode`] says.
+    /// Delivery guarantee. `None` selects the default for the destination.
     pub mode: Option<ExportMode>,
     pub format: Option<ExportFormat>,
-    /// In front of the name of each topic that is not named in `topics`.
+    /// Prefix for the topics of streams that are not listed in `topics`.
     pub topic_prefix: String,
-    /// The topic of a stream, by the stream's name.
+    /// Topic names, keyed by stream name.
     pub topics: BTreeMap<String, String>,
-    /// Rows that wait for this export, in each stream and partition. When there are more, the oldest are
-    /// trimmed, and lost for the export.
+    /// Maximum number of unexported rows per stream and partition. Beyond it, the oldest rows are trimmed and
+    /// never exported.
     pub backlog_rows_max: u64,
-    /// Exactly once: begin at the position kept here although the target's memory of it is gone, or the lake
-    /// has files with the offsets to come.
+    /// Whether an exactly-once export resumes from the locally stored offset even if Kafka has lost the
+    /// export's state or the data lake already has files with later offsets.
     pub reset: bool,
-    /// Of librdkafka.
+    /// Additional librdkafka properties.
     pub properties: BTreeMap<String, String>,
-    /// A row waits so long for more rows to share its file.
+    /// Maximum time for which rows are batched before a Parquet file is written.
     #[serde(deserialize_with = "units::milliseconds")]
     pub every_ms: u64,
-    /// A file has rows that take so much in memory, at most.
+    /// Maximum in-memory size of the rows in one Parquet file.
     #[serde(deserialize_with = "units::bytes")]
     pub file_bytes: u64,
+    /// Interval between full table exports.
     #[serde(deserialize_with = "units::milliseconds")]
     pub tables_every_ms: u64,
     pub s3: S3Config,
@@ -63,8 +63,7 @@ impl Default for ExportConfig {
             format: None,
             topic_prefix: String::new(),
             topics: BTreeMap::new(),
-            // The rows are in memory until they have left: what 4 partitions then take is the operator's to
-            // judge.
+            // The backlog is held in memory, so operators should size it for their rows and partition count.
             backlog_rows_max: 10_000_000,
             reset: false,
             properties: BTreeMap::new(),
@@ -76,7 +75,7 @@ impl Default for ExportConfig {
     }
 }
 
-/// What is promised.
+/// The delivery guarantee of an export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ExportMode {
@@ -93,20 +92,20 @@ impl ExportMode {
     }
 }
 
-/// What a message's value is, or a file.
+/// The encoding of exported messages or files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ExportFormat {
     Csv,
     Json,
-    /// With schemas of the schema registry, under the names of the target's topics.
+    /// Avro, with schemas registered under the names of the destination topics.
     Avro,
     Parquet,
 }
 
 impl ExportFormat {
-    /// `None`: it is a format of files.
-    pub fn of_messages(self) -> Option<Format> {
+    /// Returns the message format, or `None` for a file format.
+    pub fn message_format(self) -> Option<Format> {
         match self {
             ExportFormat::Csv => Some(Format::Csv),
             ExportFormat::Json => Some(Format::Json),
@@ -118,43 +117,45 @@ impl ExportFormat {
 
 const YEAR_MS: u64 = 365 * 86_400_000;
 const NAME_BYTES_MAX: usize = 64;
-/// What Kafka lets a topic be called.
+/// Maximum length of a Kafka topic name.
 const TOPIC_BYTES_MAX: usize = 249;
 
-/// Properties that the promise hangs on, or that are set from something else, and what does it.
-const OURS: [(&str, &str); 25] = [
-    ("bootstrap.servers", "`brokers` says it"),
-    ("metadata.broker.list", "`brokers` says it"),
-    ("enable.idempotence", "without it rows would be repeated or change places"),
-    ("enable.gapless.guarantee", "without it rows would change places after a failure"),
-    ("acks", "without all of them rows would be lost with a broker"),
-    ("request.required.acks", "without all of them rows would be lost with a broker"),
-    ("message.timeout.ms", "a row waits as long as it takes"),
-    ("delivery.timeout.ms", "a row waits as long as it takes"),
-    ("message.send.max.retries", "a row waits as long as it takes"),
-    ("retries", "a row waits as long as it takes"),
-    ("max.in.flight", "more would change the rows' places"),
-    ("max.in.flight.requests.per.connection", "more would change the rows' places"),
-    ("delivery.report.only.error", "what arrived has to be known"),
-    ("transactional.id", "it is made of the cluster, the export, the stream and the partition"),
-    ("transaction.timeout.ms", "the export has to know when a transaction has run out"),
-    ("isolation.level", "what was aborted must not be read"),
-    ("group.id", "nothing is read in a group"),
-    ("enable.auto.commit", "nothing is read in a group"),
-    ("enable.auto.offset.store", "nothing is read in a group"),
-    ("auto.offset.reset", "what is remembered is read from its beginning"),
-    ("auto.commit.interval.ms", "nothing is read in a group"),
-    ("enable.partition.eof", "the end of what is remembered has to be known"),
-    ("allow.auto.create.topics", "topics are made with as many partitions as the stream has"),
-    ("queuing.strategy", "rows keep their order"),
-    ("opaque", "it is the program's own"),
+/// The librdkafka properties that users cannot override, each with the reason shown in the error.
+const RESERVED_PROPERTIES: [(&str, &str); 25] = [
+    ("bootstrap.servers", "use `brokers` instead"),
+    ("metadata.broker.list", "use `brokers` instead"),
+    ("enable.idempotence", "it is required to prevent duplicate or reordered rows"),
+    ("enable.gapless.guarantee", "it is required to preserve row order after a failure"),
+    ("acks", "all replicas must acknowledge so that a broker failure loses no rows"),
+    ("request.required.acks", "all replicas must acknowledge so that a broker failure loses no rows"),
+    ("message.timeout.ms", "delivery is retried indefinitely"),
+    ("delivery.timeout.ms", "delivery is retried indefinitely"),
+    ("message.send.max.retries", "delivery is retried indefinitely"),
+    ("retries", "delivery is retried indefinitely"),
+    ("max.in.flight", "a higher value could reorder rows"),
+    ("max.in.flight.requests.per.connection", "a higher value could reorder rows"),
+    ("delivery.report.only.error", "the export must track successful deliveries"),
+    ("transactional.id", "it is derived from the cluster, export, stream and partition"),
+    ("transaction.timeout.ms", "the export must know when a transaction expires"),
+    ("isolation.level", "the export must not read aborted transactions"),
+    ("group.id", "the export does not use a consumer group"),
+    ("enable.auto.commit", "the export does not use a consumer group"),
+    ("enable.auto.offset.store", "the export does not use a consumer group"),
+    ("auto.offset.reset", "the export must read its stored state from the beginning"),
+    ("auto.commit.interval.ms", "the export does not use a consumer group"),
+    ("enable.partition.eof", "the export must detect the end of its stored state"),
+    ("allow.auto.create.topics", "the export creates topics with the stream's partition count"),
+    ("queuing.strategy", "row order must be preserved"),
+    ("opaque", "it is reserved for internal use"),
 ];
 
 impl ExportConfig {
+    /// Returns whether this export writes Parquet files to a data lake.
     pub fn is_lake(&self) -> bool {
         self.to.is_some()
     }
 
+    /// Returns the delivery guarantee. The default is exactly once for Parquet and at least once for Kafka.
     pub fn mode(&self) -> ExportMode {
         self.mode.unwrap_or(if self.is_lake() { ExportMode::ExactlyOnce } else { ExportMode::AtLeastOnce })
     }
@@ -171,13 +172,17 @@ impl ExportConfig {
         self.tables_every_ms as i64 * 1000
     }
 
-    /// What can be said without a schema; the error names the key.
+    /// Validates the settings that do not depend on the schema.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error that names the invalid key.
     pub fn check(&self) -> anyhow::Result<()> {
         let name = &self.name;
-        let plain = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
         anyhow::ensure!(
-            (1..=NAME_BYTES_MAX).contains(&name.len()) && name.chars().all(plain),
-            "export.name must be of 1 to {NAME_BYTES_MAX} letters, digits, _ and -, not {name:?}"
+            (1..=NAME_BYTES_MAX).contains(&name.len()) && name.chars().all(is_allowed),
+            "export.name must consist of 1 to {NAME_BYTES_MAX} letters, digits, '_' and '-', not {name:?}"
         );
         anyhow::ensure!(self.backlog_rows_max > 0, "export {name}: backlog_rows_max must be at least 1");
         if self.is_lake() { self.check_lake() } else { self.check_kafka() }
@@ -185,7 +190,7 @@ impl ExportConfig {
 
     fn check_lake(&self) -> anyhow::Result<()> {
         let name = &self.name;
-        let of_kafka = [
+        let kafka_only = [
             ("brokers", !self.brokers.is_empty()),
             ("topic_prefix", !self.topic_prefix.is_empty()),
             ("topics", !self.topics.is_empty()),
@@ -193,19 +198,24 @@ impl ExportConfig {
             ("a format other than \"parquet\"", self.format() != ExportFormat::Parquet),
             ("a mode other than \"exactly_once\"", self.mode() != ExportMode::ExactlyOnce),
         ];
-        if let Some((key, _)) = of_kafka.iter().find(|(_, is_given)| *is_given) {
-            anyhow::bail!("export {name}: {key} is for Kafka; an export with `to` writes Parquet files");
+        if let Some((key, _)) = kafka_only.iter().find(|(_, is_given)| *is_given) {
+            anyhow::bail!(
+                "export {name}: {key} applies only to Kafka exports, but `to` selects a Parquet export"
+            );
         }
         anyhow::ensure!(
             !(self.streams.is_empty() && self.tables.is_empty()),
-            "export {name}: streams or tables must name one"
+            "export {name}: streams and tables cannot both be empty"
         );
         for (key, ms) in [("every_ms", self.every_ms), ("tables_every_ms", self.tables_every_ms)] {
-            anyhow::ensure!((10..=YEAR_MS).contains(&ms), "export {name}: {key} must be of 10 ms to a year");
+            anyhow::ensure!(
+                (10..=YEAR_MS).contains(&ms),
+                "export {name}: {key} must be between \"10ms\" and \"365d\""
+            );
         }
         anyhow::ensure!(
             (1 << 10..=1 << 30).contains(&self.file_bytes),
-            "export {name}: file_bytes must be of \"1KiB\" to \"1GiB\""
+            "export {name}: file_bytes must be between \"1KiB\" and \"1GiB\""
         );
         if !self.s3.endpoint.is_empty() {
             let endpoint = self.s3.endpoint.parse::<Url>();
@@ -215,34 +225,39 @@ impl ExportConfig {
     }
 
     fn check_kafka(&self) -> anyhow::Result<()> {
-        let (name, usual) = (&self.name, ExportConfig::default());
+        let (name, defaults) = (&self.name, ExportConfig::default());
         anyhow::ensure!(
             !self.brokers.trim().is_empty(),
-            "export {name}: brokers must name a broker, or `to` a directory or s3://BUCKET/PREFIX"
+            "export {name}: brokers is empty; list the Kafka brokers, or set `to` to a directory or \
+             s3://BUCKET/PREFIX"
         );
-        let of_lake = [
+        let parquet_only = [
             ("tables", !self.tables.is_empty()),
             ("format = \"parquet\"", self.format() == ExportFormat::Parquet),
-            ("every_ms", self.every_ms != usual.every_ms),
-            ("file_bytes", self.file_bytes != usual.file_bytes),
-            ("tables_every_ms", self.tables_every_ms != usual.tables_every_ms),
-            ("s3", self.s3 != usual.s3),
+            ("every_ms", self.every_ms != defaults.every_ms),
+            ("file_bytes", self.file_bytes != defaults.file_bytes),
+            ("tables_every_ms", self.tables_every_ms != defaults.tables_every_ms),
+            ("s3", self.s3 != defaults.s3),
         ];
-        if let Some((key, _)) = of_lake.iter().find(|(_, is_given)| *is_given) {
+        if let Some((key, _)) = parquet_only.iter().find(|(_, is_given)| *is_given) {
             anyhow::bail!(
-                "export {name}: {key} is for an export to files, with `to` in the place of brokers"
+                "export {name}: {key} applies only to Parquet exports, which set `to` instead of `brokers`"
             );
         }
-        anyhow::ensure!(!self.streams.is_empty(), "export {name}: streams must name a stream");
+        anyhow::ensure!(!self.streams.is_empty(), "export {name}: streams must list at least one stream");
         for property in self.properties.keys() {
-            if let Some((_, why)) = OURS.iter().find(|(ours, _)| ours == property) {
-                anyhow::bail!("export {name}: properties must not have {property}: {why}");
+            if let Some((_, reason)) = RESERVED_PROPERTIES.iter().find(|(reserved, _)| reserved == property) {
+                anyhow::bail!("export {name}: cannot override property {property}: {reason}");
             }
         }
         Ok(())
     }
 
-    /// The streams with their topics, in the order of the configuration; the error names the key.
+    /// Resolves the exported streams and their topics, in configuration order.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a stream is unknown or listed twice, or if a topic name is invalid or used twice.
     pub fn streams<'a>(&self, catalog: &'a Catalog) -> anyhow::Result<Vec<ExportedStream<'a>>> {
         let name = &self.name;
         let mut found: Vec<ExportedStream<'a>> = Vec::new();
@@ -250,11 +265,11 @@ impl ExportConfig {
             let id = catalog.find(stream).filter(|&id| catalog.table(id).is_stream());
             let Some(id) = id else {
                 let hint = did_you_mean(stream, catalog.streams().map(|def| def.name.as_str()));
-                anyhow::bail!("export {name}: streams: there is no stream {stream}{hint}")
+                anyhow::bail!("export {name}: streams: unknown stream {stream}{hint}")
             };
             anyhow::ensure!(
                 found.iter().all(|other| other.id != id),
-                "export {name}: streams names {stream} twice"
+                "export {name}: streams: {stream} is listed twice"
             );
             let def = catalog.table(id);
             found.push(ExportedStream { id, def, topic: self.topic_of(def) });
@@ -264,29 +279,33 @@ impl ExportConfig {
         }
         for key in self.topics.keys() {
             let is_exported = found.iter().any(|stream| stream.def.name.eq_ignore_ascii_case(key));
-            anyhow::ensure!(is_exported, "export {name}: topics: {key} is not one of its streams");
+            anyhow::ensure!(is_exported, "export {name}: topics: {key} is not listed in streams");
         }
-        for (number, stream) in found.iter().enumerate() {
+        for (index, stream) in found.iter().enumerate() {
             let topic = &stream.topic;
-            let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
+            let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
             anyhow::ensure!(
                 (1..=TOPIC_BYTES_MAX).contains(&topic.len())
-                    && topic.chars().all(plain)
+                    && topic.chars().all(is_allowed)
                     && topic != "."
                     && topic != "..",
-                "export {name}: {topic:?}, the topic of {}, must be of 1 to {TOPIC_BYTES_MAX} letters, digits, \
-                 ., _ and -",
+                "export {name}: invalid topic name {topic:?} for stream {}; use 1 to {TOPIC_BYTES_MAX} \
+                 letters, digits, '.', '_' and '-'",
                 stream.def.name
             );
             anyhow::ensure!(
-                found[..number].iter().all(|other| other.topic != *topic),
+                found[..index].iter().all(|other| other.topic != *topic),
                 "export {name}: topics: two streams would be written to {topic}"
             );
         }
         Ok(found)
     }
 
-    /// The tables, in the order of the configuration; the error names the key.
+    /// Resolves the exported tables, in configuration order.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a table is unknown or listed twice.
     pub fn tables(&self, catalog: &Catalog) -> anyhow::Result<Vec<TableId>> {
         let is_table = |def: &TableDef| matches!(def.kind, TableKind::Table(_)) && !def.is_internal();
         let (name, mut found) = (&self.name, Vec::new());
@@ -295,19 +314,20 @@ impl ExportConfig {
                 let tables = catalog.tables.iter().filter(|def| is_table(def));
                 let hint = did_you_mean(table, tables.map(|def| def.name.as_str()));
                 anyhow::bail!(
-                    "export {name}: tables: there is no table {table} (a view or stream is none){hint}"
+                    "export {name}: tables: unknown table {table} (views and streams are not allowed \
+                     here){hint}"
                 )
             };
-            anyhow::ensure!(!found.contains(&id), "export {name}: tables names {table} twice");
+            anyhow::ensure!(!found.contains(&id), "export {name}: tables: {table} is listed twice");
             found.push(id);
         }
         Ok(found)
     }
 
-    /// Where the rows go: a topic, or a folder of the lake.
+    /// Returns the destination of a stream or table: a Kafka topic or a directory in the data lake.
     pub fn topic_of(&self, def: &TableDef) -> String {
-        if let Some(place) = &self.to {
-            return format!("{}/{}", place.to_string().trim_end_matches('/'), def.name.to_lowercase());
+        if let Some(location) = &self.to {
+            return format!("{}/{}", location.to_string().trim_end_matches('/'), def.name.to_lowercase());
         }
         let named = self.topics.iter().find(|(stream, _)| stream.eq_ignore_ascii_case(&def.name));
         if let Some((_, topic)) = named {
@@ -321,22 +341,22 @@ impl ExportConfig {
     }
 }
 
-/// All exports of a configuration; the error names the key.
+/// Validates each export and rejects duplicate names and conflicting destinations.
 pub(crate) fn check(exports: &[ExportConfig]) -> anyhow::Result<()> {
-    for (number, export) in exports.iter().enumerate() {
+    for (index, export) in exports.iter().enumerate() {
         export.check()?;
         anyhow::ensure!(
-            exports[..number].iter().all(|other| other.name != export.name),
-            "export.name: there are two of the name {}",
+            exports[..index].iter().all(|other| other.name != export.name),
+            "export.name: duplicate export {}",
             export.name
         );
-        for other in exports[..number].iter().filter(|other| other.is_lake() && other.to == export.to) {
+        for other in exports[..index].iter().filter(|other| other.is_lake() && other.to == export.to) {
             let names = |export: &ExportConfig| -> Vec<String> {
                 export.streams.iter().chain(&export.tables).map(|name| name.to_uppercase()).collect()
             };
             if let Some(name) = names(export).iter().find(|name| names(other).contains(name)) {
                 anyhow::bail!(
-                    "export {}: to: export {} writes {name} there already",
+                    "export {}: to: export {} already writes {name} to this location",
                     export.name,
                     other.name
                 );
@@ -346,7 +366,7 @@ pub(crate) fn check(exports: &[ExportConfig]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A stream that leaves.
+/// An exported stream and its destination.
 #[derive(Clone, Debug)]
 pub struct ExportedStream<'a> {
     pub id: TableId,
@@ -367,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn little_has_to_be_said() {
+    fn minimal_export_uses_defaults() {
         let config = Config::parse(EXPORT).unwrap();
         let export = &config.export[0];
         assert_eq!((export.mode(), export.format()), (ExportMode::AtLeastOnce, ExportFormat::Csv));
@@ -375,41 +395,41 @@ mod tests {
     }
 
     #[test]
-    fn refusals_name_the_key() {
+    fn validation_errors_name_the_key() {
         assert!(error(&EXPORT.replace("\"e\"", "\"a b\"")).contains("export.name"));
         assert!(error(&EXPORT.replace("b:9092", " ")).contains("export e: brokers"));
         assert!(error(&EXPORT.replace("\"s\"", "")).contains("export e: streams"));
         assert!(error(&format!("{EXPORT}mode = \"twice\"")).contains("at_least_once"));
         assert!(error(&format!("{EXPORT}brokrs = \"\"")).contains("brokrs"));
         assert!(error(&format!("{EXPORT}backlog_rows_max = 0")).contains("backlog_rows_max"));
-        assert!(error(&format!("{EXPORT}{EXPORT}")).contains("two of the name e"));
-        for (ours, _) in OURS {
-            let text = format!("{EXPORT}[export.properties]\n\"{ours}\" = \"1\"");
-            assert!(error(&text).contains(&format!("properties must not have {ours}: ")), "{ours}");
+        assert!(error(&format!("{EXPORT}{EXPORT}")).contains("duplicate export e"));
+        for (reserved, _) in RESERVED_PROPERTIES {
+            let text = format!("{EXPORT}[export.properties]\n\"{reserved}\" = \"1\"");
+            assert!(error(&text).contains(&format!("cannot override property {reserved}: ")), "{reserved}");
         }
         assert!(Config::parse(&format!("{EXPORT}[export.properties]\n\"linger.ms\" = \"50\"")).is_ok());
     }
 
     #[test]
-    fn kafka_and_the_lake_refuse_each_other_s_keys() {
+    fn kafka_and_parquet_keys_are_mutually_exclusive() {
         let lake = "[[export]]\nname = \"l\"\nto = \"s3://b/p\"\ntables = [\"u\"]\n";
         assert!(Config::parse(&format!("{lake}format = \"parquet\"\nevery_ms = \"5m\"")).is_ok());
         for key in ["brokers = \"b\"", "format = \"csv\"", "mode = \"at_least_once\"", "topic_prefix = \"x\""]
         {
-            assert!(error(&format!("{lake}{key}")).contains("is for Kafka"), "{key}");
+            assert!(error(&format!("{lake}{key}")).contains("applies only to Kafka"), "{key}");
         }
         for key in ["tables = [\"u\"]", "format = \"parquet\"", "every_ms = 50", "s3.region = \"x\""] {
-            assert!(error(&format!("{EXPORT}{key}")).contains("is for an export to files"), "{key}");
+            assert!(error(&format!("{EXPORT}{key}")).contains("applies only to Parquet"), "{key}");
         }
         assert!(error(&format!("{lake}tables_every_ms = 0")).contains("export l: tables_every_ms"));
-        assert!(error(&format!("{lake}{}", lake.replace("\"l\"", "\"m\""))).contains("l writes U there"));
+        assert!(error(&format!("{lake}{}", lake.replace("\"l\"", "\"m\""))).contains("l already writes U"));
         let catalog = ddl::parse("CREATE STREAM u (a INTEGER);").unwrap();
         let error = Config::parse(lake).unwrap().export[0].tables(&catalog).unwrap_err().to_string();
-        assert!(error.contains("there is no table u"), "{error}");
+        assert!(error.contains("unknown table u"), "{error}");
     }
 
     #[test]
-    fn streams_and_their_topics_are_looked_up() {
+    fn resolves_streams_and_topics() {
         let ddl = "CREATE STREAM s (a INTEGER); CREATE STREAM t (a INTEGER); CREATE TABLE u (a INTEGER);";
         let catalog = ddl::parse(ddl).unwrap();
         let topics = |more: &str, streams: &str| {
@@ -422,7 +442,7 @@ mod tests {
         };
         assert_eq!(topics("topic_prefix = \"x.\"", "\"s\", \"T\"").unwrap(), ["x.S", "x.T"]);
         assert_eq!(topics("topics = { S = \"one\" }", "\"s\", \"T\"").unwrap(), ["one", "T"]);
-        assert!(topics("", "\"u\"").unwrap_err().contains("there is no stream u"));
+        assert!(topics("", "\"u\"").unwrap_err().contains("unknown stream u"));
         assert!(topics("", "\"s\", \"S\"").unwrap_err().contains("twice"));
         assert!(topics("topics = { T = \"one\" }", "\"s\"").unwrap_err().contains("topics: T"));
         assert!(topics("topics = { S = \"a/b\" }", "\"s\"").unwrap_err().contains("\"a/b\""));

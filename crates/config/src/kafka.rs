@@ -1,48 +1,48 @@
-//! The part of the configuration about Kafka's clients: `[kafka]`.
+//! The `[kafka]` section, which configures the Kafka port and its topics.
 
 use crate::{TlsConfig, units};
 use serde::{Deserialize, Deserializer, de};
 use std::collections::BTreeMap;
 
-/// `[kafka]`.
+/// Kafka port settings.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct KafkaConfig {
-    /// `host:port` that clients are told; empty: the address by which they came.
+    /// The `host:port` advertised to clients. If empty, the address that the client connected to is used.
     pub advertised: String,
-    /// Topics that a client names and that are not there are made, as opaque ones.
+    /// Whether an unknown topic is created as a plain topic when a client requests it.
     pub auto_create_topics: bool,
-    /// Of a topic that is made without a number.
+    /// Default partition count for new topics.
     pub topic_partitions: i32,
-    /// How long a new group waits for more members.
+    /// Time that a new consumer group waits for more members before the first rebalance.
     #[serde(deserialize_with = "units::milliseconds")]
     pub group_initial_rebalance_delay_ms: u32,
-    /// How long what a group has read is kept after its last member left.
+    /// Retention of a consumer group's committed offsets after its last member leaves.
     pub offsets_retention_minutes: u32,
-    /// Mechanisms that clients may choose from; empty: all that are safe on this port.
+    /// Enabled SASL mechanisms. An empty list enables all that are safe on this port.
     pub sasl: Vec<Mechanism>,
-    /// PLAIN sends passwords as they are; without TLS it is refused unless this is set.
+    /// Whether to allow PLAIN, which sends passwords in cleartext, without TLS.
     pub plain_without_tls: bool,
-    /// Files of earlier versions have it; it is refused unless it is empty.
+    /// Obsolete section, replaced by `[tls]`. Accepted only if it sets no certificate.
     pub tls: TlsConfig,
-    /// Topics beside those that the schema declares.
+    /// Topics in addition to those declared in the schema.
     pub topics: Vec<TopicConfig>,
 }
 
-/// One of `[[kafka.topics]]`: a plain topic, unless it says what its records do or where they come from.
+/// A `[[kafka.topics]]` entry. The topic is a plain topic unless it is bound to a procedure or stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TopicConfig {
     pub name: String,
-    /// The procedure that each record calls.
+    /// Procedure to call for each produced record.
     pub procedure: Option<String>,
-    /// The stream whose rows are read.
+    /// Stream whose rows the topic exposes to consumers.
     pub stream: Option<String>,
-    /// Of a plain topic; the others have those of the data.
+    /// Partition count of a plain topic. Other topics use the database's partition count.
     pub partitions: Option<i32>,
-    /// As in the schema: `topic.format`, `on_error` and their like.
+    /// Topic properties as in DDL, such as `topic.format` and `on_error`.
     pub properties: BTreeMap<String, String>,
-    /// Kafka's, of a plain topic: `retention.ms`, `cleanup.policy` and their like.
+    /// Kafka settings of a plain topic, such as `retention.ms` and `cleanup.policy`.
     pub settings: BTreeMap<String, String>,
 }
 
@@ -62,7 +62,7 @@ impl Default for KafkaConfig {
     }
 }
 
-/// How a client proves who it is.
+/// A SASL authentication mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mechanism {
     Plain,
@@ -81,8 +81,8 @@ impl Mechanism {
         }
     }
 
-    /// By its registered name, in capitals: so Kafka's brokers compare it.
-    pub fn of_name(name: &str) -> Option<Mechanism> {
+    /// Looks up a mechanism by its registered name. The match is case-sensitive, as in Kafka.
+    pub fn from_name(name: &str) -> Option<Mechanism> {
         Mechanism::ALL.into_iter().find(|mechanism| mechanism.name() == name)
     }
 }
@@ -90,7 +90,7 @@ impl Mechanism {
 impl<'de> Deserialize<'de> for Mechanism {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Mechanism, D::Error> {
         let name = String::deserialize(deserializer)?;
-        Mechanism::of_name(&name).ok_or_else(|| {
+        Mechanism::from_name(&name).ok_or_else(|| {
             de::Error::custom(format_args!(
                 "unknown mechanism {name:?}, expected one of PLAIN, SCRAM-SHA-256, SCRAM-SHA-512"
             ))
@@ -99,7 +99,7 @@ impl<'de> Deserialize<'de> for Mechanism {
 }
 
 impl KafkaConfig {
-    /// The mechanisms that clients may choose from. `is_encrypted`: their connections are.
+    /// Returns the mechanisms to offer, given whether client connections are encrypted.
     pub fn mechanisms(&self, is_encrypted: bool) -> Vec<Mechanism> {
         let is_offered = |mechanism: &Mechanism| match self.sasl.is_empty() {
             true => *mechanism != Mechanism::Plain || is_encrypted || self.plain_without_tls,
@@ -108,7 +108,7 @@ impl KafkaConfig {
         Mechanism::ALL.into_iter().filter(is_offered).collect()
     }
 
-    /// Host and port of `advertised`.
+    /// Returns the host and port of `advertised`, or `None` if it is empty or malformed.
     pub fn advertised_parts(&self) -> Option<(&str, u16)> {
         let (host, port) = self.advertised.rsplit_once(':')?;
         let host = host.trim_start_matches('[').trim_end_matches(']');
@@ -117,36 +117,37 @@ impl KafkaConfig {
 }
 
 impl TopicConfig {
-    /// Names are checked where all topics are known.
+    /// Validates everything except names, which are checked once all topics are known.
     fn check(&self) -> anyhow::Result<()> {
         let (name, is_plain) = (&self.name, self.procedure.is_none() && self.stream.is_none());
         anyhow::ensure!(
             self.procedure.is_none() || self.stream.is_none(),
-            "kafka.topics: {name:?} has a procedure and a stream"
+            "kafka.topics: {name:?} cannot set both procedure and stream"
         );
         anyhow::ensure!(
             is_plain || self.partitions.is_none(),
-            "kafka.topics: {name:?} has as many partitions as the data"
+            "kafka.topics: {name:?} cannot set partitions because it uses the database's partition count"
         );
         anyhow::ensure!(
             is_plain || self.settings.is_empty(),
-            "kafka.topics: settings are for plain topics, which {name:?} is not"
+            "kafka.topics: {name:?} cannot have settings because it is bound to a procedure or stream"
         );
         anyhow::ensure!(
             !is_plain || self.properties.is_empty(),
-            "kafka.topics: {name:?} is a plain topic, which has no properties"
+            "kafka.topics: {name:?} cannot have properties without a procedure or stream"
         );
-        let is_possible = self.partitions.is_none_or(|count| (1..=1000).contains(&count));
-        anyhow::ensure!(is_possible, "kafka.topics: partitions of {name:?} must be from 1 to 1000");
+        let is_in_range = self.partitions.is_none_or(|count| (1..=1000).contains(&count));
+        anyhow::ensure!(is_in_range, "kafka.topics: partitions of {name:?} must be from 1 to 1000");
         Ok(())
     }
 }
 
-/// What serde cannot check. `is_encrypted`: clients' connections are.
+/// Validates `[kafka]`, given whether client connections are encrypted.
 pub(crate) fn check(kafka: &KafkaConfig, is_encrypted: bool) -> anyhow::Result<()> {
     anyhow::ensure!(
-        !kafka.tls.is_on(),
-        "[kafka.tls] is now [tls], and holds for all ports: rename it, and have the clients of the other ports speak TLS, too (docs/operations/upgrade.md)"
+        !kafka.tls.is_enabled(),
+        "[kafka.tls] is now [tls] and applies to all ports; rename the section and enable TLS in all \
+         clients (see docs/operations/upgrade.md)"
     );
     anyhow::ensure!(
         (1..=1000).contains(&kafka.topic_partitions),
@@ -163,7 +164,7 @@ pub(crate) fn check(kafka: &KafkaConfig, is_encrypted: bool) -> anyhow::Result<(
     );
     kafka.topics.iter().try_for_each(TopicConfig::check)?;
     for (index, name) in kafka.sasl.iter().enumerate() {
-        anyhow::ensure!(!kafka.sasl[..index].contains(name), "kafka.sasl: {} is there twice", name.name());
+        anyhow::ensure!(!kafka.sasl[..index].contains(name), "kafka.sasl: {} is listed twice", name.name());
     }
     anyhow::ensure!(
         is_encrypted || kafka.plain_without_tls || !kafka.sasl.contains(&Mechanism::Plain),
@@ -178,7 +179,7 @@ mod tests {
     use crate::Config;
 
     #[test]
-    fn plain_is_offered_only_where_it_is_safe_or_wanted() {
+    fn plain_requires_tls_or_opt_in() {
         let offered = |text: &str| {
             let config = Config::parse(text).unwrap();
             config.kafka.mechanisms(config.is_encrypted())
@@ -186,21 +187,21 @@ mod tests {
         assert_eq!(offered(""), [ScramSha256, ScramSha512]);
         assert_eq!(offered("[tls]\ncertificate = 'c'\nkey = 'k'"), [Plain, ScramSha256, ScramSha512]);
         assert_eq!(offered("[kafka]\nsasl = ['PLAIN']\nplain_without_tls = true"), [Plain]);
-        // `tollgate init` of earlier versions wrote this.
+        // Earlier versions of `tollgate init` wrote an empty `[kafka.tls]` section.
         assert_eq!(offered("[kafka]\nsasl = []\n[kafka.tls]\ncertificate = ''"), offered(""));
     }
 
     #[test]
-    fn every_refusal_says_why() {
+    fn rejects_invalid_settings() {
         for (text, part) in [
             ("[kafka]\nsasl = ['PLAIN']", "plain_without_tls"),
             ("[kafka]\nsasl = ['SCRAM-SHA-1']", "unknown mechanism \"SCRAM-SHA-1\""),
-            ("[kafka]\nsasl = ['SCRAM-SHA-256', 'SCRAM-SHA-256']", "SCRAM-SHA-256 is there twice"),
+            ("[kafka]\nsasl = ['SCRAM-SHA-256', 'SCRAM-SHA-256']", "SCRAM-SHA-256 is listed twice"),
             ("[kafka.tls]\ncertificate = 'c'\nkey = 'k'", "[kafka.tls] is now [tls]"),
-            ("[[kafka.topics]]\nname = 't'\nprocedure = 'P'\nstream = 'S'", "\"t\" has a procedure and"),
+            ("[[kafka.topics]]\nname = 't'\nprocedure = 'P'\nstream = 'S'", "\"t\" cannot set both"),
             ("[[kafka.topics]]\nname = 't'\npartitions = 0", "partitions of \"t\""),
             ("[kafka]\noffsets_retention_minutes = 0", "at least 1"),
-            ("[[kafka.topics]]\nname = 't'\nstream = 'S'\npartitions = 2", "as the data"),
+            ("[[kafka.topics]]\nname = 't'\nstream = 'S'\npartitions = 2", "cannot set partitions"),
             ("[kafka]\nsasll = []", "line 2: unknown field `sasll`"),
         ] {
             let error = Config::parse(text).unwrap_err().to_string();

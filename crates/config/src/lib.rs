@@ -8,6 +8,8 @@ mod kafka;
 pub mod limits;
 pub mod packs;
 mod parse;
+#[cfg(test)]
+mod reference;
 pub mod replicated;
 pub mod schema_registry;
 mod security;
@@ -32,15 +34,15 @@ use std::{
 };
 use tollgate_engine::expiry::{ExportRetention, Retention};
 
-/// When a reply may leave.
+/// The point at which a transaction is acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Durability {
-    /// After fdatasync of the log.
+    /// After the write-ahead log (WAL) is flushed with `fdatasync`.
     #[default]
     Sync,
-    /// After the log was written to the operating system. A crash of the process loses nothing; a power cut
-    /// or a crash of the machine loses up to the last `sync_interval_ms`.
+    /// After the WAL is written to the operating system. A process crash loses nothing, but a power failure
+    /// or kernel crash loses up to `sync_interval_ms` of transactions.
     Async,
 }
 
@@ -48,7 +50,7 @@ pub enum Durability {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "toml::Value")]
 pub enum CompiledSchemas {
-    /// Also the value for a file without the key, because older configurations rely on it.
+    /// The default if the key is omitted, because older configurations rely on it.
     Enabled,
     Disabled,
     /// An existing database or cluster keeps its setting. A new one does not get the metro example.
@@ -68,34 +70,34 @@ impl TryFrom<toml::Value> for CompiledSchemas {
     }
 }
 
-/// Everything that can be set.
+/// The contents of `tollgate.toml`. [`SAMPLE`] documents every key.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Listens beyond this machine although it has no user, or no TLS.
+    /// Whether the node may listen on non-loopback addresses without authentication or TLS.
     pub insecure: bool,
     #[serde(deserialize_with = "units::path")]
     pub data_dir: PathBuf,
-    /// Makes the directory if there is none, or an empty one.
+    /// Whether to create a new database if `data_dir` is missing or empty.
     pub create_data_dir: bool,
     pub compiled_schemas: CompiledSchemas,
-    /// Files of DDL with tables of the node's own, behind those that are compiled in.
+    /// DDL files, applied after the compiled-in schemas.
     #[serde(deserialize_with = "units::paths")]
     pub schema: Vec<PathBuf>,
-    /// Folders with packs of rules.
+    /// Rule pack directories.
     #[serde(deserialize_with = "units::paths")]
     pub packs: Vec<PathBuf>,
-    /// Rules change on a running server only when two people ask for the same.
+    /// Whether a rule change on a running server requires a second user's approval.
     pub four_eyes: bool,
-    /// The file with the key that tokens are made with; empty: there is none.
+    /// File that contains the tokenization key. Empty if tokenization is not used.
     #[serde(deserialize_with = "units::path")]
     pub token_key_file: PathBuf,
-    /// Fixed when the data directory is made.
+    /// Partition count, fixed when the database is created.
     pub partitions: u16,
-    /// Executor threads; 0: three quarters of the cores, rounded up.
+    /// Number of executor threads. 0 selects three quarters of the CPU cores, rounded up.
     pub executors: usize,
-    /// The net thread has the first core for itself: the log thread and all executors but the first keep off
-    /// it.
+    /// Whether to pin the network thread to the first core. The log thread and all executors except the first
+    /// then avoid that core.
     pub net_core: bool,
     pub durability: Durability,
     #[serde(deserialize_with = "units::milliseconds")]
@@ -122,7 +124,7 @@ pub struct Config {
     pub warnings: Vec<String>,
 }
 
-/// Where the front ends listen.
+/// Listen addresses of the client ports.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Listen {
@@ -132,59 +134,61 @@ pub struct Listen {
     pub http: SocketAddr,
     #[serde(deserialize_with = "units::address")]
     pub kafka: SocketAddr,
-    /// `None`: the usual port on the loopback address, or a free one if that is taken.
+    /// PostgreSQL address. `None` selects loopback port 5432, or a free port if 5432 is in use.
     #[serde(deserialize_with = "units::some_address")]
     pub postgres: Option<SocketAddr>,
-    /// Names of this node by which HTTP is asked, beside its addresses and `localhost`.
+    /// Host names accepted in HTTP requests, in addition to IP addresses and `localhost`.
     pub names: Vec<String>,
 }
 
+/// HTTP port settings.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct HttpConfig {
-    /// Pages of any site may read by `jsonp` over VoltDB's JSON interface.
+    /// Whether the VoltDB JSON API supports JSONP, which lets any website read its responses.
     pub jsonp: bool,
 }
 
-/// Beyond these, writes are refused with a clear status.
+/// Configurable resource limits.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Limits {
-    /// Over each port.
+    /// Maximum number of connections per port.
     pub connections: usize,
-    /// Of those, from one address beyond this machine; 0: half of them.
+    /// Maximum number of connections per port from one remote address. 0 selects half of `connections`.
     pub connections_per_address: usize,
-    /// Resident memory of the process, without mapped files; 0: four fifths of the machine's.
+    /// Limit on resident memory, excluding mapped files. 0 selects 80% of the machine's memory.
     #[serde(deserialize_with = "units::bytes")]
     pub memory_bytes: u64,
-    /// Free space that is left alone in the file system of the data directory.
+    /// Minimum free space on the data directory's file system.
     #[serde(deserialize_with = "units::bytes")]
     pub disk_free_bytes: u64,
-    /// Rows a stream keeps in each partition before the oldest are trimmed.
+    /// Rows retained per stream and partition. 0 means no limit.
     pub stream_rows: u64,
 }
 
-/// Replies that are kept for idempotency keys.
+/// Retention of the responses that are stored for idempotency keys.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SessionConfig {
     #[serde(deserialize_with = "units::hours")]
     pub keep_hours: u32,
-    /// In each partition; the oldest makes room.
+    /// Maximum number of stored responses per partition. The oldest is evicted first.
     pub rows: u64,
 }
 
-/// How long a call may take.
+/// Time limits for procedure calls.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ProceduresConfig {
-    /// Then it is ended and undone; 0: never.
+    /// Time after which a call is canceled and rolled back. 0 means no limit.
     #[serde(deserialize_with = "units::milliseconds")]
     pub time_limit_ms: u64,
-    /// The same for some procedures, by their names.
+    /// Overrides of `time_limit_ms`, keyed by procedure name.
     pub time_limits_ms: BTreeMap<String, Milliseconds>,
 }
 
+/// A duration in milliseconds, deserialized from a number or from a string with a unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(transparent)]
 pub struct Milliseconds(#[serde(deserialize_with = "units::milliseconds")] pub u64);
@@ -195,19 +199,20 @@ impl Default for ProceduresConfig {
     }
 }
 
+/// Snapshot settings.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SnapshotConfig {
-    /// A snapshot is taken when the log has grown by this much since the last one. The log is kept back to
-    /// the one before that.
+    /// WAL growth that triggers a snapshot. The WAL is retained back to the second most recent snapshot.
     #[serde(deserialize_with = "units::bytes")]
     pub log_bytes: u64,
-    /// Written at most this fast, so that the log's syncs stay quick; 0: no limit. Backups are sent at a
-    /// quarter of it.
+    /// Write rate limit, which protects WAL sync latency. 0 means no limit. On-demand backups are sent at a
+    /// quarter of this rate.
     #[serde(deserialize_with = "units::bytes")]
     pub bytes_per_second: u64,
 }
 
+/// Memory allocation settings.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct MemoryConfig {
@@ -216,12 +221,13 @@ pub struct MemoryConfig {
     pub ready_bytes: u64,
 }
 
+/// Write-ahead log settings.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LogConfig {
     #[serde(deserialize_with = "units::bytes")]
     pub segment_bytes: u64,
-    /// Empty segments that are there before the node serves; more are made while it does.
+    /// Number of segments to preallocate at startup. More are allocated while the node runs.
     pub ready_segments: usize,
     /// Time to wait for more transactions before each write to the log.
     #[serde(deserialize_with = "units::microseconds")]
@@ -267,7 +273,7 @@ impl Default for Config {
 }
 
 impl Listen {
-    /// Where PostgreSQL's clients are expected.
+    /// Returns the configured PostgreSQL address, or the default.
     pub fn postgres_address(&self) -> SocketAddr {
         self.postgres.unwrap_or(([127, 0, 0, 1], 5432).into())
     }
@@ -320,18 +326,28 @@ impl Default for LogConfig {
     }
 }
 
-/// What `tollgate init` writes: every key with its default, and what it is for.
+/// The configuration that `tollgate init` writes, with a description and default for every key. It is also
+/// the source of docs/reference/configuration.md.
 pub const SAMPLE: &str = include_str!("sample.toml");
 
 impl Config {
-    /// Reads a file; the error names the file and the place.
+    /// Reads and validates a configuration file.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file is unreadable or invalid. The message includes the path.
     pub fn read(path: &Path) -> anyhow::Result<Config> {
-        let text = std::fs::read_to_string(path)
-            .map_err(|e| anyhow::anyhow!("{}: {e} (`tollgate init` writes a sample)", path.display()))?;
+        let text = std::fs::read_to_string(path).map_err(|e| {
+            anyhow::anyhow!("{}: {e} (run `tollgate init` to create a configuration)", path.display())
+        })?;
         Config::parse(&text).map_err(|e| anyhow::anyhow!("{}: {e}", path.display()))
     }
 
-    /// Reads a file's text; the error names the place.
+    /// Parses and validates a configuration.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error that names the offending line or key.
     pub fn parse(text: &str) -> anyhow::Result<Config> {
         let config = parse::parse(text).map_err(|error| anyhow::anyhow!(error))?;
         config.check()?;
@@ -346,7 +362,8 @@ impl Config {
             let is_name = name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'));
             anyhow::ensure!(
                 is_name && !name.is_empty(),
-                "listen.names: {name:?} must be the name of a host alone, as in \"risk-1.example\""
+                "listen.names: {name:?} must be a host name without a scheme or port, such as \
+                 \"risk-1.example\""
             );
         }
         let LogConfig { segment_bytes, ready_segments, commit_delay } = log;
@@ -370,7 +387,7 @@ impl Config {
         export_config::check(&self.export)
     }
 
-    /// How often the log is synced if not with each append.
+    /// Returns the WAL sync interval, or `None` if every append is synced.
     pub fn sync_every(&self) -> Option<Duration> {
         match self.durability {
             Durability::Sync => None,
@@ -378,11 +395,11 @@ impl Config {
         }
     }
 
-    /// What expiry goes by.
+    /// Returns the retention limits for streams, stored responses and export backlogs.
     pub fn retention(&self) -> Retention {
         const HOUR_US: i64 = 3_600_000_000;
         let sessions_us = i64::from(self.sessions.keep_hours) * HOUR_US;
-        let of_export = |export: &ExportConfig| {
+        let export_retention = |export: &ExportConfig| {
             let (export, backlog_rows_max) = (export.name.clone(), export.backlog_rows_max);
             move |stream: &String| ExportRetention {
                 export: export.clone(),
@@ -390,18 +407,19 @@ impl Config {
                 backlog_rows_max,
             }
         };
-        let exports = self.export.iter().flat_map(|export| export.streams.iter().map(of_export(export)));
+        let exports =
+            self.export.iter().flat_map(|export| export.streams.iter().map(export_retention(export)));
         let stream_rows = if self.limits.stream_rows == 0 { u64::MAX } else { self.limits.stream_rows };
         Retention { stream_rows, sessions_us, exports: exports.collect() }
     }
 
-    /// Executor threads to start.
+    /// Returns the number of executor threads to start, at most one per partition.
     pub fn executor_count(&self) -> usize {
-        // They are counted at the start: a thread that asks later may keep to one of them.
+        // Cache the count at startup, because a later caller may be pinned to a single core.
         static CORES: std::sync::OnceLock<usize> = std::sync::OnceLock::new();
         let cores = *CORES.get_or_init(|| std::thread::available_parallelism().map_or(1, usize::from));
-        let wanted = if self.executors == 0 { cores - cores / 4 } else { self.executors };
-        wanted.clamp(1, usize::from(self.partitions))
+        let requested = if self.executors == 0 { cores - cores / 4 } else { self.executors };
+        requested.clamp(1, usize::from(self.partitions))
     }
 }
 
@@ -415,30 +433,9 @@ mod tests {
     }
 
     #[test]
-    fn the_sample_is_the_default() {
+    fn sample_matches_defaults() {
         let sample: Config = toml::from_str(SAMPLE).expect("the sample parses");
         let expected = Config { compiled_schemas: CompiledSchemas::Disabled, ..Config::default() };
         assert_eq!(format!("{sample:?}"), format!("{expected:?}"));
-    }
-
-    #[test]
-    fn the_examples_of_the_sample_work_when_their_comment_signs_are_taken_away() {
-        // Of an example: a heading, a key, or a comment in it.
-        let is_example = |line: &str| {
-            let key = line.split_once(" = ").map(|(key, _)| key);
-            let is_key = key.is_some_and(|key| key.bytes().all(|b| b.is_ascii_lowercase() || b == b'_'));
-            is_key || line.starts_with("[[") || line.starts_with("# ")
-        };
-        let uncommented =
-            |line: &'static str| line.strip_prefix("# ").filter(|rest| is_example(rest)).unwrap_or(line);
-        let text: Vec<&str> = SAMPLE.lines().map(uncommented).collect();
-        // The registry's password needs its address and a user.
-        let text = text.join("\n").replacen("\nurl = \"\"", "\nurl = \"http://registry:8081\"", 1);
-        let text = text.replacen("user = \"\"", "user = \"gate\"", 1);
-        let config = Config::parse(&text).unwrap();
-        assert_eq!((config.kafka.topics.len(), config.users.len(), config.export.len()), (2, 1, 2));
-        let export = &config.export[0];
-        assert_eq!((export.streams.len(), export.topics.len(), export.properties.len()), (2, 1, 2));
-        assert_eq!(config.users[0].roles, ["admin"]);
     }
 }

@@ -1,4 +1,4 @@
-//! Every bound of the server, with its reason. Overload is refused at the door, never inside the state
+//! Fixed server limits and their rationale. Admission control rejects excess load before it reaches the state
 //! machine.
 
 pub use tollgate_engine::limits::*;
@@ -7,358 +7,356 @@ use tollgate_sys::{crash::SOCKETS_MAX, memory_pool::REQUEST_MEMORY_BYTES_MIN};
 /// Maximum size of a VoltDB login request or response.
 pub const VOLT_LOGIN_BYTES_MAX: usize = 4096;
 
-/// Bytes of a frame of the Volt port.
+/// Maximum frame size on the VoltDB port.
 pub use tollgate_schema::codec::frame::FRAME_BYTES_MAX;
 
 /// Time limit for a large frame to arrive once memory is reserved for it.
 pub const LARGE_FRAME_MAX_MS: u64 = 30_000;
 
-/// Read from a socket in one go; what one read holds becomes one batch for the executor.
+/// Size of one socket read. The calls in a read form one batch for the executor.
 pub const READ_BYTES: usize = 64 << 10;
 
-/// Reads from one socket in a row that fill the buffer and still run on the net thread. After that there is
-/// more than it gets done: the executors' own threads take over. Handing calls to another core costs more
-/// than a short backlog.
+/// Maximum consecutive full reads from a socket whose calls still run on the network thread. More indicate a
+/// backlog, so the executor threads take over. A short backlog is cheaper than a handoff to another core.
 pub const FULL_READS_MAX: u32 = 2;
 
-/// Calls that wait for an executor and are worth a wake-up of its own thread: fewer are done by whoever
-/// brought them.
-pub const CALLS_WORTH_A_WAKE: usize = 24;
+/// Number of queued calls at which an executor thread is woken. Fewer run on the submitting thread.
+pub const EXECUTOR_WAKE_CALLS: usize = 24;
 
-/// Calls of one connection that wait for their reply. Then its socket is not read any more: the peer feels
-/// TCP push back. Large enough that one pipelined connection keeps the log busy through a slow sync.
+/// Maximum in-flight calls per connection. At the limit, the server stops reading the socket to apply
+/// backpressure. The value lets one pipelined connection keep the WAL busy during a slow sync.
 pub const CONNECTION_CALLS_MAX: u32 = 64 << 10;
 
-/// Reply bytes of one connection that its peer has not taken yet. Then its socket is not read any more.
+/// Maximum unsent response bytes per connection. At the limit, the server stops reading the socket.
 pub const CONNECTION_REPLY_BYTES_MAX: usize = 32 << 20;
 
-/// A peer that takes no reply byte for this long is disconnected.
+/// Time after which a client that does not read its responses is disconnected.
 pub const REPLY_STALL_MAX_MS: u64 = 30_000;
 
-/// A connection that has not logged in by then is closed, and so is one whose first request over HTTP is not
-/// there: long enough for a slow line that loses a packet or two, and all that a silent peer gets.
+/// Time limit for a new connection to log in or send its first HTTP request. It allows for a few
+/// retransmissions on a slow link.
 pub const LOGIN_MAX_MS: u64 = 10_000;
 
-/// Connections over each port, unless the config says otherwise.
+/// Default connection limit per port.
 pub const CONNECTIONS_MAX: usize = 4_096;
 
-/// Connections over each port beyond those: for operators, who have to get in when nobody else does. A few
-/// people, probes and scrapes at a time; the next one takes the place of the one that was silent longest.
+/// Additional connections per port reserved for operators, health probes and metric scrapes. When all are in
+/// use, a new one evicts the one that has been idle longest.
 pub const OPERATOR_CONNECTIONS: usize = 16;
 
-/// Connections that are being told that there is no place for them; beyond these, nobody is told.
-pub const FAREWELLS_MAX: usize = 64;
+/// Maximum connections that are being sent a reject message. Further ones are closed without a message.
+pub const REJECTING_CONNECTIONS_MAX: usize = 64;
 
 /// Connections that a port may have open beyond `limits.connections`.
-pub const EXTRA_CONNECTIONS: usize = OPERATOR_CONNECTIONS + FAREWELLS_MAX;
+pub const EXTRA_CONNECTIONS: usize = OPERATOR_CONNECTIONS + REJECTING_CONNECTIONS_MAX;
 
-/// How long that may take.
-pub const FAREWELL_MAX_MS: u64 = 1_000;
+/// Time limit for sending a reject message.
+pub const REJECT_MESSAGE_MAX_MS: u64 = 1_000;
 
-/// A caller over the Volt or the Kafka port that was silent for so long gives way when all places are taken:
-/// Kafka's own brokers hang up then, and VoltDB's Java client asks for a sign of life much sooner.
-pub const CALLER_SILENCE_MS: u64 = 600_000;
+/// Idle time after which a VoltDB or Kafka connection can be evicted from a full port. It matches Kafka's
+/// idle timeout, and the VoltDB Java client pings much more often.
+pub const CLIENT_EVICTION_IDLE_MS: u64 = 600_000;
 
-/// The same over HTTP, where clients expect it: long enough for the next request of a busy one.
-pub const HTTP_SILENCE_MS: u64 = 1_000;
+/// Idle time after which an HTTP connection can be evicted from a full port. HTTP clients expect this, so it
+/// only has to cover the gap between a busy client's requests.
+pub const HTTP_EVICTION_IDLE_MS: u64 = 1_000;
 
-/// Lines of the log about strangers: one of a kind in this time, for they can cause as many as they like.
+/// Minimum interval between similar log messages about unauthenticated clients, to prevent log flooding.
 pub const NOTICE_EVERY_MS: u64 = 10_000;
 
-/// Rows of a batch call, each a call of its own.
+/// Maximum rows in a batch call. Each row is executed as a separate call.
 pub const BATCH_CALLS_MAX: usize = 16 << 10;
 
-/// Batches waiting for an executor. A batch is at most [`READ_BYTES`] unless a single request is larger.
+/// Maximum batches queued per executor. A batch is at most [`READ_BYTES`] unless a single request is larger.
 pub const EXECUTOR_BATCHES_MAX: usize = 256;
 
-/// Inputs an executor takes before it cuts blocks: bounds the time a reply waits for its neighbours.
+/// Maximum inputs that an executor processes before it emits blocks. This bounds the batching delay.
 pub const INPUTS_PER_LOOP_MAX: usize = 64;
 
-/// Calls an executor runs before it cuts blocks, but for the batch at hand: the same bound, for many small
-/// batches.
+/// Number of calls after which an executor finishes the current batch and emits blocks. This also bounds the
+/// batching delay.
 pub const CALLS_PER_LOOP_MAX: usize = 768;
 
-/// News of the log that an executor takes before it looks at its inputs.
-pub const NEWS_PER_LOOP_MAX: usize = 16;
+/// Maximum log notifications that an executor handles before it returns to its inputs.
+pub const NOTIFICATIONS_PER_LOOP_MAX: usize = 16;
 
-/// A follower has caught up while no more entries than this wait for its executors. One that catches up reads
-/// no more from its leader meanwhile.
+/// Maximum size of unapplied entries at which a follower counts as caught up. A follower that is still
+/// catching up stops reading from the leader above this size.
 pub const FOLLOWER_BACKLOG_BYTES: usize = 8 << 20;
 
-/// A follower that commits depend on reads on up to this: it may be writing a whole table anew for a column.
+/// Maximum size of unapplied entries on a follower that is needed for the quorum. It is large because a
+/// column change may rewrite an entire table.
 pub const FOLLOWER_BACKLOG_BYTES_MAX: usize = 1 << 30;
 
-/// A follower's executors are woken for so many bytes of entries; less waits for their next tick.
-pub const FOLLOWER_BYTES_WORTH_A_WAKE: usize = 256 << 10;
+/// Size of queued entries at which a follower wakes its executors. Smaller amounts wait for the next tick.
+pub const FOLLOWER_WAKE_BYTES: usize = 256 << 10;
 
-/// Calls wait so long for a cluster to have a leader again; then they are refused until it has one.
+/// Time that calls wait for a leader. After that, calls are rejected until one is elected.
 pub const LEADER_WAIT_MAX_MS: u64 = 3_000;
 
-/// A frame between nodes: a record of the log fits. Memory is taken as its bytes arrive.
+/// Maximum frame size between nodes, enough for any WAL record. Memory is allocated as the bytes arrive.
 pub const PEER_FRAME_BYTES_MAX: usize = (1 << 30) + (1 << 20);
 
-/// What a peer may send before it has shown who it is.
+/// Maximum bytes that a peer may send before it has identified itself.
 pub const PEER_GREETING_BYTES_MAX: usize = 256 << 10;
 
-/// Of a node's statistics, which have a line for each table in each partition.
-pub const PEER_ANSWER_BYTES_MAX: usize = 64 << 20;
+/// Maximum size of a peer's response. Node statistics have one entry per table and partition.
+pub const PEER_RESPONSE_BYTES_MAX: usize = 64 << 20;
 
-/// Authenticated connections at the peer port, without forwarded clients: each other node has a few.
+/// Maximum authenticated connections on the peer port, excluding forwarded clients. Each peer opens a few.
 pub const PEER_CONNECTIONS_MAX: usize = 256;
 
-/// Unauthenticated connections at the peer port. Each holds at most a TLS handshake and a greeting.
+/// Maximum unauthenticated connections on the peer port. Each buffers at most a TLS handshake and a greeting.
 pub const PEER_HANDSHAKES_MAX: usize = 128;
 
-/// Concurrent handshakes of one node with the leader, so that its connections do not evict each other.
+/// Maximum concurrent handshakes from one node to the leader, so that they do not evict each other.
 pub const PEER_DIALS_MAX: usize = 16;
 
-/// Bytes of forwarded calls that a follower retains for one connection. Then it stops reading the socket.
+/// Maximum bytes of forwarded calls that a follower retains per connection before it stops reading.
 pub const FORWARDED_BYTES_MAX: usize = 8 << 20;
 
-/// How long a follower that has a leader waits for its log to show the outcome of a forwarded request.
+/// Time that a follower with a known leader waits for a forwarded request's outcome to appear in its log.
 pub const RECEIPTS_WAIT_MAX_MS: u64 = 30_000;
 
-/// An unbounded request that ran longer on a leader that was then lost may have exhausted its memory or hung
-/// it, and is not resubmitted.
+/// Maximum runtime at which an unbounded request is still resubmitted after a failover. A request that ran
+/// longer may have hung the old leader or exhausted its memory.
 pub const RESUBMITTED_RUNTIME_MAX_MS: u64 = 1_000;
 
-/// Frames that wait for one connection to a peer; further ones are lost, and raft sends them again.
+/// Maximum frames queued per peer connection. Further frames are dropped, and Raft retransmits them.
 pub const PEER_FRAMES_WAITING_MAX: usize = 1024;
 
-/// Rounds of one executor that are not committed yet. All that wait share the next sync; calls that find
-/// none left wait for the sync after that.
+/// Maximum uncommitted rounds per executor. All pending rounds share the next sync. At the limit, new calls
+/// wait for the following sync.
 pub const ROUNDS_IN_FLIGHT_MAX: usize = 12;
 
-/// A request over the Kafka port: a producer's batches for all partitions together.
+/// Maximum size of a Kafka request, including a producer's batches for all partitions.
 pub const KAFKA_FRAME_BYTES_MAX: usize = 32 << 20;
 
 /// Decompressed size of a Produce request after which its remaining batches are rejected.
 pub const KAFKA_REQUEST_PLAIN_BYTES_MAX: usize = KAFKA_FRAME_BYTES_MAX;
 
-/// Memory for the calls and dead letters of one Produce request, however large the pool is.
+/// Memory limit for the calls and dead letters of one Produce request, regardless of the pool size.
 pub const KAFKA_REQUEST_DECODED_BYTES_MAX: usize = 1 << 30;
 
-/// Largest batch that the network thread decompresses itself: the size limit of an uncompressed one.
+/// Largest batch that the network thread decompresses itself. It equals the limit for uncompressed batches.
 pub const KAFKA_INLINE_PLAIN_BYTES_MAX: usize = 1 << 20;
 
-/// Topics, partitions and groups in a request that the network thread handles itself.
+/// Maximum topics, partitions and groups in a request that the network thread handles itself.
 pub const KAFKA_INLINE_ELEMENTS_MAX: usize = 512;
 
-/// What the records of one batch become when they are decompressed: a few times what a batch may be that is
-/// not compressed.
+/// Maximum decompressed size of one record batch.
 pub const KAFKA_PLAIN_BYTES_MAX: usize = 16 << 20;
 
-/// Records that the net thread reads before other sockets and callers' deadlines have their turn. A request
-/// with more of them goes to the executors' own threads, unless the net thread finds it waiting there first.
-pub const KAFKA_RECORDS_A_TURN: u32 = 256;
+/// Number of records that the network thread decodes before it yields to other sockets and timers. Requests
+/// with more records are normally handed to the executor threads.
+pub const KAFKA_RECORDS_PER_YIELD: u32 = 256;
 
-/// Requests of one Kafka connection that wait for their response. Then its socket is not read any more.
+/// Maximum in-flight requests per Kafka connection. At the limit, the server stops reading the socket.
 pub const KAFKA_REQUESTS_MAX: usize = 64;
 
-/// The throttle times that a Kafka producer is told: what is shorter is no reason to do anything, what is
-/// longer has an empty queue wait for its producers.
+/// Range of throttle times sent to Kafka producers. A shorter one is not worth sending, and a longer one
+/// would let the queue run empty.
 pub const KAFKA_THROTTLE_MS: std::ops::RangeInclusive<u64> = 10..=1_000;
 
-/// Records in one answer to a Kafka consumer, in bytes; the batch that is begun is not cut.
+/// Soft limit on the record bytes in one Fetch response. A batch is never truncated.
 pub const KAFKA_FETCH_BYTES_MAX: usize = 8 << 20;
 
-/// Facts of the Kafka port in one answer with metrics: what groups have read, then groups, then topics' ends.
-/// The others are counted.
+/// Maximum Kafka entries in one metrics response. Committed offsets come first, then groups, then topic end
+/// offsets. Omitted entries are counted.
 pub const KAFKA_LAGS_MAX: usize = 10_000;
 
-/// How long the members of a Kafka group may take to join it, one waiting for the other.
+/// Time limit for all members of a consumer group to join during a rebalance.
 pub const GROUP_JOIN_MAX_MS: u64 = 600_000;
 
-/// How long an answer with metrics waits for them.
+/// Time that a metrics request waits for the Kafka offsets and groups.
 pub const KAFKA_LAGS_MAX_MS: u64 = 1_000;
 
-/// How long a call may run among others, about. One that takes longer is undone and begins again alone, so
-/// that the others go on: what was done of it by then is done twice.
+/// Approximate time limit for a call that shares its thread with other calls. A longer call is rolled back
+/// and restarted separately so that it does not block them.
 pub const SHORT_CALL_MAX_MS: u64 = 10;
 
-/// A procedure whose last call alone took no longer runs among others from then on.
+/// Runtime up to which a separately executed procedure is reclassified as short.
 pub const SHORT_PROCEDURE_MAX_MS: u64 = 2;
 
-/// While something has waited so long for all partitions, no long call begins in a single one: some partition
-/// might always be away. After that, a call that can't be ended is likely the reason, and it must not stop
-/// the other partitions, too.
+/// While a multi-partition operation's wait time is in this range, no long single-partition call may start.
+/// This prevents starvation. A longer wait is probably caused by a call that cannot be canceled, which must
+/// not stall the other partitions.
 pub const LONG_CALLS_HELD_MS: std::ops::Range<u64> = 250..20_000;
 
-/// How often an executor looks after what no call asks for, such as expiry.
+/// Interval of an executor's background work, such as row expiry.
 pub const EXECUTOR_TICK_MS: u64 = 50;
 
-/// A body over HTTP.
+/// Maximum size of an HTTP request body.
 pub const HTTP_BODY_BYTES_MAX: usize = 2 << 20;
 
-/// Numbers whose tokens one request asks for: they are made on a thread that has other connections.
+/// Maximum values to tokenize in one request. The work runs on a thread that serves other connections.
 pub const TOKEN_NUMBERS_MAX: usize = 1000;
 
-/// So much more of a body that is too large is taken, so that its sender gets the answer.
+/// Maximum bytes read and discarded from an oversized body so that the client receives the error response.
 pub const HTTP_BODY_DROPPED_BYTES_MAX: usize = 16 << 20;
 
-/// How long a body over HTTP may take to arrive.
+/// Time limit for receiving an HTTP request body.
 pub const HTTP_BODY_MAX_MS: u64 = 10_000;
 
-/// How long a request's head over HTTP may take from its first byte.
+/// Time limit for receiving an HTTP request line and headers, measured from the first byte.
 pub const HTTP_HEAD_MAX_MS: u64 = 10_000;
 
-/// How long a connection over HTTP may be idle between requests: clients keep theirs for about as long.
+/// HTTP keep-alive timeout, similar to that of common clients.
 pub const HTTP_IDLE_MAX_MS: u64 = 60_000;
 
-/// A request's line and headers over HTTP.
+/// Maximum size of an HTTP request line and headers.
 pub const HTTP_HEAD_BYTES_MAX: usize = 64 << 10;
 
-/// Connections over HTTP while the node recovers and only says how far it is.
+/// Maximum HTTP connections during recovery, when the node only reports its progress.
 pub const RECOVERING_CONNECTIONS_MAX: usize = 64;
-/// A file's part that a backup reads and the net thread writes at once: calls have their turn between two.
+/// Chunk size for streaming a backup. The network thread serves calls between chunks.
 pub const BACKUP_CHUNK_BYTES: usize = 128 << 10;
 
-/// Parts that were read and wait for the net thread.
+/// Maximum backup chunks queued for the network thread.
 pub const BACKUP_CHUNKS_WAITING_MAX: usize = 4;
 
-/// Spans that wait for the collector, some 400 bytes each; more are dropped, so that no call waits.
+/// Maximum spans queued for the collector, about 400 bytes each. Excess spans are dropped to avoid blocking.
 pub const SPANS_WAITING_MAX: usize = 8192;
-/// A producer says which of its records are sampled, and a span is larger than most records.
-pub const SPANS_OF_A_BATCH_MAX: usize = 256;
+/// Maximum spans per Kafka batch. Producers control sampling, and a span is larger than most records.
+pub const SPANS_PER_BATCH_MAX: usize = 256;
 
-/// How long an HTTP call waits for room in the executor's queue before it is told that the server is busy.
+/// Time that an HTTP call waits for space in the executor queue before it is rejected as busy.
 pub const HTTP_ADMISSION_MAX_MS: u64 = 200;
 
-/// An idempotency key.
+/// Maximum length of an idempotency key.
 pub const IDENTITY_BYTES_MAX: usize = 128;
 
-/// Ad hoc queries and other slow system procedures that run at once, each on a thread of its own: they share
-/// the processors with the executors.
-pub const QUERIES_AT_ONCE_MAX: usize = 2;
+/// Maximum concurrent ad hoc queries and other slow system procedures. Each has its own thread and competes
+/// with the executors for CPU.
+pub const CONCURRENT_QUERIES_MAX: usize = 2;
 
-/// Those that run or wait for their turn; the next is told that the server is busy.
+/// Maximum running and queued queries. Further ones are rejected as busy.
 pub const QUERIES_WAITING_MAX: usize = 256;
 
-/// An ad hoc query reads this long at most, not counting the time in which it makes way for calls and for
-/// other queries. A caller may ask for less.
+/// Time limit for an ad hoc query, excluding the time it yields to other work. Callers can set a lower one.
 pub const QUERY_MAX_MS: u64 = 10_000;
 
-/// How long `@Quiesce` waits for the log.
+/// Time that `@Quiesce` waits for the WAL.
 pub const QUIESCE_MAX_MS: u64 = 30_000;
 
-/// About how much a query over frozen views may hold to sort, group, join and answer.
+/// Approximate memory limit for the sorts, groups, joins and result of a query on read snapshots.
 pub const QUERY_BYTES_MAX: usize = 512 << 20;
 
-/// The same for one that runs in the partitions. One that needs more begins again on frozen views.
+/// Memory limit for a query that runs inside the partitions. A larger query restarts on read snapshots.
 pub const LOOKUP_BYTES_MAX: usize = 8 << 20;
 
-/// A text of SQL is tried so often while others change the schema or its rows under it, unless it has
-/// written.
+/// Maximum attempts for a SQL batch that conflicts with concurrent schema or row changes. A batch that has
+/// already written data is not retried.
 pub const SQL_ATTEMPTS_MAX: usize = 3;
 
 /// Grace period for a statement whose client has stopped sending. The client may still be reading, but
 /// usually it has left, and other statements are waiting.
 pub const QUERY_AFTER_HANG_UP_MAX_MS: u64 = 1_000;
 
-/// A dashboard's query freezes about so many rows of a history at a time: some milliseconds of its work, and
-/// so few of all pages that calls hardly have to copy any.
+/// Approximate number of history rows that a dashboard query snapshots at a time. A slice takes a few
+/// milliseconds and pins few pages, so calls rarely have to copy one.
 pub const QUERY_SLICE_ROWS: u64 = 200_000;
 
-/// Queries that freeze one partition after the other take turns, so that calls copy the pages of only one.
-/// One that has waited so long for another goes ahead.
+/// Time after which a query stops waiting for another query's turn to end. Queries that snapshot one
+/// partition at a time take turns to limit copy-on-write overhead.
 pub const QUERY_TURN_WAIT_MAX_MS: u64 = 1_000;
 
-/// Frozen views are shared by queries that allow it for this long.
+/// Maximum age of a read snapshot that is shared by queries that tolerate stale data.
 pub const VIEW_AGE_MAX_MS: u64 = 1_000;
 
-/// Rows that ad hoc SQL looks at in the partitions without a thought, a millisecond or two. A query that
-/// needs more begins again on frozen views; a change whose rows are on more pages that others have written
-/// looks for them once more before it begins.
-pub const STATEMENT_LOOKS_MAX: usize = 20_000;
+/// Maximum rows that ad hoc SQL scans inside the partitions (1 to 2 ms). A larger query restarts on read
+/// snapshots. A write repeats its search first if concurrent changes leave more rows than this to recheck.
+pub const STATEMENT_SCAN_ROWS_MAX: usize = 20_000;
 
 /// The work, in rows, that a query without tables may do in a planning slot. A longer one restarts in the
 /// queue for table scans, so that it cannot keep other statements from being planned.
-pub const TABLELESS_QUERY_LOOKS_MAX: usize = 500_000;
+pub const TABLELESS_QUERY_ROWS_MAX: usize = 500_000;
 
-/// Rows that an ad hoc change with a query in it looks at inside its transaction: other calls wait meanwhile,
-/// up to a fifth of a second.
-pub const TRANSACTION_LOOKS_MAX: usize = 2_000_000;
+/// Maximum rows that an ad hoc write with a subquery scans inside its transaction. This blocks other calls
+/// for up to 200 ms.
+pub const TRANSACTION_SCAN_ROWS_MAX: usize = 2_000_000;
 
-/// Rows of a query that an assistant is shown, and about their bytes: it can take in no more.
+/// Maximum rows in an MCP query result, chosen to fit an AI assistant's context.
 pub const MCP_RESULT_ROWS_MAX: usize = 1_000;
+/// Approximate maximum size of an MCP query result.
 pub const MCP_RESULT_BYTES_MAX: usize = 256 << 10;
 
-/// Rows that `@AdHoc` or a stream read answers with.
+/// Maximum rows returned by `@AdHoc` or a stream read.
 pub const RESULT_ROWS_MAX: usize = 100_000;
 
-/// A message of a PostgreSQL client: a text of statements, or the values of one.
+/// Maximum size of a PostgreSQL client message, such as a query string or parameter values.
 pub const POSTGRES_MESSAGE_BYTES_MAX: usize = 4 << 20;
 
-/// The same before it has logged in, as PostgreSQL has it.
+/// Maximum size of a PostgreSQL message before authentication. PostgreSQL has the same limit.
 pub const POSTGRES_STARTUP_BYTES_MAX: usize = 10_000;
 
-/// The name of a prepared statement, a cursor or a savepoint, and the value of a setting.
+/// Maximum length of a setting's value or of the name of a prepared statement, cursor or savepoint.
 pub const POSTGRES_NAME_BYTES_MAX: usize = 256;
 
-/// Statements in one message; the net thread tells them apart.
+/// Maximum statements per message. They are split on the network thread.
 pub const POSTGRES_STATEMENTS_MAX: usize = 1_000;
 
-/// Prepared statements of a connection. Drivers keep 100 to 256.
+/// Maximum prepared statements per connection. Drivers typically cache 100 to 256.
 pub const POSTGRES_PREPARED_MAX: usize = 1_000;
 
-/// Cursors and portals of a connection.
+/// Maximum cursors and portals per connection.
 pub const POSTGRES_PORTALS_MAX: usize = 64;
 
-/// The texts and values of a connection's prepared statements and portals together.
+/// Maximum total size of the SQL and parameters in a connection's prepared statements and portals.
 pub const POSTGRES_SESSION_BYTES_MAX: usize = 16 << 20;
 
-/// Rows that a connection's cursors may hold unread when another one is opened.
+/// Maximum unread rows in a connection's cursors when it opens another one.
 pub const POSTGRES_UNREAD_ROWS_MAX: usize = 1_000_000;
 
-/// Savepoints of a transaction block; each has a copy of the session's settings.
+/// Maximum savepoints per transaction block. Each holds a copy of the session's settings.
 pub const POSTGRES_SAVEPOINTS_MAX: usize = 100;
 
-/// A user's or a role's name, in bytes: it fits where rules keep who changed them.
+/// Maximum length of a user or role name. It must fit the column that records who changed a rule.
 pub const ACCOUNT_NAME_BYTES_MAX: usize = 128;
 
-/// Characters of a password, as PCI DSS 4, 8.3.6, asks.
+/// Minimum password length (PCI DSS 4, requirement 8.3.6).
 pub const PASSWORD_CHARS_MIN: usize = 12;
 
-/// A password in bytes; it is hashed on a thread that has other connections.
+/// Maximum password length. Hashing runs on a thread that serves other connections.
 pub const PASSWORD_BYTES_MAX: usize = 1024;
 
-/// Users and roles together: every node reads all of them again at each change.
+/// Maximum number of users and roles combined. Every node reloads all of them on each change.
 pub const ACCOUNTS_MAX: usize = 2_000;
 
-/// Roles of a user, and grants of a role.
+/// Maximum roles per user, and maximum grants per role.
 pub const GRANTS_MAX: usize = 200;
 
-/// Browsers' sessions; the one that would end first makes room.
+/// Maximum browser sessions. The session closest to expiry is evicted first.
 pub const BROWSER_SESSIONS_MAX: usize = 2_000;
 
-/// Those of one user, so that nobody ends the sessions of others.
+/// Maximum browser sessions per user, so that one user cannot evict the sessions of others.
 pub const BROWSER_SESSIONS_PER_USER_MAX: usize = 20;
 
-/// Rulesets that a pack's folder remembers having been deployed as or pulled from.
+/// Maximum deployed or pulled rulesets recorded in a pack directory.
 pub const PACK_BASES_MAX: usize = 500;
 
-/// Names whose wrong passwords are counted. Beyond these, names that nobody has are forgotten.
+/// Maximum user names tracked for failed logins. Beyond it, the names of nonexistent users are dropped.
 pub const LOGIN_NAMES_MAX: usize = 10_000;
 
-/// Addresses that are remembered of a user who has logged in from them.
+/// Maximum addresses of successful logins remembered per user.
 pub const LOGIN_ADDRESSES_MAX: usize = 256;
 
-/// A refused login takes so long, so that guessing is slow and the time tells nothing.
-pub const LOGIN_REFUSAL_MS: u64 = 200;
+/// Duration of a failed login. It slows down password guessing and hides timing differences.
+pub const LOGIN_FAILURE_DELAY_MS: u64 = 200;
 
-/// Events that wait for the audit trail while there is no leader. Further ones are counted.
+/// Maximum audit events buffered while there is no leader. Further events are only counted.
 pub const AUDIT_EVENTS_WAITING_MAX: usize = 10_000;
 
-/// Different events of one kind and user within a minute. Further ones are counted without their details, so
-/// that nobody pushes older rows out of the trail at will.
-pub const AUDIT_VARIETY_MAX: usize = 1_000;
+/// Maximum distinct audit events per kind, user and minute. Further events are only counted, so that an
+/// attacker cannot flush older rows out of the audit log.
+pub const AUDIT_DISTINCT_EVENTS_MAX: usize = 1_000;
 
 const _: () = assert!(READ_BYTES <= FRAME_BYTES_MAX);
-// A web page can have its browser send a request over HTTP to any port. Its first letters, read as the length
-// of a frame, must be beyond every frame: a TLS handshake begins with 22, and a method with a larger letter.
+// A web page can make a browser send an HTTP request to any port. Read as a frame length, the request's first
+// bytes must exceed the limit. A TLS handshake starts with byte 22, and an HTTP method with a higher one.
 const _: () = assert!(FRAME_BYTES_MAX < 22 << 24 && KAFKA_FRAME_BYTES_MAX <= FRAME_BYTES_MAX);
 const _: () = assert!(HTTP_BODY_BYTES_MAX <= FRAME_BYTES_MAX);
 const _: () = assert!(CONNECTION_REPLY_BYTES_MAX < FRAME_BYTES_MAX);
-const _: () = assert!(FRAME_BYTES_MAX <= REQUEST_MEMORY_BYTES_MIN, "or the largest never fits");
+const _: () = assert!(FRAME_BYTES_MAX <= REQUEST_MEMORY_BYTES_MIN, "the largest frame must fit in memory");
 const _: () = assert!(PEER_CONNECTIONS_MAX <= SOCKETS_MAX);
-const _: () = assert!(ROUNDS_IN_FLIGHT_MAX >= 2, "or the executor idles while the disk syncs");
+const _: () = assert!(ROUNDS_IN_FLIGHT_MAX >= 2, "the executor must be able to work during a WAL sync");

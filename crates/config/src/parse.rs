@@ -1,5 +1,5 @@
-//! From a configuration's text to its values. An error names the line, the key, the value and an example. It
-//! never shows the text around them, as toml's own errors do: there may be a password in it.
+//! Configuration parsing. Errors include the line, key, value and an example. Unlike the `toml` crate's
+//! errors, they never quote the surrounding text, which may contain a password.
 
 use crate::{Config, SAMPLE};
 use tollgate_schema::suggest::nearest;
@@ -27,7 +27,7 @@ pub(crate) fn parse(text: &str) -> Result<Config, String> {
     let config: Config =
         serde_path_to_error::deserialize(toml::Deserializer::from(root)).map_err(|error| {
             let (path, error) = (error.path().to_string(), error.inner());
-            format!("line {}: {}", line_of(text, error), reason(&path, error.message()))
+            format!("line {}: {}", line_of(text, error), describe_error(&path, error.message()))
         })?;
     Ok(Config { warnings, ..config })
 }
@@ -46,23 +46,23 @@ fn line_of(text: &str, error: &toml::de::Error) -> usize {
     text.as_bytes()[..at].iter().filter(|byte| **byte == b'\n').count() + 1
 }
 
-/// `message`: serde's.
-fn reason(path: &str, message: &str) -> String {
-    // Names stand in backticks, first the unknown one, then those that are known.
+/// Adds a spelling suggestion, the correct section or an example value to a serde error message.
+fn describe_error(path: &str, message: &str) -> String {
+    // Serde quotes names in backticks: first the unknown field, then the expected ones.
     let mut names = message.split('`').skip(1).step_by(2);
     if message.starts_with("unknown field ")
         && let Some(unknown) = names.next()
     {
-        let hint = match (nearest(unknown, names), place_of(unknown)) {
-            (Some(meant), _) => format!("; did you mean `{meant}`?"),
-            (None, Some(place)) => format!("; it belongs {place}"),
+        let hint = match (nearest(unknown, names), expected_section(unknown)) {
+            (Some(suggestion), _) => format!("; did you mean `{suggestion}`?"),
+            (None, Some(location)) => format!("; it belongs {location}"),
             (None, None) => return message.to_string(),
         };
         return format!("unknown field `{unknown}`{hint}");
     }
     let number =
         ["u16", "u32", "u64", "usize", "i32"].into_iter().find_map(|name| message.strip_suffix(name));
-    let message = number.map_or_else(|| message.to_string(), |start| format!("{start}a whole number"));
+    let message = number.map_or_else(|| message.to_string(), |start| format!("{start}an integer"));
     let has_example = !message.starts_with("invalid type") || message.contains("such as");
     let example = default_of(path).filter(|_| !has_example);
     let example = example.map_or_else(String::new, |value| format!("; for example {value}"));
@@ -70,20 +70,20 @@ fn reason(path: &str, message: &str) -> String {
 }
 
 fn sample() -> Table {
-    SAMPLE.parse().expect("the sample parses")
+    SAMPLE.parse().expect("the sample configuration should be valid TOML")
 }
 
-/// What the sample has there.
+/// Returns the sample configuration's value at a dotted path.
 fn default_of(path: &str) -> Option<Value> {
     let mut names = path.split('.');
     let first = sample().remove(names.next()?)?;
     let value = names.try_fold(first, |value, name| value.as_table()?.get(name).cloned())?;
-    // An empty text is no example.
+    // An empty string is not a useful example.
     (!value.is_table() && value.as_str() != Some("")).then_some(value)
 }
 
-/// Where the sample has a key of that name: in TOML a key belongs to the last heading above it.
-fn place_of(key: &str) -> Option<String> {
+/// Describes where `key` appears in the sample, as a hint for keys placed in the wrong section.
+fn expected_section(key: &str) -> Option<String> {
     fn section(table: &Table, name: &str, key: &str) -> Option<String> {
         if table.contains_key(key) {
             return Some(name.to_string());
@@ -94,11 +94,7 @@ fn place_of(key: &str) -> Option<String> {
         })
     }
     let section = section(&sample(), "", key)?;
-    Some(if section.is_empty() {
-        "above the first [heading]".to_string()
-    } else {
-        format!("below [{section}]")
-    })
+    Some(if section.is_empty() { "above the first [section]".to_string() } else { format!("in [{section}]") })
 }
 
 #[cfg(test)]
@@ -128,37 +124,37 @@ mod tests {
     }
 
     #[test]
-    fn unknown_keys_are_told_with_what_was_meant() {
+    fn unknown_key_errors_suggest_a_fix() {
         let check = |text: &str, expected: &str| assert_eq!(error(text), expected);
         check("[limits]\nconections = 1", "line 2: unknown field `conections`; did you mean `connections`?");
         check("\npartitons = 4", "line 2: unknown field `partitons`; did you mean `partitions`?");
-        check("connections = 4", "line 1: unknown field `connections`; it belongs below [limits]");
+        check("connections = 4", "line 1: unknown field `connections`; it belongs in [limits]");
         check(
             "[listen]\npartitions = 4",
-            "line 2: unknown field `partitions`; it belongs above the first [heading]",
+            "line 2: unknown field `partitions`; it belongs above the first [section]",
         );
-        check("certificate = ''", "line 1: unknown field `certificate`; it belongs below [tls]");
+        check("certificate = ''", "line 1: unknown field `certificate`; it belongs in [tls]");
         assert!(
             error("colour = 1").starts_with("line 1: unknown field `colour`, expected one of `insecure`")
         );
     }
 
     #[test]
-    fn wrong_values_are_told_with_key_value_and_example() {
+    fn invalid_value_errors_include_key_value_and_example() {
         let check = |text: &str, expected: &str| assert_eq!(error(text), expected);
         check(
             "partitions = 'four'",
-            "line 1: partitions: invalid type: string \"four\", expected a whole number; for example 4",
+            "line 1: partitions: invalid type: string \"four\", expected an integer; for example 4",
         );
         check(
             "[limits]\nmemory_bytes = '8 elephants'",
-            "line 2: limits.memory_bytes: invalid value: string \"8 elephants\", expected a size such as \"8GB\", \
-             \"512MiB\" or a number of bytes",
+            "line 2: limits.memory_bytes: invalid value: string \"8 elephants\", expected a size such as \
+             \"8GB\", \"512MiB\" or a number of bytes",
         );
         check(
             "[listen]\nvolt = '21212'",
-            "line 2: listen.volt: \"21212\" is no address with a port, such as \"127.0.0.1:21212\" or \
-             \"localhost:21212\"",
+            "line 2: listen.volt: invalid address \"21212\"; expected an IP address and port, such as \
+             \"127.0.0.1:21212\" or \"localhost:21212\"",
         );
         check(
             "durability = 'sink'",
@@ -167,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn quantities_addresses_and_paths_may_be_written_as_people_do() {
+    fn accepts_units_localhost_and_tilde() {
         let text = "data_dir = '~/metro'\nsync_interval_ms = '1s'\n[limits]\nmemory_bytes = '8GB'\n\
                     [sessions]\nkeep_hours = '7d'\n[listen]\nvolt = 'localhost:1234'\n[log]\nsegment_bytes = 1048576\n\
                     [kafka]\ngroup_initial_rebalance_delay_ms = '3s'";

@@ -1,8 +1,7 @@
-//! The part of the configuration that decides about data and who may see it. A cluster has one such value,
-//! in its log, so that no single node's file changes it and no failover brings an old one back
-//! (docs/operations/cluster.md, "One configuration"). Secrets and addresses are not in it: the log goes into backups.
+//! The cluster-wide settings that govern data and access to it (docs/operations/cluster.md).
 //!
-//! It never knows: where the value is kept, nor who leads.
+//! They are replicated through the log, so a single node's file cannot change them and a failover cannot
+//! revert them. Secrets and addresses are excluded because the log is copied to backups.
 
 use crate::{
     Config, TopicConfig, UserConfig,
@@ -13,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
 use tollgate_engine::expiry::Retention;
 
+/// The settings that all nodes of a cluster share.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub struct DataConfig {
     pub retention: Retention,
@@ -24,13 +24,14 @@ pub struct DataConfig {
     exports: BTreeMap<String, ExportContent>,
 }
 
+/// The replicated part of a `[[users]]` entry.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub struct UserRoles {
     pub roles: Vec<String>,
     pub has_password: bool,
 }
 
-/// What an export sends. Where to, and with which credentials, each node's own file says.
+/// The replicated part of an export. The destination and credentials come from each node's own file.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct ExportContent {
     is_lake: bool,
@@ -44,15 +45,16 @@ struct ExportContent {
 }
 
 impl ExportContent {
-    fn of(export: &ExportConfig) -> ExportContent {
+    fn from_config(export: &ExportConfig) -> ExportContent {
         let ExportConfig { streams, tables, mode, format, topic_prefix, topics, tables_every_ms, .. } =
             export.clone();
         let is_lake = export.is_lake();
         ExportContent { is_lake, streams, tables, mode, format, topic_prefix, topics, tables_every_ms }
     }
 
-    /// `None`: that one leads to another kind of target.
-    fn sent_like(self, local: &ExportConfig) -> Option<ExportConfig> {
+    /// Combines these settings with the destination in `local`. Returns `None` if one is a Kafka export and
+    /// the other a Parquet export.
+    fn with_destination(self, local: &ExportConfig) -> Option<ExportConfig> {
         let ExportContent { is_lake, streams, tables, mode, format, topic_prefix, topics, tables_every_ms } =
             self;
         let local = (is_lake == local.is_lake()).then(|| local.clone())?;
@@ -61,7 +63,7 @@ impl ExportContent {
 }
 
 impl DataConfig {
-    pub fn of(file: &Config) -> DataConfig {
+    pub fn from_config(file: &Config) -> DataConfig {
         let user = |user: &UserConfig| {
             let has_password = user.password.is_some() || !user.password_file.as_os_str().is_empty();
             (user.name.clone(), UserRoles { roles: user.roles.clone(), has_password })
@@ -73,7 +75,7 @@ impl DataConfig {
             topics: file.kafka.topics.clone(),
             users: file.users.iter().map(user).collect(),
             groups: file.security.groups.clone(),
-            exports: file.export.iter().map(|it| (it.name.clone(), ExportContent::of(it))).collect(),
+            exports: file.export.iter().map(|it| (it.name.clone(), ExportContent::from_config(it))).collect(),
         }
     }
 
@@ -82,11 +84,11 @@ impl DataConfig {
     }
 }
 
-/// The [`DataConfig`] that a node goes by: the cluster's, or its file's while there is none.
+/// A node's active [`DataConfig`]: the replicated value if there is one, otherwise the value from its file.
 pub struct ReplicatedConfig {
     file: Arc<DataConfig>,
     file_exports: Vec<ExportConfig>,
-    /// A single node may have been restored from a cluster's backup.
+    /// Standalone nodes ignore the value in the log, which may come from a restored cluster backup.
     is_in_cluster: bool,
     in_log: RwLock<Option<Arc<DataConfig>>>,
 }
@@ -94,19 +96,21 @@ pub struct ReplicatedConfig {
 impl ReplicatedConfig {
     pub fn new(file: &Config) -> ReplicatedConfig {
         ReplicatedConfig {
-            file: Arc::new(DataConfig::of(file)),
+            file: Arc::new(DataConfig::from_config(file)),
             file_exports: file.export.clone(),
-            is_in_cluster: file.cluster.is_on(),
+            is_in_cluster: file.cluster.is_enabled(),
             in_log: RwLock::default(),
         }
     }
 
-    /// Takes what a [proposal](Self::proposal) has put into the log.
-    pub fn follow(&self, json: Option<&str>) {
+    /// Applies the value that a [proposal](Self::proposal) has committed to the log.
+    pub fn apply(&self, json: Option<&str>) {
         let in_log = json.filter(|_| self.is_in_cluster).map(serde_json::from_str).transpose();
         match in_log {
             Ok(in_log) => *self.in_log.write() = in_log.map(Arc::new),
-            Err(error) => tracing::error!("the cluster's configuration needs a newer program: {error}"),
+            Err(error) => {
+                tracing::error!("cannot parse the cluster configuration; upgrade this node: {error}")
+            }
         }
     }
 
@@ -114,26 +118,26 @@ impl ReplicatedConfig {
         self.in_log.read().as_ref().unwrap_or(&self.file).clone()
     }
 
-    /// The file's value as JSON, unless the log has it.
+    /// Returns the local file's settings as JSON, or `None` if the log already has the same settings.
     pub fn proposal(&self) -> Option<String> {
         (self.in_log.read().as_ref() != Some(&self.file)).then(|| serde_json::json!(*self.file).to_string())
     }
 
-    /// The names of the streams and tables that are exported, or will be when this node's file counts.
+    /// Returns the streams and tables exported by either the active configuration or the local file.
     pub fn exported_tables(&self) -> Vec<String> {
         let config = self.get();
         let exports = config.exports.values().chain(self.file.exports.values());
         exports.flat_map(|export| export.streams.iter().chain(&export.tables)).cloned().collect()
     }
 
-    /// The exports in force whose targets this node knows.
+    /// Returns the active exports for which this node has a destination.
     pub fn exports(&self) -> Vec<ExportConfig> {
         let config = self.get();
-        let export = |local: &ExportConfig| config.exports.get(&local.name)?.clone().sent_like(local);
+        let export = |local: &ExportConfig| config.exports.get(&local.name)?.clone().with_destination(local);
         self.file_exports.iter().filter_map(export).collect()
     }
 
-    /// The names of the others.
+    /// Returns the names of the active exports for which this node has no destination.
     pub fn exports_without_target(&self) -> Vec<String> {
         let (config, known) = (self.get(), self.exports());
         config.exports.keys().filter(|name| known.iter().all(|it| it.name != **name)).cloned().collect()
@@ -151,16 +155,16 @@ mod tests {
     }
 
     #[test]
-    fn a_member_goes_by_the_log_and_a_single_node_by_its_file() {
+    fn members_use_log_and_standalone_nodes_use_file() {
         let nodes = [member("four_eyes = true"), member(""), ReplicatedConfig::new(&Config::default())];
         let in_log = nodes[0].proposal();
-        nodes.iter().for_each(|node| node.follow(in_log.as_deref()));
+        nodes.iter().for_each(|node| node.apply(in_log.as_deref()));
         assert_eq!(nodes.each_ref().map(|node| node.get().four_eyes), [true, true, false]);
         assert!(nodes[0].proposal().is_none() && nodes[1].proposal().is_some());
     }
 
     #[test]
-    fn what_leaves_is_replicated_and_neither_where_to_nor_a_secret() {
+    fn destinations_and_secrets_are_not_replicated() {
         let export = |name: &str, stream: &str, host: &str| {
             format!(
                 "[[export]]\nname = '{name}'\nstreams = ['{stream}']\nbrokers = '{host}:1'\n\
@@ -172,9 +176,11 @@ mod tests {
         let in_log = member(&newer).proposal().unwrap();
         assert!(!in_log.contains("hush"), "{in_log}");
         let older = member(&(export("kept", "A", "near") + &export("removed", "D", "near")));
-        older.follow(Some(&in_log));
-        let [kept] = &older.exports()[..] else { panic!("only one has a target") };
-        assert_eq!((&*kept.streams[0], &*kept.brokers), ("B", "near:1"));
+        older.apply(Some(&in_log));
+        let [retained] = &older.exports()[..] else {
+            panic!("expected exactly one export with a destination")
+        };
+        assert_eq!((&*retained.streams[0], &*retained.brokers), ("B", "near:1"));
         assert_eq!(older.exports_without_target(), ["added"]);
         assert_eq!(older.exported_tables(), ["C", "B", "A", "D"]);
     }

@@ -1,48 +1,55 @@
-//! `[schema_registry]` of the configuration: which registry has the schemas of messages in Avro.
+//! The `[schema_registry]` section, which selects the registry for Avro schemas.
 
 use crate::units;
 use serde::Deserialize;
 use std::path::PathBuf;
 use tollgate_sys::{http_client::Url, password::Password};
 
-/// `[schema_registry]`.
+/// Schema registry settings.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SchemaRegistryConfig {
-    /// `http://host:port` or `https://host:port` of a registry with Confluent's interface, with a path in
-    /// front of its own if it has one; empty: this node's own registry, at its HTTP port.
+    /// Base URL of a Confluent-compatible registry, optionally with a path prefix. If empty, the built-in
+    /// registry on the HTTP port is used.
     pub url: String,
-    /// Who the registry is told to be asked by; empty: nobody.
+    /// User name for authentication. If empty, no credentials are sent.
     pub user: String,
     pub password: Option<Password>,
-    /// A PEM file with the authorities that the registry's certificate may be of, for `https`; empty: the
-    /// system's.
+    /// PEM file with the CA certificates for `https`. If empty, the system trust store is used.
     #[serde(deserialize_with = "units::path")]
     pub ca: PathBuf,
 }
 
 impl SchemaRegistryConfig {
-    /// Where the registry is; `None`: here. The error names the key.
+    /// Returns the URL of the external registry, or `None` for the built-in one.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error that names the invalid key.
     pub fn location(&self) -> anyhow::Result<Option<Url>> {
         if self.url.is_empty() {
-            let is_alone = self.user.is_empty() && self.password.is_none() && self.ca.as_os_str().is_empty();
-            anyhow::ensure!(is_alone, "schema_registry.url is missing, other keys are set");
+            let others_unset =
+                self.user.is_empty() && self.password.is_none() && self.ca.as_os_str().is_empty();
+            anyhow::ensure!(
+                others_unset,
+                "schema_registry.url is missing, but other schema_registry keys are set"
+            );
             return Ok(None);
         }
         let url: Url = self.url.parse().map_err(|error| anyhow::anyhow!("schema_registry.url {error}"))?;
-        anyhow::ensure!(url.query.is_empty(), "schema_registry.url may not have a query");
+        anyhow::ensure!(url.query.is_empty(), "schema_registry.url must not have a query string");
         anyhow::ensure!(
             url.is_https || self.ca.as_os_str().is_empty(),
             "schema_registry.ca is set, but schema_registry.url is not https"
         );
         anyhow::ensure!(
             self.user.is_empty() == self.password.is_none(),
-            "schema_registry.user and schema_registry.password belong together"
+            "schema_registry.user and schema_registry.password must be set together"
         );
         Ok(Some(url))
     }
 
-    /// What serde cannot check.
+    /// Validates the section.
     pub fn check(&self) -> anyhow::Result<()> {
         self.location().map(drop)
     }
@@ -53,12 +60,12 @@ mod tests {
     use super::*;
 
     fn config(text: &str) -> SchemaRegistryConfig {
-        toml::from_str(text).expect("it is well formed")
+        toml::from_str(text).expect("valid TOML")
     }
 
     #[test]
-    fn where_it_is() {
-        let location = |text: &str| config(text).location().expect("it is right");
+    fn parses_registry_url() {
+        let location = |text: &str| config(text).location().expect("valid settings");
         assert_eq!(location(""), None);
         for url in ["http://reg:8081/", "http://reg/apis/ccompat/v7", "https://reg"] {
             assert_eq!(location(&format!("url = '{url}'")), url.parse().ok());
@@ -67,17 +74,17 @@ mod tests {
     }
 
     #[test]
-    fn refusals_name_the_key() {
+    fn validation_errors_name_the_key() {
         for (text, part) in [
             ("user = 'u'", "schema_registry.url is missing"),
             ("url = 'reg:8081'", "must begin with http://"),
             ("url = 'ftp://reg'", "must begin with http://"),
             ("url = 'http://'", "schema_registry.url"),
-            ("url = 'http://u:p@reg'", "may not have a user"),
-            ("url = 'http://reg?a=b'", "may not have a query"),
+            ("url = 'http://u:p@reg'", "must not contain a user"),
+            ("url = 'http://reg?a=b'", "must not have a query"),
             ("url = 'http://reg'\nca = 'c.pem'", "schema_registry.ca is set"),
-            ("url = 'http://reg'\nuser = 'u'", "belong together"),
-            ("url = 'http://reg'\npassword = 'p'", "belong together"),
+            ("url = 'http://reg'\nuser = 'u'", "must be set together"),
+            ("url = 'http://reg'\npassword = 'p'", "must be set together"),
         ] {
             let error = config(text).check().unwrap_err().to_string();
             assert!(error.contains(part), "{text}: {error}");

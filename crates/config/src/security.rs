@@ -1,5 +1,5 @@
-//! The part of the configuration about who may come in: `[tls]`, `[[users]]`, `[security]`
-//! (docs/operations/security.md). A password is in no text that is made here.
+//! The `[tls]`, `[[users]]` and `[security]` sections (docs/operations/security.md). Error messages and
+//! `Debug` output never include passwords.
 
 use crate::{Config, units};
 use anyhow::{Result, anyhow, ensure};
@@ -12,23 +12,23 @@ use std::{
 };
 use tollgate_sys::{http_client::Url, password::Password};
 
-/// `[tls]`, for all ports of clients. Without a certificate, their connections are not encrypted.
+/// TLS settings for all client ports. TLS is disabled unless a certificate is set.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TlsConfig {
-    /// A PEM file: the server's certificate first, then those it was signed by.
+    /// PEM file with the certificate chain, starting with the server certificate.
     #[serde(deserialize_with = "units::path")]
     pub certificate: PathBuf,
-    /// A PEM file with the certificate's private key.
+    /// PEM file with the certificate's private key.
     #[serde(deserialize_with = "units::path")]
     pub key: PathBuf,
-    /// A PEM file with the authorities of client certificates.
+    /// PEM file with the CA certificates used to verify clients.
     #[serde(deserialize_with = "units::path")]
     pub client_ca: PathBuf,
     pub client_certificates: ClientCertificateRule,
 }
 
-/// Whether clients show certificates.
+/// Whether clients must present a certificate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ClientCertificateRule {
@@ -38,13 +38,12 @@ pub enum ClientCertificateRule {
     Required,
 }
 
-/// One of `[[users]]`: a user whom the node knows before it has any rows, and whom nobody can lock out by
-/// changing them.
+/// A `[[users]]` entry. These users exist independently of the database and cannot be modified at runtime.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct UserConfig {
     pub name: String,
-    /// With neither this nor a file, the user logs in by a certificate or by single sign-on.
+    /// Inline password. Without it or `password_file`, the user needs a certificate or single sign-on.
     pub password: Option<Password>,
     #[serde(default, deserialize_with = "units::path")]
     pub password_file: PathBuf,
@@ -52,51 +51,51 @@ pub struct UserConfig {
     pub roles: Vec<String>,
 }
 
-/// `[security]`.
+/// Login and browser session settings.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SecurityConfig {
-    /// Something before this node encrypts, so that it needs no `[tls]`.
+    /// Whether a proxy terminates TLS for this node, which makes `[tls]` unnecessary.
     pub behind_tls_proxy: bool,
-    /// After so many wrong passwords in a row a user is locked out.
+    /// Number of consecutive failed logins that locks a user out.
     pub login_attempts: u32,
     #[serde(deserialize_with = "units::milliseconds")]
     pub lockout_ms: u32,
-    /// A browser's session ends so long after its login.
+    /// Maximum lifetime of a browser session.
     #[serde(deserialize_with = "units::milliseconds")]
     pub session_ms: u32,
-    /// It also ends when it was not used for so long.
+    /// Idle timeout of a browser session.
     #[serde(deserialize_with = "units::milliseconds")]
     pub session_idle_ms: u32,
-    /// A session's cookie is taken only from the address that logged in.
+    /// Whether a session cookie is valid only from the address that logged in.
     pub bind_sessions: bool,
-    /// The roles of those who come by single sign-on, by their groups there.
+    /// Roles for single sign-on users, keyed by identity provider group.
     pub groups: BTreeMap<String, Vec<String>>,
     pub proxy: ProxyConfig,
     pub oidc: OidcConfig,
-    /// Clients in the server's own process need no login: the simulators of a demo, which go on when somebody
-    /// sets the first password. No file can say so.
+    /// Whether in-process clients bypass authentication, so that the demo simulators keep running after the
+    /// first user is created. It cannot be set in the file.
     #[serde(skip)]
     pub admits_simulators: bool,
 }
 
-/// `[security.proxy]`: proxies before the HTTP port whose word is taken.
+/// The `[security.proxy]` section: trusted reverse proxies in front of the HTTP port.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ProxyConfig {
-    /// The last address of their `X-Forwarded-For` is the client's.
+    /// Trusted proxy addresses. The last entry of their `X-Forwarded-For` header is the client address.
     pub addresses: Vec<IpAddr>,
-    /// The header in which they name the user; empty: they log nobody in.
+    /// Header that carries the user name. If empty, proxy authentication is disabled.
     pub user_header: String,
-    /// The header with that user's groups, commas between them.
+    /// Header that carries the user's comma-separated groups.
     pub groups_header: String,
 }
 
-/// `[security.oidc]`: single sign-on by OpenID Connect.
+/// The `[security.oidc]` section: single sign-on with OpenID Connect.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct OidcConfig {
-    /// Empty: there is none.
+    /// Issuer URL. If empty, OpenID Connect is disabled.
     pub issuer: String,
     pub client_id: String,
     /// Empty for a public client.
@@ -107,13 +106,13 @@ pub struct OidcConfig {
     pub scopes: String,
     pub user_claim: String,
     pub groups_claim: String,
-    /// A PEM file with the authorities of the issuer's certificate; empty: the system's.
+    /// PEM file with the CA certificates used to verify the issuer. If empty, the system trust store is used.
     #[serde(deserialize_with = "units::path")]
     pub ca: PathBuf,
 }
 
 impl Default for SecurityConfig {
-    /// The numbers are those of PCI DSS 4, 8.2.8 and 8.3.4.
+    /// Returns defaults that follow PCI DSS 4, requirements 8.2.8 and 8.3.4.
     fn default() -> SecurityConfig {
         const MINUTE_MS: u32 = 60_000;
         SecurityConfig {
@@ -151,18 +150,18 @@ fn is_set(file: &Path) -> bool {
 }
 
 impl TlsConfig {
-    pub fn is_on(&self) -> bool {
+    pub fn is_enabled(&self) -> bool {
         is_set(&self.certificate)
     }
 
     fn check(&self) -> Result<()> {
-        let asks = self.client_certificates != ClientCertificateRule::None;
-        ensure!(is_set(&self.key) || !self.is_on(), "tls.key is missing, tls.certificate is set");
-        ensure!(self.is_on() || !is_set(&self.key), "tls.certificate is missing, tls.key is set");
-        ensure!(self.is_on() || !asks, "tls.client_certificates needs tls.certificate");
-        ensure!(is_set(&self.client_ca) || !asks, "tls.client_certificates needs tls.client_ca");
+        let verifies_clients = self.client_certificates != ClientCertificateRule::None;
+        ensure!(is_set(&self.key) || !self.is_enabled(), "tls.key is missing, but tls.certificate is set");
+        ensure!(self.is_enabled() || !is_set(&self.key), "tls.certificate is missing, but tls.key is set");
+        ensure!(self.is_enabled() || !verifies_clients, "tls.client_certificates needs tls.certificate");
+        ensure!(is_set(&self.client_ca) || !verifies_clients, "tls.client_certificates needs tls.client_ca");
         ensure!(
-            asks || !is_set(&self.client_ca),
+            verifies_clients || !is_set(&self.client_ca),
             "tls.client_ca is set, but tls.client_certificates is \"none\""
         );
         Ok(())
@@ -170,58 +169,60 @@ impl TlsConfig {
 }
 
 impl OidcConfig {
-    pub fn is_on(&self) -> bool {
+    pub fn is_enabled(&self) -> bool {
         !self.issuer.is_empty()
     }
 
     fn check(&self) -> Result<()> {
-        if !self.is_on() {
-            ensure!(self.client_id.is_empty(), "security.oidc.issuer is missing, client_id is set");
+        if !self.is_enabled() {
+            ensure!(self.client_id.is_empty(), "security.oidc.issuer is missing, but client_id is set");
             return Ok(());
         }
         let issuer: Url = self.issuer.parse().map_err(|error| anyhow!("security.oidc.issuer {error}"))?;
         ensure!(
-            issuer.is_private(),
-            "security.oidc.issuer must begin with https://, or others could forge its keys"
+            issuer.is_secure(),
+            "security.oidc.issuer must begin with https:// so that its signing keys cannot be forged"
         );
         ensure!(!self.client_id.is_empty(), "security.oidc.client_id is missing");
-        self.public_url.parse::<Url>().map(drop).map_err(|error| {
-            anyhow!("security.oidc.public_url, at which browsers reach the HTTP port, {error}")
-        })
+        self.public_url
+            .parse::<Url>()
+            .map(drop)
+            .map_err(|error| anyhow!("security.oidc.public_url (the external URL of the HTTP port) {error}"))
     }
 }
 
 impl Config {
-    /// Whether nobody else can read what clients send.
+    /// Returns whether client traffic is encrypted, by this node or by a proxy.
     pub fn is_encrypted(&self) -> bool {
-        self.tls.is_on() || self.security.behind_tls_proxy
+        self.tls.is_enabled() || self.security.behind_tls_proxy
     }
 
-    /// Whether somebody can log in whom no row names.
-    pub fn names_users(&self) -> bool {
+    /// Returns whether the configuration defines users or enables single sign-on.
+    pub fn has_configured_logins(&self) -> bool {
         !self.users.is_empty() || self.has_sign_on()
     }
 
+    /// Returns whether single sign-on is enabled, through a proxy or OpenID Connect.
     pub fn has_sign_on(&self) -> bool {
         let SecurityConfig { proxy, oidc, .. } = &self.security;
-        !proxy.user_header.is_empty() || oidc.is_on()
+        !proxy.user_header.is_empty() || oidc.is_enabled()
     }
 
-    /// What serde cannot check. What is wrong with a name or a password is found when the node starts.
+    /// Validates the security sections. User names and passwords are validated later, at startup.
     pub(crate) fn check_security(&self) -> Result<()> {
         self.tls.check()?;
         let mut names = BTreeSet::new();
         for UserConfig { name, password, password_file, roles } in &self.users {
-            ensure!(names.insert(name), "users: {name:?} is there twice");
+            ensure!(names.insert(name), "users: {name:?} is listed twice");
             ensure!(
                 password.is_none() || !is_set(password_file),
-                "users: {name:?} has a password and a password_file; keep the file"
+                "users: {name:?} sets both password and password_file; remove password"
             );
             ensure!(
                 !roles.is_empty(),
-                "users: {name:?} has no roles. Users now log in over every port, not only Kafka's, and may do what \
-                 their roles allow: add roles = [\"application\"] to a program's, and roles = [\"admin\"] to your own \
-                 (docs/operations/upgrade.md)"
+                "users: {name:?} has no roles, which are now required on every port; add roles = \
+                 [\"application\"] for an application or roles = [\"admin\"] for an administrator (see \
+                 docs/operations/upgrade.md)"
             );
         }
         let SecurityConfig { login_attempts, session_ms, session_idle_ms, proxy, oidc, .. } = &self.security;
@@ -232,11 +233,12 @@ impl Config {
         );
         for (key, header) in [("user_header", &proxy.user_header), ("groups_header", &proxy.groups_header)] {
             let is_header = header.is_empty() || header.parse::<HeaderName>().is_ok();
-            ensure!(is_header, "security.proxy.{key}: {header:?} is no name of a header");
+            ensure!(is_header, "security.proxy.{key}: invalid header name {header:?}");
         }
         ensure!(
             proxy.user_header.is_empty() || !proxy.addresses.is_empty(),
-            "security.proxy.user_header needs security.proxy.addresses: anybody can send a header"
+            "security.proxy.user_header requires security.proxy.addresses, because any client could forge \
+             the header"
         );
         oidc.check()
     }
@@ -249,17 +251,17 @@ mod tests {
     const USER: &str = "[[users]]\nname = 'ann'\npassword = 'hunter2'\nroles = ['admin']\n";
 
     #[test]
-    fn passwords_do_not_show() {
+    fn debug_output_hides_passwords() {
         let config = Config::parse(USER).unwrap();
         assert_eq!(config.users[0].password.as_ref().unwrap().reveal(), "hunter2");
         assert!(!format!("{config:?}").contains("hunter2"));
     }
 
     #[test]
-    fn every_refusal_says_why() {
+    fn rejects_invalid_settings_without_leaking_passwords() {
         for (text, part) in [
-            (&*format!("{USER}{USER}"), "\"ann\" is there twice"),
-            (&format!("{USER}password_file = 'f'"), "keep the file"),
+            (&*format!("{USER}{USER}"), "\"ann\" is listed twice"),
+            (&format!("{USER}password_file = 'f'"), "sets both password and password_file"),
             ("[[users]]\nname = 'a'\npassword = 'hunter2'", "add roles = [\"application\"]"),
             ("[tls]\ncertificate = 'c'", "tls.key is missing"),
             ("[tls]\nkey = 'c'", "tls.certificate is missing"),
@@ -268,12 +270,15 @@ mod tests {
             ("[tls]\nclient_ca = 'c'", "client_certificates is \"none\""),
             ("[tls]\nclient_certificates = 'maybe'", "maybe"),
             ("[[users]]\nname = 'a'\npasswort = 'hunter2'", "line 3: unknown field `passwort`"),
-            ("[[users]]\nname = 'a'\npassword = 424242", "line 3: users[0].password: a string in quotes"),
+            (
+                "[[users]]\nname = 'a'\npassword = 424242",
+                "line 3: users[0].password: expected a quoted string",
+            ),
             ("[[users]]\nname = 'a'\npassword = hunter2", "line 3"),
             ("[security]\nlogin_attempts = 0", "at least 1"),
             ("[security]\nsession_idle_ms = 5", "at least \"1s\""),
-            ("[security.proxy]\nuser_header = 'X-User'", "anybody can send a header"),
-            ("[security.proxy]\ngroups_header = 'a b'", "no name of a header"),
+            ("[security.proxy]\nuser_header = 'X-User'", "could forge the header"),
+            ("[security.proxy]\ngroups_header = 'a b'", "invalid header name"),
             ("[security.oidc]\nissuer = 'http://sso'", "must begin with https://"),
             ("[security.oidc]\nissuer = 'https://sso'", "client_id is missing"),
             ("[security.oidc]\nissuer = 'https://sso'\nclient_id = 'c'", "public_url"),

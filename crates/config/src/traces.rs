@@ -1,4 +1,4 @@
-//! `[traces]`: where the spans of sampled calls go ("Traces" in docs/operations/server.md).
+//! The `[traces]` section, which configures OpenTelemetry tracing (docs/operations/monitoring.md).
 
 use crate::units;
 use anyhow::{Result, anyhow, ensure};
@@ -7,17 +7,17 @@ use serde::Deserialize;
 use std::{collections::BTreeMap, path::PathBuf};
 use tollgate_sys::{http_client::Url, password::Password};
 
-/// `[traces]`.
+/// Tracing settings.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TracesConfig {
-    /// Of a collector that takes OTLP over HTTP; empty: no spans are made.
+    /// OTLP/HTTP endpoint of the collector. If empty, tracing is disabled.
     pub endpoint: String,
-    /// The share of the calls without a `traceparent` that get a span.
+    /// Fraction of calls to trace among those without a `traceparent`.
     pub sample: f64,
-    /// Sent with each request; they are mostly keys.
+    /// HTTP headers sent to the collector. The values are treated as secrets.
     pub headers: BTreeMap<String, Password>,
-    /// A PEM file with the authorities that the collector's certificate may be of; empty: the system's.
+    /// PEM file with the CA certificates used to verify the collector. Defaults to the system trust store.
     #[serde(deserialize_with = "units::path")]
     pub ca: PathBuf,
 }
@@ -29,7 +29,11 @@ impl Default for TracesConfig {
 }
 
 impl TracesConfig {
-    /// Where spans are posted to; `None`: nowhere.
+    /// Returns the URL to post spans to, or `None` if tracing is disabled.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the endpoint is not a valid URL.
     pub fn url(&self) -> Result<Option<Url>> {
         if self.endpoint.is_empty() {
             return Ok(None);
@@ -40,11 +44,11 @@ impl TracesConfig {
 
     pub(crate) fn check(&self) -> Result<()> {
         let sample = self.sample;
-        ensure!((0.0..=1.0).contains(&sample), "traces.sample is a share from 0 to 1, not {sample}");
+        ensure!((0.0..=1.0).contains(&sample), "traces.sample must be between 0 and 1, not {sample}");
         for (name, value) in &self.headers {
             let is_header =
                 name.parse::<HeaderName>().is_ok() && value.reveal().parse::<HeaderValue>().is_ok();
-            ensure!(is_header, "traces.headers: the name or the value of {name:?} is none that HTTP allows");
+            ensure!(is_header, "traces.headers: header {name:?} has an invalid name or value");
         }
         self.url().map(drop)
     }
@@ -55,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_endpoint_without_a_path_gets_the_usual_one_and_refusals_name_the_key() {
+    fn endpoint_gets_default_path_and_errors_name_the_key() {
         let config = |text: &str| toml::from_str::<TracesConfig>(text).unwrap();
         let url = |text: &str| config(text).url().unwrap().map(|url| url.to_string());
         assert_eq!(url(""), None);

@@ -1,4 +1,4 @@
-//! Sizes, times, addresses and paths as people write them, in the configuration and on the command line.
+//! Parsers for human-readable sizes, durations, addresses and paths, shared by the configuration and the CLI.
 
 use serde::{Deserialize, Deserializer, de};
 use std::{
@@ -8,9 +8,9 @@ use std::{
     time::Duration,
 };
 
-/// A kind of quantity: the units that may stand behind its number, and what an error says of it.
+/// A kind of quantity, with its unit suffixes and its description for error messages.
 struct Quantity {
-    /// Each with how many of the smallest.
+    /// Unit suffixes and their values in the base unit (bytes or milliseconds).
     units: &'static [(&'static str, f64)],
     expected: &'static str,
 }
@@ -48,46 +48,46 @@ const TIME: Quantity = Quantity {
         ("h", MS_PER_HOUR),
         ("d", 24.0 * MS_PER_HOUR),
     ],
-    expected: "a time such as \"10s\", \"5m\", \"24h\" or a number",
+    expected: "a duration such as \"10s\", \"5m\", \"24h\" or a number",
 };
 
 impl Quantity {
-    /// How many of `plain`, the unit of a number without one; `None` if that is no whole number.
-    fn read(&self, text: &str, plain: f64) -> Option<u64> {
-        let amount = self.amount(text, plain)? / plain;
-        // What is left of a fraction such as 0.1 in binary is none.
-        let whole = amount.round();
-        // More digits than a double has would be another number.
-        const WHOLE_MAX: f64 = (1_u64 << 53) as f64;
-        ((amount - whole).abs() < 1e-6 && whole <= WHOLE_MAX).then_some(whole as u64)
+    /// Parses `text` as a multiple of `default_unit`. Returns `None` if it is invalid or not an integer.
+    fn read(&self, text: &str, default_unit: f64) -> Option<u64> {
+        let amount = self.amount(text, default_unit)? / default_unit;
+        // Tolerate the rounding error of fractions such as 0.1.
+        let rounded = amount.round();
+        // An `f64` cannot represent every integer above 2^53.
+        const EXACT_INTEGER_MAX: f64 = (1_u64 << 53) as f64;
+        ((amount - rounded).abs() < 1e-6 && rounded <= EXACT_INTEGER_MAX).then_some(rounded as u64)
     }
 
-    /// How many of the smallest unit.
-    fn amount(&self, text: &str, plain: f64) -> Option<f64> {
+    /// Parses `text` into base units.
+    fn amount(&self, text: &str, default_unit: f64) -> Option<f64> {
         let text = text.trim();
         let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
         let (number, unit) = text.split_at(end);
         let factor = match unit.trim() {
-            "" => plain,
+            "" => default_unit,
             unit => self.units.iter().find(|(known, _)| known.eq_ignore_ascii_case(unit))?.1,
         };
         Some(number.parse::<f64>().ok()? * factor)
     }
 
-    fn deserialize<'de, D, N>(&'static self, deserializer: D, plain: f64) -> Result<N, D::Error>
+    fn deserialize<'de, D, N>(&'static self, deserializer: D, default_unit: f64) -> Result<N, D::Error>
     where
         D: Deserializer<'de>,
         N: TryFrom<u64>,
     {
-        let number = deserializer.deserialize_any(NumberOrText { quantity: self, plain })?;
-        N::try_from(number).map_err(|_| de::Error::custom(format_args!("{number} is too much")))
+        let number = deserializer.deserialize_any(NumberOrText { quantity: self, default_unit })?;
+        N::try_from(number).map_err(|_| de::Error::custom(format_args!("{number} is too large")))
     }
 }
 
-/// A number as it is, or a text with a unit.
+/// A visitor that accepts a plain number or a string with a unit.
 struct NumberOrText {
     quantity: &'static Quantity,
-    plain: f64,
+    default_unit: f64,
 }
 
 impl de::Visitor<'_> for NumberOrText {
@@ -106,17 +106,17 @@ impl de::Visitor<'_> for NumberOrText {
     }
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<u64, E> {
-        let read = self.quantity.read(text, self.plain);
+        let read = self.quantity.read(text, self.default_unit);
         read.ok_or_else(|| E::invalid_value(de::Unexpected::Str(text), &self))
     }
 }
 
-/// For a key whose unit is the byte.
+/// Deserializes a size in bytes.
 pub(crate) fn bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
     SIZE.deserialize(deserializer, 1.0)
 }
 
-/// For a key whose unit is the millisecond.
+/// Deserializes a duration in milliseconds.
 pub(crate) fn milliseconds<'de, D, N>(deserializer: D) -> Result<N, D::Error>
 where
     D: Deserializer<'de>,
@@ -130,58 +130,63 @@ pub(crate) fn microseconds<'de, D: Deserializer<'de>>(deserializer: D) -> Result
     TIME.deserialize(deserializer, 1e-3).map(Duration::from_micros)
 }
 
-/// For a key whose unit is the hour.
+/// Deserializes a duration in hours.
 pub(crate) fn hours<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u32, D::Error> {
     TIME.deserialize(deserializer, MS_PER_HOUR)
 }
 
-/// Where to listen: `localhost` is the loopback address; other names are not looked up.
+/// Deserializes a listen address. `localhost` is the only host name accepted.
 pub(crate) fn address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<SocketAddr, D::Error> {
     let text = String::deserialize(deserializer)?;
     let numeric = text.strip_prefix("localhost:").map(|port| format!("127.0.0.1:{port}"));
     numeric.as_ref().unwrap_or(&text).parse().map_err(|_| {
         de::Error::custom(format_args!(
-            "{text:?} is no address with a port, such as \"127.0.0.1:21212\" or \"localhost:21212\""
+            "invalid address {text:?}; expected an IP address and port, such as \"127.0.0.1:21212\" or \
+             \"localhost:21212\""
         ))
     })
 }
 
-/// The same for a key that may be left out.
+/// Deserializes an optional listen address.
 pub(crate) fn some_address<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<SocketAddr>, D::Error> {
     address(deserializer).map(Some)
 }
 
-/// A file or a directory; `~` in front is the home directory.
+/// Deserializes a path and expands a leading `~`.
 pub(crate) fn path<'de, D: Deserializer<'de>>(deserializer: D) -> Result<PathBuf, D::Error> {
-    at_home(PathBuf::deserialize(deserializer)?).map_err(de::Error::custom)
+    expand_home(PathBuf::deserialize(deserializer)?).map_err(de::Error::custom)
 }
 
-/// The same for a list of them.
+/// Deserializes a list of paths and expands a leading `~` in each.
 pub(crate) fn paths<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<PathBuf>, D::Error> {
     let paths = Vec::<PathBuf>::deserialize(deserializer)?;
-    paths.into_iter().map(at_home).collect::<Result<_, _>>().map_err(de::Error::custom)
+    paths.into_iter().map(expand_home).collect::<Result<_, _>>().map_err(de::Error::custom)
 }
 
-/// The path with the home directory for a `~` in front of it.
-pub fn at_home(path: PathBuf) -> Result<PathBuf, String> {
-    under(path, std::env::home_dir().as_deref())
+/// Replaces a leading `~` with the home directory.
+///
+/// # Errors
+///
+/// Fails if there is no home directory or the path has the form `~user`.
+pub fn expand_home(path: PathBuf) -> Result<PathBuf, String> {
+    expand_tilde(path, std::env::home_dir().as_deref())
 }
 
-fn under(path: PathBuf, home: Option<&Path>) -> Result<PathBuf, String> {
+fn expand_tilde(path: PathBuf, home: Option<&Path>) -> Result<PathBuf, String> {
     let home = home.filter(|home| !home.as_os_str().is_empty());
     match (path.strip_prefix("~"), home) {
         (Ok(rest), Some(home)) => Ok(home.join(rest)),
-        (Ok(_), None) => Err(format!("{path:?}: there is no home directory here; write the whole path")),
+        (Ok(_), None) => Err(format!("{path:?}: no home directory is set; use an absolute path")),
         (Err(_), _) if path.as_os_str().as_encoded_bytes().starts_with(b"~") => {
-            Err(format!("{path:?}: only one's own home directory is known, as ~/; write the whole path"))
+            Err(format!("{path:?}: ~user is not supported; use an absolute path or ~/"))
         }
         (Err(_), _) => Ok(path),
     }
 }
 
-/// Seconds of a text such as `90`, `1.5`, `10s` or `5m`.
+/// Parses a duration such as `90`, `1.5`, `10s` or `5m` into seconds.
 pub fn seconds(text: &str) -> Option<f64> {
     TIME.amount(text, 1e3).map(|milliseconds| milliseconds / 1e3)
 }
@@ -191,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes() {
+    fn parses_sizes() {
         for (text, bytes) in [
             ("0", 0),
             ("1073741824", 1 << 30),
@@ -205,31 +210,31 @@ mod tests {
         ] {
             assert_eq!(SIZE.read(text, 1.0), Some(bytes), "{text}");
         }
-        for wrong in
+        for invalid in
             ["", "GB", "-1GB", "8 elephants", "8GBs", "1e3", "0.5B", "1.2.3MB", "99999999TB", "8_000"]
         {
-            assert_eq!(SIZE.read(wrong, 1.0), None, "{wrong}");
+            assert_eq!(SIZE.read(invalid, 1.0), None, "{invalid}");
         }
     }
 
     #[test]
-    fn times() {
+    fn parses_durations() {
         assert_eq!(TIME.read("10s", 1.0), Some(10_000));
         assert_eq!(TIME.read("5", 1.0), Some(5));
         assert_eq!(TIME.read("7d", MS_PER_HOUR), Some(168));
-        assert_eq!(TIME.read("90m", MS_PER_HOUR), None, "no whole hours");
+        assert_eq!(TIME.read("90m", MS_PER_HOUR), None, "not a whole number of hours");
         assert_eq!((seconds("5m"), seconds("0.5"), seconds("250ms")), (Some(300.0), Some(0.5), Some(0.25)));
         assert_eq!(seconds("soon"), None);
     }
 
     #[test]
-    fn home_is_where_the_tilde_is() {
+    fn expands_leading_tilde() {
         let home = Path::new("/users/ann");
-        let under = |path: &str, home| under(path.into(), home);
-        assert_eq!(under("~/data", Some(home)), Ok("/users/ann/data".into()));
-        assert_eq!(under("~", Some(home)), Ok("/users/ann".into()));
-        assert_eq!(under("data/~", Some(home)), Ok("data/~".into()));
-        assert!(under("~bob/data", Some(home)).unwrap_err().contains("write the whole path"));
-        assert!(under("~/data", None).unwrap_err().contains("no home directory"));
+        let expand_tilde = |path: &str, home| expand_tilde(path.into(), home);
+        assert_eq!(expand_tilde("~/data", Some(home)), Ok("/users/ann/data".into()));
+        assert_eq!(expand_tilde("~", Some(home)), Ok("/users/ann".into()));
+        assert_eq!(expand_tilde("data/~", Some(home)), Ok("data/~".into()));
+        assert!(expand_tilde("~bob/data", Some(home)).unwrap_err().contains("use an absolute path"));
+        assert!(expand_tilde("~/data", None).unwrap_err().contains("no home directory"));
     }
 }

@@ -1,19 +1,21 @@
-//! A call on its way from a front end to the executor, and its reply on the way back. One batch holds what
-//! one socket read brought; one reply message holds what one round of an executor released for a connection.
+//! The interface between protocol front ends and executors.
+//!
+//! A front end submits the calls from one socket read as a [`Batch`]. The executor returns their replies
+//! through a [`ReplySink`], with one message per connection and flush.
 
 use crate::{failure::FailedCall, forwarding::Forwarded};
 use bytes::Bytes;
 use std::{ops::Range, sync::Arc};
 use tollgate_registry::registry::{ProcedureId, RegisteredProcedure};
 
-/// Position of a partition, from 0.
+/// A zero-based partition number.
 pub type PartitionId = u16;
 
-/// Where a call runs.
+/// The partitions on which a call runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
     Partition(PartitionId),
-    /// All partitions, one such call at a time.
+    /// All partitions. Multi-partition calls run one at a time.
     All,
 }
 
@@ -27,24 +29,25 @@ pub enum PayloadKind {
     Ingest,
 }
 
-/// One call. Its bytes lie in its batch.
+/// A stored procedure call. Its variable-length data is stored in its [`Batch`].
 #[derive(Clone, Debug)]
 pub struct Call {
-    /// Given back with the reply; the client's own over the Volt port.
+    /// A correlation ID that is returned with the reply. On the VoltDB port, this is the client's handle.
     pub handle: i64,
     pub procedure: ProcedureId,
     pub target: Target,
-    pub form: PayloadKind,
-    /// The parameter set as it came, or an ingest batch, in [`Batch::bytes`].
+    pub payload_kind: PayloadKind,
+    /// The range of [`Batch::bytes`] that holds the encoded parameter set or ingest batch.
     pub parameters: Range<u32>,
-    /// An idempotency key in [`Batch::bytes`]: the call runs once, a repetition gets the stored reply.
-    pub identity: Option<Range<u32>>,
+    /// The range of [`Batch::bytes`] that holds the idempotency key. A retry with the same key gets the
+    /// stored reply.
+    pub idempotency_key: Option<Range<u32>>,
 }
 
-/// What one socket read brought.
+/// The calls received in one socket read.
 pub struct Batch {
     pub sink: Arc<dyn ReplySink>,
-    /// When it was read, on the front end's monotonic clock: handed back with the replies.
+    /// The receive time on the front end's monotonic clock. It is returned with the replies.
     pub received_us: u64,
     pub bytes: Bytes,
     pub calls: Vec<Call>,
@@ -54,27 +57,27 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Returns whether calls of that procedure are restricted by [`Batch::shortage`].
+    /// Returns whether calls of the procedure are restricted by [`Batch::shortage`].
     #[inline]
     pub(crate) fn allows_only_deletes(&self, registered: &RegisteredProcedure) -> bool {
-        self.shortage.is_some() && !registered.procedure.frees
+        self.shortage.is_some() && !registered.procedure.frees_space
     }
 
-    /// A call's parameter set.
+    /// Returns a call's encoded parameter set.
     #[inline]
     pub fn parameters(&self, call: &Call) -> &[u8] {
         &self.bytes[call.parameters.start as usize..call.parameters.end as usize]
     }
 
-    /// A call's identity, if it has one.
+    /// Returns a call's idempotency key, if it has one.
     #[inline]
-    pub fn identity(&self, call: &Call) -> Option<&[u8]> {
-        let range = call.identity.as_ref()?;
+    pub fn idempotency_key(&self, call: &Call) -> Option<&[u8]> {
+        let range = call.idempotency_key.as_ref()?;
         Some(&self.bytes[range.start as usize..range.end as usize])
     }
 }
 
-/// Calls that were read at one time, on the front end's monotonic clock, and are answered together.
+/// A count of calls with the same receive time, on the front end's monotonic clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Arrival {
     pub received_us: u64,
@@ -82,17 +85,19 @@ pub struct Arrival {
 }
 
 impl Arrival {
-    /// One call.
+    /// Creates the arrival of a single call.
     pub fn one(received_us: u64) -> Arrival {
         Arrival { received_us, calls: 1 }
     }
 }
 
-/// Where replies go. Called by executors; never blocks.
+/// The destination of replies. Executors call its methods, so they must not block.
 pub trait ReplySink: Send + Sync {
-    /// The calls that `arrivals` counts, in any order: whole response frames, one after another
-    /// (`tollgate_schema::codec::response` is their form, over every front end), of those that were done, and
-    /// those that failed.
+    /// Delivers replies, in no particular order.
+    ///
+    /// `frames` holds the concatenated response frames of the successful calls, encoded as in
+    /// `tollgate_schema::codec::response` for all front ends. `failed` lists the failed calls. `arrivals`
+    /// counts both kinds by receive time.
     fn send(&self, frames: Vec<u8>, failed: Vec<FailedCall>, arrivals: &[Arrival]);
 
     /// Reserves memory for a reply of more than [`UNRESERVED_REPLY_BYTES_MAX`] bytes. On an error, the call
@@ -103,26 +108,25 @@ pub trait ReplySink: Send + Sync {
         Ok(())
     }
 
-    /// Returns how to write receipts, if a follower forwarded the calls.
+    /// Returns the forwarding context, if a follower forwarded the calls.
     fn forwarded(&self) -> Option<&Forwarded> {
         None
     }
 
-    /// An empty buffer for the next frames, best one that was used before.
+    /// Returns an empty buffer for the next frames, preferably a recycled one.
     fn buffer(&self) -> Vec<u8> {
         Vec::new()
     }
 
-    /// A call of that procedure, whose reply will be sent, was undone: by its own decision (`aborted`) or for
-    /// another reason.
-    fn refused(&self, _procedure: ProcedureId, _aborted: bool) {}
+    /// Reports that a call failed and was rolled back. `aborted` is true if the procedure itself aborted it.
+    /// The reply is sent separately.
+    fn on_rollback(&self, _procedure: ProcedureId, _aborted: bool) {}
 
-    /// Who sends the calls, for those who look after long ones.
+    /// Returns a description of the client, for reports about long-running calls.
     fn caller(&self) -> String {
-        "the server itself, or a client over HTTP or Kafka".to_string()
+        "an internal task, or an HTTP or Kafka client".to_string()
     }
 
-    /// The call with that handle was done before; the reply that will be sent is the one that was stored
-    /// then.
-    fn repeated(&self, _handle: i64) {}
+    /// Reports that a call is a duplicate and will receive the stored reply of the original call.
+    fn on_duplicate(&self, _handle: i64) {}
 }

@@ -1,23 +1,24 @@
-//! What an executor counts, published from time to time. Counting must not show in a profile.
+//! Per-executor call statistics, which are published periodically. Counting is on the hot path and must stay
+//! cheap.
 
 use crate::partition::CallOutcome;
 use tollgate_procedures::transaction::{Outcome, RULES_MAX};
 use tollgate_registry::registry::ProcedureId;
 
-/// How often a procedure was called and what came of it.
+/// Call counts and outcomes of one procedure.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProcedureCounters {
     pub invocations: u64,
-    /// The procedure refused.
+    /// Calls that the procedure aborted.
     pub aborts: u64,
-    /// Calls that had been done before and got their stored reply.
+    /// Duplicate calls that received a stored reply.
     pub repeats: u64,
-    /// Bad parameters, constraint violations, panics.
+    /// Calls that failed because of invalid parameters, constraint violations, panics or other errors.
     pub failures: u64,
-    /// Committed calls, by the number of their [`Outcome`].
+    /// Committed calls, indexed by [`Outcome`].
     pub outcomes: [u64; Outcome::ALL.len()],
     pub timed: SampledStats,
-    /// Decisions in which its rule n hit; absent until one has.
+    /// Hit counts, indexed by rule. Allocated when a rule first matches.
     pub rules: Option<Box<[u64; RULES_MAX]>>,
 }
 
@@ -30,7 +31,7 @@ pub struct SampledStats {
     pub parameter_bytes: Range,
 }
 
-/// Least, most and sum.
+/// The minimum, maximum and sum of a series of samples.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Range {
     pub min: u64,
@@ -38,7 +39,7 @@ pub struct Range {
     pub sum: u64,
 }
 
-/// One call's figures.
+/// The measurements of one call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sample {
     pub execution_ns: u64,
@@ -46,8 +47,7 @@ pub(crate) struct Sample {
     pub parameter_bytes: u64,
 }
 
-/// One call of a procedure in so many is measured, its first among them: reading a clock twice for each would
-/// show.
+/// Sampling interval per procedure, starting with the first call. Timing every call would be too expensive.
 const CALLS_PER_SAMPLE: u64 = 64;
 
 impl SampledStats {
@@ -85,7 +85,7 @@ impl Range {
     }
 }
 
-/// Everything counted since the executor started.
+/// An executor's cumulative statistics since startup.
 #[derive(Clone, Debug, Default)]
 pub struct Counters {
     pub procedures: Vec<ProcedureCounters>,
@@ -100,7 +100,7 @@ impl Counters {
         Counters { procedures: vec![ProcedureCounters::default(); procedures], ..Counters::default() }
     }
 
-    /// There are so many procedures now.
+    /// Extends the counters to cover at least `procedures` procedures.
     pub(crate) fn grow(&mut self, procedures: usize) {
         if procedures > self.procedures.len() {
             self.procedures.resize(procedures, ProcedureCounters::default());
@@ -108,14 +108,14 @@ impl Counters {
     }
 
     #[inline]
-    pub(crate) fn count(&mut self, procedure: ProcedureId, ran: CallOutcome) {
+    pub(crate) fn count(&mut self, procedure: ProcedureId, outcome: CallOutcome) {
         let counters = &mut self.procedures[usize::from(procedure)];
         counters.invocations += 1;
-        match ran {
+        match outcome {
             CallOutcome::Aborted => counters.aborts += 1,
             CallOutcome::Failed => counters.failures += 1,
-            CallOutcome::Repeated => counters.repeats += 1,
-            CallOutcome::Interrupted => unreachable!("it is counted when it ran to its end"),
+            CallOutcome::Duplicate => counters.repeats += 1,
+            CallOutcome::Interrupted => unreachable!("interrupted calls are counted after they are retried"),
             CallOutcome::Committed(decision) => {
                 counters.outcomes[decision.outcome as usize] += 1;
                 match decision.outcome {
@@ -134,47 +134,48 @@ impl Counters {
         }
     }
 
-    /// Whether the next call of the procedure is to be measured.
+    /// Returns whether the next call of the procedure should be sampled.
     #[inline]
     pub(crate) fn wants_sample(&self, procedure: ProcedureId) -> bool {
         self.procedures[usize::from(procedure)].invocations.is_multiple_of(CALLS_PER_SAMPLE)
     }
 
-    /// A call was measured.
+    /// Records the measurements of a sampled call.
     #[cold]
     pub(crate) fn sample(&mut self, procedure: ProcedureId, sample: Sample) {
         self.procedures[usize::from(procedure)].timed.record(sample);
     }
 
-    /// What was counted since `earlier`. Of times and sizes the least and the most stay those of all calls.
+    /// Returns the per-procedure call counts and sample sums since `earlier`. Minimums, maximums, outcomes
+    /// and hit counts remain cumulative.
     pub fn since(&self, earlier: &Counters) -> Counters {
         let mut since = self.clone();
-        for (now, then) in since.procedures.iter_mut().zip(&earlier.procedures) {
-            now.invocations -= then.invocations;
-            now.aborts -= then.aborts;
-            now.repeats -= then.repeats;
-            now.failures -= then.failures;
-            now.timed.calls -= then.timed.calls;
-            now.timed.execution_ns.sum -= then.timed.execution_ns.sum;
-            now.timed.result_bytes.sum -= then.timed.result_bytes.sum;
-            now.timed.parameter_bytes.sum -= then.timed.parameter_bytes.sum;
+        for (current, previous) in since.procedures.iter_mut().zip(&earlier.procedures) {
+            current.invocations -= previous.invocations;
+            current.aborts -= previous.aborts;
+            current.repeats -= previous.repeats;
+            current.failures -= previous.failures;
+            current.timed.calls -= previous.timed.calls;
+            current.timed.execution_ns.sum -= previous.timed.execution_ns.sum;
+            current.timed.result_bytes.sum -= previous.timed.result_bytes.sum;
+            current.timed.parameter_bytes.sum -= previous.timed.parameter_bytes.sum;
         }
         since
     }
 
-    /// Adds another executor's.
+    /// Adds another executor's counters to these.
     pub fn add(&mut self, other: &Counters) {
         self.grow(other.procedures.len());
-        for (mine, theirs) in self.procedures.iter_mut().zip(&other.procedures) {
-            mine.invocations += theirs.invocations;
-            mine.aborts += theirs.aborts;
-            mine.repeats += theirs.repeats;
-            mine.failures += theirs.failures;
-            mine.outcomes.iter_mut().zip(theirs.outcomes).for_each(|(mine, theirs)| *mine += theirs);
-            mine.timed.add(&theirs.timed);
-            if let Some(theirs) = &theirs.rules {
-                let mine = mine.rules.get_or_insert_default();
-                mine.iter_mut().zip(theirs.iter()).for_each(|(mine, theirs)| *mine += theirs);
+        for (total, added) in self.procedures.iter_mut().zip(&other.procedures) {
+            total.invocations += added.invocations;
+            total.aborts += added.aborts;
+            total.repeats += added.repeats;
+            total.failures += added.failures;
+            total.outcomes.iter_mut().zip(added.outcomes).for_each(|(total, added)| *total += added);
+            total.timed.add(&added.timed);
+            if let Some(added) = &added.rules {
+                let total = total.rules.get_or_insert_default();
+                total.iter_mut().zip(added.iter()).for_each(|(total, added)| *total += added);
             }
         }
         self.accepted += other.accepted;
@@ -190,7 +191,7 @@ mod tests {
     use tollgate_procedures::transaction::Decision;
 
     #[test]
-    fn one_call_in_so_many_is_measured_and_the_first_among_them() {
+    fn calls_are_sampled_periodically_starting_with_first() {
         let mut counters = Counters::new(2);
         for call in 0..200 {
             if counters.wants_sample(1) {
@@ -217,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_s_hits_are_those_of_its_procedure() {
+    fn rule_hits_are_counted_per_procedure() {
         let hit = |hits| CallOutcome::Committed(Decision { hits, ..Outcome::Block.into() });
         let mut counters = Counters::new(2);
         for hits in [0b1, 0b101, 1 << 31] {
@@ -227,7 +228,7 @@ mod tests {
         let mut sum = Counters::new(2);
         sum.add(&counters);
         sum.add(&counters);
-        let hits = sum.procedures[0].rules.as_deref().expect("some hit");
+        let hits = sum.procedures[0].rules.as_deref().expect("some rules matched");
         assert_eq!((hits[0], hits[1], hits[2], hits[31], hits.iter().sum::<u64>()), (4, 0, 2, 2, 8));
         assert_eq!(sum.procedures[1].rules, None);
         assert_eq!(sum.blocked, 8);

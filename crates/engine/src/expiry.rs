@@ -1,8 +1,8 @@
-//! What goes by itself: rows of `USING TTL` tables, the oldest rows of streams, old sessions. In small steps,
-//! each an ordinary transaction of the partition's leader, so that replicas and views see ordinary deletes.
-//! For decisions, with their labels and reviews, [`DecisionRetention`] says when.
+//! Expiry of rows in `USING TTL` tables, old stream rows and old idempotency sessions.
 //!
-//! Runs on: executor threads, once a tick. It never knows: clocks, IO.
+//! The leader expires a bounded number of rows per tick in an ordinary transaction, so replicas and
+//! materialized views see ordinary deletes. [`DecisionRetention`] determines when decisions, labels and
+//! reviews expire.
 
 use crate::{idempotency, limits};
 use std::ops::Bound;
@@ -18,12 +18,12 @@ use tollgate_schema::{
 };
 use tollgate_storage::{Store, SweepCursor, dynamic, key};
 
-/// How much is kept.
+/// Retention limits for streams and idempotency sessions.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Retention {
-    /// Rows of a stream, in each partition.
+    /// The number of rows to retain per stream and partition.
     pub stream_rows: u64,
-    /// How long a session is known.
+    /// The lifetime of an idempotency session.
     pub sessions_us: i64,
     pub exports: Vec<ExportRetention>,
 }
@@ -39,7 +39,7 @@ pub struct ExportRetention {
 }
 
 impl Retention {
-    /// Keeps what the other one keeps, too.
+    /// Raises these limits to also retain everything that `other` retains.
     pub fn widen(&mut self, other: &Retention) {
         self.stream_rows = self.stream_rows.max(other.stream_rows);
         self.sessions_us = self.sessions_us.max(other.sessions_us);
@@ -50,19 +50,19 @@ impl Retention {
         }
     }
 
-    /// The first row of a stream that stays.
-    fn first_of(&self, store: &Store, stream: TableId, next: u64) -> u64 {
+    /// Returns the offset of the first stream row to retain.
+    fn first_retained_offset(&self, store: &Store, stream: TableId, next: u64) -> u64 {
         let name = &store.catalog().table(stream).name;
-        let waiting = self.exports.iter().filter(|export| export.stream == *name).map(|export| {
+        let unexported = self.exports.iter().filter(|export| export.stream == *name).map(|export| {
             let position = exports::position(store, &export.export, name).unwrap_or(0);
             position.max(next.saturating_sub(export.backlog_rows_max))
         });
-        let rows_min = if name == builtin::audit::STREAM { builtin::audit::ROWS_KEPT_MIN } else { 0 };
-        waiting.fold(next.saturating_sub(self.stream_rows.max(rows_min)), u64::min)
+        let rows_min = if name == builtin::audit::STREAM { builtin::audit::ROWS_RETAINED_MIN } else { 0 };
+        unexported.fold(next.saturating_sub(self.stream_rows.max(rows_min)), u64::min)
     }
 }
 
-/// Where expiry stands in one partition.
+/// The expiry state of one partition.
 #[derive(Debug)]
 pub(crate) struct Expiry {
     tables: Vec<TtlTable>,
@@ -87,7 +87,7 @@ struct TtlTable {
     /// The position of an index whose first column is the TTL column, used to find the oldest rows.
     index: Option<usize>,
     /// The position at which the scan resumes if there is no such index.
-    place: SweepCursor,
+    cursor: SweepCursor,
     /// The number of pages that the last run left for later ticks.
     pages_left: usize,
     /// The earliest start time of the next run.
@@ -95,13 +95,14 @@ struct TtlTable {
     expired: ExpiryCounts,
 }
 
-/// Pages looked through in one go when no index leads to the expired rows: about half a megabyte.
+/// Pages scanned per run when the TTL column has no index: about 512 KiB.
 const SWEEP_PAGES_MAX: usize = 128;
-/// Calls wait while a table is walked. So as long as a go finds nothing, it does so many of its pages at each
-/// tick, times the goes in a second: then it is over before the next one is due.
+/// Pages scanned per tick while a run finds no expired rows. A scan blocks calls, so it is spread over
+/// several ticks. The value is multiplied by the table's runs per second, so that each run ends before the
+/// next is due.
 const SWEEP_PAGES_PER_TICK: usize = 8;
-/// Goes made up for in one tick, when ticks come late.
-const GOES_PER_TICK_MAX: u32 = 8;
+/// Maximum number of overdue runs performed in one tick.
+const RUNS_PER_TICK_MAX: u32 = 8;
 
 impl Expiry {
     pub(crate) fn new(catalog: &Catalog) -> Expiry {
@@ -114,7 +115,7 @@ impl Expiry {
                 table,
                 ttl,
                 index,
-                place: SweepCursor::default(),
+                cursor: SweepCursor::default(),
                 pages_left: 0,
                 due_us: i64::MIN,
                 expired,
@@ -124,57 +125,57 @@ impl Expiry {
         Expiry { tables: tables.collect(), streams: streams.collect() }
     }
 
-    /// The tables are those of that catalogue. What was done to those that stay is still counted.
-    pub(crate) fn follow(&mut self, catalog: &Catalog) {
+    /// Rebuilds the state for a new catalog, preserving the counts of existing tables.
+    pub(crate) fn sync_catalog(&mut self, catalog: &Catalog) {
         let before = std::mem::replace(self, Expiry::new(catalog));
         for expiring in &mut self.tables {
-            let known = before.tables.iter().find(|known| known.table == expiring.table);
-            expiring.expired = known.map_or(expiring.expired, |known| known.expired);
+            let previous = before.tables.iter().find(|previous| previous.table == expiring.table);
+            expiring.expired = previous.map_or(expiring.expired, |previous| previous.expired);
         }
     }
 
-    /// What was done to each table with a TTL.
+    /// Returns the expiry counts of each table with a TTL.
     pub(crate) fn expired(&self) -> impl Iterator<Item = ExpiryCounts> {
         self.tables.iter().map(|expiring| expiring.expired)
     }
 
-    /// Whether a walk is under way, or some table is to be looked at more often than once a second.
+    /// Returns whether a scan is in progress or any table needs more than one run per second.
     pub(crate) fn needs_ticks(&self) -> bool {
         self.tables.iter().any(|expiring| expiring.pages_left > 0 || expiring.ttl.max_frequency > 1)
     }
 
-    /// Deletes what is due at `now_us`, a bounded number of rows.
-    pub(crate) fn run(&mut self, store: &mut Store, registry: &Registry, now_us: i64, keep: &Retention) {
+    /// Deletes a bounded number of the rows that have expired at `now_us`.
+    pub(crate) fn run(&mut self, store: &mut Store, registry: &Registry, now_us: i64, retention: &Retention) {
         for expiring in &mut self.tables {
             expiring.run(store, registry, now_us);
         }
-        self.trim_streams(store, keep);
+        self.trim_streams(store, retention);
         if !builtin::has_tables(store) {
             return;
         }
         idempotency::expire(
             store,
-            now_us.saturating_sub(keep.sessions_us),
+            now_us.saturating_sub(retention.sessions_us),
             limits::SESSIONS_EXPIRED_PER_TICK_MAX,
         );
     }
 
     /// Enforces the row limit of streams, which does not depend on time.
-    pub(crate) fn trim_streams(&self, store: &mut Store, keep: &Retention) {
+    pub(crate) fn trim_streams(&self, store: &mut Store, retention: &Retention) {
         for &stream in &self.streams {
             let (first, next) = store.stream_bounds(stream);
-            if next - first > keep.stream_rows {
-                let stays = keep.first_of(store, stream, next);
-                if stays > first {
-                    store.trim_stream(stream, stays);
+            if next - first > retention.stream_rows {
+                let first_retained = retention.first_retained_offset(store, stream, next);
+                if first_retained > first {
+                    store.trim_stream(stream, first_retained);
                 }
             }
         }
     }
 }
 
-/// An index whose entries are in the order of that column first. A history's own clustering does not count:
-/// it is by key.
+/// Returns the position of an index whose first column is `column`. A history table's clustering order does
+/// not qualify, because it sorts by key first.
 fn index_on(def: &TableDef, column: usize) -> Option<usize> {
     let indexes = def.indexes.iter().map(|index| &index.columns);
     let uniques = def.uniques.iter().map(|unique| &unique.columns);
@@ -187,31 +188,31 @@ impl TtlTable {
         // The clock may have been set back.
         self.due_us = self.due_us.min(now_us.saturating_add(interval_us));
         if now_us < self.due_us && self.pages_left > 0 {
-            return self.go(store, registry, now_us);
+            return self.expire_batch(store, registry, now_us);
         }
-        for _ in 0..GOES_PER_TICK_MAX {
+        for _ in 0..RUNS_PER_TICK_MAX {
             if now_us < self.due_us {
                 return;
             }
-            // Goes that are late by more than a second are not made up for.
+            // Do not catch up on runs that are more than a second overdue.
             let late_us = now_us.saturating_sub(self.due_us);
             self.due_us = if late_us > 1_000_000 { now_us } else { self.due_us } + interval_us;
             self.expired.last_rows = 0;
             self.pages_left = if self.index.is_none() { SWEEP_PAGES_MAX } else { 0 };
-            self.go(store, registry, now_us);
+            self.expire_batch(store, registry, now_us);
         }
     }
 
-    /// Deletes expired rows, up to a batch with those that this go has deleted already.
-    fn go(&mut self, store: &mut Store, registry: &Registry, now_us: i64) {
+    /// Deletes expired rows until the current run has reached the batch size.
+    fn expire_batch(&mut self, store: &mut Store, registry: &Registry, now_us: i64) {
         let def = store.catalog().table(self.table).clone();
         let batch = self.ttl.batch_size as usize - self.expired.last_rows as usize;
-        // Expired: column * unit < now - period.
+        // A row has expired if `column * unit < now - period`.
         let cutoff_us = now_us.saturating_sub(self.ttl.period_us);
         let cutoff =
             cutoff_us.div_euclid(self.ttl.unit_us) + i64::from(cutoff_us.rem_euclid(self.ttl.unit_us) > 0);
         let expired = match self.index {
-            Some(index) => through_index(store, self.table, &def, self.ttl.column, index, cutoff, batch),
+            Some(index) => find_by_index(store, self.table, &def, self.ttl.column, index, cutoff, batch),
             None if store.count(self.table) == 0 => {
                 self.pages_left = 0;
                 Vec::new()
@@ -221,9 +222,9 @@ impl TtlTable {
                     DecisionRetention::of(self.table, store, registry.policies(), registry.catalog()),
                     self.ttl.column,
                 );
-                self.through_walk(store, batch, |row| match &lifetimes {
+                self.find_by_scan(store, batch, |row| match &lifetimes {
                     Some(lifetimes) => lifetimes.has_expired(row, cutoff_us),
-                    None => counted(&column_value(&def, row, column)).is_some_and(|value| value < cutoff),
+                    None => ttl_value(&column_value(&def, row, column)).is_some_and(|value| value < cutoff),
                 })
             }
         };
@@ -232,14 +233,15 @@ impl TtlTable {
         self.expired.rows += deleted;
         self.expired.last_rows += deleted;
         self.expired.last_us = now_us;
-        // At the default pace a table that gets more than a thousand rows a second would grow for ever.
+        // With the default settings, a table that receives more than 1,000 rows per second would grow
+        // forever. Run again at the next tick if the batch was full.
         let is_behind = self.expired.last_rows == u64::from(self.ttl.batch_size);
         if is_behind && (self.ttl.batch_size, self.ttl.max_frequency) == Ttl::DEFAULT_PACE {
             self.due_us = now_us + 1;
         }
     }
 
-    fn through_walk(
+    fn find_by_scan(
         &mut self,
         store: &Store,
         batch: usize,
@@ -249,13 +251,13 @@ impl TtlTable {
         let pages_per_tick = SWEEP_PAGES_PER_TICK.saturating_mul(self.ttl.max_frequency.max(1) as usize);
         while self.pages_left > 0 {
             let (pages, found_before) = (self.pages_left.min(pages_per_tick), expired.len());
-            let next = store.sweep(self.table, self.place, pages, &mut |row| {
+            let next = store.sweep(self.table, self.cursor, pages, &mut |row| {
                 if has_expired(row) {
                     expired.push(row.to_buf());
                 }
                 expired.len() < batch
             });
-            self.place = next.unwrap_or_default();
+            self.cursor = next.unwrap_or_default();
             self.pages_left =
                 if next.is_none() || expired.len() == batch { 0 } else { self.pages_left - pages };
             if expired.len() == found_before {
@@ -266,16 +268,16 @@ impl TtlTable {
     }
 }
 
-/// What a TTL column counts; NULL never expires.
-fn counted(value: &Value) -> Option<i64> {
+/// Returns the numeric value of a TTL column, or `None` for NULL, which never expires.
+fn ttl_value(value: &Value) -> Option<i64> {
     match value {
         Value::Timestamp(micros) => Some(*micros),
         value => value.as_integer(),
     }
 }
 
-/// The first rows of the index below `cutoff`.
-fn through_index(
+/// Returns up to `batch` of the oldest rows whose indexed value is below `cutoff`.
+fn find_by_index(
     store: &Store,
     table: TableId,
     def: &TableDef,
@@ -290,30 +292,30 @@ fn through_index(
     rows.take(batch).map(|row| row.to_buf()).collect()
 }
 
-/// The encodings of NULL, the smallest of its type, and of `cutoff`; `None` when no value of the type is
-/// below it.
+/// Returns the exclusive index bounds of the expired rows: NULL, which sorts first, and `cutoff`. Returns
+/// `None` if no value of the type is below `cutoff`.
 fn bounds(column_type: Type, cutoff: i64) -> Option<(Vec<u8>, Vec<u8>)> {
-    let bits = 8 * column_type.fixed_width().expect("a TTL column is of a fixed width");
+    let bits = 8 * column_type.fixed_width().expect("TTL columns have a fixed width");
     let (null, max) = (i64::MIN >> (64 - bits), i64::MAX >> (64 - bits));
     if cutoff <= null {
         return None;
     }
     let (mut from, mut to) = (Vec::new(), Vec::new());
     key::push_integer(null, column_type, &mut from);
-    // A cutoff beyond the type leaves out its largest value only, which is as good as never.
+    // Clamping the cutoff only prevents the type's maximum value from expiring, which is acceptable.
     key::push_integer(cutoff.min(max), column_type, &mut to);
     Some((from, to))
 }
 
-/// Deletes a row that is there. A view that refuses (a sum that would overflow) keeps the row; it is tried
-/// again.
+/// Deletes an existing row and returns whether that succeeded. If a materialized view rejects the delete, for
+/// example because a sum would overflow, a later run retries it.
 fn delete(store: &mut Store, table: TableId, def: &TableDef, row: RowRef<'_>) -> bool {
     let outcome = match def.kind {
         TableKind::Table(TableOrganization::History { .. }) => store.expire(table, row),
         _ => dynamic::delete_row(store, table, row),
     };
     if let Err(error) = &outcome {
-        tracing::debug!(table = %def.name, %error, "an expired row stays");
+        tracing::debug!(table = %def.name, %error, "cannot delete expired row");
     }
     outcome.is_ok()
 }
@@ -325,10 +327,10 @@ mod tests {
     use tollgate_procedures::Tx;
 
     const SECOND_US: i64 = 1_000_000;
-    const KEEP: Retention = Retention { stream_rows: 50, sessions_us: SECOND_US, exports: Vec::new() };
+    const RETENTION: Retention = Retention { stream_rows: 50, sessions_us: SECOND_US, exports: Vec::new() };
 
-    /// Each way there is to find expired rows: by an index, by walking rows, a history, a heap; by time, by
-    /// seconds.
+    /// Tables that cover every expiry path: index lookups, scans of keyed, history and heap tables, and both
+    /// timestamp and integer TTL columns.
     const DDL: &str = "
         CREATE TABLE indexed (id INTEGER NOT NULL, at TIMESTAMP, PRIMARY KEY (id))
             USING TTL 10 SECONDS ON COLUMN at BATCH_SIZE 40 MAX_FREQUENCY 2;
@@ -347,7 +349,7 @@ mod tests {
             USING TTL 10 SECONDS ON COLUMN at BATCH_SIZE 40 MAX_FREQUENCY 2;
         CREATE INDEX seconds_at ON seconds (at);
         CREATE TABLE unpaced (id INTEGER NOT NULL, at TIMESTAMP) USING TTL 10 SECONDS ON COLUMN at;
-        CREATE STREAM told (id INTEGER NOT NULL);
+        CREATE STREAM notices (id INTEGER NOT NULL);
         CREATE VIEW counted (id, rows) AS SELECT id, COUNT(*) FROM history GROUP BY id;
     ";
     const TABLES: [&str; 5] = ["INDEXED", "WALKED", "HISTORY", "HEAP", "SECONDS"];
@@ -371,7 +373,7 @@ mod tests {
             self.store.catalog().find(table).unwrap()
         }
 
-        /// Adds a row that is so old; `None`: NULL.
+        /// Inserts a row of the given age, or with a NULL timestamp for `None`.
         fn add(&mut self, table: &str, id: i32, age_us: Option<i64>) {
             let at = match age_us.map(|age_us| self.now_us - age_us) {
                 None => Value::Null,
@@ -384,24 +386,25 @@ mod tests {
             dynamic::insert(&mut self.store, table, &[Value::Integer(id), at], self.now_us).unwrap();
         }
 
-        /// How many rows are expired now, and how many are not.
+        /// Returns the numbers of expired and unexpired rows.
         fn expired(&self, table: &str) -> (usize, usize) {
             let table = self.id(table);
             let def = self.store.catalog().table(table);
             let ttl = def.ttl.as_ref().unwrap();
             let expired = |value: i64| value * ttl.unit_us < self.now_us - ttl.period_us;
-            let values = self.store.scan(table).map(|row| counted(&column_value(def, row.row(), ttl.column)));
-            let (expired, kept): (Vec<_>, Vec<_>) = values.partition(|v| v.is_some_and(expired));
-            (expired.len(), kept.len())
+            let values =
+                self.store.scan(table).map(|row| ttl_value(&column_value(def, row.row(), ttl.column)));
+            let (expired, live): (Vec<_>, Vec<_>) = values.partition(|v| v.is_some_and(expired));
+            (expired.len(), live.len())
         }
 
         fn run(&mut self) {
-            self.expiry.run(&mut self.store, &self.registry, self.now_us, &KEEP);
+            self.expiry.run(&mut self.store, &self.registry, self.now_us, &RETENTION);
         }
     }
 
     #[test]
-    fn expired_rows_go_batch_by_batch_and_no_others() {
+    fn only_expired_rows_are_deleted_in_batches() {
         let mut rng = SmallRng::seed_from_u64(7);
         let mut world = World::new();
         for id in 0..2000 {
@@ -415,27 +418,27 @@ mod tests {
             assert!(expired > 500, "{table} has {expired} expired rows");
         }
         world.run();
-        for (table, (expired, kept)) in TABLES.iter().zip(before) {
-            assert_eq!(world.expired(table), (expired - 40, kept), "{table}: one batch");
+        for (table, (expired, live)) in TABLES.iter().zip(before) {
+            assert_eq!(world.expired(table), (expired - 40, live), "{table}: one batch");
         }
         world.run();
-        for (table, (expired, kept)) in TABLES.iter().zip(before) {
-            assert_eq!(world.expired(table), (expired - 40, kept), "{table}: twice a second at most");
+        for (table, (expired, live)) in TABLES.iter().zip(before) {
+            assert_eq!(world.expired(table), (expired - 40, live), "{table}: twice a second at most");
         }
-        // Time stands almost still for the rows, but not for the goes.
-        let mut goes = 0;
+        // Advance the clock by one run interval at a time.
+        let mut runs = 0;
         while TABLES.iter().any(|table| world.expired(table).0 > 0) {
             world.now_us += SECOND_US / 2;
             world.run();
-            goes += 1;
-            assert!(goes < 300, "it comes to an end");
+            runs += 1;
+            assert!(runs < 300, "expiry does not finish");
         }
-        let kept = TABLES.map(|table| world.expired(table).1);
-        assert!(kept.iter().all(|kept| *kept > 150), "NULL never expires: {kept:?}");
+        let live = TABLES.map(|table| world.expired(table).1);
+        assert!(live.iter().all(|live| *live > 150), "NULL never expires: {live:?}");
     }
 
     #[test]
-    fn without_a_pace_of_its_own_a_table_that_is_behind_has_a_go_at_each_tick() {
+    fn default_ttl_runs_every_tick_while_behind() {
         let mut world = World::new();
         (0..2500).for_each(|id| world.add("UNPACED", id, Some(20 * SECOND_US)));
         let left = [(); 4].map(|()| {
@@ -448,12 +451,12 @@ mod tests {
     }
 
     #[test]
-    fn a_walk_that_finds_nothing_is_spread_over_the_ticks_of_its_second() {
+    fn scan_without_matches_is_spread_over_ticks() {
         let mut world = World::new();
         let table = world.id("UNPACED");
         let is_within =
             |store: &Store, pages| store.sweep(table, SweepCursor::default(), pages, &mut |_| true).is_none();
-        // One expired row lies on the last page of the first go, and one behind it.
+        // Put one expired row on the last page of the first run, and one on the next page.
         for pages in [SWEEP_PAGES_MAX - 1, SWEEP_PAGES_MAX] {
             while is_within(&world.store, pages) {
                 (0..50).for_each(|id| world.add("UNPACED", id, Some(0)));
@@ -469,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn a_boundary_is_kept_until_it_has_passed() {
+    fn row_expires_only_after_ttl_boundary() {
         let mut world = World::new();
         for (n, table) in TABLES.iter().enumerate() {
             world.add(table, n as i32, Some(10 * SECOND_US));
@@ -482,27 +485,27 @@ mod tests {
     }
 
     #[test]
-    fn late_ticks_are_made_up_for_within_bounds() {
+    fn catch_up_after_late_ticks_is_bounded() {
         let mut world = World::new();
         (0..1000).for_each(|id| world.add("INDEXED", id, Some(100 * SECOND_US)));
         world.run();
         assert_eq!(world.expired("INDEXED").0, 960);
         world.now_us += SECOND_US;
         world.run();
-        assert_eq!(world.expired("INDEXED").0, 880, "two goes in a second");
+        assert_eq!(world.expired("INDEXED").0, 880, "two runs per second");
         world.now_us += 3600 * SECOND_US;
         world.run();
         let indexed = world.id("INDEXED");
-        let told = world.expiry.expired().find(|told| told.table == indexed).unwrap();
+        let counts = world.expiry.expired().find(|counts| counts.table == indexed).unwrap();
         let last_us = world.now_us;
-        assert_eq!(told, ExpiryCounts { table: indexed, rows: 160, last_rows: 40, last_us });
-        assert_eq!(world.expired("INDEXED").0, 840, "an hour of silence is not made up for at once");
+        assert_eq!(counts, ExpiryCounts { table: indexed, rows: 160, last_rows: 40, last_us });
+        assert_eq!(world.expired("INDEXED").0, 840, "only one run after an hour without ticks");
     }
 
     #[test]
     fn streams_keep_their_newest_rows() {
         let mut world = World::new();
-        let stream = world.id("TOLD");
+        let stream = world.id("NOTICES");
         for n in 0..120 {
             dynamic::insert(&mut world.store, stream, &[Value::Integer(n)], world.now_us).unwrap();
             world.run();
@@ -512,17 +515,20 @@ mod tests {
     }
 
     #[test]
-    fn rows_wait_for_exports_up_to_a_limit() {
+    fn unexported_rows_are_retained_up_to_backlog_limit() {
         let mut rng = SmallRng::seed_from_u64(3);
         let mut world = World::new();
-        let stream = world.id("TOLD");
-        let of = |export: &str, backlog_rows_max| ExportRetention {
+        let stream = world.id("NOTICES");
+        let export_retention = |export: &str, backlog_rows_max| ExportRetention {
             export: export.to_string(),
-            stream: "TOLD".to_string(),
+            stream: "NOTICES".to_string(),
             backlog_rows_max,
         };
-        let other = ExportRetention { stream: "OTHER".to_string(), ..of("far", u64::MAX) };
-        let keep = Retention { exports: vec![of("near", 80), of("far", 200), other], ..KEEP };
+        let other = ExportRetention { stream: "OTHER".to_string(), ..export_retention("far", u64::MAX) };
+        let retention = Retention {
+            exports: vec![export_retention("near", 80), export_retention("far", 200), other],
+            ..RETENTION
+        };
         let mut positions = [0, 0];
         for n in 0..1_000u64 {
             dynamic::insert(&mut world.store, stream, &[Value::Integer(n as i32)], world.now_us).unwrap();
@@ -530,24 +536,24 @@ mod tests {
                 if rng.random_ratio(1, 40) {
                     *position = rng.random_range(*position..=n + 1);
                     let mut tx = Tx::new(&mut world.store, &builtin::FIRST_TABLES, world.now_us, 0);
-                    exports::keep_position(&mut tx, export, "TOLD", *position as i64).unwrap();
+                    exports::commit_position(&mut tx, export, "NOTICES", *position as i64).unwrap();
                 }
             }
-            world.expiry.run(&mut world.store, &world.registry, world.now_us, &keep);
+            world.expiry.run(&mut world.store, &world.registry, world.now_us, &retention);
             let (first, next) = world.store.stream_bounds(stream);
             assert_eq!(next, n + 1);
-            assert!(first <= next.saturating_sub(50), "as many as without exports stay");
-            let waiting = [(positions[0], 80), (positions[1], 200)];
-            for (position, limit) in waiting {
-                assert!(first <= position.max(next.saturating_sub(limit)), "what has not left waits");
+            assert!(first <= next.saturating_sub(50), "the base retention still applies");
+            let unexported = [(positions[0], 80), (positions[1], 200)];
+            for (position, limit) in unexported {
+                assert!(first <= position.max(next.saturating_sub(limit)), "unexported rows are retained");
             }
-            let least = waiting.map(|(position, limit)| position.max(next.saturating_sub(limit)));
+            let least = unexported.map(|(position, limit)| position.max(next.saturating_sub(limit)));
             let bound = least[0].min(least[1]).min(next.saturating_sub(50));
-            assert!(first == bound || next - first <= 200, "and no more: {first} {bound}");
+            assert!(first == bound || next - first <= 200, "too many rows retained: {first} {bound}");
         }
     }
 
-    /// What a replica applies, and a rollback takes back, is the same as what was done.
+    /// Expiry deletes can be rolled back and replicated like any other write.
     #[test]
     fn expiry_is_an_ordinary_transaction() {
         let mut rng = SmallRng::seed_from_u64(9);
@@ -571,6 +577,6 @@ mod tests {
             replica.apply(&effects).unwrap();
             assert_eq!(replica.state_digest(), world.store.state_digest(), "step {step}");
         }
-        assert!(world.store.count(world.id("HISTORY")) < 400, "some rows went");
+        assert!(world.store.count(world.id("HISTORY")) < 400, "some rows expired");
     }
 }

@@ -1,33 +1,32 @@
-//! Why a call was not done, as a value: the kind for programs, the parameter if it is one's fault, the reason
-//! for people. Every front end words it for its own clients. Never knows: how they are told.
+//! A protocol-independent description of a failed call. Each front end converts it to its own error format.
 
 use std::fmt;
 use tollgate_procedures::{Abort, parameter::ParameterError};
 use tollgate_schema::catalog::Catalog;
 use tollgate_storage::WriteError;
 
-/// What kind of failure it is.
+/// The category of a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailureKind {
-    /// The procedure decided so.
+    /// The procedure aborted the transaction.
     Aborted,
-    /// The caller's parameters do not fit.
+    /// The parameters are invalid.
     Parameter,
-    /// The rules of a table forbid what it would have written.
+    /// A write violated a table constraint.
     Constraint,
-    /// One of its statements in SQL failed, for example by a division by zero.
+    /// A SQL statement failed, for example with a division by zero.
     Statement,
-    /// It took too long and was ended.
+    /// The call was canceled because it ran too long.
     Interrupted,
     /// The procedure's code failed.
     Internal,
-    /// Its idempotency key belongs to another call.
+    /// The idempotency key was already used with different parameters.
     KeyReused,
-    /// Nothing was wrong with it: it may be done another time, or on another node.
+    /// The call was not executed and can be retried later or on another node.
     Unavailable,
-    /// It tried to insert or update while the node is short of memory or disk space.
+    /// The call tried to insert or update while the node was low on memory or disk space.
     NoSpace,
-    /// The node lost its majority before it learnt whether the call was committed.
+    /// The node lost contact with a quorum before it learned whether the call had committed.
     OutcomeUnknown,
 }
 
@@ -39,7 +38,7 @@ pub struct InvalidParameter {
     pub position: usize,
 }
 
-/// Why a call failed. The call has changed nothing, unless its outcome is unknown.
+/// The failure of a call. The call had no effect, unless the kind is [`FailureKind::OutcomeUnknown`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     pub kind: FailureKind,
@@ -48,7 +47,7 @@ pub struct Failure {
     pub text: String,
 }
 
-/// A call that failed: the handle it came with, and why.
+/// The handle and failure of a call.
 pub type FailedCall = (i64, Failure);
 
 impl Failure {
@@ -59,11 +58,11 @@ impl Failure {
     /// Creates the failure of a write that is rejected because of `shortage`.
     pub fn no_space(shortage: &str) -> Failure {
         let remedy = "delete rows, shorten a TTL, drop a table or add capacity";
-        Failure::new(FailureKind::NoSpace, format!("writes are refused for now: {shortage}; {remedy}"))
+        Failure::new(FailureKind::NoSpace, format!("writes are temporarily rejected: {shortage}; {remedy}"))
     }
 
-    /// Why a transaction was rolled back. `catalog`: names its tables.
-    pub fn of(abort: Abort, catalog: &Catalog) -> Failure {
+    /// Converts the reason for a rollback into a failure. `catalog` resolves table names.
+    pub fn from_abort(abort: Abort, catalog: &Catalog) -> Failure {
         match abort {
             Abort::User(text) => Failure::new(FailureKind::Aborted, text),
             Abort::Parameter(ParameterError::Value { name, position, reason }) => Failure {
@@ -81,7 +80,8 @@ impl Failure {
         }
     }
 
-    /// The text that VoltDB's clients know: the kind, then the reason. Most dead letters have it, too.
+    /// Formats the failure as VoltDB does: the category, then the reason. Most dead letters also use this
+    /// format.
     pub fn voltdb_text(&self) -> String {
         let kind = match self.kind {
             FailureKind::Aborted => "USER ABORT",
@@ -101,7 +101,7 @@ impl Failure {
     }
 }
 
-/// The reason, for people.
+/// Formats the reason, prefixed with the invalid parameter if there is one.
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(InvalidParameter { name, position }) = &self.parameter {
@@ -117,16 +117,19 @@ mod tests {
     use tollgate_procedures::builtin;
 
     #[test]
-    fn a_failure_is_told_as_voltdb_does() {
+    fn failure_text_matches_voltdb() {
         let catalog = builtin::catalog();
         let check = |abort: Abort, expected: &str| {
-            assert_eq!(Failure::of(abort, &catalog).voltdb_text(), format!("VOLTDB ERROR: {expected}"));
+            assert_eq!(
+                Failure::from_abort(abort, &catalog).voltdb_text(),
+                format!("VOLTDB ERROR: {expected}")
+            );
         };
         check(Abort::user("no such card"), "USER ABORT\n  no such card");
-        let wrong = ParameterError::value("card_id", 0, "must not be NULL".to_string());
-        check(wrong.into(), "PARAMETER ERROR\n  parameter card_id (position 0): must not be NULL");
+        let invalid = ParameterError::value("card_id", 0, "must not be NULL".to_string());
+        check(invalid.into(), "PARAMETER ERROR\n  parameter card_id (position 0): must not be NULL");
         let count = ParameterError::count("TopUp", 2, 1);
-        check(count.into(), "PARAMETER ERROR\n  procedure TopUp takes 2 parameters, 1 were given");
+        check(count.into(), "PARAMETER ERROR\n  procedure TopUp takes 2 parameters, got 1");
         check(Abort::Row("too long".to_string()), "CONSTRAINT VIOLATION\n  too long");
         check(Abort::Interrupted("late".to_string()), "TRANSACTION INTERRUPTED\n  late");
         check(Abort::Internal("a panic".to_string()), "UNEXPECTED FAILURE\n  internal error: a panic");

@@ -29,6 +29,7 @@ pub struct Receipt<'a> {
 }
 
 impl<'a> Receipt<'a> {
+    /// Appends the encoded receipt to `out`.
     pub fn write(&self, out: &mut Vec<u8>) {
         out.put_u64_le(self.request);
         out.put_u64_le(self.step);
@@ -56,23 +57,24 @@ pub type CommittedSteps = FxHashMap<u64, Vec<u8>>;
 
 /// One forwarding connection, as the leader sees it. It closes permanently when leadership is lost.
 pub struct Channel {
-    tenure: LeaderEpoch,
+    leader_epoch: LeaderEpoch,
     is_closed: AtomicBool,
     resubmitted: Mutex<FxHashMap<u64, CommittedSteps>>,
 }
 
 impl Channel {
     /// Opens a channel. `receipts` belong to the requests that the follower is about to resubmit on it.
-    pub fn new(tenure: LeaderEpoch, receipts: &[u8]) -> Channel {
+    pub fn new(leader_epoch: LeaderEpoch, receipts: &[u8]) -> Channel {
         let mut resubmitted = FxHashMap::<u64, CommittedSteps>::default();
         for Receipt { request, step, reply } in Receipt::read_all(receipts) {
             resubmitted.entry(request).or_default().insert(step, reply.to_vec());
         }
-        Channel { tenure, is_closed: AtomicBool::new(false), resubmitted: Mutex::new(resubmitted) }
+        Channel { leader_epoch, is_closed: AtomicBool::new(false), resubmitted: Mutex::new(resubmitted) }
     }
 
-    pub fn is_open_in(&self, tenure: Option<LeaderEpoch>) -> bool {
-        tenure == Some(self.tenure) && !self.is_closed.load(Ordering::Acquire)
+    /// Returns whether the channel is open and belongs to the given leader epoch.
+    pub fn is_open_in(&self, leader_epoch: Option<LeaderEpoch>) -> bool {
+        leader_epoch == Some(self.leader_epoch) && !self.is_closed.load(Ordering::Acquire)
     }
 
     /// Rejects every call that has not started yet.
@@ -89,12 +91,12 @@ impl Channel {
 /// Appends failures as response frames.
 pub type FailureWriter = fn(&mut Vec<u8>, Vec<FailedCall>);
 
-/// Marks the calls of a reply sink as forwarded.
+/// The forwarding context of a reply sink whose calls come from a follower.
 pub struct Forwarded {
     pub channel: Arc<Channel>,
     /// Maps a call's handle to the request and step of its receipt.
     pub identify: Box<dyn Fn(i64) -> (u64, u64) + Send + Sync>,
-    /// Set for pipelined calls, which get a receipt even if they fail or change nothing. Resubmitted, such a
-    /// call would run after later ones that did commit.
+    /// Set for pipelined calls, which get a receipt even if they fail or change nothing. Otherwise such a
+    /// call would be resubmitted and run after later calls that did commit.
     pub write_failure: Option<FailureWriter>,
 }

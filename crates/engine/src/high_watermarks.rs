@@ -1,7 +1,7 @@
-//! Where each stream and each log of a topic ends, as far as it is committed: told by the partitions, waited
-//! for by readers that have read all there is. Never knows: rows, who reads, who wrote.
+//! High watermarks (committed end offsets) of streams and topics.
 //!
-//! Runs on: whatever thread holds an executor tells, net threads look and wait.
+//! Executors publish them when a block commits. Readers on network threads query them and wait for them to
+//! advance.
 
 use crate::call::PartitionId;
 use parking_lot::RwLock;
@@ -14,28 +14,28 @@ use tokio::sync::{Notify, futures::Notified};
 use tollgate_procedures::builtin::logs::LogEnd;
 use tollgate_schema::catalog::{Catalog, TableId};
 
-/// The high watermarks of all streams and logs, with a way to wait for more.
+/// The high watermarks of all streams and topics.
 pub struct HighWatermarks {
-    streams: RwLock<FxHashMap<TableId, Arc<StreamEnds>>>,
+    streams: RwLock<FxHashMap<TableId, Arc<StreamWatermarks>>>,
     partitions: usize,
-    pub logs: Arc<Logs>,
+    pub logs: Arc<TopicWatermarkMap>,
 }
 
-/// The parts of one stream.
-pub struct StreamEnds {
-    /// By partition.
+/// The high watermarks of one stream.
+pub struct StreamWatermarks {
+    /// Indexed by partition ID.
     ends: Vec<AtomicU64>,
     changed: Notify,
 }
 
-/// The logs of all topics, by the number that stands for a topic.
+/// The high watermarks of all topics, keyed by topic ID.
 #[derive(Default)]
-pub struct Logs(RwLock<FxHashMap<i64, Arc<LogEnds>>>);
+pub struct TopicWatermarkMap(RwLock<FxHashMap<i64, Arc<TopicWatermarks>>>);
 
-/// The logs of one topic.
+/// The high watermarks of one topic.
 #[derive(Default)]
-pub struct LogEnds {
-    /// By the topic's partition. One that nobody wrote to is not here.
+pub struct TopicWatermarks {
+    /// Keyed by topic partition. Partitions that were never written are absent.
     ends: RwLock<FxHashMap<i32, i64>>,
     changed: Notify,
 }
@@ -46,81 +46,83 @@ impl HighWatermarks {
         HighWatermarks { streams, partitions: usize::from(partitions), logs }
     }
 
-    /// Those of a stream, whether it is written before or after this is asked.
-    pub fn of(&self, stream: TableId) -> Arc<StreamEnds> {
-        if let Some(known) = self.streams.read().get(&stream) {
-            return known.clone();
+    /// Returns a stream's watermarks, creating them if necessary.
+    pub fn get_or_create(&self, stream: TableId) -> Arc<StreamWatermarks> {
+        if let Some(existing) = self.streams.read().get(&stream) {
+            return existing.clone();
         }
         let new = || {
             let ends = (0..self.partitions).map(|_| AtomicU64::new(0)).collect();
-            Arc::new(StreamEnds { ends, changed: Notify::new() })
+            Arc::new(StreamWatermarks { ends, changed: Notify::new() })
         };
         self.streams.write().entry(stream).or_insert_with(new).clone()
     }
 
-    /// The offset that the stream's next row will get, once all that is committed is counted.
+    /// Returns the offset after the stream's last committed row in `partition`.
     pub fn end(&self, stream: TableId, partition: PartitionId) -> u64 {
-        self.of(stream).end(partition)
+        self.get_or_create(stream).end(partition)
     }
 }
 
-impl StreamEnds {
-    /// The offset that the next row of that partition will get.
+impl StreamWatermarks {
+    /// Returns the offset after the last committed row in `partition`.
     pub fn end(&self, partition: PartitionId) -> u64 {
         self.ends[usize::from(partition)].load(Ordering::Acquire)
     }
 
-    /// Ends when the stream has grown in any partition after this was made and polled or enabled.
-    pub fn grown(&self) -> Notified<'_> {
+    /// Returns a future that completes when the watermark of any partition changes. Create and enable it
+    /// before reading the watermarks, so that no update is missed.
+    pub fn advanced(&self) -> Notified<'_> {
         self.changed.notified()
     }
 
-    fn tell(&self, partition: PartitionId, end: u64) {
+    fn publish(&self, partition: PartitionId, end: u64) {
         if self.ends[usize::from(partition)].swap(end, Ordering::AcqRel) != end {
             self.changed.notify_waiters();
         }
     }
 }
 
-impl Logs {
-    /// Those of a topic, whether it is written before or after this is asked.
-    pub fn of(&self, topic: i64) -> Arc<LogEnds> {
-        if let Some(known) = self.0.read().get(&topic) {
-            return known.clone();
+impl TopicWatermarkMap {
+    /// Returns a topic's watermarks, creating them if necessary.
+    pub fn get_or_create(&self, topic: i64) -> Arc<TopicWatermarks> {
+        if let Some(existing) = self.0.read().get(&topic) {
+            return existing.clone();
         }
         self.0.write().entry(topic).or_default().clone()
     }
 
-    /// The topic is gone for good.
-    pub fn forget(&self, topic: i64) {
+    /// Removes the watermarks of a deleted topic.
+    pub fn remove(&self, topic: i64) {
         self.0.write().remove(&topic);
     }
 }
 
-impl LogEnds {
-    /// The offset that the next record of that partition of the topic will get.
+impl TopicWatermarks {
+    /// Returns the offset after the last committed record in topic partition `part`.
     pub fn end(&self, part: i32) -> i64 {
         self.ends.read().get(&part).copied().unwrap_or(0)
     }
 
-    /// Ends when a log of the topic has grown after this was made and polled or enabled.
-    pub fn grown(&self) -> Notified<'_> {
+    /// Returns a future that completes when the watermark of any topic partition changes. Create and enable
+    /// it before reading the watermarks, so that no update is missed.
+    pub fn advanced(&self) -> Notified<'_> {
         self.changed.notified()
     }
 
-    /// Whoever waits is to look again.
+    /// Wakes all waiting readers.
     pub fn wake(&self) {
         self.changed.notify_waiters();
     }
 
-    fn tell(&self, part: i32, end: i64) {
+    fn publish(&self, part: i32, end: i64) {
         if self.ends.write().insert(part, end) != Some(end) {
             self.wake();
         }
     }
 }
 
-/// What one partition knows of its streams' ends.
+/// The publisher of one partition's high watermarks.
 pub(crate) struct PartitionHighWatermarks {
     shared: Arc<HighWatermarks>,
     partition: PartitionId,
@@ -129,16 +131,16 @@ pub(crate) struct PartitionHighWatermarks {
 
 struct Stream {
     id: TableId,
-    ends: Arc<StreamEnds>,
-    /// As it was when a block was last cut.
+    ends: Arc<StreamWatermarks>,
+    /// The end offset when the last block was cut.
     seen: u64,
 }
 
-/// What a block made longer.
+/// The watermark updates to publish when a block commits.
 #[derive(Default)]
 pub(crate) struct WatermarkAdvance {
-    /// Streams, and their end behind the block.
-    streams: Vec<(Arc<StreamEnds>, u64)>,
+    /// Each changed stream with its end offset after the block.
+    streams: Vec<(Arc<StreamWatermarks>, u64)>,
     logs: Vec<LogEnd>,
 }
 
@@ -148,26 +150,31 @@ impl PartitionHighWatermarks {
         partition: PartitionId,
         catalog: &Catalog,
     ) -> PartitionHighWatermarks {
-        assert!(usize::from(partition) < shared.partitions, "partition {partition} is told of");
+        assert!(usize::from(partition) < shared.partitions, "partition {partition} is out of range");
         let mut ends = PartitionHighWatermarks { shared, partition, streams: Vec::new() };
-        ends.follow(catalog);
+        ends.sync_catalog(catalog);
         ends
     }
 
-    /// The streams are those of that catalogue. Tables keep their numbers.
-    pub(crate) fn follow(&mut self, catalog: &Catalog) {
-        let mut known = std::mem::take(&mut self.streams);
+    /// Updates the list of streams from `catalog`. Table IDs are stable across catalog changes.
+    pub(crate) fn sync_catalog(&mut self, catalog: &Catalog) {
+        let mut existing = std::mem::take(&mut self.streams);
         let ids = catalog.tables.iter().zip(0..).filter(|(def, _)| def.is_stream()).map(|(_, id)| id);
         self.streams = ids
-            .map(|id| match known.iter().position(|stream| stream.id == id) {
-                Some(place) => known.swap_remove(place),
-                None => Stream { id, ends: self.shared.of(id), seen: 0 },
+            .map(|id| match existing.iter().position(|stream| stream.id == id) {
+                Some(position) => existing.swap_remove(position),
+                None => Stream { id, ends: self.shared.get_or_create(id), seen: 0 },
             })
             .collect();
     }
 
-    /// What has grown since the last time. `logs`: those that were written.
-    pub(crate) fn grown(&mut self, end_of: impl Fn(TableId) -> u64, logs: Vec<LogEnd>) -> WatermarkAdvance {
+    /// Returns the end offsets that changed since the last call. `logs` lists the topic partitions that were
+    /// written.
+    pub(crate) fn take_advance(
+        &mut self,
+        end_of: impl Fn(TableId) -> u64,
+        logs: Vec<LogEnd>,
+    ) -> WatermarkAdvance {
         let mut streams = Vec::new();
         for stream in &mut self.streams {
             let end = end_of(stream.id);
@@ -179,16 +186,17 @@ impl PartitionHighWatermarks {
         WatermarkAdvance { streams, logs }
     }
 
-    /// The blocks that were cut and not told are rolled back: if they are committed after all, they are news.
+    /// Resets the end offsets to the published ones after a rollback. If the blocks commit after all,
+    /// applying them then counts as an advance.
     pub(crate) fn roll_back(&mut self) {
         self.streams.iter_mut().for_each(|stream| stream.seen = stream.ends.end(self.partition));
     }
 
-    /// That much is committed.
-    pub(crate) fn tell(&self, grown: &WatermarkAdvance) {
-        grown.streams.iter().for_each(|(stream, end)| stream.tell(self.partition, *end));
-        for &LogEnd { topic, part, next_offset } in &grown.logs {
-            self.shared.logs.of(topic).tell(part, next_offset);
+    /// Publishes the watermarks of a committed block and wakes readers.
+    pub(crate) fn publish(&self, advance: &WatermarkAdvance) {
+        advance.streams.iter().for_each(|(stream, end)| stream.publish(self.partition, *end));
+        for &LogEnd { topic, part, next_offset } in &advance.logs {
+            self.shared.logs.get_or_create(topic).publish(part, next_offset);
         }
     }
 }
@@ -205,32 +213,32 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_waiter_is_told_when_its_stream_has_grown() {
-        let (shared, mut own) = ends("CREATE STREAM a (x INTEGER); CREATE STREAM b (x INTEGER);", 1);
-        let stream = shared.of(0);
-        let mut waiting = Box::pin(stream.grown());
+    async fn stream_advance_wakes_reader() {
+        let (shared, mut local) = ends("CREATE STREAM a (x INTEGER); CREATE STREAM b (x INTEGER);", 1);
+        let stream = shared.get_or_create(0);
+        let mut waiting = Box::pin(stream.advanced());
         waiting.as_mut().enable();
-        let grown = own.grown(|stream| if stream == 0 { 3 } else { 0 }, Vec::new());
+        let advance = local.take_advance(|stream| if stream == 0 { 3 } else { 0 }, Vec::new());
         assert_eq!(shared.end(0, 1), 0, "nothing is committed yet");
-        own.tell(&grown);
+        local.publish(&advance);
         waiting.await;
         assert_eq!([shared.end(0, 0), shared.end(0, 1), shared.end(1, 1)], [0, 3, 0]);
-        let again = own.grown(|stream| if stream == 0 { 3 } else { 0 }, Vec::new());
-        assert!(again.streams.is_empty(), "it is known");
-        assert_eq!(own.grown(|_| 2, Vec::new()).streams.len(), 2, "an end that went back is told, too");
+        let again = local.take_advance(|stream| if stream == 0 { 3 } else { 0 }, Vec::new());
+        assert!(again.streams.is_empty(), "nothing changed");
+        assert_eq!(local.take_advance(|_| 2, Vec::new()).streams.len(), 2, "a decrease is also reported");
     }
 
     #[tokio::test]
-    async fn a_waiter_is_told_when_a_log_has_grown_that_was_not_there() {
-        let (shared, mut own) = ends("CREATE TABLE a (x INTEGER);", 0);
-        let log = shared.logs.of(7);
-        let mut waiting = Box::pin(log.grown());
+    async fn first_write_to_topic_wakes_reader() {
+        let (shared, mut local) = ends("CREATE TABLE a (x INTEGER);", 0);
+        let log = shared.logs.get_or_create(7);
+        let mut waiting = Box::pin(log.advanced());
         waiting.as_mut().enable();
         let written = LogEnd { topic: 7, part: 3, next_offset: 5 };
-        let grown = own.grown(|_| 0, vec![written, LogEnd { topic: 8, ..written }]);
+        let advance = local.take_advance(|_| 0, vec![written, LogEnd { topic: 8, ..written }]);
         assert_eq!(log.end(3), 0, "nothing is committed yet");
-        own.tell(&grown);
+        local.publish(&advance);
         waiting.await;
-        assert_eq!([log.end(3), log.end(0), shared.logs.of(8).end(3)], [5, 0, 5]);
+        assert_eq!([log.end(3), log.end(0), shared.logs.get_or_create(8).end(3)], [5, 0, 5]);
     }
 }

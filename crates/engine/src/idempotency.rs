@@ -1,11 +1,11 @@
-//! Sessions: a call with an identity runs once; a repetition gets the stored reply. The reply is a row like
-//! any other, written by the call's own transaction in the partition it ran in (a call over all partitions:
-//! in the first, or in that of a policy's event), so it is there exactly if what the call did is there.
+//! Idempotency keys: a call with a key runs once, and a retry gets the stored reply.
 //!
-//! Kept are replies of calls that committed. An aborted call changed nothing and may be tried again. Rows go
-//! when they are old, or when there are too many, the oldest first.
+//! The reply is stored as a *session*, a row of `TOLLGATE_SESSIONS`. The call's own transaction writes the
+//! row, so it commits atomically with the call's effects. The row is in the partition that ran the call.
+//! Multi-partition calls use partition 0 or, for a policy, the event's partition.
 //!
-//! Runs on: whatever thread holds an executor. It never knows: clocks, IO, who calls.
+//! An aborted call stores no reply and can be retried. Sessions are deleted oldest first, when they expire or
+//! exceed the row limit.
 
 use sha2::{Digest, Sha256};
 use std::ops::Bound;
@@ -17,25 +17,25 @@ use tollgate_storage::{
     key,
 };
 
-/// What a repetition with other parameters is told.
-pub const REUSED: &str = "the idempotency key was used before, with other parameters";
+/// The error message for a key that is reused with different parameters.
+pub const REUSED: &str = "the idempotency key was already used with different parameters";
 
 /// The columns of `TOLLGATE_SESSIONS`.
 const IDENTITY: usize = 0;
 const PARAMETERS: usize = 2;
 const REPLY: usize = 3;
-/// Position of its index on the time.
+/// Position of the table's index on the timestamp column.
 const BY_TIME: usize = 0;
 
-/// What is known of a call's identity.
+/// The result of looking up an idempotency key.
 #[derive(Debug, PartialEq, Eq)]
 pub enum KeyState {
-    /// It is new.
-    Nothing,
-    /// The reply to the call that had it first.
+    /// The key has not been used.
+    Unused,
+    /// The key was used with the same parameters and produced this reply.
     Reply(StoredReply),
-    /// Another call had it.
-    OtherCall,
+    /// The key was used with different parameters.
+    Conflict,
 }
 
 /// A response frame without its length, version and handle.
@@ -43,10 +43,10 @@ pub enum KeyState {
 pub struct StoredReply(Vec<u8>);
 
 impl StoredReply {
-    /// Bytes of a frame before what is stored: length, version, handle.
-    const BEFORE: usize = 4 + 1 + 8;
+    /// Size of the frame prefix that is not stored: length, version and handle.
+    const PREFIX_BYTES: usize = 4 + 1 + 8;
 
-    /// Appends it as a frame, with that handle.
+    /// Appends the reply to `out` as a complete frame with the given handle.
     pub fn write(&self, out: &mut Vec<u8>, handle: i64) {
         let start = frame::begin(out);
         out.push(0);
@@ -56,33 +56,33 @@ impl StoredReply {
     }
 }
 
-/// A procedure's name and the caller's key, as one.
+/// Builds a session's primary key from the procedure name and the idempotency key.
 fn identity(procedure: &str, key: &[u8]) -> Vec<u8> {
     [procedure.as_bytes(), &[0], key].concat()
 }
 
-/// Tells parameter sets apart; not negative, so that it is no NULL.
+/// Hashes a parameter set. The result is non-negative, so it never equals the NULL sentinel.
 fn digest(parameters: &[u8]) -> i64 {
     let digest = Sha256::digest(parameters);
     let first = digest.first_chunk().expect("a digest has 32 bytes");
     i64::from_be_bytes(*first) & i64::MAX
 }
 
-/// Looks a call up.
+/// Looks up the idempotency key of a call.
 pub fn find(store: &Store, procedure: &str, key: &[u8], parameters: &[u8]) -> KeyState {
     let Some(id) = store.find(SESSIONS, &encoded(&identity(procedure, key))) else {
-        return KeyState::Nothing;
+        return KeyState::Unused;
     };
     let def = store.catalog().table(SESSIONS);
     let row = store.row(SESSIONS, id);
     if column_value(def, row, PARAMETERS) != Value::BigInt(digest(parameters)) {
-        return KeyState::OtherCall;
+        return KeyState::Conflict;
     }
     let Value::Varbinary(reply) = column_value(def, row, REPLY) else { unreachable!("REPLY is NOT NULL") };
     KeyState::Reply(StoredReply(reply))
 }
 
-/// A call that has committed: who it was, and when.
+/// A successful call whose reply is to be stored.
 #[derive(Clone, Copy, Debug)]
 pub struct CommittedCall<'a> {
     pub procedure: &'a str,
@@ -91,11 +91,15 @@ pub struct CommittedCall<'a> {
     pub timestamp_us: i64,
 }
 
-/// Keeps the reply, a whole frame, of a call that was not known. At most `rows_max` are kept: the oldest
-/// makes room.
-pub fn keep(
+/// Stores the complete response frame of a call with an unused key. If the table already has `rows_max`
+/// sessions, the oldest is evicted.
+///
+/// # Errors
+///
+/// Fails if the row cannot be inserted, for example because the reply is too large.
+pub fn store_reply(
     store: &mut Store,
-    done: CommittedCall<'_>,
+    call: CommittedCall<'_>,
     reply: &[u8],
     rows_max: u64,
 ) -> Result<(), DynamicError> {
@@ -103,18 +107,17 @@ pub fn keep(
         delete_before(store, None, 1)?;
     }
     let row = [
-        Value::Varbinary(identity(done.procedure, done.key)),
-        Value::Timestamp(done.timestamp_us),
-        Value::BigInt(digest(done.parameters)),
-        Value::Varbinary(reply[StoredReply::BEFORE..].to_vec()),
+        Value::Varbinary(identity(call.procedure, call.key)),
+        Value::Timestamp(call.timestamp_us),
+        Value::BigInt(digest(call.parameters)),
+        Value::Varbinary(reply[StoredReply::PREFIX_BYTES..].to_vec()),
     ];
-    dynamic::insert(store, SESSIONS, &row, done.timestamp_us)
+    dynamic::insert(store, SESSIONS, &row, call.timestamp_us)
 }
 
-/// Deletes at most `rows_max` replies that were stored before that time, the oldest first. How many it
-/// deleted.
+/// Deletes up to `rows_max` sessions stored before `before_us`, oldest first. Returns the number deleted.
 pub fn expire(store: &mut Store, before_us: i64, rows_max: usize) -> usize {
-    delete_before(store, Some(before_us), rows_max).expect("no view is over the sessions, so nothing refuses")
+    delete_before(store, Some(before_us), rows_max).expect("the sessions table has no views that could fail")
 }
 
 fn delete_before(store: &mut Store, before_us: Option<i64>, rows_max: usize) -> Result<usize, DynamicError> {
@@ -129,14 +132,14 @@ fn delete_before(store: &mut Store, before_us: Option<i64>, rows_max: usize) -> 
     let oldest = store.index_range(SESSIONS, BY_TIME, Bound::Unbounded, to).take(rows_max);
     let identities: Vec<Vec<u8>> = oldest.map(|row| encoded(identity_of(row))).collect();
     for identity in &identities {
-        let id = store.find(SESSIONS, identity).expect("the index leads to rows that are there");
+        let id = store.find(SESSIONS, identity).expect("indexed rows exist");
         store.delete(SESSIONS, id)?;
     }
     Ok(identities.len())
 }
 
 fn identity_of(row: RowRef<'_>) -> &[u8] {
-    // It is the first value of the tail, and NOT NULL.
+    // The identity is the row's first variable-length value.
     row.tail_value(IDENTITY).expect("an identity is not NULL")
 }
 
@@ -153,17 +156,17 @@ mod tests {
     use std::{collections::BTreeMap, sync::Arc};
     use tollgate_schema::codec::response::{self, Tables};
 
-    fn frame_of(handle: i64, answer: u8) -> Vec<u8> {
+    fn frame_of(handle: i64, variant: u8) -> Vec<u8> {
         let mut out = Vec::new();
         response::write_failure(&mut out, handle, tollgate_schema::codec::status::Status::UserAbort, "x");
         let mut frame = Vec::new();
         response::write_success(&mut frame, handle, Tables { count: 0, bytes: &[] });
-        if answer == 0 { out } else { frame }
+        if variant == 0 { out } else { frame }
     }
 
     type Identity = (String, Vec<u8>);
 
-    /// Kept replies by procedure and key: when, parameters, and which reply.
+    /// The expected timestamp, parameters and reply variant for each procedure and key.
     #[derive(Default)]
     struct Model(BTreeMap<Identity, (i64, Vec<u8>, u8)>);
 
@@ -173,9 +176,9 @@ mod tests {
         }
     }
 
-    /// Random calls against a plain map, with undo: what is rolled back was never kept.
+    /// Compares random calls, expiry and rollbacks with a map-based model.
     #[test]
-    fn sessions_are_a_bounded_map() {
+    fn sessions_match_bounded_map_model() {
         for seed in 0..20 {
             let mut rng = SmallRng::seed_from_u64(seed);
             let mut store = Store::new(Arc::new(tollgate_procedures::builtin::catalog()));
@@ -199,26 +202,26 @@ mod tests {
                 let key: Vec<u8> = vec![rng.random_range(0..3); rng.random_range(0..8)];
                 let parameters = vec![rng.random_range(0..2); 3];
                 let identity = (procedure.to_string(), key.clone());
-                let known = find(&store, procedure, &key, &parameters);
+                let state = find(&store, procedure, &key, &parameters);
                 match model.0.get(&identity) {
-                    None => assert_eq!(known, KeyState::Nothing),
-                    Some((_, given, _)) if *given != parameters => assert_eq!(known, KeyState::OtherCall),
-                    Some((_, _, answer)) => {
-                        let KeyState::Reply(reply) = known else { panic!("{known:?}") };
+                    None => assert_eq!(state, KeyState::Unused),
+                    Some((_, given, _)) if *given != parameters => assert_eq!(state, KeyState::Conflict),
+                    Some((_, _, variant)) => {
+                        let KeyState::Reply(reply) = state else { panic!("{state:?}") };
                         let mut frame = Vec::new();
                         reply.write(&mut frame, -7);
-                        assert_eq!(frame, frame_of(-7, *answer));
+                        assert_eq!(frame, frame_of(-7, *variant));
                         repeated += 1;
                     }
                 }
                 if model.0.contains_key(&identity) {
                     continue;
                 }
-                let answer = rng.random_range(0..2);
-                let done =
+                let variant = rng.random_range(0..2);
+                let call =
                     CommittedCall { procedure, key: &key, parameters: &parameters, timestamp_us: now_us };
                 let mark = store.mark();
-                keep(&mut store, done, &frame_of(3, answer), 30).unwrap();
+                store_reply(&mut store, call, &frame_of(3, variant), 30).unwrap();
                 if rng.random_ratio(1, 4) {
                     store.rollback_to(mark);
                     continue;
@@ -227,18 +230,18 @@ mod tests {
                     let oldest = model.oldest().unwrap();
                     model.0.remove(&oldest);
                 }
-                model.0.insert(identity, (now_us, parameters, answer));
+                model.0.insert(identity, (now_us, parameters, variant));
                 assert_eq!(store.count(SESSIONS), model.0.len() as u64);
             }
-            assert!(repeated > 100, "{repeated} repetitions");
+            assert!(repeated > 100, "only {repeated} retries");
         }
     }
 
     #[test]
-    fn a_reply_that_is_too_long_is_refused() {
+    fn oversized_reply_is_rejected() {
         let mut store = Store::new(Arc::new(tollgate_procedures::builtin::catalog()));
-        let done = CommittedCall { procedure: "P", key: b"k", parameters: b"", timestamp_us: 1 };
-        assert!(keep(&mut store, done, &vec![0; (1 << 20) + 100], 10).is_err());
-        assert_eq!(find(&store, "P", b"k", b""), KeyState::Nothing);
+        let call = CommittedCall { procedure: "P", key: b"k", parameters: b"", timestamp_us: 1 };
+        assert!(store_reply(&mut store, call, &vec![0; (1 << 20) + 100], 10).is_err());
+        assert_eq!(find(&store, "P", b"k", b""), KeyState::Unused);
     }
 }

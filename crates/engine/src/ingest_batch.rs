@@ -1,22 +1,33 @@
-//! An ingest batch: those records of one batch of a topic that are carried out in one partition, or all of
-//! them if their procedure needs all partitions. Each is a call, and all of them are one transaction together
-//! with what is known of their producer. Between the front end that read the batch and the engine that runs
-//! it; never stored.
+//! The in-memory encoding of an *ingest batch*, which a front end passes to the engine. It is never stored.
 //!
-//! | bytes | what |
+//! An ingest batch contains the records of one Kafka batch that belong to one partition, or all of the
+//! records if their procedure is multi-partition. Each record is a call. The calls commit in one transaction,
+//! together with the producer's sequence state.
+//!
+//! | Bytes | Field |
 //! |---|---|
-//! | 8, 4 | the topic's number, its partition that the batch came to |
-//! | 8, 2, 4 | producer id (-1: it numbers nothing), epoch, sequence of the batch's first record |
-//! | 4 | records of the whole batch |
-//! | 2 | the partition that gives the batch its offsets |
-//! | 8 | number of the topic that takes dead letters; -1: none does |
-//! | 2, n | length of the topic's name, the name |
-//! | rest | the records |
+//! | 8, 4 | topic ID, topic partition |
+//! | 8, 2, 4 | producer ID (-1 if not idempotent), epoch, sequence number of the first record |
+//! | 4 | number of records in the whole Kafka batch |
+//! | 2 | home partition, which assigns the offsets |
+//! | 8 | dead-letter topic ID, or -1 |
+//! | 2, n | length of the topic name, topic name |
+//! | rest | records |
 //!
-//! Each record: 2 bytes partition, 4 bytes offset in the batch, 8 bytes time in milliseconds, 1 byte (0: a
-//! call; 1: it could not be read), then with their lengths (4 bytes) in front the parameter set or the
-//! reason, the key, the value (length -1: null), and the headers as Kafka has them. Numbers are
-//! little-endian.
+//! Each record has this layout:
+//!
+//! | Bytes | Field |
+//! |---|---|
+//! | 2 | partition |
+//! | 4 | offset within the Kafka batch |
+//! | 8 | timestamp in milliseconds |
+//! | 1 | 0 for a call, 1 for a record that could not be decoded |
+//! | 4, n | parameter set or error message |
+//! | 4, n | key |
+//! | 4, n | value |
+//! | 4, n | headers |
+//!
+//! Integers are little-endian. A length of -1 means null.
 
 use crate::call::PartitionId;
 
@@ -38,46 +49,47 @@ pub struct IngestHeader<'a> {
 /// A record of an ingest batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IngestRecord<'a> {
-    /// Where its row belongs. That partition knows whether it was carried out, and has its dead letter.
+    /// The partition that owns the record. It deduplicates the record and stores its dead letter, if any.
     pub partition: PartitionId,
-    /// Its place in the whole batch.
+    /// The record's offset within the Kafka batch.
     pub offset_delta: i32,
     pub timestamp_ms: i64,
     pub call: IngestCall<'a>,
     pub key: Option<&'a [u8]>,
     pub value: Option<&'a [u8]>,
-    /// One behind the other: each key with its length (4 bytes) in front, then the value (length -1: null).
+    /// Concatenated key-value pairs. Each key and value has a 4-byte length prefix, which is -1 for a null
+    /// value.
     pub headers: &'a [u8],
 }
 
-/// What a record means.
+/// The result of decoding a record as a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IngestCall<'a> {
     /// The parameter set.
     Parameters(&'a [u8]),
-    /// Why there is none.
+    /// The reason the record could not be decoded.
     Unreadable(&'a str),
 }
 
-/// Makes an ingest batch.
+/// An encoder of ingest batches.
 pub struct IngestWriter {
     pub bytes: Vec<u8>,
     pub records: u32,
 }
 
 impl IngestWriter {
-    pub fn new(head: &IngestHeader<'_>) -> IngestWriter {
+    pub fn new(header: &IngestHeader<'_>) -> IngestWriter {
         let mut bytes = Vec::with_capacity(4096);
-        bytes.extend_from_slice(&head.topic.to_le_bytes());
-        bytes.extend_from_slice(&head.part.to_le_bytes());
-        bytes.extend_from_slice(&head.producer.to_le_bytes());
-        bytes.extend_from_slice(&head.epoch.to_le_bytes());
-        bytes.extend_from_slice(&head.sequence.to_le_bytes());
-        bytes.extend_from_slice(&head.count.to_le_bytes());
-        bytes.extend_from_slice(&head.home.to_le_bytes());
-        bytes.extend_from_slice(&head.dead_letters.unwrap_or(-1).to_le_bytes());
-        bytes.extend_from_slice(&(head.topic_name.len() as u16).to_le_bytes());
-        bytes.extend_from_slice(head.topic_name.as_bytes());
+        bytes.extend_from_slice(&header.topic.to_le_bytes());
+        bytes.extend_from_slice(&header.part.to_le_bytes());
+        bytes.extend_from_slice(&header.producer.to_le_bytes());
+        bytes.extend_from_slice(&header.epoch.to_le_bytes());
+        bytes.extend_from_slice(&header.sequence.to_le_bytes());
+        bytes.extend_from_slice(&header.count.to_le_bytes());
+        bytes.extend_from_slice(&header.home.to_le_bytes());
+        bytes.extend_from_slice(&header.dead_letters.unwrap_or(-1).to_le_bytes());
+        bytes.extend_from_slice(&(header.topic_name.len() as u16).to_le_bytes());
+        bytes.extend_from_slice(header.topic_name.as_bytes());
         IngestWriter { bytes, records: 0 }
     }
 
@@ -103,13 +115,13 @@ impl IngestWriter {
     }
 }
 
-/// Appends bytes with their length in front, -1 for none.
+/// Appends `bytes` with a 4-byte length prefix, which is -1 for `None`.
 pub fn put(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
     out.extend_from_slice(&bytes.map_or(-1, |bytes| bytes.len() as i32).to_le_bytes());
     out.extend_from_slice(bytes.unwrap_or_default());
 }
 
-/// Reads an ingest batch that was made by a [`IngestWriter`] of this process.
+/// A decoder of batches that an [`IngestWriter`] in this process produced. It panics on malformed input.
 #[derive(Clone)]
 pub(crate) struct IngestReader<'a> {
     rest: &'a [u8],
@@ -118,24 +130,24 @@ pub(crate) struct IngestReader<'a> {
 impl<'a> IngestReader<'a> {
     pub(crate) fn new(bytes: &'a [u8]) -> (IngestHeader<'a>, IngestReader<'a>) {
         let mut reader = IngestReader { rest: bytes };
-        let mut head = IngestHeader {
-            topic: i64::from_le_bytes(reader.number()),
-            part: i32::from_le_bytes(reader.number()),
-            producer: i64::from_le_bytes(reader.number()),
-            epoch: i16::from_le_bytes(reader.number()),
-            sequence: i32::from_le_bytes(reader.number()),
-            count: i32::from_le_bytes(reader.number()),
-            home: PartitionId::from_le_bytes(reader.number()),
-            dead_letters: Some(i64::from_le_bytes(reader.number())).filter(|&topic| topic >= 0),
+        let mut header = IngestHeader {
+            topic: i64::from_le_bytes(reader.read_array()),
+            part: i32::from_le_bytes(reader.read_array()),
+            producer: i64::from_le_bytes(reader.read_array()),
+            epoch: i16::from_le_bytes(reader.read_array()),
+            sequence: i32::from_le_bytes(reader.read_array()),
+            count: i32::from_le_bytes(reader.read_array()),
+            home: PartitionId::from_le_bytes(reader.read_array()),
+            dead_letters: Some(i64::from_le_bytes(reader.read_array())).filter(|&topic| topic >= 0),
             topic_name: "",
         };
-        let length = u16::from_le_bytes(reader.number());
-        head.topic_name = text(reader.bytes(usize::from(length)));
-        (head, reader)
+        let length = u16::from_le_bytes(reader.read_array());
+        header.topic_name = text(reader.bytes(usize::from(length)));
+        (header, reader)
     }
 
-    fn number<const N: usize>(&mut self) -> [u8; N] {
-        let (bytes, rest) = self.rest.split_first_chunk().expect("our own batches are whole");
+    fn read_array<const N: usize>(&mut self) -> [u8; N] {
+        let (bytes, rest) = self.rest.split_first_chunk().expect("ingest batches are well-formed");
         self.rest = rest;
         *bytes
     }
@@ -146,26 +158,26 @@ impl<'a> IngestReader<'a> {
         bytes
     }
 
-    /// Bytes with their length in front.
-    pub(crate) fn nullable(&mut self) -> Option<&'a [u8]> {
-        let length = i32::from_le_bytes(self.number());
+    /// Reads length-prefixed bytes, or `None` for a length of -1.
+    pub(crate) fn read_nullable(&mut self) -> Option<&'a [u8]> {
+        let length = i32::from_le_bytes(self.read_array());
         Some(self.bytes(usize::try_from(length).ok()?))
     }
 
-    /// The headers of a record, in order.
+    /// Decodes a record's headers in order.
     pub(crate) fn headers(headers: &'a [u8]) -> impl Iterator<Item = (&'a str, Option<&'a [u8]>)> {
         let mut reader = IngestReader { rest: headers };
         std::iter::from_fn(move || {
             if reader.rest.is_empty() {
                 return None;
             }
-            Some((text(reader.nullable()?), reader.nullable()))
+            Some((text(reader.read_nullable()?), reader.read_nullable()))
         })
     }
 }
 
 fn text(bytes: &[u8]) -> &str {
-    std::str::from_utf8(bytes).expect("our own batches hold text where text belongs")
+    std::str::from_utf8(bytes).expect("strings in ingest batches are valid UTF-8")
 }
 
 impl<'a> Iterator for IngestReader<'a> {
@@ -175,14 +187,15 @@ impl<'a> Iterator for IngestReader<'a> {
         if self.rest.is_empty() {
             return None;
         }
-        let partition = PartitionId::from_le_bytes(self.number());
-        let offset_delta = i32::from_le_bytes(self.number());
-        let timestamp_ms = i64::from_le_bytes(self.number());
-        let [kind] = self.number();
-        let said = self.nullable().expect("a parameter set or a reason");
-        let call = if kind == 0 { IngestCall::Parameters(said) } else { IngestCall::Unreadable(text(said)) };
-        let (key, value) = (self.nullable(), self.nullable());
-        let headers = self.nullable().expect("headers are there, if only none");
+        let partition = PartitionId::from_le_bytes(self.read_array());
+        let offset_delta = i32::from_le_bytes(self.read_array());
+        let timestamp_ms = i64::from_le_bytes(self.read_array());
+        let [kind] = self.read_array();
+        let payload = self.read_nullable().expect("the payload is never null");
+        let call =
+            if kind == 0 { IngestCall::Parameters(payload) } else { IngestCall::Unreadable(text(payload)) };
+        let (key, value) = (self.read_nullable(), self.read_nullable());
+        let headers = self.read_nullable().expect("the header list is never null");
         Some(IngestRecord { partition, offset_delta, timestamp_ms, call, key, value, headers })
     }
 }
@@ -192,8 +205,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_feed_reads_back() {
-        let head = IngestHeader {
+    fn ingest_batch_round_trips() {
+        let header = IngestHeader {
             topic: 7,
             part: 3,
             producer: -1,
@@ -229,11 +242,11 @@ mod tests {
                 headers: &[],
             },
         ];
-        let mut writer = IngestWriter::new(&head);
+        let mut writer = IngestWriter::new(&header);
         records.iter().for_each(|record| writer.push(record));
         assert_eq!(writer.records, 2);
         let (read, reader) = IngestReader::new(&writer.bytes);
-        assert_eq!(read, head);
+        assert_eq!(read, header);
         assert_eq!(reader.collect::<Vec<_>>(), records);
         let read: Vec<_> = IngestReader::headers(&headers).collect();
         assert_eq!(read, [("h", None), ("h", Some(&b"1"[..]))]);

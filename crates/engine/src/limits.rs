@@ -1,28 +1,28 @@
-//! The bounds of the engine, each with its reason.
+//! Size and time limits of the engine.
 
-/// Effects in one block; the block is cut when it is reached, whatever the log is doing.
+/// The effect size at which a block is cut, even if the log is busy.
 pub const BLOCK_EFFECT_BYTES_MAX: usize = 4 << 20;
 
-/// Effects that a call may leave in the open blocks: half of what a record of the log takes. More would end
-/// the node, and its successor when the call comes again.
+/// Maximum size of the effects in the open blocks after a call: half of the maximum WAL record size. An
+/// oversized record would stop the leader, and then its successor when the call is retried.
 pub const CALL_EFFECT_BYTES_MAX: usize = 512 << 20;
 
-/// Effects in all open blocks, beyond which no call begins until they are cut. With those of one more call
-/// they still fit a record of the log.
+/// The total effect size of the open blocks above which calls are rejected until the blocks are cut. It
+/// leaves space in a WAL record for the effects of one more call.
 pub const ROUND_EFFECT_BYTES_MAX: usize = 256 << 20;
 
-/// Calls that wait for a partition whose long call runs. The next is told to try again.
+/// Maximum total size of the calls queued behind a long call. Further calls get a retryable error.
 pub const LONG_CALL_WAITING_BYTES_MAX: usize = 16 << 20;
 
-/// Sessions that a partition knows, unless the config says otherwise; then the oldest makes room.
+/// Default limit on idempotency sessions per partition. At the limit, the oldest is evicted.
 pub const SESSIONS_MAX: u64 = 250_000;
 
-/// Old sessions deleted in each partition at each tick.
+/// Maximum number of expired sessions deleted per partition and tick.
 pub const SESSIONS_EXPIRED_PER_TICK_MAX: usize = 1_000;
 
-/// Ticks for which a node that no longer leads waits to hear what became of its last blocks: two seconds.
-/// Then their callers are told that the outcome is unknown.
+/// Ticks for which a former leader waits for the outcome of its uncommitted blocks (two seconds). After that,
+/// their calls fail with an unknown outcome.
 pub const OUTCOME_TICKS_MAX: u32 = 40;
 
-/// Largest reply that is buffered without asking the caller's connection for memory.
+/// Largest reply that is buffered without reserving memory on the caller's connection.
 pub const UNRESERVED_REPLY_BYTES_MAX: usize = 1 << 10;

@@ -1,9 +1,11 @@
-//! Calls that take long. Most calls are over in a microsecond and run where they arrive, one after the other.
-//! One that took longer than that thread can spare is undone and begins again alone: its partition leaves the
-//! executor for as long as it runs, and the others go on. So does a call of a procedure that has not shown
-//! yet that it is short. Calls of a partition that is away wait for it here.
+//! Isolation of long-running calls.
 //!
-//! It never knows: threads, clocks.
+//! Most calls take about a microsecond and run inline on the executor. A call that takes too long is rolled
+//! back and restarted on another thread. Its partition is *detached* from the executor for that time, so that
+//! the other partitions keep running. Procedures that are not yet known to be short are detached from the
+//! start.
+//!
+//! This module queues long calls and the calls that wait for a detached partition.
 
 use crate::{
     call::{Batch, Call, PartitionId, Target},
@@ -19,18 +21,18 @@ use std::{
 };
 use tollgate_registry::{Registry, registry::ProcedureId};
 
-/// Which procedures are short, as far as is known. Shared by all executors.
+/// The set of procedures that are believed to be short, shared by all executors.
 pub struct ShortProcedures(Vec<AtomicBool>);
 
 impl ShortProcedures {
-    /// Those whose code is known to end when it is told to are taken for short until one is not: the server's
-    /// own, policies, and those that say that they are bounded.
+    /// Creates the initial set from the procedures that are known to respond to cancellation: system
+    /// procedures, policies and procedures declared as bounded.
     pub fn new(registry: &Registry) -> ShortProcedures {
-        // As many as there can be: tables that are made while the server runs bring some.
+        // Cover every possible ID, because tables created at run time add procedures.
         let known = registry
             .procedures()
             .iter()
-            .map(|known| known.is_own() || known.procedure.is_bounded || known.policy.is_some());
+            .map(|known| known.is_builtin() || known.procedure.is_bounded || known.policy.is_some());
         let all = known.chain(std::iter::repeat(true)).take(usize::from(ProcedureId::MAX) + 1);
         ShortProcedures(all.map(AtomicBool::new).collect())
     }
@@ -40,18 +42,18 @@ impl ShortProcedures {
         self.0[usize::from(procedure)].load(Ordering::Relaxed)
     }
 
-    /// The last call of it was short, or was not.
-    pub fn learn(&self, procedure: ProcedureId, is_short: bool) {
+    /// Records whether the latest call of `procedure` was short.
+    pub fn record(&self, procedure: ProcedureId, is_short: bool) {
         self.0[usize::from(procedure)].store(is_short, Ordering::Relaxed);
     }
 }
 
-/// The long calls of one executor, and the calls that wait for the partitions they have.
+/// One executor's queued long calls and the calls waiting behind them.
 pub(crate) struct LongCalls {
     procedures: Arc<ShortProcedures>,
-    /// By partition; the last one is for calls over all partitions.
-    places: Vec<PartitionQueue>,
-    /// Places where something waits or that are away.
+    /// One queue per partition, followed by one for multi-partition calls.
+    queues: Vec<PartitionQueue>,
+    /// The number of queues with a long call queued or running.
     busy: usize,
 }
 
@@ -59,7 +61,7 @@ pub(crate) struct LongCalls {
 struct PartitionQueue {
     /// The next call to run outside the executor.
     next: Option<Batch>,
-    is_away: bool,
+    is_detached: bool,
     /// The calls waiting for the partition. `waiting_bytes` is their total size.
     waiting: VecDeque<Batch>,
     waiting_bytes: usize,
@@ -67,136 +69,137 @@ struct PartitionQueue {
 
 impl PartitionQueue {
     fn is_busy(&self) -> bool {
-        self.is_away || self.next.is_some()
+        self.is_detached || self.next.is_some()
     }
 }
 
 impl LongCalls {
     pub(crate) fn new(procedures: Arc<ShortProcedures>, partitions: u16) -> LongCalls {
-        let places = (0..=partitions).map(|_| PartitionQueue::default()).collect();
-        LongCalls { procedures, places, busy: 0 }
+        let queues = (0..=partitions).map(|_| PartitionQueue::default()).collect();
+        LongCalls { procedures, queues, busy: 0 }
     }
 
-    fn place(&self, target: Target) -> usize {
+    fn queue_index(&self, target: Target) -> usize {
         match target {
             Target::Partition(id) => usize::from(id),
-            Target::All => self.places.len() - 1,
+            Target::All => self.queues.len() - 1,
         }
     }
 
-    /// Whether a call can't run with the others now.
+    /// Returns whether a call cannot run inline, because it may be long or its partition is busy.
     #[inline]
-    pub(crate) fn has_to_wait(&self, call: &Call) -> bool {
+    pub(crate) fn must_defer(&self, call: &Call) -> bool {
         !self.procedures.is_short(call.procedure)
-            || (self.busy > 0 && self.places[self.place(call.target)].is_busy())
+            || (self.busy > 0 && self.queues[self.queue_index(call.target)].is_busy())
     }
 
-    /// Takes a call that can't run with the others. False: too much waits already, and it is not taken.
-    pub(crate) fn take(&mut self, batch: &Batch, call: &Call) -> bool {
-        let place = self.place(call.target);
-        let place = &mut self.places[place];
-        let alone = alone(batch, call);
-        if !place.is_busy() {
-            place.next = Some(alone);
+    /// Queues a call that cannot run inline. Returns `false` if the queue is full.
+    pub(crate) fn enqueue(&mut self, batch: &Batch, call: &Call) -> bool {
+        let index = self.queue_index(call.target);
+        let queue = &mut self.queues[index];
+        let single = single_call_batch(batch, call);
+        if !queue.is_busy() {
+            queue.next = Some(single);
             self.busy += 1;
             return true;
         }
-        let bytes = waiting_bytes(&alone);
-        let has_room = place.waiting_bytes + bytes <= limits::LONG_CALL_WAITING_BYTES_MAX;
-        if has_room {
-            place.waiting_bytes += bytes;
-            place.waiting.push_back(alone);
+        let bytes = waiting_bytes(&single);
+        let has_capacity = queue.waiting_bytes + bytes <= limits::LONG_CALL_WAITING_BYTES_MAX;
+        if has_capacity {
+            queue.waiting_bytes += bytes;
+            queue.waiting.push_back(single);
         }
-        has_room
+        has_capacity
     }
 
-    /// Undone because it took long, so that it begins again alone.
-    pub(crate) fn interrupted(&mut self, batch: &Batch, call: &Call) -> bool {
-        self.procedures.learn(call.procedure, false);
-        self.take(batch, call)
+    /// Queues a call that was rolled back for running too long, and marks its procedure as long.
+    pub(crate) fn enqueue_interrupted(&mut self, batch: &Batch, call: &Call) -> bool {
+        self.procedures.record(call.procedure, false);
+        self.enqueue(batch, call)
     }
 
-    /// Whether a call waits for its partition to have nothing on its way, so that it can begin.
-    pub(crate) fn is_next(&self, partition: PartitionId) -> bool {
-        self.busy > 0 && self.places[usize::from(partition)].next.is_some()
+    /// Returns whether a long call is waiting for the partition's earlier work to commit.
+    pub(crate) fn has_long_call(&self, partition: PartitionId) -> bool {
+        self.busy > 0 && self.queues[usize::from(partition)].next.is_some()
     }
 
-    /// The partitions that have such a call.
-    pub(crate) fn next(&self) -> impl Iterator<Item = PartitionId> {
-        let places = if self.busy > 0 { &self.places[..self.places.len() - 1] } else { &[] };
-        (0..).zip(places).filter(|(_, place)| place.next.is_some()).map(|(id, _)| id)
+    /// Returns the partitions that have a long call queued.
+    pub(crate) fn partitions_with_long_call(&self) -> impl Iterator<Item = PartitionId> {
+        let queues = if self.busy > 0 { &self.queues[..self.queues.len() - 1] } else { &[] };
+        (0..).zip(queues).filter(|(_, queue)| queue.next.is_some()).map(|(id, _)| id)
     }
 
-    /// A partition leaves with the call that is next there.
-    pub(crate) fn leave(&mut self, partition: PartitionId) -> Batch {
-        let place = &mut self.places[usize::from(partition)];
-        place.is_away = true;
-        place.next.take().expect("it leaves for a call")
+    /// Marks a partition as detached and returns its long call.
+    pub(crate) fn detach(&mut self, partition: PartitionId) -> Batch {
+        let queue = &mut self.queues[usize::from(partition)];
+        queue.is_detached = true;
+        queue.next.take().expect("a long call is queued")
     }
 
-    /// Whether a call over all partitions is next.
-    pub(crate) fn is_next_of_all(&self) -> bool {
-        self.busy > 0 && self.places.last().is_some_and(|all| all.next.is_some())
+    /// Returns whether a long multi-partition call is queued.
+    pub(crate) fn has_multi_partition_call(&self) -> bool {
+        self.busy > 0 && self.queues.last().is_some_and(|all| all.next.is_some())
     }
 
-    /// All partitions leave with the call over all that is next.
-    pub(crate) fn take_next_of_all(&mut self) -> Batch {
-        let all = self.places.last_mut().expect("there is one for all");
-        all.is_away = true;
-        all.next.take().expect("it was asked for")
+    /// Marks the queued multi-partition call as running and returns it.
+    pub(crate) fn start_multi_partition_call(&mut self) -> Batch {
+        let all = self.queues.last_mut().expect("the multi-partition queue exists");
+        all.is_detached = true;
+        all.next.take().expect("a multi-partition call is queued")
     }
 
-    /// A partition leaves for a call over all.
-    pub(crate) fn leave_for_all(&mut self, partition: PartitionId) {
-        let place = &mut self.places[usize::from(partition)];
-        self.busy += usize::from(!place.is_busy());
-        place.is_away = true;
+    /// Marks a partition as detached for a multi-partition call.
+    pub(crate) fn detach_for_multi_partition(&mut self, partition: PartitionId) {
+        let queue = &mut self.queues[usize::from(partition)];
+        self.busy += usize::from(!queue.is_busy());
+        queue.is_detached = true;
     }
 
-    /// A partition is back: the calls that waited for it.
-    pub(crate) fn is_back(&mut self, partition: PartitionId) -> VecDeque<Batch> {
+    /// Marks a partition as attached and returns the calls that waited for it.
+    pub(crate) fn reattach(&mut self, partition: PartitionId) -> VecDeque<Batch> {
         self.free(usize::from(partition))
     }
 
-    /// If a call over all partitions had them, it is over: the calls over all that waited for it, in order.
-    pub(crate) fn are_back(&mut self) -> VecDeque<Batch> {
-        let all = self.places.len() - 1;
-        if self.places[all].is_away { self.free(all) } else { VecDeque::new() }
+    /// Ends the running multi-partition call, if any. Returns the multi-partition calls that waited for it,
+    /// in order.
+    pub(crate) fn finish_multi_partition_call(&mut self) -> VecDeque<Batch> {
+        let all = self.queues.len() - 1;
+        if self.queues[all].is_detached { self.free(all) } else { VecDeque::new() }
     }
 
-    fn free(&mut self, place: usize) -> VecDeque<Batch> {
-        let place = &mut self.places[place];
-        assert!(place.is_away, "only who left comes back");
-        place.is_away = false;
-        self.busy -= usize::from(!place.is_busy());
-        place.waiting_bytes = 0;
-        std::mem::take(&mut place.waiting)
+    fn free(&mut self, index: usize) -> VecDeque<Batch> {
+        let queue = &mut self.queues[index];
+        assert!(queue.is_detached, "the partition was not detached");
+        queue.is_detached = false;
+        self.busy -= usize::from(!queue.is_busy());
+        queue.waiting_bytes = 0;
+        std::mem::take(&mut queue.waiting)
     }
 
-    pub(crate) fn is_away(&self, partition: PartitionId) -> bool {
-        self.busy > 0 && self.places[usize::from(partition)].is_away
+    pub(crate) fn is_detached(&self, partition: PartitionId) -> bool {
+        self.busy > 0 && self.queues[usize::from(partition)].is_detached
     }
 
-    /// Whether every partition is there.
-    pub(crate) fn are_all_here(&self) -> bool {
-        self.busy == 0 || !self.places.iter().any(|place| place.is_away)
+    /// Returns whether no partition is detached.
+    pub(crate) fn are_all_attached(&self) -> bool {
+        self.busy == 0 || !self.queues.iter().any(|queue| queue.is_detached)
     }
 }
 
-/// What a call takes that waits.
-fn waiting_bytes(alone: &Batch) -> usize {
-    alone.bytes.len() + size_of::<Batch>() + size_of::<Call>()
+/// Returns the memory used by a queued call.
+fn waiting_bytes(batch: &Batch) -> usize {
+    batch.bytes.len() + size_of::<Batch>() + size_of::<Call>()
 }
 
-/// One call of a batch, with bytes of its own: it may wait longer than the others.
-fn alone(batch: &Batch, call: &Call) -> Batch {
+/// Copies one call into its own batch, so that it does not keep the original buffer alive while it waits.
+fn single_call_batch(batch: &Batch, call: &Call) -> Batch {
     let mut bytes = batch.parameters(call).to_vec();
     let parameters = 0..bytes.len() as u32;
-    let identity = batch.identity(call).map(|identity| {
-        bytes.extend_from_slice(identity);
+    let key = batch.idempotency_key(call).map(|key| {
+        bytes.extend_from_slice(key);
         parameters.end..bytes.len() as u32
     });
-    let calls = vec![Call { parameters, identity, ..call.clone() }];
+    let calls = vec![Call { parameters, idempotency_key: key, ..call.clone() }];
     Batch {
         sink: batch.sink.clone(),
         received_us: batch.received_us,
@@ -214,9 +217,9 @@ mod tests {
         failure::FailedCall,
     };
 
-    struct Nobody;
+    struct NullSink;
 
-    impl ReplySink for Nobody {
+    impl ReplySink for NullSink {
         fn send(&self, _frames: Vec<u8>, _failed: Vec<FailedCall>, _arrivals: &[Arrival]) {}
     }
 
@@ -225,13 +228,13 @@ mod tests {
             handle: 0,
             procedure,
             target,
-            form: PayloadKind::Parameters,
+            payload_kind: PayloadKind::Parameters,
             parameters: 0..bytes.len() as u32,
-            identity: None,
+            idempotency_key: None,
         };
         let calls = targets.iter().map(call).collect();
         Batch {
-            sink: Arc::new(Nobody),
+            sink: Arc::new(NullSink),
             received_us: 0,
             bytes: Bytes::from_static(bytes),
             calls,
@@ -241,61 +244,74 @@ mod tests {
 
     fn long_calls() -> (LongCalls, ProcedureId, ProcedureId) {
         let registry = tollgate_metro::registry();
-        let [own, metro] =
-            ["CARDS.insert", "ValidateEntry"].map(|name| registry.find(name).expect("it is there"));
+        let [system, metro] =
+            ["CARDS.insert", "ValidateEntry"].map(|name| registry.find(name).expect("procedure exists"));
         let short = ShortProcedures::new(&registry);
-        assert!(short.is_short(metro), "or all taps at a new leader would wait for its first one");
-        short.learn(metro, false);
-        (LongCalls::new(Arc::new(short), 3), own, metro)
+        assert!(short.is_short(metro), "otherwise all taps on a new leader would wait for the first one");
+        short.record(metro, false);
+        (LongCalls::new(Arc::new(short), 3), system, metro)
     }
 
     #[test]
-    fn calls_of_a_partition_wait_while_it_is_away_and_others_don_t() {
-        let (mut long, own, metro) = long_calls();
+    fn only_calls_to_detached_partition_wait() {
+        let (mut long, system, metro) = long_calls();
         let batch = batch(&[Target::Partition(1), Target::Partition(2)], metro, b"x");
-        let short = Call { procedure: own, ..batch.calls[0].clone() };
-        let elsewhere = Call { procedure: own, ..batch.calls[1].clone() };
-        assert!(long.has_to_wait(&batch.calls[0]), "its last call took long");
-        assert!(!long.has_to_wait(&short));
-        assert!(long.take(&batch, &batch.calls[0]));
-        assert!(long.has_to_wait(&short) && !long.has_to_wait(&elsewhere));
-        assert!(long.take(&batch, &short));
-        assert_eq!(long.next().collect::<Vec<_>>(), [1]);
-        assert!(long.are_all_here());
-        assert_eq!(long.leave(1).calls[0].procedure, metro);
-        assert!(long.is_away(1) && !long.are_all_here() && long.next().next().is_none());
-        let waited = long.is_back(1);
-        assert_eq!(waited.iter().map(|batch| batch.calls[0].procedure).collect::<Vec<_>>(), [own]);
-        assert!(!long.has_to_wait(&short) && long.are_all_here());
-        long.procedures.learn(metro, true);
-        assert!(!long.has_to_wait(&batch.calls[0]));
+        let short = Call { procedure: system, ..batch.calls[0].clone() };
+        let elsewhere = Call { procedure: system, ..batch.calls[1].clone() };
+        assert!(long.must_defer(&batch.calls[0]), "the procedure is marked as long");
+        assert!(!long.must_defer(&short));
+        assert!(long.enqueue(&batch, &batch.calls[0]));
+        assert!(long.must_defer(&short) && !long.must_defer(&elsewhere));
+        assert!(long.enqueue(&batch, &short));
+        assert_eq!(long.partitions_with_long_call().collect::<Vec<_>>(), [1]);
+        assert!(long.are_all_attached());
+        assert_eq!(long.detach(1).calls[0].procedure, metro);
+        assert!(
+            long.is_detached(1)
+                && !long.are_all_attached()
+                && long.partitions_with_long_call().next().is_none()
+        );
+        let waited = long.reattach(1);
+        assert_eq!(waited.iter().map(|batch| batch.calls[0].procedure).collect::<Vec<_>>(), [system]);
+        assert!(!long.must_defer(&short) && long.are_all_attached());
+        long.procedures.record(metro, true);
+        assert!(!long.must_defer(&batch.calls[0]));
     }
 
     #[test]
-    fn calls_over_all_partitions_stay_in_their_order() {
-        let (mut long, own, metro) = long_calls();
-        let batches = [metro, own, metro].map(|procedure| batch(&[Target::All], procedure, b""));
-        assert!(!long.has_to_wait(&batches[1].calls[0]));
+    fn multi_partition_calls_keep_their_order() {
+        let (mut long, system, metro) = long_calls();
+        let batches = [metro, system, metro].map(|procedure| batch(&[Target::All], procedure, b""));
+        assert!(!long.must_defer(&batches[1].calls[0]));
         for batch in &batches {
-            assert!(long.has_to_wait(&batch.calls[0]), "the one before it waits");
-            assert!(long.take(batch, &batch.calls[0]));
+            assert!(long.must_defer(&batch.calls[0]), "the call is long or behind a long call");
+            assert!(long.enqueue(batch, &batch.calls[0]));
         }
-        assert!(long.is_next_of_all());
-        assert_eq!(long.take_next_of_all().calls[0].procedure, metro);
-        (0..3).for_each(|partition| long.leave_for_all(partition));
-        assert!(!long.are_all_here() && !long.is_next_of_all() && long.has_to_wait(&batches[1].calls[0]));
-        (0..3).for_each(|partition| assert!(long.is_back(partition).is_empty()));
-        let waited: Vec<_> = long.are_back().iter().map(|batch| batch.calls[0].procedure).collect();
-        assert_eq!(waited, [own, metro]);
-        assert!(long.are_all_here() && !long.has_to_wait(&batches[1].calls[0]));
+        assert!(long.has_multi_partition_call());
+        assert_eq!(long.start_multi_partition_call().calls[0].procedure, metro);
+        (0..3).for_each(|partition| long.detach_for_multi_partition(partition));
+        assert!(
+            !long.are_all_attached()
+                && !long.has_multi_partition_call()
+                && long.must_defer(&batches[1].calls[0])
+        );
+        (0..3).for_each(|partition| assert!(long.reattach(partition).is_empty()));
+        let waited: Vec<_> =
+            long.finish_multi_partition_call().iter().map(|batch| batch.calls[0].procedure).collect();
+        assert_eq!(waited, [system, metro]);
+        assert!(long.are_all_attached() && !long.must_defer(&batches[1].calls[0]));
     }
 
     #[test]
-    fn what_waits_is_bounded() {
+    fn wait_queue_is_bounded() {
         static LARGE: [u8; 1 << 20] = [0; 1 << 20];
         let (mut long, _, metro) = long_calls();
         let batch = batch(&[Target::Partition(0)], metro, &LARGE);
-        let taken = (0..1000).take_while(|_| long.take(&batch, &batch.calls[0])).count();
-        assert_eq!(taken, limits::LONG_CALL_WAITING_BYTES_MAX / (1 << 20), "one runs, the last does not fit");
+        let accepted = (0..1000).take_while(|_| long.enqueue(&batch, &batch.calls[0])).count();
+        assert_eq!(
+            accepted,
+            limits::LONG_CALL_WAITING_BYTES_MAX / (1 << 20),
+            "one runs, the last does not fit"
+        );
     }
 }

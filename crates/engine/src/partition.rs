@@ -1,15 +1,14 @@
-//! One partition: its rows, the block that is being filled and the blocks that are on their way.
+//! The state machine of one partition: its rows, its open block and its uncommitted blocks.
 //!
-//! A state machine without IO: calls run here, and [`commit`] follows the replicated log. The leader runs
-//! ahead of the commit, so:
-//! - every reply, reads included, leaves only when the block its state came from is committed (invariant 1);
-//! - undo is kept until then; a leader that loses its term rolls back to exactly the committed prefix
-//!   (invariant 2);
-//! - a reply waits on its (term, index): committed by a successor it is still sent, overwritten it becomes a
-//!   definite "not applied";
-//! - a new leader executes only after an entry of its own term is applied.
+//! This module runs calls, and `commit` processes events from the replicated log. The leader executes calls
+//! before earlier ones have committed, which requires these rules (see `docs/internals/invariants.md`):
 //!
-//! Runs on: whatever thread holds the executor.
+//! - A reply, even to a read, is sent only after the state that it depends on has committed (invariant 1).
+//! - Undo records are retained until commit. A deposed leader rolls back to the committed prefix (invariant
+//!   2).
+//! - Each reply waits for the term and index of its entry. If a successor commits the entry, the reply is
+//!   still sent. If the entry is overwritten, the call fails as "not applied".
+//! - A new leader executes calls only after it has applied an entry of its own term.
 
 pub(crate) mod commit;
 pub(crate) mod ingest;
@@ -63,28 +62,28 @@ pub enum FatalError {
     #[error("log index {index}: {error}")]
     Round { index: u64, error: RoundError },
     #[error(
-        "partition {partition}, log index {index}: the block was written for another schema \
-         (fingerprint {found:#010x}, the rows have {expected:#010x})"
+        "partition {partition}, log index {index}: the block was written for a different schema \
+         (fingerprint {found:#010x}, expected {expected:#010x})"
     )]
     Catalog { partition: PartitionId, index: u64, found: u32, expected: u32 },
     #[error("partition {partition}, log index {index}: {error}")]
     CatalogChange { partition: PartitionId, index: u64, error: CatalogChangeError },
 }
 
-/// What became of a call, for counters.
+/// The outcome of a call, for statistics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CallOutcome {
     Committed(Decision),
-    /// It had been done before: the stored reply was given.
-    Repeated,
-    /// It took long and was undone; nobody was answered, for it begins again.
+    /// The call was a duplicate and received the stored reply.
+    Duplicate,
+    /// The call ran too long and was rolled back. It gets no reply yet, because it will be restarted.
     Interrupted,
     Aborted,
     Failed,
 }
 
 impl CallOutcome {
-    pub(crate) fn of(failure: &Failure) -> CallOutcome {
+    pub(crate) fn from_failure(failure: &Failure) -> CallOutcome {
         match failure.kind {
             FailureKind::Aborted => CallOutcome::Aborted,
             _ => CallOutcome::Failed,
@@ -92,40 +91,40 @@ impl CallOutcome {
     }
 }
 
-/// One partition with the blocks that are not committed yet.
+/// One partition's rows and uncommitted blocks.
 pub struct Partition {
     pub id: PartitionId,
-    /// While calls may run here.
-    tenure: Option<LeaderEpoch>,
+    /// The current leader epoch, or `None` if the partition does not accept calls.
+    leader_epoch: Option<LeaderEpoch>,
     store: Store,
-    /// For blocks of before catalogues were part of the data.
+    /// Catalogs for blocks written before the catalog was stored with the data.
     legacy: Arc<LegacyCatalogs>,
-    /// That expiry and readers go by.
+    /// The catalog that expiry and the high watermarks were last updated for.
     catalog: Arc<Catalog>,
-    /// The catalogue that the open block begins with, and its fingerprint.
+    /// The catalog at the start of the open block, and its fingerprint.
     block_catalog: (Arc<Catalog>, u32),
     open: OpenBlock,
     pending: VecDeque<PendingBlock>,
-    /// Replies without a block of their own, by the proof of leadership that they wait for.
+    /// Replies to read-only calls, each with the read index request that it waits for.
     reads: VecDeque<(u64, Replies)>,
-    /// Ticks since the last tenure ended.
+    /// Ticks spent waiting for pending blocks since the leader epoch ended.
     idle_ticks: u32,
-    /// Undo reaches back to here: the end of the last committed block.
+    /// The end of the last committed block. Undo records reach back to this savepoint.
     committed: Savepoint,
-    /// The store holds what `pending` and `open` say, beyond the committed prefix.
-    ahead: bool,
-    /// The last committed entry that the rows have.
+    /// Whether the store contains the uncommitted effects of `pending` and `open`.
+    has_uncommitted_writes: bool,
+    /// The position of the last committed entry applied to the store.
     applied: Position,
     last_timestamp_us: i64,
     freezes: Vec<PendingFreeze>,
     expiry: Expiry,
-    ends: Option<PartitionHighWatermarks>,
-    /// Ends of logs that go with the next block, whether it writes them or not.
-    untold_logs: Vec<logs::LogEnd>,
-    /// Sessions kept here, at most.
+    watermarks: Option<PartitionHighWatermarks>,
+    /// Topic end offsets to publish with the next block, even if it does not write to those topics.
+    unpublished_logs: Vec<logs::LogEnd>,
+    /// Maximum number of idempotency sessions.
     pub sessions_max: u64,
-    /// Takes the views that the nodes compare.
-    pub comparer: Option<Publish>,
+    /// The receiver of the read snapshots that are used to compare replicas.
+    pub digest_publisher: Option<Publish>,
 }
 
 #[derive(Default)]
@@ -134,15 +133,15 @@ struct OpenBlock {
     /// The encoded receipts of forwarded calls.
     receipts: Vec<u8>,
     transactions: u32,
-    /// The nodes compare their copies behind it.
-    is_compared: bool,
+    /// Whether the replicas compare digests after this block.
+    needs_digest: bool,
 }
 
 struct PendingBlock {
     position: Position,
     end: Savepoint,
-    /// Streams and logs that it makes longer.
-    grown: WatermarkAdvance,
+    /// The high watermarks to publish on commit.
+    advance: WatermarkAdvance,
     replies: Replies,
 }
 
@@ -155,7 +154,8 @@ pub struct PositionedSnapshot {
 }
 
 impl PositionedSnapshot {
-    /// Reads all rows. Views are left out: they are made of the others.
+    /// Computes a checksum of each table by reading all rows. Materialized views are skipped, because they
+    /// are derived data.
     pub fn digest(&self) -> Digest {
         let tables = self.rows.catalog().tables.iter().zip(0..).filter(|(table, _)| !table.is_view());
         Digest {
@@ -166,21 +166,23 @@ impl PositionedSnapshot {
     }
 }
 
-/// Takes a frozen view once it is committed.
+/// A callback that receives a read snapshot once its content has committed.
 pub type Publish = Arc<dyn Fn(PositionedSnapshot) + Send + Sync>;
 
-/// Takes a slice of a history once it is committed; `None`: its walk can't go on.
+/// A callback that receives a history table slice once its content has committed, or `None` if the scan
+/// cannot continue.
 pub type PublishSlice = Box<dyn FnOnce(Option<HistorySlice>) + Send>;
 
+/// A read snapshot that is waiting to be published.
 struct PendingFreeze {
-    /// Of the last block that its rows have.
+    /// The log index of the last block in the snapshot.
     index: u64,
     publish: Box<dyn FnOnce() + Send>,
-    /// The proof of leadership that it still waits for.
-    proof: Option<u64>,
+    /// The read index request that must be confirmed first, if any.
+    read_ticket: Option<u64>,
 }
 
-/// Committed rows of a partition: those of a snapshot, or none before the first entry.
+/// The committed state from which a partition starts: a snapshot, or an empty store.
 pub struct PartitionState {
     pub store: Store,
     pub position: Position,
@@ -188,20 +190,21 @@ pub struct PartitionState {
 }
 
 impl PartitionState {
-    /// Before the first entry of the log.
+    /// Creates the state that precedes the first log entry.
     pub fn empty(store: Store) -> PartitionState {
         PartitionState { store, position: Position { term: 0, index: 0 }, timestamp_us: 0 }
     }
 }
 
 impl Partition {
+    /// Creates a partition from committed state. It accepts no calls until a leader epoch starts.
     pub fn new(id: PartitionId, state: PartitionState, legacy: Arc<LegacyCatalogs>) -> Partition {
         let PartitionState { store, position, timestamp_us } = state;
         let committed = store.mark();
         let expiry = Expiry::new(store.catalog());
         Partition {
             id,
-            tenure: None,
+            leader_epoch: None,
             legacy,
             catalog: store.catalog().clone(),
             block_catalog: (store.catalog().clone(), store.fingerprint()),
@@ -211,32 +214,33 @@ impl Partition {
             reads: VecDeque::new(),
             idle_ticks: 0,
             committed,
-            ahead: false,
+            has_uncommitted_writes: false,
             applied: position,
             last_timestamp_us: timestamp_us,
             freezes: Vec::new(),
             expiry,
-            ends: None,
-            untold_logs: Vec::new(),
+            watermarks: None,
+            unpublished_logs: Vec::new(),
             sessions_max: limits::SESSIONS_MAX,
-            comparer: None,
+            digest_publisher: None,
         }
     }
 
-    /// Whether calls may run here now.
-    pub fn serves(&self) -> bool {
-        self.tenure.is_some()
+    /// Returns whether the partition accepts calls.
+    pub fn is_serving(&self) -> bool {
+        self.leader_epoch.is_some()
     }
 
-    pub(crate) fn tenure(&self) -> Option<LeaderEpoch> {
-        self.tenure
+    pub(crate) fn leader_epoch(&self) -> Option<LeaderEpoch> {
+        self.leader_epoch
     }
 
     pub fn store(&self) -> &Store {
         &self.store
     }
 
-    /// For transactions over all partitions; whoever takes it calls [`Partition::joined`] or rolls back.
+    /// Returns the store, for multi-partition transactions. After writing, call `record_transaction` or roll
+    /// back.
     pub(crate) fn store_mut(&mut self) -> &mut Store {
         &mut self.store
     }
@@ -250,23 +254,23 @@ impl Partition {
         self.last_timestamp_us
     }
 
-    /// The next transaction's time: the clock's, but strictly increasing (invariant 5).
+    /// Assigns the next transaction's timestamp: `now_us`, adjusted to be strictly increasing (invariant 5).
     pub(crate) fn next_timestamp_us(&mut self, now_us: i64) -> i64 {
         self.last_timestamp_us = self.earliest_us(now_us);
         self.last_timestamp_us
     }
 
-    /// The time that the next transaction would get.
+    /// Returns the timestamp that the next transaction would get.
     pub(crate) fn earliest_us(&self, now_us: i64) -> i64 {
         now_us.max(self.last_timestamp_us + 1)
     }
 
-    /// Whether nothing of it is on its way to the log or to a caller.
+    /// Returns whether the partition has no uncommitted blocks and no pending replies.
     pub(crate) fn is_settled(&self) -> bool {
         self.pending.is_empty() && self.reads.is_empty() && !self.has_block() && self.open.replies.is_empty()
     }
 
-    /// Runs one call and keeps its reply with the open block. `running`: where those who watch it see it.
+    /// Runs one call and queues its reply with the open block. `running` exposes the call to the watchdog.
     pub(crate) fn run(
         &mut self,
         registered: &RegisteredProcedure,
@@ -275,49 +279,49 @@ impl Partition {
         now_us: i64,
         running: &CallTracker,
     ) -> CallOutcome {
-        if let Some(ran) = self.repeat(registered, batch, call) {
-            return ran;
+        if let Some(outcome) = self.deduplicate(registered, batch, call) {
+            return outcome;
         }
         let timestamp_us = self.next_timestamp_us(now_us);
-        let mark = self.store.mark();
+        let savepoint = self.store.mark();
         let start = response::begin_success(&mut self.open.replies.bytes);
         self.store.allow_only_deletes(batch.allows_only_deletes(registered));
         let outcome = self.execute(registered, batch.parameters(call), timestamp_us, running);
         let outcome = outcome.and_then(|(tables, decision)| {
             response::end_success(&mut self.open.replies.bytes, start, call.handle, tables);
             reserve_reply(batch, self.open.replies.bytes.len() - start)?;
-            if call.identity.is_none() {
+            if call.idempotency_key.is_none() {
                 return Ok(decision);
             }
             let reply = self.open.replies.bytes.split_off(start);
-            self.keep_session(registered, batch, call, &reply, timestamp_us)?;
+            self.store_session(registered, batch, call, &reply, timestamp_us)?;
             self.open.replies.bytes.extend_from_slice(&reply);
             Ok(decision)
         });
         match outcome {
             Ok(decision) => {
                 self.open.replies.close_frame(&batch.sink, batch.received_us);
-                let wrote = self.store.mark() != mark;
+                let wrote = self.store.mark() != savepoint;
                 self.open.transactions += u32::from(wrote);
-                self.ahead |= wrote;
+                self.has_uncommitted_writes |= wrote;
                 CallOutcome::Committed(decision)
             }
             Err(abort) => {
-                // The error may name a table that goes with the transaction.
+                // Save the catalog, because the error may refer to a table that the rollback removes.
                 let catalog = self.store.catalog().clone();
-                self.store.rollback_to(mark);
+                self.store.rollback_to(savepoint);
                 self.open.replies.bytes.truncate(start);
-                if begins_again(&abort, running) {
+                if will_restart(&abort, running) {
                     return CallOutcome::Interrupted;
                 }
-                let failure = Failure::of(abort, &catalog);
+                let failure = Failure::from_abort(abort, &catalog);
                 fail(&mut self.open.replies, batch, call, failure)
             }
         }
     }
 
-    /// Runs a procedure's code: how many result tables it appended to the open replies, and what it decided.
-    /// After an error its writes and what it appended are still there, to be undone.
+    /// Runs a procedure. Returns the number of result tables appended to the open replies, and the decision.
+    /// On error, the caller must roll back the writes and discard those tables.
     #[inline]
     fn execute(
         &mut self,
@@ -327,62 +331,62 @@ impl Partition {
         running: &CallTracker,
     ) -> Result<(u16, Decision), Abort> {
         let Code::Single(code) = &registered.procedure.code else {
-            unreachable!("the front end sends only procedures of one partition here")
+            unreachable!("the front end routes only single-partition procedures here")
         };
-        let mark = self.store.mark();
+        let savepoint = self.store.mark();
         self.store.guard(Scope::One);
         self.store.guard_tokens(registered.token_columns.as_ref());
         let number = running.begin(Some(self.id), registered.id);
         let tx = Tx::new(&mut self.store, &registered.tables, timestamp_us, timestamp_us as u64)
             .in_partition(self.id.into());
-        let mut tx = tx.interrupted_by(&running.interrupt, number).asking(registered.rule_evaluator());
+        let mut tx = tx.interrupted_by(&running.interrupt, number).with_policy(registered.rule_evaluator());
         let mut results = Results::new(&mut self.open.replies.bytes);
-        // A panic is a bug of one procedure: it must not take the partition down with it.
+        // A panic in one procedure must not take down the partition.
         let outcome = catch_unwind(AssertUnwindSafe(|| code(&mut tx, parameters, &mut results)));
-        running.over();
+        running.finish();
         let (count, decision) = (results.tables(), tx.decision());
-        let refused = self.store.unguard();
+        let violation = self.store.unguard();
         match outcome {
             // The procedure may have wrapped the error, but its caller has to learn that a retry can succeed.
-            _ if matches!(refused, Some(WriteError::NoSpace)) => {}
-            Ok(Ok(())) if registered.procedure.read_only && self.store.mark() != mark => {
-                return Err(Abort::Internal("a read-only procedure wrote".to_string()));
+            _ if matches!(violation, Some(WriteError::NoSpace)) => {}
+            Ok(Ok(())) if registered.procedure.read_only && self.store.mark() != savepoint => {
+                return Err(Abort::Internal("a read-only procedure attempted a write".to_string()));
             }
             Ok(outcome) => outcome?,
-            Err(panic) => return Err(abort_of_panic(&*panic, running)),
+            Err(panic) => return Err(abort_from_panic(&*panic, running)),
         }
         check_effect_bytes(self.store.effect_bytes())?;
-        refused.map_or(Ok((count, decision)), |error| Err(Abort::Write(error)))
+        violation.map_or(Ok((count, decision)), |error| Err(Abort::Write(error)))
     }
 
-    /// Answers a call that was done before, or whose identity another call has. What only reads may run
-    /// again.
+    /// Queues the stored reply or a key conflict if the call's idempotency key was already used. Returns
+    /// `None` if the call should run. Read-only calls always run.
     #[inline]
-    pub(crate) fn repeat(
+    pub(crate) fn deduplicate(
         &mut self,
         registered: &RegisteredProcedure,
         batch: &Batch,
         call: &Call,
     ) -> Option<CallOutcome> {
-        let key = batch.identity(call).filter(|_| !registered.procedure.read_only)?;
+        let key = batch.idempotency_key(call).filter(|_| !registered.procedure.read_only)?;
         let replies = &mut self.open.replies;
         match idempotency::find(&self.store, &registered.procedure.name, key, batch.parameters(call)) {
-            KeyState::Nothing => None,
+            KeyState::Unused => None,
             KeyState::Reply(reply) => {
                 reply.write(&mut replies.bytes, call.handle);
                 replies.close_frame(&batch.sink, batch.received_us);
-                batch.sink.repeated(call.handle);
-                Some(CallOutcome::Repeated)
+                batch.sink.on_duplicate(call.handle);
+                Some(CallOutcome::Duplicate)
             }
-            KeyState::OtherCall => {
+            KeyState::Conflict => {
                 let failure = Failure::new(FailureKind::KeyReused, idempotency::REUSED);
                 Some(fail(replies, batch, call, failure))
             }
         }
     }
 
-    /// Keeps the reply to a call that had an identity, as a part of its transaction.
-    pub(crate) fn keep_session(
+    /// Stores the reply to a call with an idempotency key, as part of the call's transaction.
+    pub(crate) fn store_session(
         &mut self,
         registered: &RegisteredProcedure,
         batch: &Batch,
@@ -390,43 +394,43 @@ impl Partition {
         reply: &[u8],
         timestamp_us: i64,
     ) -> Result<(), Abort> {
-        let Some(key) = batch.identity(call).filter(|_| !registered.procedure.read_only) else {
+        let Some(key) = batch.idempotency_key(call).filter(|_| !registered.procedure.read_only) else {
             return Ok(());
         };
-        if PlantedBug::SecondRun.is_planted() {
+        if PlantedBug::DuplicateExecution.is_planted() {
             return Ok(());
         }
         let (procedure, parameters) = (registered.procedure.name.as_str(), batch.parameters(call));
-        let done = CommittedCall { procedure, key, parameters, timestamp_us };
-        idempotency::keep(&mut self.store, done, reply, self.sessions_max)
-            .map_err(|error| Abort::Row(format!("the reply can't be kept for the idempotency key: {error}")))
+        let committed_call = CommittedCall { procedure, key, parameters, timestamp_us };
+        idempotency::store_reply(&mut self.store, committed_call, reply, self.sessions_max)
+            .map_err(|error| Abort::Row(format!("cannot store the reply for the idempotency key: {error}")))
     }
 
-    /// Lets go what is old, a bounded number of rows, as a transaction of its own.
-    pub(crate) fn expire(&mut self, registry: &Registry, now_us: i64, by_age: bool, keep: &Retention) {
-        if !self.serves() {
+    /// Deletes a bounded number of expired rows in a separate transaction.
+    pub(crate) fn expire(&mut self, registry: &Registry, now_us: i64, by_age: bool, retention: &Retention) {
+        if !self.is_serving() {
             return;
         }
-        self.follow_catalog();
-        let mark = self.store.mark();
+        self.sync_catalog();
+        let savepoint = self.store.mark();
         // Age is measured by the clock, because transaction time stays ahead after the clock was set back.
         match by_age {
-            true => self.expiry.run(&mut self.store, registry, now_us, keep),
-            false => self.expiry.trim_streams(&mut self.store, keep),
+            true => self.expiry.run(&mut self.store, registry, now_us, retention),
+            false => self.expiry.trim_streams(&mut self.store, retention),
         }
-        if self.store.mark() != mark {
+        if self.store.mark() != savepoint {
             self.next_timestamp_us(now_us);
-            self.joined();
+            self.record_transaction();
         }
     }
 
-    /// A transaction over several partitions changed rows here.
-    pub fn joined(&mut self) {
+    /// Counts a transaction in the open block, which ensures that the block is proposed.
+    pub fn record_transaction(&mut self) {
         self.open.transactions += 1;
-        self.ahead = true;
+        self.has_uncommitted_writes = true;
     }
 
-    /// Where replies to calls that ran elsewhere on this partition's state wait with the open block.
+    /// Returns the replies that are queued with the open block.
     pub(crate) fn open_replies(&mut self) -> &mut Replies {
         &mut self.open.replies
     }
@@ -439,59 +443,66 @@ impl Partition {
         (&self.open.replies, &mut self.open.receipts)
     }
 
-    /// Effects and receipts in the open block, in bytes.
+    /// Returns the size of the effects and receipts in the open block.
     pub(crate) fn open_effect_bytes(&self) -> usize {
         self.store.effect_bytes() + self.open.receipts.len()
     }
 
-    /// Expiry and readers go by the tables that there are now.
-    fn follow_catalog(&mut self) {
+    /// Updates expiry and the high watermarks if the catalog has changed.
+    fn sync_catalog(&mut self) {
         if Arc::ptr_eq(&self.catalog, self.store.catalog()) {
             return;
         }
         self.catalog = self.store.catalog().clone();
-        self.expiry.follow(&self.catalog);
-        if let Some(ends) = &mut self.ends {
-            ends.follow(&self.catalog);
-            // The block that changed the catalogue may have written logs before it did.
-            self.untold_logs = logs::watch(&mut self.store);
+        self.expiry.sync_catalog(&self.catalog);
+        if let Some(watermarks) = &mut self.watermarks {
+            watermarks.sync_catalog(&self.catalog);
+            // The block may have written to topics before it changed the catalog.
+            self.unpublished_logs = logs::watch(&mut self.store);
         }
     }
 
-    /// Streams and logs whose ends changed since this was last asked.
-    fn grown(&mut self) -> WatermarkAdvance {
-        self.follow_catalog();
-        let Some(ends) = &mut self.ends else { return WatermarkAdvance::default() };
-        let mut logs = std::mem::take(&mut self.untold_logs);
-        logs.extend(logs::written(&mut self.store));
-        ends.grown(|stream| self.store.stream_bounds(stream).1, logs)
+    /// Returns the stream and topic end offsets that changed since the last call.
+    fn take_watermark_advance(&mut self) -> WatermarkAdvance {
+        self.sync_catalog();
+        let Some(watermarks) = &mut self.watermarks else { return WatermarkAdvance::default() };
+        let mut logs = std::mem::take(&mut self.unpublished_logs);
+        logs.extend(logs::take_changed_ends(&mut self.store));
+        watermarks.take_advance(|stream| self.store.stream_bounds(stream).1, logs)
     }
 
-    /// From now on the committed ends of streams and logs are told there. Everything here must be committed.
-    pub fn tell_high_watermarks(&mut self, shared: Arc<HighWatermarks>) {
-        assert!(!self.ahead && self.open.transactions == 0, "what is not committed is not told");
-        self.ends = Some(PartitionHighWatermarks::new(shared, self.id, &self.catalog));
-        self.tell_all_high_watermarks();
+    /// Starts publishing this partition's high watermarks to `shared`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the partition has uncommitted writes.
+    pub fn attach_high_watermarks(&mut self, shared: Arc<HighWatermarks>) {
+        assert!(
+            !self.has_uncommitted_writes && self.open.transactions == 0,
+            "the partition has uncommitted writes"
+        );
+        self.watermarks = Some(PartitionHighWatermarks::new(shared, self.id, &self.catalog));
+        self.publish_all_high_watermarks();
     }
 
-    fn tell_all_high_watermarks(&mut self) {
-        let Some(ends) = &mut self.ends else { return };
-        ends.follow(&self.catalog);
+    fn publish_all_high_watermarks(&mut self) {
+        let Some(watermarks) = &mut self.watermarks else { return };
+        watermarks.sync_catalog(&self.catalog);
         let logs = logs::watch(&mut self.store);
-        let grown = ends.grown(|stream| self.store.stream_bounds(stream).1, logs);
-        ends.tell(&grown);
+        let advance = watermarks.take_advance(|stream| self.store.stream_bounds(stream).1, logs);
+        watermarks.publish(&advance);
     }
 
-    /// What expiry did to each table with a TTL, but for the server's own.
+    /// Returns the expiry counts of each table with a TTL, excluding system tables.
     pub fn expired(&self) -> impl Iterator<Item = ExpiryCounts> {
         let catalog = self.store.catalog();
         self.expiry.expired().filter(|expired| !catalog.table(expired.table).is_internal())
     }
 
-    /// First and next offset of each stream.
+    /// Returns the ID, first offset and next offset of each stream that clients can read.
     pub fn streams(&self) -> Vec<(TableId, u64, u64)> {
         let tables = self.store.catalog().tables.iter().zip(0..);
-        let streams = tables.filter(|(def, _)| def.is_clients_stream());
+        let streams = tables.filter(|(def, _)| def.is_user_stream());
         streams
             .map(|(_, id)| {
                 let (first, next) = self.store.stream_bounds(id);
@@ -500,13 +511,13 @@ impl Partition {
             .collect()
     }
 
-    /// Whether the open block must be cut now, whatever the log is doing.
+    /// Returns whether the open block must be cut, even if the log is busy.
     pub(crate) fn is_full(&self) -> bool {
         self.open_effect_bytes() >= limits::BLOCK_EFFECT_BYTES_MAX
     }
 }
 
-/// Refuses a call whose changes the log could not take.
+/// Rejects a call whose effects are too large for the log.
 #[inline]
 pub(crate) fn check_effect_bytes(bytes: usize) -> Result<(), Abort> {
     const MIB: usize = limits::CALL_EFFECT_BYTES_MAX >> 20;
@@ -514,7 +525,7 @@ pub(crate) fn check_effect_bytes(bytes: usize) -> Result<(), Abort> {
         return Ok(());
     }
     Err(Abort::user(format!(
-        "the call changes more than {MIB} MiB in all partitions together: do it in parts"
+        "the call changes more than {MIB} MiB across all partitions; split it into smaller calls"
     )))
 }
 
@@ -527,26 +538,27 @@ pub(crate) fn reserve_reply(batch: &Batch, bytes: usize) -> Result<(), Abort> {
     batch.sink.reserve_reply(bytes).map_err(Abort::Statement)
 }
 
-/// What a panic of a procedure's code means.
-pub(crate) fn abort_of_panic(panic: &(dyn std::any::Any + Send), running: &CallTracker) -> Abort {
+/// Converts a procedure's panic payload into an [`Abort`].
+pub(crate) fn abort_from_panic(panic: &(dyn std::any::Any + Send), running: &CallTracker) -> Abort {
     if panic.is::<Interrupted>() {
         return Abort::Interrupted(running.reason());
     }
     Abort::Internal(panic_text(panic))
 }
 
-/// Whether a call that was undone is not answered, for it took long among others and begins again alone.
-pub(crate) fn begins_again(abort: &Abort, running: &CallTracker) -> bool {
-    matches!(abort, Abort::Interrupted(_)) && !running.is_alone()
+/// Returns whether an aborted call was interrupted while running inline, and will be restarted as a long
+/// call.
+pub(crate) fn will_restart(abort: &Abort, running: &CallTracker) -> bool {
+    matches!(abort, Abort::Interrupted(_)) && !running.is_isolated()
 }
 
-/// Keeps the reply to a call that was rolled back.
+/// Queues the failure reply for a call that was rolled back.
 #[cold]
 pub(crate) fn fail(replies: &mut Replies, batch: &Batch, call: &Call, mut failure: Failure) -> CallOutcome {
     if let (FailureKind::NoSpace, Some(shortage)) = (failure.kind, &batch.shortage) {
         failure = Failure::no_space(shortage);
     }
-    let outcome = CallOutcome::of(&failure);
+    let outcome = CallOutcome::from_failure(&failure);
     replies.fail(batch, call, failure);
     outcome
 }

@@ -10,32 +10,33 @@ use tollgate_registry::registry::RegisteredProcedure;
 use tollgate_schema::codec::{ParamReader, RawParam};
 use tollgate_storage::{Extent, KeyTag, RowPrefetch, Store, key, prefetch_line};
 
-/// So far behind a call's parameters the bytes of its batch are asked for: another processor may have them.
+/// Prefetch distance within the batch buffer, which may still be in another CPU's cache.
 const BYTES_AHEAD: usize = 2048;
 
-/// How many rows of a history a compiled procedure mostly looks at, and the windows of a policy.
+/// The number of history rows that a compiled procedure typically reads.
 const PROCEDURE_ROWS: usize = 4;
+/// The number of history rows that a policy's windows typically read.
 const POLICY_ROWS: usize = 32;
 
-/// A call whose turn comes.
+/// A call that is about to run.
 #[derive(Clone, Copy)]
 pub(crate) struct UpcomingCall<'a> {
     registered: &'a RegisteredProcedure,
     parameters: &'a [u8],
-    /// `None`: nothing is asked for.
+    /// The partition to prefetch from, or `None` to skip prefetching.
     partition: Option<PartitionId>,
 }
 
 impl<'a> UpcomingCall<'a> {
     #[inline]
-    pub(crate) fn of_call(
+    pub(crate) fn from_call(
         registered: &'a RegisteredProcedure,
         batch: &'a Batch,
         call: &Call,
     ) -> UpcomingCall<'a> {
         let parameters = batch.parameters(call);
         (0..2).for_each(|line| prefetch_line(parameters.as_ptr().wrapping_add(BYTES_AHEAD + 64 * line)));
-        match (call.target, call.form) {
+        match (call.target, call.payload_kind) {
             (Target::Partition(id), PayloadKind::Parameters) => {
                 UpcomingCall::in_partition(registered, id, parameters)
             }
@@ -43,7 +44,7 @@ impl<'a> UpcomingCall<'a> {
         }
     }
 
-    /// `parameters`: those of a call, or something else.
+    /// Creates a single-partition call. If `parameters` is malformed, nothing is prefetched.
     #[inline]
     pub(crate) fn in_partition(
         registered: &'a RegisteredProcedure,
@@ -57,7 +58,7 @@ impl<'a> UpcomingCall<'a> {
         }
     }
 
-    /// Its partitioning key. `scratch`: memory for one that is a text.
+    /// Returns the call's partitioning key. `scratch` is a buffer for encoding string keys.
     #[inline]
     fn key(&self, scratch: &mut Vec<u8>) -> Option<KeyTag> {
         let Kind::Single { parameter } = self.registered.procedure.kind else { return None };
@@ -78,7 +79,7 @@ impl<'a> UpcomingCall<'a> {
     }
 }
 
-/// Where the rows are that calls will look at.
+/// Access to the store of each partition.
 pub(crate) trait Stores {
     fn store(&self, id: PartitionId) -> Option<&Store>;
 }
@@ -90,7 +91,7 @@ impl Stores for [Option<Partition>] {
     }
 }
 
-/// For calls of one partition.
+/// A single store, for calls that all run in the same partition.
 impl Stores for Store {
     #[inline]
     fn store(&self, _id: PartitionId) -> Option<&Store> {
@@ -98,11 +99,11 @@ impl Stores for Store {
     }
 }
 
-/// Goes ahead of some calls, a group at a time.
+/// A cursor over upcoming calls that prefetches their rows one group at a time.
 pub(crate) struct Prefetcher<'a, I> {
     calls: I,
     group: Vec<UpcomingCall<'a>>,
-    /// Calls of the group that have had their turn.
+    /// The number of calls in the group that have started.
     done: usize,
 }
 
@@ -111,7 +112,7 @@ impl<'a, I: Iterator<Item = UpcomingCall<'a>>> Prefetcher<'a, I> {
         Prefetcher { calls, group: Vec::with_capacity(RowPrefetch::KEYS), done: 0 }
     }
 
-    /// A call's turn comes.
+    /// Advances to the next call, prefetching a new group if necessary. Call it before running each call.
     #[inline]
     pub(crate) fn advance<S: Stores + ?Sized>(&mut self, stores: &S) {
         if self.done == self.group.len() {

@@ -1,6 +1,7 @@
-//! Replies that wait, then leave. They were computed on state that is not committed yet, so they leave with
-//! the block that makes it so; those that may leave at one time are put together by where they go. Order
-//! between calls of one connection is not promised; the handle tells them apart.
+//! Reply buffering and batching.
+//!
+//! Replies are computed on uncommitted state, so they are held until their block commits. Released replies
+//! are grouped by connection. They may be out of order, so clients match them to calls by handle.
 
 use crate::{
     call::{Arrival, Batch, Call, ReplySink},
@@ -9,9 +10,9 @@ use crate::{
 use rustc_hash::FxHashMap;
 use std::{ops::Range, sync::Arc};
 use tollgate_schema::codec::frame::{self, Frame};
-use tollgate_storage::prefetch_behind;
+use tollgate_storage::prefetch_past_end;
 
-/// Replies for any number of connections: response frames, in the order the calls ran, and failures.
+/// Buffered response frames, in execution order, and failures, for any number of connections.
 #[derive(Default)]
 pub(crate) struct Replies {
     pub bytes: Vec<u8>,
@@ -36,10 +37,10 @@ impl Replies {
         self.parts.is_empty() && self.failed.is_empty()
     }
 
-    /// One more frame was appended to `bytes`, for `sink`.
+    /// Records that a frame for `sink` was appended to `bytes`.
     #[inline]
     pub(crate) fn close_frame(&mut self, sink: &Arc<dyn ReplySink>, received_us: u64) {
-        prefetch_behind(&self.bytes);
+        prefetch_past_end(&self.bytes);
         let end = self.bytes.len();
         match self.parts.last_mut() {
             Some(last) if last.arrival.received_us == received_us && Arc::ptr_eq(&last.sink, sink) => {
@@ -50,7 +51,7 @@ impl Replies {
         }
     }
 
-    /// A call was not done.
+    /// Records a failed call.
     #[cold]
     pub(crate) fn fail(&mut self, batch: &Batch, call: &Call, failure: Failure) {
         let (sink, received_us) = (batch.sink.clone(), batch.received_us);
@@ -65,7 +66,6 @@ impl Replies {
         self.failed.get(index).map(|failed| &failed.call)
     }
 
-    /// Appends another's.
     pub(crate) fn append(&mut self, other: Replies) {
         let offset = self.bytes.len();
         self.bytes.extend_from_slice(&other.bytes);
@@ -73,15 +73,15 @@ impl Replies {
         self.failed.extend(other.failed);
     }
 
-    /// What the replies say did not come to be: the same calls, none of which was done, and why.
+    /// Replaces every reply with a retryable failure, because the calls were rolled back.
     pub(crate) fn not_applied(self, text: &str) -> Replies {
         self.all_failed(&Failure::new(FailureKind::Unavailable, text))
     }
 
-    /// The same calls, of which nobody here knows whether they were done.
+    /// Replaces every reply with an unknown-outcome failure.
     pub(crate) fn unknown(self) -> Replies {
         let text =
-            "the outcome is unknown: this node lost its majority before it heard that the call was committed";
+            "the outcome is unknown: this node lost contact with a quorum before the commit was confirmed";
         self.all_failed(&Failure::new(FailureKind::OutcomeUnknown, text))
     }
 
@@ -93,26 +93,28 @@ impl Replies {
                 failed.push(Failed { sink: sink.clone(), received_us, call: (handle, failure.clone()) });
             });
         }
-        let again = |known: Failed| Failed { call: (known.call.0, failure.clone()), ..known };
-        failed.extend(self.failed.into_iter().map(again));
+        let replace_failure =
+            |original: Failed| Failed { call: (original.call.0, failure.clone()), ..original };
+        failed.extend(self.failed.into_iter().map(replace_failure));
         Replies { failed, ..Replies::default() }
     }
 
-    /// Each part, and where its frames are.
+    /// Returns each part with the byte range of its frames.
     fn ranges(&self) -> impl Iterator<Item = (&Part, Range<usize>)> {
         let starts = std::iter::once(0).chain(self.parts.iter().map(|part| part.end));
         self.parts.iter().zip(starts).map(|(part, start)| (part, start..part.end))
     }
 }
 
-/// Replies that may leave, by where they go: what one round of an executor releases for a connection is one
-/// message, however many partitions and batches it comes from.
+/// Released replies, grouped by connection. Each flush sends one message per connection, regardless of how
+/// many partitions and batches contributed to it.
 #[derive(Default)]
 pub struct ReplyBatcher {
     groups: Vec<ConnectionReplies>,
-    /// The group of a sink, by the sink's address; the groups keep the sinks alive.
-    places: FxHashMap<usize, usize>,
-    /// Emptied, to be filled again: memory that is in the cache.
+    /// Indexes into `groups`, keyed by sink address. The groups keep the sinks alive, so addresses are
+    /// unique.
+    group_indexes: FxHashMap<usize, usize>,
+    /// Empty buffers for reuse, which are likely to be in the CPU cache.
     spare_replies: Vec<Replies>,
     spare_arrivals: Vec<Vec<Arrival>>,
 }
@@ -133,18 +135,18 @@ impl ConnectionReplies {
     }
 }
 
-/// Buffers kept, and how large at most: more than a partition has blocks on their way, larger than they
-/// usually are.
+/// Maximum number of pooled buffers. It exceeds the number of blocks that a partition has in flight.
 const SPARES_MAX: usize = 32;
+/// Maximum capacity of a pooled buffer, well above the typical size.
 const SPARE_BYTES_MAX: usize = 1 << 20;
 
 impl ReplyBatcher {
-    /// Empty replies, best in a buffer that was used before.
+    /// Returns an empty reply buffer, reusing a pooled one if possible.
     pub(crate) fn spare(&mut self) -> Replies {
         self.spare_replies.pop().unwrap_or_default()
     }
 
-    /// These may leave.
+    /// Releases replies for the next [`ReplyBatcher::send`].
     pub(crate) fn add(&mut self, mut replies: Replies) {
         for (part, range) in replies.ranges() {
             let group = self.group(&part.sink);
@@ -165,18 +167,18 @@ impl ReplyBatcher {
 
     fn group(&mut self, sink: &Arc<dyn ReplySink>) -> &mut ConnectionReplies {
         let address = Arc::as_ptr(sink).cast::<()>() as usize;
-        let place = *self.places.entry(address).or_insert_with(|| {
+        let index = *self.group_indexes.entry(address).or_insert_with(|| {
             let arrivals = self.spare_arrivals.pop().unwrap_or_default();
             let (sink, frames) = (sink.clone(), sink.buffer());
             self.groups.push(ConnectionReplies { sink, frames, failed: Vec::new(), arrivals });
             self.groups.len() - 1
         });
-        &mut self.groups[place]
+        &mut self.groups[index]
     }
 
-    /// Off they go.
+    /// Sends all released replies to their sinks.
     pub fn send(&mut self) {
-        self.places.clear();
+        self.group_indexes.clear();
         for ConnectionReplies { sink, frames, failed, mut arrivals } in self.groups.drain(..) {
             sink.send(frames, failed, &arrivals);
             arrivals.clear();
@@ -187,11 +189,11 @@ impl ReplyBatcher {
     }
 }
 
-/// The handles of response frames that stand one after another: each behind a frame's length and version.
-pub(crate) fn for_each_handle(mut frames: &[u8], mut each: impl FnMut(i64)) {
+/// Calls `visit` with the handle of each of the concatenated response frames.
+pub(crate) fn for_each_handle(mut frames: &[u8], mut visit: impl FnMut(i64)) {
     while let Ok(Frame::Whole { body, rest }) = frame::split(frames) {
-        let handle = body.get(1..9).expect("our own frames are whole");
-        each(i64::from_be_bytes(handle.try_into().expect("eight bytes")));
+        let handle = body.get(1..9).expect("response frames contain a handle");
+        visit(i64::from_be_bytes(handle.try_into().expect("eight bytes")));
         frames = rest;
     }
 }
@@ -203,30 +205,30 @@ mod tests {
     use rand::{Rng, SeedableRng, rngs::SmallRng};
     use tollgate_schema::codec::response::{self, Response, Tables};
 
-    /// Handles, whether the call was done, and how many calls were counted.
+    /// The handle and success flag of each call, and the arrivals.
     type Message = (Vec<(i64, bool)>, Vec<Arrival>);
 
-    /// What was sent.
+    /// A sink that records its messages.
     #[derive(Default)]
     struct Sink(Mutex<Vec<Message>>);
 
     impl ReplySink for Sink {
         fn send(&self, frames: Vec<u8>, failed: Vec<FailedCall>, arrivals: &[Arrival]) {
-            let mut answers: Vec<_> = failed.into_iter().map(|(handle, _)| (handle, false)).collect();
+            let mut responses: Vec<_> = failed.into_iter().map(|(handle, _)| (handle, false)).collect();
             let mut rest = &frames[..];
             while let Ok(Frame::Whole { body, rest: after }) = frame::split(rest) {
                 let response = Response::read(body).expect("a response");
-                answers.push((response.handle, true));
+                responses.push((response.handle, true));
                 rest = after;
             }
-            self.0.lock().push((answers, arrivals.to_vec()));
+            self.0.lock().push((responses, arrivals.to_vec()));
         }
     }
 
-    /// Random calls of several connections in several blocks, some failing as a whole: each sink gets one
-    /// message with all of its answers and as many arrivals, whatever was sent before from the same buffers.
+    /// Spreads random calls over several connections and blocks, and fails some blocks. Each sink must get
+    /// one message with all of its replies and arrivals, even though buffers are reused.
     #[test]
-    fn each_sink_gets_its_own_in_one_message() {
+    fn each_sink_receives_its_replies_in_one_message() {
         let mut rng = SmallRng::seed_from_u64(4);
         let mut reply_batcher = ReplyBatcher::default();
         let sinks: Vec<Arc<Sink>> = (0..5).map(|_| Arc::default()).collect();
@@ -251,11 +253,12 @@ mod tests {
             for (sink, expected) in sinks.iter().zip(expected) {
                 let sent = std::mem::take(&mut *sink.0.lock());
                 assert_eq!(sent.len(), usize::from(!expected.is_empty()), "round {round}");
-                let Some((mut answers, arrivals)) = sent.into_iter().next() else { continue };
-                let mut wanted: Vec<_> = expected.iter().map(|(handle, done, _)| (*handle, *done)).collect();
-                answers.sort_unstable();
-                wanted.sort_unstable();
-                assert_eq!(answers, wanted);
+                let Some((mut responses, arrivals)) = sent.into_iter().next() else { continue };
+                let mut expected_responses: Vec<_> =
+                    expected.iter().map(|(handle, done, _)| (*handle, *done)).collect();
+                responses.sort_unstable();
+                expected_responses.sort_unstable();
+                assert_eq!(responses, expected_responses);
                 for at in 0..3 {
                     let counted: u32 = arrivals.iter().filter(|a| a.received_us == at).map(|a| a.calls).sum();
                     assert_eq!(counted as usize, expected.iter().filter(|(_, _, t)| *t == at).count());

@@ -1,15 +1,21 @@
-//! A round: the blocks that one executor cut at one time, as one entry of the replicated log. It is committed
-//! whole or not at all, and so is a transaction over several partitions.
+//! The encoding of a *round*: one log entry with the blocks that an executor proposed together. A round
+//! commits atomically, which makes multi-partition transactions atomic.
 //!
-//! | bytes | what |
+//! | Bytes | Field |
 //! |---|---|
-//! | 1 | format version: 3, or 4 with receipts (1 and 2 are those of a block) |
-//! | 2 | how many partitions the database has, little-endian |
-//! | 4 + n | in version 4: the length n, little-endian, then [receipts](crate::forwarding) |
-//! | 2 | for each block, in ascending order: its partition, little-endian |
-//! | 1 | 1 if the nodes compare their copies of the partition behind this block, else 0 |
-//! | 4 | its length, little-endian |
-//! | so many | the [block](crate::block) |
+//! | 1 | format version: 3, or 4 with receipts (versions 1 and 2 denote a block) |
+//! | 2 | number of partitions in the database |
+//! | 4 + n | version 4 only: length n, then the [receipts](crate::forwarding) |
+//!
+//! The blocks follow in ascending partition order:
+//!
+//! | Bytes | Field |
+//! |---|---|
+//! | 2 | partition |
+//! | 1 | 1 if the replicas compare digests after this block, otherwise 0 |
+//! | 4 + n | length n, then the [block](crate::block) |
+//!
+//! Integers are little-endian.
 
 use crate::call::PartitionId;
 use bytes::{Buf, Bytes};
@@ -23,32 +29,33 @@ const PART_HEADER_BYTES: usize = 7;
 #[derive(Clone, Debug, PartialEq)]
 pub struct Part {
     pub partition: PartitionId,
-    /// The nodes compare their copies of the partition behind this block.
-    pub is_compared: bool,
+    /// Whether the replicas compare digests of the partition after this block.
+    pub needs_digest: bool,
     pub block: Bytes,
 }
 
-/// Why bytes are not a round that this node can apply.
+/// An error decoding a round.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum RoundError {
     #[error(
-        "round format version {0} is not known to this binary, which reads up to {VERSION_WITH_RECEIPTS}: start a newer one"
+        "unsupported round format version {0}: this release supports versions up to \
+         {VERSION_WITH_RECEIPTS}; upgrade Tollgate"
     )]
     Version(u8),
     #[error(
-        "the log is that of {found} partitions, identity.toml says {expected}: these are files of different nodes. \
-         Restore a backup (`tollgate restore`, docs/operations/backup.md)"
+        "the log has {found} partitions, but identity.toml specifies {expected}, so the files are from \
+         different nodes; restore a backup (`tollgate restore`, docs/operations/backup.md)"
     )]
     Partitions { found: u16, expected: u16 },
-    #[error("a round is cut short, or its partitions are not in order")]
+    #[error("malformed round: it is truncated or its partitions are out of order")]
     Malformed,
 }
 
-/// Puts a round together.
+/// An encoder of rounds.
 pub struct RoundWriter(Vec<u8>);
 
 impl RoundWriter {
-    /// `capacity`: about how many bytes it will have.
+    /// Starts a round. `capacity` is its estimated size in bytes.
     pub fn new(partitions: u16, capacity: usize) -> RoundWriter {
         let mut bytes = Vec::with_capacity(capacity);
         bytes.push(VERSION);
@@ -56,7 +63,8 @@ impl RoundWriter {
         RoundWriter(bytes)
     }
 
-    /// Starts a round with encoded receipts. Without any, it keeps the version that older nodes read.
+    /// Starts a round with encoded receipts. If there are none, it uses version 3, which older nodes can
+    /// read.
     pub fn with_receipts<'a>(
         partitions: u16,
         capacity: usize,
@@ -66,7 +74,7 @@ impl RoundWriter {
         let start = HEADER_BYTES + 4;
         bytes.resize(start, 0);
         receipts.for_each(|receipts| bytes.extend_from_slice(receipts));
-        match u32::try_from(bytes.len() - start).expect("receipts fit a record of the log") {
+        match u32::try_from(bytes.len() - start).expect("receipts fit in a WAL record") {
             0 => bytes.truncate(HEADER_BYTES),
             length => {
                 bytes[0] = VERSION_WITH_RECEIPTS;
@@ -77,13 +85,13 @@ impl RoundWriter {
     }
 
     /// Adds the block that `write` appends.
-    pub fn add(&mut self, partition: PartitionId, is_compared: bool, write: impl FnOnce(&mut Vec<u8>)) {
+    pub fn add(&mut self, partition: PartitionId, needs_digest: bool, write: impl FnOnce(&mut Vec<u8>)) {
         let bytes = &mut self.0;
         bytes.extend_from_slice(&partition.to_le_bytes());
-        bytes.extend_from_slice(&[u8::from(is_compared), 0, 0, 0, 0]);
+        bytes.extend_from_slice(&[u8::from(needs_digest), 0, 0, 0, 0]);
         let start = bytes.len();
         write(bytes);
-        let length = u32::try_from(bytes.len() - start).expect("a block fits a record of the log");
+        let length = u32::try_from(bytes.len() - start).expect("a block fits in a WAL record");
         bytes[start - 4..start].copy_from_slice(&length.to_le_bytes());
     }
 
@@ -105,7 +113,12 @@ fn split_receipts(mut bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     bytes.split_at_checked(length as usize)
 }
 
-/// Decodes a round of a database with so many partitions; the blocks share `bytes`.
+/// Decodes a round. The blocks reference `bytes` without copying.
+///
+/// # Errors
+///
+/// Fails if the round is malformed, has an unsupported version, or was written for a different number of
+/// partitions.
 pub fn decode(bytes: &Bytes, partitions: u16) -> Result<Vec<Part>, RoundError> {
     let (found, mut rest) = match bytes[..] {
         [VERSION, low, high, ref rest @ ..] => (u16::from_le_bytes([low, high]), rest),
@@ -127,7 +140,7 @@ pub fn decode(bytes: &Bytes, partitions: u16) -> Result<Vec<Part>, RoundError> {
         if !(first..partitions).contains(&partition) || flag > 1 || length > rest.len() {
             return Err(RoundError::Malformed);
         }
-        parts.push(Part { partition, is_compared: flag == 1, block: bytes.slice_ref(&rest[..length]) });
+        parts.push(Part { partition, needs_digest: flag == 1, block: bytes.slice_ref(&rest[..length]) });
         rest.advance(length);
     }
     if rest.is_empty() { Ok(parts) } else { Err(RoundError::Malformed) }
@@ -137,40 +150,40 @@ pub fn decode(bytes: &Bytes, partitions: u16) -> Result<Vec<Part>, RoundError> {
 mod tests {
     use super::*;
 
-    const WRITTEN: &[u8] = b"\x03\x04\0\x01\0\0\x02\0\0\0ab\x03\0\x01\x01\0\0\0c";
+    const ENCODED: &[u8] = b"\x03\x04\0\x01\0\0\x02\0\0\0ab\x03\0\x01\x01\0\0\0c";
 
     #[test]
-    fn a_round_has_the_bytes_of_its_version_and_reads_back() {
-        let part = |partition, is_compared, block: &'static str| Part {
+    fn round_matches_golden_bytes_and_round_trips() {
+        let part = |partition, needs_digest, block: &'static str| Part {
             partition,
-            is_compared,
+            needs_digest,
             block: block.into(),
         };
         let parts = vec![part(1, false, "ab"), part(3, true, "c")];
         let mut writer = RoundWriter::new(4, 0);
         for part in &parts {
-            writer.add(part.partition, part.is_compared, |out| out.extend_from_slice(&part.block));
+            writer.add(part.partition, part.needs_digest, |out| out.extend_from_slice(&part.block));
         }
-        assert_eq!(writer.finish(), WRITTEN);
-        assert_eq!(decode(&WRITTEN.into(), 4), Ok(parts));
+        assert_eq!(writer.finish(), ENCODED);
+        assert_eq!(decode(&ENCODED.into(), 4), Ok(parts));
     }
 
     #[test]
-    fn receipts_precede_the_blocks_and_only_they_change_the_version() {
+    fn receipts_precede_blocks_and_require_version_4() {
         let header = |receipts: [&[u8]; 2]| RoundWriter::with_receipts(4, 0, receipts.into_iter()).finish();
-        assert_eq!(header([b"", b""]), WRITTEN[..3]);
+        assert_eq!(header([b"", b""]), ENCODED[..3]);
         assert_eq!(header([b"x", b"yz"]), b"\x04\x04\0\x03\0\0\0xyz"[..]);
-        let round = Bytes::from([&header([b"x", b"yz"])[..], &WRITTEN[3..]].concat());
+        let round = Bytes::from([&header([b"x", b"yz"])[..], &ENCODED[3..]].concat());
         assert_eq!(receipts(&round), b"xyz");
-        assert_eq!(decode(&round, 4), decode(&WRITTEN.into(), 4));
+        assert_eq!(decode(&round, 4), decode(&ENCODED.into(), 4));
         assert_eq!(decode(&round.slice(..9), 4), Err(RoundError::Malformed));
     }
 
     #[test]
-    fn what_is_no_round_of_this_database_is_refused() {
-        assert_eq!(decode(&WRITTEN.into(), 2), Err(RoundError::Partitions { found: 4, expected: 2 }));
+    fn invalid_rounds_are_rejected() {
+        assert_eq!(decode(&ENCODED.into(), 2), Err(RoundError::Partitions { found: 4, expected: 2 }));
         assert_eq!(decode(&vec![9, 4, 0].into(), 4), Err(RoundError::Version(9)));
-        assert_eq!(decode(&WRITTEN[..WRITTEN.len() - 1].into(), 4), Err(RoundError::Malformed));
-        assert_eq!(decode(&[WRITTEN, &WRITTEN[3..]].concat().into(), 4), Err(RoundError::Malformed));
+        assert_eq!(decode(&ENCODED[..ENCODED.len() - 1].into(), 4), Err(RoundError::Malformed));
+        assert_eq!(decode(&[ENCODED, &ENCODED[3..]].concat().into(), 4), Err(RoundError::Malformed));
     }
 }

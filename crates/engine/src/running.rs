@@ -1,5 +1,6 @@
-//! The call that runs at one place, for those who watch how long calls take. Whoever runs calls writes it
-//! down, which must not show in a profile; nobody here reads a clock.
+//! Tracks the running call, so that the watchdog can detect and cancel long calls.
+//!
+//! The tracker is updated for every call, so it uses relaxed atomics and reads no clock.
 
 use crate::call::{PartitionId, ReplySink};
 use parking_lot::Mutex;
@@ -10,9 +11,9 @@ use std::sync::{
 use tollgate_procedures::interrupt::Interrupt;
 use tollgate_registry::registry::ProcedureId;
 
-/// The call that runs in one place, written by its executor and read by the watchdog.
+/// The running call of one engine, written by its executor and read by the watchdog.
 #[derive(Default)]
-// Its executor writes here at each call: nobody else may have anything in the same cache lines.
+// The executor writes this on every call, so align it to avoid false sharing.
 #[repr(align(128))]
 pub struct CallTracker {
     /// The packed [`RunningCall`], or 0 when idle.
@@ -22,15 +23,15 @@ pub struct CallTracker {
     caller: Mutex<Option<Arc<dyn ReplySink>>>,
     /// The reason the call was interrupted.
     reason: Mutex<String>,
-    is_alone: bool,
+    is_isolated: bool,
 }
 
-/// A call that runs.
+/// The identity of a running call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RunningCall {
-    /// Of this place, for [`CallTracker::end`]; no two calls in a row have the same.
+    /// The number to pass to `CallTracker::cancel`. Consecutive calls of a tracker have different numbers.
     pub number: u64,
-    /// `None`: all.
+    /// The call's partition, or `None` for a multi-partition call.
     pub partition: Option<PartitionId>,
     pub procedure: ProcedureId,
 }
@@ -38,43 +39,44 @@ pub struct RunningCall {
 const ALL: PartitionId = PartitionId::MAX;
 
 impl CallTracker {
-    /// Of a call that has its partitions for itself: when it is ended, its caller is told.
-    pub fn alone() -> CallTracker {
-        CallTracker { is_alone: true, ..CallTracker::default() }
+    /// Creates a tracker for a long call on detached partitions. If such a call is canceled, it fails instead
+    /// of being restarted.
+    pub fn isolated() -> CallTracker {
+        CallTracker { is_isolated: true, ..CallTracker::default() }
     }
 
-    pub fn is_alone(&self) -> bool {
-        self.is_alone
+    pub fn is_isolated(&self) -> bool {
+        self.is_isolated
     }
 
-    /// From now on calls of this caller run.
-    pub fn serve(&self, caller: &Arc<dyn ReplySink>) {
+    /// Records the client whose calls run next.
+    pub fn set_caller(&self, caller: &Arc<dyn ReplySink>) {
         *self.caller.lock() = Some(caller.clone());
     }
 
-    /// Nobody's calls run.
-    pub fn rest(&self) {
+    /// Clears the current client.
+    pub fn clear_caller(&self) {
         *self.caller.lock() = None;
     }
 
-    /// A call begins; its number.
+    /// Records the start of a call and returns its number.
     #[inline]
     pub fn begin(&self, partition: Option<PartitionId>, procedure: ProcedureId) -> u64 {
         let number = self.last.load(Ordering::Relaxed).wrapping_add(1).max(1);
         self.last.store(number, Ordering::Relaxed);
-        let place = u64::from(partition.unwrap_or(ALL)) << 16 | u64::from(procedure);
-        let call = u64::from(number) << 32 | place;
+        let target = u64::from(partition.unwrap_or(ALL)) << 16 | u64::from(procedure);
+        let call = u64::from(number) << 32 | target;
         self.call.store(call, Ordering::Relaxed);
         call
     }
 
-    /// It is over.
+    /// Records the end of the running call.
     #[inline]
-    pub fn over(&self) {
+    pub fn finish(&self) {
         self.call.store(0, Ordering::Relaxed);
     }
 
-    /// The call that runs.
+    /// Returns the running call, if any.
     pub fn call(&self) -> Option<RunningCall> {
         let number = self.call.load(Ordering::Relaxed);
         let partition = (number >> 16) as PartitionId;
@@ -82,18 +84,19 @@ impl CallTracker {
         (number != 0).then_some(RunningCall { number, partition, procedure: number as ProcedureId })
     }
 
-    /// Who sent it.
+    /// Returns a description of the current client, or an empty string.
     pub fn caller(&self) -> String {
         self.caller.lock().as_ref().map_or_else(String::new, |caller| caller.caller())
     }
 
-    /// Has the call of that number end, if it still runs and ever looks.
-    pub fn end(&self, number: u64, reason: &str) {
+    /// Requests cancellation of call `number`. This takes effect only if the call is still running and checks
+    /// for interrupts.
+    pub fn cancel(&self, number: u64, reason: &str) {
         reason.clone_into(&mut self.reason.lock());
-        self.interrupt.end(number);
+        self.interrupt.cancel(number);
     }
 
-    /// Why the last one was ended.
+    /// Returns the reason for the last cancellation.
     pub fn reason(&self) -> String {
         self.reason.lock().clone()
     }
@@ -104,14 +107,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_written_down_is_read() {
+    fn tracker_reports_running_call() {
         let running = CallTracker::default();
         assert_eq!(running.call(), None);
         for (partition, procedure) in [(Some(0), 0), (Some(3), 7), (None, u16::MAX)] {
             let number = running.begin(partition, procedure);
             assert_eq!(running.call(), Some(RunningCall { number, partition, procedure }));
         }
-        running.over();
+        running.finish();
         assert_eq!(running.call(), None);
     }
 }

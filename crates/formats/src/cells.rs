@@ -1,4 +1,4 @@
-//! A row's columns, one after another, straight from its bytes. Never knows formats, allocates nothing.
+//! Reads column values directly from a stored row, without allocating.
 
 use tollgate_schema::{
     catalog::TableDef,
@@ -14,7 +14,7 @@ pub(crate) enum Cell<'a> {
     Integer(i64),
     Float(f64),
     Decimal(Decimal),
-    /// UTF-8: only text is ever written to a VARCHAR.
+    /// A VARCHAR value, which is always valid UTF-8.
     Text(&'a [u8]),
     Binary(&'a [u8]),
     /// Microseconds since 1970-01-01 UTC.
@@ -35,20 +35,20 @@ enum ColumnAccess {
     Binary { ordinal: usize },
 }
 
-/// A column that leaves.
+/// A column to encode.
 #[derive(Clone, Debug)]
 pub(crate) struct Column {
     pub(crate) name: String,
     pub(crate) column_type: Type,
     pub(crate) nullable: bool,
-    reading: ColumnAccess,
+    access: ColumnAccess,
 }
 
 impl Column {
-    /// `position`: of one of the table's columns.
+    /// Describes the column at index `position` of `table`.
     pub(crate) fn new(table: &TableDef, position: usize) -> Column {
         let column = &table.columns[position];
-        let reading = match (table.layout.slots[position], column.column_type) {
+        let access = match (table.layout.slots[position], column.column_type) {
             (Slot::Tail { ordinal }, Type::Varbinary { .. }) => {
                 ColumnAccess::Binary { ordinal: ordinal as usize }
             }
@@ -61,23 +61,24 @@ impl Column {
             (Slot::Fixed { offset }, Type::Integer) => ColumnAccess::Integer { offset: offset as usize },
             (Slot::Fixed { offset }, Type::BigInt) => ColumnAccess::BigInt { offset: offset as usize },
             (Slot::Fixed { .. }, Type::Varchar { .. } | Type::Varbinary { .. }) => {
-                unreachable!("a column in the fixed part is of a fixed width")
+                unreachable!("variable-width columns are never in the fixed part of a row")
             }
         };
         Column {
             name: column.name.clone(),
             column_type: column.column_type,
             nullable: column.nullable,
-            reading,
+            access,
         }
     }
 }
 
-/// Reads columns of one row. Cheapest in the order of the declaration: the tail is walked once.
+/// A reader for the columns of one row. Reading in declaration order is fastest, because the variable-width
+/// tail is then scanned only once.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cells<'a> {
     row: RowRef<'a>,
-    /// The tail from value number `next` on.
+    /// The unread part of the tail, starting at the value with ordinal `next`.
     rest: &'a [u8],
     next: usize,
 }
@@ -87,10 +88,11 @@ impl<'a> Cells<'a> {
         Cells { row, rest: row.tail, next: 0 }
     }
 
-    /// The row must be one of the column's table. Inlined, so that a cell is at once what becomes of it.
+    /// Reads `column`, which must belong to the row's table. Inlining lets the compiler eliminate the
+    /// intermediate `Cell`.
     #[inline(always)]
     pub(crate) fn read(&mut self, column: &Column) -> Cell<'a> {
-        match column.reading {
+        match column.access {
             ColumnAccess::TinyInt { offset } => match i8::from_le_bytes(self.fixed(offset)) {
                 i8::MIN => Cell::Null,
                 number => Cell::Integer(number.into()),
@@ -126,7 +128,7 @@ impl<'a> Cells<'a> {
 
     #[inline(always)]
     fn fixed<const WIDTH: usize>(&self, offset: usize) -> [u8; WIDTH] {
-        *self.row.fixed[offset..].first_chunk().expect("the row is one of the column's table")
+        *self.row.fixed[offset..].first_chunk().expect("the row belongs to the column's table")
     }
 
     #[inline]

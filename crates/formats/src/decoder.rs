@@ -1,4 +1,4 @@
-//! Messages as the parameters of a procedure: from a record's key and value to the bytes that a call carries.
+//! Decodes a message's key and value into the encoded parameter set of a procedure call.
 
 use crate::{
     avro::AvroReader,
@@ -11,30 +11,30 @@ use crate::{
 use tollgate_procedures::parameter::Parameter;
 use tollgate_schema::codec::ParamWriter;
 
-/// A parameter set counts its parameters in an int16.
+/// The limit imposed by the `i16` count of a parameter set.
 const PARAMETERS_MAX: usize = i16::MAX as usize;
 
-/// A parameter, and where it stands in the call.
+/// A procedure parameter and its zero-based position.
 #[derive(Clone, Debug)]
 pub(crate) struct Field {
     pub(crate) name: String,
     pub(crate) position: usize,
-    pub(crate) wanted: ParameterTarget,
+    pub(crate) target: ParameterTarget,
 }
 
 impl Field {
     #[cold]
-    pub(crate) fn wrong(&self, reason: String) -> DecodeError {
+    pub(crate) fn error(&self, reason: String) -> DecodeError {
         DecodeError::Parameter { name: self.name.clone(), position: self.position, reason }
     }
 }
 
-/// Reads the messages of one topic for one procedure.
+/// A decoder from one topic's messages to one procedure's parameters.
 #[derive(Clone, Debug)]
 pub struct Decoder {
-    /// The first parameter, if it comes in the key.
-    of_key: Option<Field>,
-    of_value: Vec<Field>,
+    /// The first parameter, if it is read from the message key.
+    key_field: Option<Field>,
+    value_fields: Vec<Field>,
     reader: Reader,
 }
 
@@ -46,6 +46,7 @@ enum Reader {
 }
 
 impl Decoder {
+    /// Creates a decoder. Fails if there are more than 32,767 parameters.
     pub fn new(parameters: &[Parameter], options: &Options) -> Result<Decoder, FormatError> {
         if parameters.len() > PARAMETERS_MAX {
             let (table, count) = ("parameters".to_owned(), parameters.len());
@@ -54,33 +55,37 @@ impl Decoder {
         let field = |(position, parameter): (usize, &Parameter)| Field {
             name: parameter.name.clone(),
             position,
-            wanted: ParameterTarget {
+            target: ParameterTarget {
                 parameter_type: parameter.column_type,
                 nullable: parameter.nullable,
                 omittable: parameter.omittable,
             },
         };
-        let mut of_value: Vec<Field> = parameters.iter().enumerate().map(field).collect();
-        let in_key = options.include_key && !of_value.is_empty();
-        let of_key = in_key.then(|| of_value.remove(0));
+        let mut value_fields: Vec<Field> = parameters.iter().enumerate().map(field).collect();
+        let in_key = options.include_key && !value_fields.is_empty();
+        let key_field = in_key.then(|| value_fields.remove(0));
         let reader = match options.input_format {
             Format::Csv => Reader::Csv(CsvReader::new(&options.csv)),
             Format::Json => Reader::Json(JsonReader),
             Format::Avro => Reader::Avro(AvroReader::default()),
         };
-        Ok(Decoder { of_key, of_value, reader })
+        Ok(Decoder { key_field, value_fields, reader })
     }
 
-    /// Tells the schema that a number stands for, which [`DecodeError::UnknownSchema`] asked for. What is
-    /// wrong with it is said of each message that has it. Only Avro has schemas.
-    pub fn learn_schema(&mut self, id: u32, text: &str) {
+    /// Adds an Avro writer schema, typically after [`DecodeError::UnknownSchema`]. If the schema is unusable,
+    /// decoding fails for each message that uses it. Does nothing for other formats.
+    pub fn add_schema(&mut self, id: u32, text: &str) {
         if let Reader::Avro(reader) = &mut self.reader {
-            reader.learn(id, text, &self.of_value);
+            reader.add_schema(id, text, &self.value_fields);
         }
     }
 
-    /// Appends the whole parameter set; nothing on an error. The key is plain text in every format, and is
-    /// looked at only if it carries a parameter.
+    /// Appends the complete parameter set to `out`. The key is always plain text, and is ignored unless
+    /// `include_key` is set.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the message is malformed or does not match the parameters. `out` is then unchanged.
     pub fn decode(
         &self,
         key: Option<&[u8]>,
@@ -107,20 +112,20 @@ impl Decoder {
         value: Option<&[u8]>,
         writer: &mut ParamWriter<'_>,
     ) -> Result<(), DecodeError> {
-        if let Some(field) = &self.of_key {
+        if let Some(field) = &self.key_field {
             let (name, position) = (&field.name, field.position);
             let key = key.ok_or_else(|| DecodeError::NoKey { name: name.clone(), position })?;
-            field.wanted.text(key, writer).map_err(|reason| field.wrong(format!("in the key: {reason}")))?;
+            field.target.text(key, writer).map_err(|reason| field.error(format!("in the key: {reason}")))?;
         }
         let value = match value {
             Some(value) => value,
-            None if self.of_value.is_empty() => return Ok(()),
-            None => return Err(DecodeError::NoValue { expected: self.of_value.len() }),
+            None if self.value_fields.is_empty() => return Ok(()),
+            None => return Err(DecodeError::NoValue { expected: self.value_fields.len() }),
         };
         match &self.reader {
-            Reader::Csv(reader) => reader.record(value, &self.of_value, writer),
-            Reader::Json(reader) => reader.value(value, &self.of_value, self.of_key.as_ref(), writer),
-            Reader::Avro(reader) => reader.record(value, &self.of_value, writer),
+            Reader::Csv(reader) => reader.record(value, &self.value_fields, writer),
+            Reader::Json(reader) => reader.value(value, &self.value_fields, self.key_field.as_ref(), writer),
+            Reader::Avro(reader) => reader.record(value, &self.value_fields, writer),
         }
     }
 }

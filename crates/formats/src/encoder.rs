@@ -1,5 +1,5 @@
-//! Rows as messages: the value, and the key if there is one. Writes a million rows a second and more: each
-//! column goes from the row's bytes to the message's without a value between.
+//! Encodes rows as message keys and values. Columns are encoded directly from the stored row, without
+//! intermediate `Value`s, to sustain over a million rows per second.
 
 use crate::{
     avro::AvroWriter,
@@ -11,7 +11,7 @@ use crate::{
 };
 use tollgate_schema::{catalog::TableDef, row::RowRef};
 
-/// Writes the messages of one stream.
+/// The message encoder of one stream.
 #[derive(Clone, Debug)]
 pub struct Encoder {
     value_columns: Vec<Column>,
@@ -29,13 +29,18 @@ enum Writer {
 
 #[derive(Clone, Debug)]
 enum KeyWriter {
-    /// One column's text, as it is.
+    /// A single column, written as plain text.
     Bare,
-    Several(Writer),
+    Composite(Writer),
 }
 
 impl Encoder {
-    /// `key_columns`: the stream's, which the property `consumer.keys` goes before.
+    /// Creates an encoder. `key_columns` holds the indexes of the stream's key columns, which the
+    /// `consumer.keys` property overrides.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a property names an unknown column, or the format is Avro and a name is not valid in it.
     pub fn new(table: &TableDef, key_columns: &[usize], options: &Options) -> Result<Encoder, FormatError> {
         let visible = table.visible().len();
         let positions = match &options.value_columns {
@@ -49,7 +54,7 @@ impl Encoder {
         };
         let key_writer = match key_columns.len() {
             0 | 1 => KeyWriter::Bare,
-            _ => KeyWriter::Several(Writer::new(
+            _ => KeyWriter::Composite(Writer::new(
                 options.key_format,
                 &format!("{}_KEY", table.name),
                 &key_columns,
@@ -60,47 +65,47 @@ impl Encoder {
         Ok(Encoder { value_columns, key_columns, value_writer, key_writer })
     }
 
-    /// The schema of the values, if they are Avro: the text to register.
+    /// Returns the value schema to register, if values are Avro.
     pub fn value_schema(&self) -> Option<&str> {
         self.value_writer.schema()
     }
 
-    /// The schema of the keys, if they are Avro: those of several columns. A key of one column is plain text.
+    /// Returns the key schema to register, if keys are Avro. Single-column keys are always plain text.
     pub fn key_schema(&self) -> Option<&str> {
         match &self.key_writer {
-            KeyWriter::Several(writer) => writer.schema(),
+            KeyWriter::Composite(writer) => writer.schema(),
             KeyWriter::Bare => None,
         }
     }
 
-    /// Whether messages carry the numbers of schemas.
+    /// Returns whether messages contain schema IDs.
     pub fn has_schemas(&self) -> bool {
         self.value_schema().is_some() || self.key_schema().is_some()
     }
 
-    /// The number that the schema of the values is registered under. Until it is told it is 0.
+    /// Sets the registry ID of the value schema, which is initially 0.
     pub fn set_value_schema_id(&mut self, id: u32) {
         self.value_writer.set_schema_id(id);
     }
 
-    /// The same of the keys.
+    /// Sets the registry ID of the key schema, which is initially 0.
     pub fn set_key_schema_id(&mut self, id: u32) {
-        if let KeyWriter::Several(writer) = &mut self.key_writer {
+        if let KeyWriter::Composite(writer) = &mut self.key_writer {
             writer.set_schema_id(id);
         }
     }
 
-    /// Appends the message's value. The row must be one of the table's.
+    /// Appends the message value. `row` must belong to the encoder's table.
     pub fn value(&self, row: RowRef<'_>, out: &mut Vec<u8>) {
         self.value_writer.write(&self.value_columns, row, out);
     }
 
-    /// Appends the message's key; false, and nothing appended, if it has none: the stream has no key columns,
-    /// or its only one is NULL in this row.
+    /// Appends the message key. Returns false and appends nothing if the stream has no key columns, or its
+    /// only key column is NULL.
     pub fn key(&self, row: RowRef<'_>, out: &mut Vec<u8>) -> bool {
         match (&self.key_writer, &self.key_columns[..]) {
             (_, []) => false,
-            (KeyWriter::Several(writer), columns) => {
+            (KeyWriter::Composite(writer), columns) => {
                 writer.write(columns, row, out);
                 true
             }
@@ -117,7 +122,7 @@ fn positions_of_key(table: &TableDef, names: &[String]) -> Result<Vec<usize>, Fo
     positions(table, "consumer.keys", names)
 }
 
-/// Of columns that clients know.
+/// Resolves the names of visible columns to their indexes.
 fn positions(table: &TableDef, property: &'static str, names: &[String]) -> Result<Vec<usize>, FormatError> {
     let visible = table.visible();
     let position = |name: &String| {

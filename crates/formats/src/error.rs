@@ -1,48 +1,47 @@
-//! What can be wrong with a topic's declaration and with one message. Each names the property, the column or
-//! the parameter it is about.
+//! Errors in topic properties and in individual messages.
 
-/// Why a topic cannot be served as it is declared.
+/// An invalid topic declaration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormatError {
-    #[error("property {name}: there is no such property")]
+    #[error("property {name}: unknown property")]
     UnknownProperty { name: String },
-    #[error("property {name}: it is not supported ({reason})")]
+    #[error("property {name}: not supported ({reason})")]
     Unsupported { name: String, reason: &'static str },
-    #[error("property {name}: {value:?} is not {expected}")]
+    #[error("property {name}: expected {expected}, found {value:?}")]
     Value { name: String, value: String, expected: &'static str },
-    #[error("property {name}: it is given twice")]
-    Twice { name: String },
+    #[error("property {name}: specified more than once")]
+    Duplicate { name: String },
     #[error("property {name}: {table} has no column {column}")]
     NoColumn { name: &'static str, table: String, column: String },
-    #[error("{table}: {count} values are more than a message can have, {max}")]
+    #[error("{table}: {count} values exceed the limit of {max} per message")]
     TooMany { table: String, count: usize, max: usize },
     #[error("schema: {0}")]
     Schema(String),
 }
 
-/// Why a message is no call of the procedure. Positions count from 0, as in the errors of calls.
+/// An error from decoding a message into parameters. Positions are zero-based, as in procedure call errors.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    #[error("value: the message has none, {expected} parameters are expected")]
+    #[error("value: expected {expected} parameters, but the message has no value")]
     NoValue { expected: usize },
-    #[error("key: the message has none, parameter {name} (position {position}) is to be in it")]
+    #[error("key: expected parameter {name} (position {position}), but the message has no key")]
     NoKey { name: String, position: usize },
     #[error("parameter {name} (position {position}): {reason}")]
     Parameter { name: String, position: usize, reason: String },
-    #[error("parameter {name} (position {position}): it is missing, the value has {got} fields")]
+    #[error("parameter {name} (position {position}): missing from the value, which has {got} fields")]
     Missing { name: String, position: usize, got: usize },
-    #[error("value: more than {expected} fields, the last parameter is {last}")]
+    #[error("value: too many fields; expected {expected}, ending with {last}")]
     Extra { expected: usize, last: String },
-    #[error("value: there is no parameter {name:?}")]
+    #[error("value: unknown parameter {name:?}")]
     UnknownName { name: String },
-    #[error("value: parameter {name} (position {position}) is given twice")]
-    Twice { name: String, position: usize },
-    /// Of a policy's event: its producer knows members, not parameters.
+    #[error("value: parameter {name} (position {position}) is specified more than once")]
+    Duplicate { name: String, position: usize },
+    /// An invalid field in a policy event. It is reported by the JSON member name that the producer used.
     #[error("{member}: {reason}")]
     Member { member: String, reason: String },
     #[error("value: {reason}")]
     Malformed { reason: String },
-    /// The caller may tell the decoder that schema and try again.
-    #[error("value: its schema, number {id}, is not known")]
+    /// An Avro schema ID that the decoder has not seen. Add the schema to the decoder and retry.
+    #[error("value: unknown schema ID {id}")]
     UnknownSchema { id: u32 },
 }

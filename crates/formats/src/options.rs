@@ -1,9 +1,9 @@
-//! A topic's properties, as its declaration has them: VoltDB's names, which are told apart without regard to
-//! case. What VoltDB has and this product has not is refused, and so is what neither has.
+//! Parses the format properties of a topic. Property names follow VoltDB and are case-insensitive. Unknown
+//! and unsupported properties are rejected.
 
 use crate::error::FormatError;
 
-/// How a key or a value is written.
+/// The encoding of a message key or value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Format {
     #[default]
@@ -12,39 +12,39 @@ pub enum Format {
     Avro,
 }
 
-/// What a topic's properties say of its messages.
+/// The message format options of a topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Options {
-    /// Of the values that leave: `topic.format`, `consumer.format`, `consumer.format.value`.
+    /// The format of outgoing values: `topic.format`, `consumer.format` or `consumer.format.value`.
     pub value_format: Format,
-    /// Of the keys that leave: `topic.format`, `consumer.format`, `consumer.format.key`.
+    /// The format of outgoing keys: `topic.format`, `consumer.format` or `consumer.format.key`.
     pub key_format: Format,
-    /// Of the values that arrive: `topic.format`, `producer.format.value`.
+    /// The format of incoming values: `topic.format` or `producer.format.value`.
     pub input_format: Format,
-    /// The key that arrives is the first parameter: `producer.parameters.includeKey`.
+    /// Whether an incoming key supplies the first parameter: `producer.parameters.includeKey`.
     pub include_key: bool,
-    /// Columns of the key that leaves, instead of the stream's: `consumer.keys`, `consumer.key`.
+    /// The columns of outgoing keys: `consumer.keys` or `consumer.key`. Defaults to the stream's key.
     pub key_columns: Option<Vec<String>>,
-    /// Columns of the value that leaves, instead of all: `consumer.values`, `consumer.value`.
+    /// The columns of outgoing values: `consumer.values` or `consumer.value`. Defaults to all columns.
     pub value_columns: Option<Vec<String>>,
     pub csv: CsvOptions,
     pub avro: AvroOptions,
 }
 
-/// `config.csv.…`
+/// The `config.csv.*` properties.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CsvOptions {
     pub separator: u8,
     pub quote: u8,
-    /// What stands before a quote, or before itself, in a quoted field. `None`: a quote is doubled.
+    /// The character that escapes a quote or itself in a quoted field. If `None`, quotes are doubled.
     pub escape: Option<u8>,
-    /// What stands for NULL, unquoted. `None`: nothing at all; `\N` is read as well.
+    /// The unquoted NULL marker. If `None`, NULL is an empty field, and `\N` is also accepted on input.
     pub null: Option<String>,
-    /// Text that arrives unquoted is refused.
+    /// Whether to reject unquoted strings on input.
     pub strict_quotes: bool,
-    /// Blanks around a field that arrives do not belong to it.
-    pub ignore_blanks: bool,
-    /// Everything that leaves is quoted, but for NULL.
+    /// Whether to trim spaces and tabs around input fields.
+    pub trim_whitespace: bool,
+    /// Whether to quote every output field except NULL.
     pub quote_all: bool,
 }
 
@@ -56,48 +56,52 @@ impl Default for CsvOptions {
             escape: None,
             null: None,
             strict_quotes: false,
-            ignore_blanks: true,
+            trim_whitespace: true,
             quote_all: false,
         }
     }
 }
 
-/// `config.avro.…`
+/// The `config.avro.*` properties.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AvroOptions {
-    /// Of the records that leave: `config.avro.timestamp`.
+    /// The timestamp unit of outgoing records: `config.avro.timestamp`.
     pub timestamp: AvroTimestamp,
-    /// Of the records' names: `config.avro.namespace`.
+    /// The namespace of generated schemas: `config.avro.namespace`.
     pub namespace: Option<String>,
 }
 
-/// What a TIMESTAMP counts in Avro.
+/// The unit of a TIMESTAMP in Avro.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AvroTimestamp {
     #[default]
     Microseconds,
-    /// What is finer is cut off.
+    /// Milliseconds, rounded down.
     Milliseconds,
 }
 
-/// Properties that others read: what becomes of messages that fail.
+/// Properties that are valid but handled by other crates.
 const READ_ELSEWHERE: [&str; 1] = ["on_error"];
 
-/// What VoltDB has, and why it is not here.
+/// Unsupported VoltDB properties, each with the reason shown to the user.
 const UNSUPPORTED: [(&str, &str); 9] = [
-    ("config.json.schema", "objects have the columns' names and no schema"),
+    ("config.json.schema", "JSON objects use column names and have no schema"),
     ("config.json.producer.attributes", "an object has one member for each parameter"),
     ("config.json.consumer.attributes", "an object has one member for each column"),
-    ("config.avro.geographypoint", "there are no columns of type GEOGRAPHY_POINT"),
-    ("config.avro.geography", "there are no columns of type GEOGRAPHY"),
-    ("opaque.partitioned", "an opaque topic has no properties; CREATE OPAQUE PARTITIONED TOPIC"),
-    ("producer.format", "only values have a format, a key is plain text; producer.format.value"),
-    ("producer.format.key", "a key that arrives is plain text"),
-    ("config.csv.blank", "a blank field is NULL, or the text of config.csv.null is"),
+    ("config.avro.geographypoint", "the GEOGRAPHY_POINT type is not available"),
+    ("config.avro.geography", "the GEOGRAPHY type is not available"),
+    ("opaque.partitioned", "use CREATE OPAQUE PARTITIONED TOPIC instead"),
+    ("producer.format", "keys are always plain text; use producer.format.value"),
+    ("producer.format.key", "incoming keys are always plain text"),
+    ("config.csv.blank", "empty fields are NULL unless config.csv.null sets another marker"),
 ];
 
 impl Options {
-    /// Of all properties of a topic.
+    /// Parses all properties of a topic.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a property is unknown, unsupported or repeated, or has an invalid value.
     pub fn parse(properties: &[(String, String)]) -> Result<Options, FormatError> {
         let mut options = Options::default();
         let mut formats = Formats::default();
@@ -105,24 +109,24 @@ impl Options {
         for (name, value) in properties {
             let folded = name.to_ascii_lowercase();
             if seen.contains(&folded) {
-                return Err(FormatError::Twice { name: name.clone() });
+                return Err(FormatError::Duplicate { name: name.clone() });
             }
             let property = Property { name, value: value.trim(), untrimmed: value };
-            if !formats.take(&folded, &property)? && !options.take(&folded, &property)? {
-                return Err(refused(&folded, name));
+            if !formats.apply(&folded, &property)? && !options.apply(&folded, &property)? {
+                return Err(unrecognized(&folded, name));
             }
             seen.push(folded);
         }
-        let of_consumer = formats.consumer.or(formats.topic).unwrap_or_default();
-        options.value_format = formats.consumer_value.unwrap_or(of_consumer);
-        options.key_format = formats.consumer_key.unwrap_or(of_consumer);
+        let consumer_format = formats.consumer.or(formats.topic).unwrap_or_default();
+        options.value_format = formats.consumer_value.unwrap_or(consumer_format);
+        options.key_format = formats.consumer_key.unwrap_or(consumer_format);
         options.input_format = formats.producer_value.or(formats.topic).unwrap_or_default();
         options.csv.check()?;
         Ok(options)
     }
 
-    /// False: there is no such property.
-    fn take(&mut self, folded: &str, property: &Property<'_>) -> Result<bool, FormatError> {
+    /// Applies one property. Returns false if it is not recognized.
+    fn apply(&mut self, folded: &str, property: &Property<'_>) -> Result<bool, FormatError> {
         match folded {
             "producer.parameters.includekey" => self.include_key = property.flag()?,
             "consumer.keys" | "consumer.key" => self.key_columns = Some(property.columns()?),
@@ -132,34 +136,34 @@ impl Options {
             "config.csv.escape" => self.csv.escape = Some(property.character()?),
             "config.csv.null" => self.csv.null = Some(property.value.to_owned()),
             "config.csv.strictquotes" => self.csv.strict_quotes = property.flag()?,
-            "config.csv.ignoreleadingwhitespace" => self.csv.ignore_blanks = property.flag()?,
+            "config.csv.ignoreleadingwhitespace" => self.csv.trim_whitespace = property.flag()?,
             "config.csv.quoteall" => self.csv.quote_all = property.flag()?,
             "config.avro.timestamp" => self.avro.timestamp = property.avro_timestamp()?,
             "config.avro.namespace" => self.avro.namespace = Some(property.namespace()?),
-            // Rows have no columns but those declared: there is nothing to skip or to show.
+            // Messages never include internal columns, so only `true` is accepted.
             "consumer.skip.internals" if property.flag()? => {}
-            // No row fails to be written.
+            // Encoding a row cannot fail, so this has no effect.
             "consumer.skip.errors" => drop(property.flag()?),
-            // Rows are kept as rows.
+            // Rows are encoded when they are fetched, so only `false` is accepted.
             "topic.store.encoded" if !property.flag()? => {}
             "consumer.skip.internals" => {
-                return Err(property.unsupported("rows have no columns but those declared"));
+                return Err(property.unsupported("messages never include internal columns"));
             }
-            "topic.store.encoded" => return Err(property.unsupported("rows are kept as rows")),
+            "topic.store.encoded" => return Err(property.unsupported("rows are always stored unencoded")),
             _ => return Ok(READ_ELSEWHERE.contains(&folded)),
         }
         Ok(true)
     }
 }
 
-fn refused(folded: &str, name: &str) -> FormatError {
+fn unrecognized(folded: &str, name: &str) -> FormatError {
     match UNSUPPORTED.iter().find(|(unsupported, _)| *unsupported == folded) {
         Some((_, reason)) => FormatError::Unsupported { name: name.to_owned(), reason },
         None => FormatError::UnknownProperty { name: name.to_owned() },
     }
 }
 
-/// The properties of formats as far as they are given: the narrower ones hold.
+/// The format properties that were set. The most specific one takes precedence.
 #[derive(Default)]
 struct Formats {
     topic: Option<Format>,
@@ -170,8 +174,8 @@ struct Formats {
 }
 
 impl Formats {
-    fn take(&mut self, folded: &str, property: &Property<'_>) -> Result<bool, FormatError> {
-        let place = match folded {
+    fn apply(&mut self, folded: &str, property: &Property<'_>) -> Result<bool, FormatError> {
+        let slot = match folded {
             "topic.format" => &mut self.topic,
             "consumer.format" => &mut self.consumer,
             "consumer.format.key" => &mut self.consumer_key,
@@ -179,21 +183,21 @@ impl Formats {
             "producer.format.value" => &mut self.producer_value,
             _ => return Ok(false),
         };
-        *place = Some(property.format()?);
+        *slot = Some(property.format()?);
         Ok(true)
     }
 }
 
-/// One property, as written.
+/// An unparsed property.
 struct Property<'a> {
     name: &'a str,
     value: &'a str,
-    /// A separator may be a blank.
+    /// The original value, which is needed because a separator may be whitespace.
     untrimmed: &'a str,
 }
 
 impl Property<'_> {
-    fn wrong(&self, expected: &'static str) -> FormatError {
+    fn invalid(&self, expected: &'static str) -> FormatError {
         FormatError::Value { name: self.name.to_owned(), value: self.untrimmed.to_owned(), expected }
     }
 
@@ -205,7 +209,7 @@ impl Property<'_> {
         match self.value.to_ascii_lowercase().as_str() {
             "true" => Ok(true),
             "false" => Ok(false),
-            _ => Err(self.wrong("true or false")),
+            _ => Err(self.invalid("true or false")),
         }
     }
 
@@ -214,7 +218,7 @@ impl Property<'_> {
             "csv" => Ok(Format::Csv),
             "json" => Ok(Format::Json),
             "avro" => Ok(Format::Avro),
-            _ => Err(self.wrong("csv, json or avro")),
+            _ => Err(self.invalid("csv, json or avro")),
         }
     }
 
@@ -222,7 +226,7 @@ impl Property<'_> {
         match self.value.to_ascii_lowercase().as_str() {
             "microseconds" => Ok(AvroTimestamp::Microseconds),
             "milliseconds" => Ok(AvroTimestamp::Milliseconds),
-            _ => Err(self.wrong("microseconds or milliseconds")),
+            _ => Err(self.invalid("microseconds or milliseconds")),
         }
     }
 
@@ -234,74 +238,78 @@ impl Property<'_> {
         if self.value.split('.').all(is_name) {
             return Ok(self.value.to_owned());
         }
-        Err(self.wrong("names of letters, digits and _, joined by points"))
+        Err(self.invalid("dot-separated names made of letters, digits and underscores"))
     }
 
-    /// One character of ASCII; a tabulator may be written `\t`.
+    /// Parses one ASCII character. A tab may be written as `\t`.
     fn character(&self) -> Result<u8, FormatError> {
         if self.value == "\\t" {
             return Ok(b'\t');
         }
         match self.untrimmed.as_bytes() {
             [byte] if byte.is_ascii() && !matches!(byte, b'\n' | b'\r' | 0) => Ok(*byte),
-            _ => Err(self.wrong("one ASCII character, no end of line")),
+            _ => Err(self.invalid("one ASCII character other than a line break")),
         }
     }
 
     fn columns(&self) -> Result<Vec<String>, FormatError> {
         let columns: Vec<String> = self.value.split(',').map(|name| name.trim().to_owned()).collect();
         if columns.iter().any(String::is_empty) {
-            return Err(self.wrong("names of columns with commas between"));
+            return Err(self.invalid("a comma-separated list of column names"));
         }
         Ok(columns)
     }
 
-    /// `*`: all of them.
+    /// Parses a column list. Returns `None` for `*`, which selects all columns.
     fn columns_or_all(&self) -> Result<Option<Vec<String>>, FormatError> {
         if self.value == "*" { Ok(None) } else { self.columns().map(Some) }
     }
 }
 
 impl CsvOptions {
-    /// Whether what is written with these can be read again.
+    /// Rejects option combinations whose output could not be parsed back.
     fn check(&self) -> Result<(), FormatError> {
-        let wrong = |name: &str, value: String, expected| {
+        let invalid = |name: &str, value: String, expected| {
             Err(FormatError::Value { name: format!("config.csv.{name}"), value, expected })
         };
-        let shown = |byte: u8| char::from(byte).to_string();
-        let is_of_numbers = |byte: u8| byte.is_ascii_alphanumeric() || b"+-.:".contains(&byte);
-        if is_of_numbers(self.separator) {
-            return wrong("separator", shown(self.separator), "a character that no number has");
+        let display = |byte: u8| char::from(byte).to_string();
+        let occurs_in_numbers = |byte: u8| byte.is_ascii_alphanumeric() || b"+-.:".contains(&byte);
+        if occurs_in_numbers(self.separator) {
+            return invalid(
+                "separator",
+                display(self.separator),
+                "a character other than a letter, a digit or +-.:",
+            );
         }
-        if self.quote == self.separator || is_of_numbers(self.quote) || b" \t".contains(&self.quote) {
-            return wrong(
+        if self.quote == self.separator || occurs_in_numbers(self.quote) || b" \t".contains(&self.quote) {
+            return invalid(
                 "quote",
-                shown(self.quote),
-                "another character than the separator, blanks and numbers",
+                display(self.quote),
+                "a character other than the separator, whitespace, a letter, a digit or +-.:",
             );
         }
         if let Some(escape) = self.escape
-            && (escape == self.separator || is_of_numbers(escape) || b" \t".contains(&escape))
+            && (escape == self.separator || occurs_in_numbers(escape) || b" \t".contains(&escape))
         {
-            return wrong(
+            return invalid(
                 "escape",
-                shown(escape),
-                "another character than the separator, blanks and numbers",
+                display(escape),
+                "a character other than the separator, whitespace, a letter, a digit or +-.:",
             );
         }
         let Some(null) = &self.null else { return Ok(()) };
         let is_special = |byte: u8| byte == self.separator || byte == self.quote || b"\r\n".contains(&byte);
         if null.bytes().any(is_special) || null.trim_matches([' ', '\t']) != null {
-            return wrong(
+            return invalid(
                 "null",
                 null.clone(),
-                "a text without separators, quotes, blanks around, ends of lines",
+                "a string without separators, quotes, line breaks or surrounding whitespace",
             );
         }
         Ok(())
     }
 
-    /// The text of NULL; empty unless it is configured.
+    /// Returns the NULL marker, which is empty by default.
     pub(crate) fn null_text(&self) -> &str {
         self.null.as_deref().unwrap_or_default()
     }
@@ -318,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn the_narrower_format_holds() {
+    fn most_specific_format_takes_precedence() {
         let options = parse(&[("topic.format", "avro"), ("consumer.keys", "TRIP_ID, b")]).unwrap();
         let formats = (options.value_format, options.key_format, options.input_format);
         assert_eq!(formats, (Format::Avro, Format::Avro, Format::Avro));
@@ -338,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn csv_and_the_rest() {
+    fn parses_csv_and_avro_options() {
         let options = parse(&[
             ("config.csv.separator", "\\t"),
             ("config.csv.quote", "'"),
@@ -361,7 +369,7 @@ mod tests {
             escape: Some(b'\\'),
             null: Some("\\N".to_owned()),
             strict_quotes: true,
-            ignore_blanks: false,
+            trim_whitespace: false,
             quote_all: true,
         };
         assert_eq!(options.csv, expected);
@@ -372,33 +380,37 @@ mod tests {
     }
 
     #[test]
-    fn refusals_name_the_property() {
+    fn errors_name_the_property() {
         let check = |name: &str, value: &str, expected: &str| {
             assert_eq!(parse(&[(name, value)]), Err(format!("property {name}: {expected}")));
         };
-        check("topic.frmat", "csv", "there is no such property");
-        check("topic.format", "xml", "\"xml\" is not csv, json or avro");
-        check("producer.parameters.includeKey", "1", "\"1\" is not true or false");
-        check("config.csv.separator", ",,", "\",,\" is not one ASCII character, no end of line");
-        check("config.csv.separator", "1", "\"1\" is not a character that no number has");
-        check("config.csv.separator", "é", "\"é\" is not one ASCII character, no end of line");
+        check("topic.frmat", "csv", "unknown property");
+        check("topic.format", "xml", "expected csv, json or avro, found \"xml\"");
+        check("producer.parameters.includeKey", "1", "expected true or false, found \"1\"");
         check(
-            "consumer.skip.internals",
-            "false",
-            "it is not supported (rows have no columns but those declared)",
+            "config.csv.separator",
+            ",,",
+            "expected one ASCII character other than a line break, found \",,\"",
         );
-        check("topic.store.encoded", "true", "it is not supported (rows are kept as rows)");
         check(
-            "config.json.schema",
-            "x",
-            "it is not supported (objects have the columns' names and no schema)",
+            "config.csv.separator",
+            "1",
+            "expected a character other than a letter, a digit or +-.:, found \"1\"",
         );
-        check("consumer.keys", "a,,b", "\"a,,b\" is not names of columns with commas between");
+        check(
+            "config.csv.separator",
+            "é",
+            "expected one ASCII character other than a line break, found \"é\"",
+        );
+        check("consumer.skip.internals", "false", "not supported (messages never include internal columns)");
+        check("topic.store.encoded", "true", "not supported (rows are always stored unencoded)");
+        check("config.json.schema", "x", "not supported (JSON objects use column names and have no schema)");
+        check("consumer.keys", "a,,b", "expected a comma-separated list of column names, found \"a,,b\"");
         assert!(parse(&[("config.csv.null", "a,b")]).is_err());
         assert!(parse(&[("config.csv.quote", ",")]).is_err());
         assert_eq!(
             parse(&[("topic.format", "csv"), ("TOPIC.FORMAT", "csv")]),
-            Err("property TOPIC.FORMAT: it is given twice".to_owned())
+            Err("property TOPIC.FORMAT: specified more than once".to_owned())
         );
     }
 }

@@ -1,6 +1,7 @@
-//! Text and numbers as a parameter of a declared type, appended in the wire form of calls. Never knows where
-//! they stand in a message. The rules are those of calls: see `tollgate_schema::value::convert`; and a length
-//! that a column may have is checked when the row is written.
+//! Converts decoded values to a parameter's declared type and appends them to a parameter set.
+//!
+//! Conversions follow the rules for procedure calls in `tollgate_schema::value::convert`. Column length
+//! limits are checked later, when the row is written.
 
 use tollgate_procedures::parameter::CSV_NULL;
 use tollgate_schema::{
@@ -18,15 +19,15 @@ pub(crate) struct ParameterTarget {
     pub(crate) omittable: bool,
 }
 
-/// Bytes of a text that errors show.
-const SHOWN_BYTES_MAX: usize = 40;
+/// The maximum number of input bytes quoted in an error message.
+const EXCERPT_BYTES_MAX: usize = 40;
 
-/// As much of bytes as an error may show.
-pub(crate) fn shown(bytes: &[u8]) -> String {
-    if bytes.len() <= SHOWN_BYTES_MAX {
+/// Returns a possibly truncated copy of `bytes` for an error message.
+pub(crate) fn excerpt(bytes: &[u8]) -> String {
+    if bytes.len() <= EXCERPT_BYTES_MAX {
         return String::from_utf8_lossy(bytes).into_owned();
     }
-    format!("{}…", String::from_utf8_lossy(&bytes[..SHOWN_BYTES_MAX]))
+    format!("{}…", String::from_utf8_lossy(&bytes[..EXCERPT_BYTES_MAX]))
 }
 
 impl ParameterTarget {
@@ -38,14 +39,14 @@ impl ParameterTarget {
         Ok(())
     }
 
-    /// Whether a message that names its fields may do without it.
-    pub(crate) fn may_be_left_out(self) -> bool {
+    /// Returns whether a JSON object or Avro record may omit this parameter.
+    pub(crate) fn is_optional(self) -> bool {
         self.nullable || self.omittable
     }
 
-    /// A message that names its fields does not have it: NULL, but for a table's own procedure, which knows
-    /// the column's default and what a row that is there has.
-    pub(crate) fn left_out(self, writer: &mut ParamWriter<'_>) -> Result<(), String> {
+    /// Appends a parameter that the message omitted. It becomes NULL, except for a table's default
+    /// procedures, which use the column's default or existing value.
+    pub(crate) fn omitted(self, writer: &mut ParamWriter<'_>) -> Result<(), String> {
         if !self.omittable {
             return self.null(writer);
         }
@@ -53,7 +54,7 @@ impl ParameterTarget {
         Ok(())
     }
 
-    /// A text that is to be read as the type.
+    /// Parses a string as the parameter's type and appends it.
     #[inline]
     pub(crate) fn text(self, bytes: &[u8], writer: &mut ParamWriter<'_>) -> Result<(), String> {
         if self.parameter_type.is_integer()
@@ -61,17 +62,17 @@ impl ParameterTarget {
         {
             return self.integer(number, writer);
         }
-        self.any_text(bytes, writer)
+        self.text_slow_path(bytes, writer)
     }
 
-    fn any_text(self, bytes: &[u8], writer: &mut ParamWriter<'_>) -> Result<(), String> {
+    fn text_slow_path(self, bytes: &[u8], writer: &mut ParamWriter<'_>) -> Result<(), String> {
         let text = utf8(bytes)?;
         match self.parameter_type {
-            // What VoltDB takes for NULL in a text, the procedure does.
+            // The procedure handles VoltDB's NULL markers in strings, so pass them through.
             Type::Varchar { .. } => self.varchar(text, writer),
             _ if trimmed(text) == CSV_NULL => self.null(writer),
             Type::Varbinary { .. } => self.converted(&Value::Varchar(trimmed(text).to_owned()), writer),
-            _ if trimmed(text).is_empty() => Err("it is empty".to_owned()),
+            _ if trimmed(text).is_empty() => Err("must not be empty".to_owned()),
             Type::Timestamp => match timestamp::parse_any_year(trimmed(text)) {
                 Some(micros) => self.timestamp(micros, writer),
                 None => match trimmed(text).parse::<i64>() {
@@ -89,10 +90,10 @@ impl ParameterTarget {
         Ok(())
     }
 
-    /// A whole number that is to be of the type.
+    /// Converts an integer to the parameter's type and appends it.
     pub(crate) fn integer(self, number: i64, writer: &mut ParamWriter<'_>) -> Result<(), String> {
         let fits = |smallest: i64, largest: i64| {
-            // The smallest number of each width is its NULL, and so no value of it.
+            // The minimum value of each integer type is reserved for NULL.
             if number > smallest && number <= largest {
                 return Ok(());
             }
@@ -142,15 +143,15 @@ impl ParameterTarget {
         }
     }
 
-    /// Whatever converts.
+    /// Converts any value to the parameter's type and appends it.
     pub(crate) fn converted(self, value: &Value, writer: &mut ParamWriter<'_>) -> Result<(), String> {
-        // A parameter has no declared length: only the limit of any value holds.
-        let wanted = match self.parameter_type {
+        // Parameters have no declared length, so only the global size limit applies.
+        let target_type = match self.parameter_type {
             Type::Varchar { .. } => Type::Varchar { max: VALUE_BYTES_MAX, in_bytes: true },
             Type::Varbinary { .. } => Type::Varbinary { max: VALUE_BYTES_MAX },
             other => other,
         };
-        match convert(value, wanted) {
+        match convert(value, target_type) {
             Ok(Value::Null) => self.null(writer),
             Ok(value) => {
                 writer.put_value(&value);
@@ -163,21 +164,20 @@ impl ParameterTarget {
 
 fn check_length(length: usize) -> Result<(), String> {
     if length > VALUE_BYTES_MAX as usize {
-        return Err(format!("a value of {length} bytes is too long, {VALUE_BYTES_MAX} are allowed"));
+        return Err(format!("value is too long: {length} bytes, but the limit is {VALUE_BYTES_MAX}"));
     }
     Ok(())
 }
 
 pub(crate) fn utf8(bytes: &[u8]) -> Result<&str, String> {
-    std::str::from_utf8(bytes)
-        .map_err(|error| format!("not valid UTF-8 from byte {} on", error.valid_up_to()))
+    std::str::from_utf8(bytes).map_err(|error| format!("invalid UTF-8 at byte {}", error.valid_up_to()))
 }
 
 fn trimmed(text: &str) -> &str {
     text.trim_matches([' ', '\t'])
 }
 
-/// An integer of at most eighteen digits: what nearly all are. `None`: look closer.
+/// Parses an integer of up to 18 digits, which cannot overflow. On `None`, fall back to the full parser.
 #[inline]
 pub(crate) fn quick_integer(bytes: &[u8]) -> Option<i64> {
     const DIGITS_MAX: usize = 18;

@@ -1,14 +1,14 @@
-//! The answer of a query as CSV or JSON. Never knows: who has asked.
+//! Renders query results as CSV or JSON.
 
 use crate::text::{put_decimal, put_float, put_hex, put_integer, put_timestamp};
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use std::io;
 use tollgate_sql::{Datum, ResultSet, SqlType};
 
-/// What follows the day in a timestamp's text: ` HH:mm:ss.ffffff`.
+/// The length of the ` HH:mm:ss.ffffff` suffix of a formatted timestamp.
 const TIME_OF_DAY_BYTES: usize = 16;
 
-/// A datum's text, which is empty for NULL.
+/// Appends a datum as text. Appends nothing for NULL.
 fn put_datum(datum: &Datum, sql_type: SqlType, out: &mut Vec<u8>) {
     match datum {
         Datum::Null => {}
@@ -26,7 +26,7 @@ fn put_datum(datum: &Datum, sql_type: SqlType, out: &mut Vec<u8>) {
     }
 }
 
-/// As RFC 4180 has it, with the columns' names first. NULL is an empty field, and an empty text is `""`.
+/// Writes RFC 4180 CSV with a header row. NULL is an empty field, and the empty string is `""`.
 pub fn csv(result: &ResultSet, sink: &mut impl io::Write) -> io::Result<()> {
     let mut out = Vec::new();
     let names: Vec<Datum> = result.columns.iter().map(|column| Datum::text(&column.name)).collect();
@@ -64,22 +64,26 @@ pub enum TimeFormat {
     Text,
 }
 
-/// `{"columns":[{"name","type"}],"rows":[[…]]}`. A DECIMAL is a string, so that no digit is lost, and so are
-/// the FLOATs that JSON has no number for; a VARBINARY is hexadecimal.
+/// A query result that serializes as `{"columns":[{"name","type"}],"rows":[[…]]}`.
+///
+/// DECIMAL values are strings, to preserve their precision. Non-finite FLOAT values are also strings, and
+/// VARBINARY values are hexadecimal.
 pub struct JsonResult<'a>(pub &'a ResultSet, pub TimeFormat);
 
 impl Serialize for JsonResult<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let JsonResult(ResultSet { columns, rows }, times) = *self;
-        let heads =
+        let JsonResult(ResultSet { columns, rows }, time_format) = *self;
+        let headers =
             columns.iter().map(|c| serde_json::json!({ "name": c.name, "type": c.sql_type.to_string() }));
         let rows = rows.iter().map(|row| {
             Sequence(
-                row.iter().zip(columns).map(move |(datum, column)| JsonDatum(datum, column.sql_type, times)),
+                row.iter()
+                    .zip(columns)
+                    .map(move |(datum, column)| JsonDatum(datum, column.sql_type, time_format)),
             )
         });
         let mut map = serializer.serialize_map(Some(2))?;
-        map.serialize_entry("columns", &Sequence(heads))?;
+        map.serialize_entry("columns", &Sequence(headers))?;
         map.serialize_entry("rows", &Sequence(rows))?;
         map.end()
     }
@@ -97,19 +101,20 @@ struct JsonDatum<'a>(&'a Datum, SqlType, TimeFormat);
 
 impl Serialize for JsonDatum<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let JsonDatum(datum, sql_type, times) = *self;
+        let JsonDatum(datum, sql_type, time_format) = *self;
         match datum {
             Datum::Null => serializer.serialize_unit(),
-            Datum::Boolean(truth) => serializer.serialize_bool(*truth),
+            Datum::Boolean(flag) => serializer.serialize_bool(*flag),
             Datum::Integer(number) => serializer.serialize_i64(*number),
-            Datum::Timestamp(micros) if times == TimeFormat::Microseconds => {
+            Datum::Timestamp(micros) if time_format == TimeFormat::Microseconds => {
                 serializer.serialize_i64(*micros)
             }
             Datum::Float(number) if number.is_finite() => serializer.serialize_f64(*number),
             Datum::Text(text) => serializer.serialize_str(text),
             Datum::Array(elements) => {
                 let element_type = sql_type.element().unwrap_or_default();
-                serializer.collect_seq(elements.iter().map(|element| JsonDatum(element, element_type, times)))
+                serializer
+                    .collect_seq(elements.iter().map(|element| JsonDatum(element, element_type, time_format)))
             }
             _ => {
                 let mut text = Vec::new();

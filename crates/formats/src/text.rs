@@ -1,4 +1,4 @@
-//! Numbers and moments as text, written without `fmt` where it matters. Never knows formats.
+//! Formats numbers, timestamps and binary values as text. The common cases avoid `std::fmt` for speed.
 
 use std::io::Write;
 use tollgate_schema::{
@@ -6,9 +6,9 @@ use tollgate_schema::{
     value::{Decimal, Value, decimal::DECIMAL_ONE},
 };
 
-/// Bytes of `yyyy-MM-dd HH:mm:ss.ffffff`.
+/// The length of `yyyy-MM-dd HH:mm:ss.ffffff`.
 const STAMP_BYTES: usize = 26;
-/// Digits of the largest 64-bit number.
+/// The number of digits in `u64::MAX`.
 const INTEGER_DIGITS_MAX: usize = 20;
 
 const PAIRS: [[u8; 2]; 100] = pairs();
@@ -46,7 +46,7 @@ fn put_unsigned(mut rest: u64, out: &mut Vec<u8>) {
     out.extend_from_slice(&digits[at..]);
 }
 
-/// `yyyy-MM-dd HH:mm:ss.ffffff`; years beyond four digits as the product prints them everywhere.
+/// Appends `yyyy-MM-dd HH:mm:ss.ffffff`. Years outside 0 to 9999 fall back to `timestamp::Display`.
 pub(crate) fn put_timestamp(micros: i64, out: &mut Vec<u8>) {
     let date = timestamp::date_of(micros);
     if !(0..=9999).contains(&date.year) {
@@ -54,9 +54,10 @@ pub(crate) fn put_timestamp(micros: i64, out: &mut Vec<u8>) {
         let _ = write!(out, "{}", timestamp::Display(micros));
         return;
     }
-    let of_day = micros.rem_euclid(MICROS_PER_DAY);
-    // Thirty-two bits divide faster than twice as many.
-    let (seconds, fraction) = ((of_day / MICROS_PER_SECOND) as u32, (of_day % MICROS_PER_SECOND) as u32);
+    let time_of_day = micros.rem_euclid(MICROS_PER_DAY);
+    // 32-bit division is faster than 64-bit division.
+    let (seconds, fraction) =
+        ((time_of_day / MICROS_PER_SECOND) as u32, (time_of_day % MICROS_PER_SECOND) as u32);
     let year = date.year as u32;
     let mut stamp = *b"0000-00-00 00:00:00.000000";
     let mut put = |at: usize, pair: u32| stamp[at..at + 2].copy_from_slice(&PAIRS[pair as usize]);
@@ -74,17 +75,18 @@ pub(crate) fn put_timestamp(micros: i64, out: &mut Vec<u8>) {
     out.extend_from_slice(&stamp);
 }
 
-/// With all twelve places.
+/// Appends a decimal with all 12 fractional digits.
 pub(crate) fn put_decimal(number: Decimal, out: &mut Vec<u8>) {
     const ONE: u64 = DECIMAL_ONE as u64;
     match u64::try_from(number.0.unsigned_abs()) {
-        // Sixty-four bits divide much faster than twice as many.
+        // 64-bit division is much faster than 128-bit division.
         Ok(magnitude) => {
             if number.0 < 0 {
                 out.push(b'-');
             }
             put_unsigned(magnitude / ONE, out);
-            // A leading 1 keeps the zeros of the fraction, then becomes the point.
+            // Prefix the fraction with a 1 to preserve its leading zeros, then overwrite the 1 with the
+            // point.
             let point = out.len();
             put_unsigned(ONE + magnitude % ONE, out);
             out[point] = b'.';
@@ -95,12 +97,12 @@ pub(crate) fn put_decimal(number: Decimal, out: &mut Vec<u8>) {
     }
 }
 
-/// The shortest text that reads back as the same number; always with a point or an exponent.
+/// Appends the shortest representation that round-trips. It always has a decimal point or an exponent.
 pub(crate) fn put_float(number: f64, out: &mut Vec<u8>) {
     let _ = write!(out, "{}", Value::Float(number));
 }
 
-/// Two upper-case digits a byte.
+/// Appends uppercase hexadecimal, two digits per byte.
 pub(crate) fn put_hex(bytes: &[u8], out: &mut Vec<u8>) {
     const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
     out.reserve(2 * bytes.len());
@@ -121,19 +123,19 @@ mod tests {
     }
 
     #[test]
-    fn integers_print_as_the_library_prints_them() {
+    fn integers_match_display() {
         let mut random = SmallRng::seed_from_u64(1);
-        let some = (0..20_000).map(|_| random.random::<i64>() >> random.random_range(0..64));
-        for number in some.chain([0, 9, 10, 99, 100, i64::MAX, i64::MIN]) {
+        let samples = (0..20_000).map(|_| random.random::<i64>() >> random.random_range(0..64));
+        for number in samples.chain([0, 9, 10, 99, 100, i64::MAX, i64::MIN]) {
             assert_eq!(written(|out| put_integer(number, out)), number.to_string());
         }
     }
 
     #[test]
-    fn moments_print_as_everywhere_and_read_back() {
+    fn timestamps_match_display_and_round_trip() {
         let mut random = SmallRng::seed_from_u64(2);
-        let some = (0..50_000).map(|_| random.random::<i64>() >> random.random_range(0..40));
-        for micros in some.chain([0, -1, i64::MAX, i64::MIN + 1, 253_402_300_799_999_999]) {
+        let samples = (0..50_000).map(|_| random.random::<i64>() >> random.random_range(0..40));
+        for micros in samples.chain([0, -1, i64::MAX, i64::MIN + 1, 253_402_300_799_999_999]) {
             let text = written(|out| put_timestamp(micros, out));
             assert_eq!(text, timestamp::Display(micros).to_string());
             assert_eq!(timestamp::parse_any_year(&text), Some(micros), "{text}");
@@ -141,24 +143,24 @@ mod tests {
     }
 
     #[test]
-    fn moments_in_other_forms() {
+    fn parses_alternative_timestamp_formats() {
         let noon = timestamp::parse_any_year("2024-02-29 12:00:00.000000");
         for text in ["2024-02-29 12:00:00", "2024-02-29T12:00:00Z", "2024-02-29 12:00:00.0"] {
             assert_eq!(timestamp::parse_any_year(text), noon, "{text}");
         }
-        for wrong in
+        for invalid in
             ["", "-", "Z", "-2024", "12024-02-30", "99999999-01-01", "20240-1-1", "294248-01-01", "é"]
         {
-            assert_eq!(timestamp::parse_any_year(wrong), None, "{wrong}");
+            assert_eq!(timestamp::parse_any_year(invalid), None, "{invalid}");
         }
     }
 
     #[test]
-    fn decimals_print_as_everywhere() {
+    fn decimals_match_display() {
         let mut random = SmallRng::seed_from_u64(3);
         let limit = 10_i128.pow(38);
-        let some = (0..20_000).map(|_| (random.random::<i128>() % limit) >> random.random_range(0..120));
-        for unscaled in some.chain([0, 1, -1, limit - 1, 1 - limit, i128::from(u64::MAX)]) {
+        let samples = (0..20_000).map(|_| (random.random::<i128>() % limit) >> random.random_range(0..120));
+        for unscaled in samples.chain([0, 1, -1, limit - 1, 1 - limit, i128::from(u64::MAX)]) {
             let decimal = Decimal(unscaled);
             assert_eq!(written(|out| put_decimal(decimal, out)), decimal.to_string());
         }

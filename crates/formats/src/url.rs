@@ -1,6 +1,6 @@
-//! Texts as parts of URLs, and back.
+//! Percent-encoding and decoding of URL components.
 
-/// Escapes a part of a path or of a query.
+/// Percent-encodes a path segment or query component.
 pub fn escape(text: &str) -> String {
     let mut out = String::new();
     for byte in text.bytes() {
@@ -12,8 +12,9 @@ pub fn escape(text: &str) -> String {
     out
 }
 
-/// With `%XX` as bytes, which must be UTF-8, and `+` as a blank if it is a query's.
-pub fn unescape(text: &str, plus_is_blank: bool) -> Option<String> {
+/// Decodes `%XX` escapes. Set `plus_is_space` for query strings. Returns `None` if an escape is malformed or
+/// the result is not UTF-8.
+pub fn unescape(text: &str, plus_is_space: bool) -> Option<String> {
     let nibble = |byte: &u8| char::from(*byte).to_digit(16).map(|digit| digit as u8);
     let bytes = text.as_bytes();
     let mut plain = Vec::with_capacity(bytes.len());
@@ -26,7 +27,7 @@ pub fn unescape(text: &str, plus_is_blank: bool) -> Option<String> {
                 at += 2;
                 high << 4 | low
             }
-            b'+' if plus_is_blank => b' ',
+            b'+' if plus_is_space => b' ',
             byte => byte,
         });
     }
@@ -38,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_escaped_is_read_back() {
+    fn escape_round_trips() {
         for (text, escaped) in
             [("card_alert-export", "card_alert-export"), ("a b/é\r\n", "a%20b%2F%C3%A9%0D%0A")]
         {

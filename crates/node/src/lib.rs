@@ -1,7 +1,7 @@
 //! The runtime of one node: everything between a front end and the deterministic engine.
 //!
 //! - [`ports`] accepts connections and enforces connection limits.
-//! - [`security`] authenticates and authorizes callers, and writes the audit trail.
+//! - [`security`] authenticates and authorizes callers, and writes the audit log.
 //! - [`calls`] admits calls and routes them to executors.
 //! - [`runtime`] runs the executor, log and snapshot threads, and recovers the data directory.
 //! - [`peers`] connects the nodes of a cluster.

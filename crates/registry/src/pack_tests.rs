@@ -1,5 +1,7 @@
-//! Test cases of a pack: files such as `assess.test.toml`, for the policy in `assess.toml`. Each case begins
-//! with nothing known; its events come one after another, each at its time.
+//! Runs the test cases of a pack.
+//!
+//! A file such as `assess.test.toml` tests the policy in `assess.toml`. Each case starts with an empty
+//! database and submits its events in order, using a simulated clock.
 
 use crate::{
     Registry,
@@ -49,10 +51,10 @@ struct CaseFile {
 #[serde(deny_unknown_fields)]
 struct Case {
     name: String,
-    /// Entries of lists.
+    /// Initial list entries, by list name.
     #[serde(default)]
     lists: BTreeMap<String, Vec<EntryText>>,
-    /// Rows that are there before the first event.
+    /// Initial rows, by table name.
     #[serde(default)]
     rows: BTreeMap<String, Vec<BTreeMap<String, Json>>>,
     #[serde(rename = "event")]
@@ -62,22 +64,22 @@ struct Case {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Event {
-    /// `2026-03-02 10:00:00`, UTC.
+    /// The event time in UTC, such as `2026-03-02 10:00:00`.
     at: String,
-    /// So many like it, so far apart.
+    /// The number of times to submit the event, at intervals of `every`.
     #[serde(default = "once")]
     times: NonZeroU32,
     every: Option<String>,
-    /// Scheduled policies that run before it.
+    /// Scheduled policies to run before this event.
     #[serde(default)]
     run: Vec<String>,
     body: Json,
-    /// Labels that earlier events get before it: by column, then by id.
+    /// Labels to apply before this event, keyed by column and then by event ID.
     #[serde(default)]
     labels: BTreeMap<String, BTreeMap<String, String>>,
-    /// How many alerts there are before it.
+    /// The expected number of alerts before this event.
     alerts: Option<usize>,
-    /// Members of the answer. What it does not name is not looked at.
+    /// The expected response fields. Other fields are not checked.
     #[serde(default)]
     expect: serde_json::Map<String, Json>,
 }
@@ -86,16 +88,16 @@ fn once() -> NonZeroU32 {
     NonZeroU32::MIN
 }
 
-/// What became of one test case.
+/// The result of one test case.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CaseOutcome {
     pub file: String,
     pub name: String,
-    /// Why it failed.
+    /// The failure message, or `None` if the case passed.
     pub failure: Option<String>,
 }
 
-/// Why there is no outcome.
+/// An error that prevents a test file from running.
 #[derive(Debug, thiserror::Error)]
 #[error("{file}: {reason}")]
 pub struct CasesError {
@@ -103,20 +105,25 @@ pub struct CasesError {
     pub reason: String,
 }
 
-/// Runs all test cases of a pack. `registry`: has the pack, and the tables it needs besides its own.
+/// Runs all test cases of `pack`. The registry must contain the pack and every table it uses.
+///
+/// # Errors
+///
+/// Fails if a test file is malformed or has no corresponding policy.
 pub fn run(registry: &Registry, pack: &PackDef) -> Result<Vec<CaseOutcome>, CasesError> {
     let mut outcomes = Vec::new();
     let data = CompiledCatalog::from(registry.catalog().clone());
     for (file, text) in pack.files.iter().filter(|(name, _)| name.ends_with(TEST_SUFFIX)) {
-        let wrong = |reason: String| CasesError { file: file.clone(), reason };
+        let file_error = |reason: String| CasesError { file: file.clone(), reason };
         let CaseFile { cases } =
-            toml::from_str(&tokens::expand(text)).map_err(|error| wrong(error.to_string()))?;
+            toml::from_str(&tokens::expand(text)).map_err(|error| file_error(error.to_string()))?;
         for case in cases {
             let policy_file = format!("{}.toml", file.trim_end_matches(TEST_SUFFIX));
             let policy = policy_of(registry, pack, &policy_file);
-            let policy =
-                policy.ok_or_else(|| wrong(format!("{policy_file} has no policy that takes events")))?;
-            let failure = run_case(registry.over(data.clone()), &policy, &case).err();
+            let policy = policy.ok_or_else(|| {
+                file_error(format!("{policy_file} does not define a policy that accepts events"))
+            })?;
+            let failure = run_case(registry.bind(data.clone()), &policy, &case).err();
             outcomes.push(CaseOutcome { file: file.clone(), name: case.name, failure });
         }
     }
@@ -132,15 +139,16 @@ fn policy_of(registry: &Registry, pack: &PackDef, file: &str) -> Option<Arc<Poli
 
 fn run_case(registry: Registry, policy: &Policy, case: &Case) -> Result<(), String> {
     let mut database = Database::new(registry);
-    // Time never goes back, so what is there before has to be earlier than the first event.
-    let first = case.events.first().ok_or("it has no event")?;
+    // The clock is monotonic, so the setup must run before the time of the first event.
+    let first = case.events.first().ok_or("the test case has no events")?;
     database.now_us =
-        timestamp::parse_moment(&first.at).map_or(database.now_us, |first_us| first_us - 1_000_000);
+        timestamp::parse_iso8601(&first.at).map_or(database.now_us, |first_us| first_us - 1_000_000);
     for (list, entries) in &case.lists {
-        let (key, policies) = (TokenKey::of_cases(), database.registry().policies());
-        let entries = entries.iter().map(|entry| lists::entry_form(policies, list, Some(&key))(&entry.0));
+        let (key, policies) = (TokenKey::for_test_cases(), database.registry().policies());
+        let entries =
+            entries.iter().map(|entry| lists::entry_normalizer(policies, list, Some(&key))(&entry.0));
         let entries: Vec<String> = entries.collect::<Result<_, _>>()?;
-        database.put_on_list(list, &entries).map_err(|error| error.to_string())?;
+        database.add_to_list(list, &entries).map_err(|error| error.to_string())?;
     }
     for (table, rows) in &case.rows {
         for row in rows {
@@ -149,32 +157,42 @@ fn run_case(registry: Registry, policy: &Policy, case: &Case) -> Result<(), Stri
     }
     let (mut latest_us, mut ids) = (i64::MIN, BTreeSet::new());
     for (number, event) in case.events.iter().enumerate() {
-        let at_us = timestamp::parse_moment(&event.at)
-            .ok_or_else(|| format!("event {}: '{}' is no time: 2026-03-02 10:00:00", number + 1, event.at))?;
+        let at_us = timestamp::parse_iso8601(&event.at).ok_or_else(|| {
+            format!(
+                "event {}: invalid timestamp '{}'; expected a format like 2026-03-02 10:00:00",
+                number + 1,
+                event.at
+            )
+        })?;
         let every_us = event.every.as_deref().map_or(Ok(0), span_us);
         let every_us = every_us.map_err(|reason| format!("event {}: every: {reason}", number + 1))?;
         for time in 0..event.times.get() {
-            let place = if event.times.get() > 1 { format!(", time {}", time + 1) } else { String::new() };
-            let place = format!("event {}{place}", number + 1);
+            let location =
+                if event.times.get() > 1 { format!(", repetition {}", time + 1) } else { String::new() };
+            let location = format!("event {}{location}", number + 1);
             let at_us = at_us + i64::from(time) * every_us;
             if at_us < latest_us && !policy.event.is_time_given {
-                return Err(format!("{place}: it cannot come late, for callers give this policy no time"));
+                return Err(format!(
+                    "{location}: events must be in time order because this policy does not accept an event \
+                     time"
+                ));
             }
             latest_us = latest_us.max(at_us);
-            fire_timers(&mut database, policy, at_us).map_err(|error| format!("{place}: {error}"))?;
+            fire_timers(&mut database, policy, at_us).map_err(|error| format!("{location}: {error}"))?;
             if time == 0 {
-                prepare(&mut database, policy, event, at_us).map_err(|error| format!("{place}: {error}"))?;
+                prepare(&mut database, policy, event, at_us)
+                    .map_err(|error| format!("{location}: {error}"))?;
             }
             database.now_us = at_us;
-            let answer = answer(&mut database, policy, &event.body, &mut ids)
-                .map_err(|error| format!("{place}: {error}"))?;
+            let response = submit_event(&mut database, policy, &event.body, &mut ids)
+                .map_err(|error| format!("{location}: {error}"))?;
             for (member, expected) in &event.expect {
-                let Some(got) = answer.get(member) else {
-                    let hint = did_you_mean(member, answer.keys().map(String::as_str));
-                    return Err(format!("{place}: the answer has no member {member}{hint}"));
+                let Some(actual) = response.get(member) else {
+                    let hint = did_you_mean(member, response.keys().map(String::as_str));
+                    return Err(format!("{location}: the response has no field {member}{hint}"));
                 };
-                if !is_same(got, expected) {
-                    return Err(format!("{place}: {member} is {got}, not {expected}"));
+                if !matches_expected(actual, expected) {
+                    return Err(format!("{location}: {member} is {actual}, expected {expected}"));
                 }
             }
         }
@@ -182,45 +200,48 @@ fn run_case(registry: Registry, policy: &Policy, case: &Case) -> Result<(), Stri
     Ok(())
 }
 
-/// Does what an event says is to happen before it.
+/// Applies the `labels`, `run` and `alerts` steps that precede an event.
 fn prepare(database: &mut Database, policy: &Policy, event: &Event, at_us: i64) -> Result<(), Abort> {
-    // Each call takes a microsecond, and the event is to have its own time.
+    // Each call advances the clock by a microsecond. Start early so that the event still runs at `at_us`.
     database.now_us = at_us - 1000;
     for (column, labels) in &event.labels {
         let labels =
             labels.iter().map(|(id, label)| EventLabel { id: id.clone(), label: Some(label.clone()) });
         let call = Label { policy: policy.into(), column: Some(column.clone()), labels: labels.collect() };
-        let LabelReport { unknown, ambiguous } = database.call_own(&call)?;
+        let LabelReport { unknown, ambiguous } = database.call_system(&call)?;
         if let Some(id) = unknown.first().or(ambiguous.first()) {
-            return Err(Abort::user(format!("there is no event {id} to label, or more than one")));
+            return Err(Abort::user(format!("cannot label event {id}: the ID is unknown or ambiguous")));
         }
     }
     for name in &event.run {
         let policy = PolicyName { pack: policy.id.pack.clone(), policy: name.clone() };
-        let keys =
-            entity_keys(database.registry().policies().find(&policy)?, &database.freeze(), &mut || ())?;
-        database.call_own(&ScheduleStep { policy, period_us: at_us, keys, is_due: false })?;
+        let keys = entity_keys(
+            database.registry().policies().find(&policy)?,
+            &database.read_snapshots(),
+            &mut || (),
+        )?;
+        database.call_system(&ScheduleStep { policy, period_us: at_us, keys, is_due: false })?;
     }
     if let Some(expected) = event.alerts {
         let rows = |stream| database.table(&database.catalog().table(stream).name).rows.len();
-        let of_pack = database.registry().policies().of_pack(&policy.id.pack);
+        let pack_policies = database.registry().policies().of_pack(&policy.id.pack);
         let streams =
-            BTreeSet::from_iter(of_pack.filter_map(|policy| Some(policy.outputs.alerts.as_ref()?.0)));
+            BTreeSet::from_iter(pack_policies.filter_map(|policy| Some(policy.outputs.alerts.as_ref()?.0)));
         let alerts: usize = streams.into_iter().map(rows).sum();
         if alerts != expected {
-            return Err(Abort::user(format!("there are {alerts} alerts, not {expected}")));
+            return Err(Abort::user(format!("expected {expected} alerts, found {alerts}")));
         }
     }
     Ok(())
 }
 
-/// Fires each timer at its time, up to that one.
+/// Fires all timers that are due by `at_us`, advancing the clock to each due time in turn.
 fn fire_timers(database: &mut Database, policy: &Policy, at_us: i64) -> Result<(), Abort> {
     if !policy.has_follow_ups() {
         return Ok(());
     }
     loop {
-        let fired = database.call_own(&TimersFire::default())?;
+        let fired = database.call_system(&TimersFire::default())?;
         if let Some(failure) = fired.failures.first() {
             return Err(Abort::user(failure));
         }
@@ -229,12 +250,12 @@ fn fire_timers(database: &mut Database, policy: &Policy, at_us: i64) -> Result<(
     }
 }
 
-/// Inserts a row; columns that are left out get their defaults.
+/// Inserts a row, using defaults for omitted columns.
 fn insert(database: &mut Database, table: &str, row: &BTreeMap<String, Json>) -> Result<(), String> {
     let catalog = database.catalog();
-    let id = catalog.find(table).ok_or_else(|| format!("there is no table {table}"))?;
+    let id = catalog.find(table).ok_or_else(|| format!("unknown table {table}"))?;
     let procedure = format!("{table}.insert");
-    database.registry().find(&procedure).ok_or_else(|| format!("no row can be inserted into {table}"))?;
+    database.registry().find(&procedure).ok_or_else(|| format!("cannot insert rows into {table}"))?;
     let columns = catalog.table(id).visible();
     let is_column = |name: &String| columns.iter().any(|column| column.name.eq_ignore_ascii_case(name));
     if let Some(unknown) = row.keys().find(|name| !is_column(name)) {
@@ -252,37 +273,38 @@ fn insert(database: &mut Database, table: &str, row: &BTreeMap<String, Json>) ->
     database.call(&procedure, values).map(drop).map_err(|error| error.to_string())
 }
 
-/// Numbers are the same in whatever form, but to their last digit. TOML keeps only those of a FLOAT, so a
-/// longer one is expected as a text.
-fn is_same(got: &RawValue, expected: &Json) -> bool {
-    let parsed: Json = serde_json::from_str(got.get()).expect("it is JSON");
+/// Compares a response field with its expected value. Numbers must be exactly equal but may differ in
+/// notation. TOML floats are 64-bit, so a test must write a number with more digits as a string.
+fn matches_expected(actual: &RawValue, expected: &Json) -> bool {
+    let parsed: Json = serde_json::from_str(actual.get()).expect("valid JSON");
     let Some(number) = parsed.as_f64() else { return parsed == *expected };
     let exact = |text: &str| json::value_of(text, Type::Decimal).ok();
     match expected.as_str() {
-        Some(digits) => digits == got.get(),
-        None => expected.as_f64() == Some(number) && exact(got.get()) == exact(&expected.to_string()),
+        Some(digits) => digits == actual.get(),
+        None => expected.as_f64() == Some(number) && exact(actual.get()) == exact(&expected.to_string()),
     }
 }
 
-/// A message may have members that nobody reads. One that is nearly called like a member which is read, and
-/// is not there, is rather a typing error: the case would pass without trying the rules on it.
+/// Rejects an unused field whose name resembles that of a missing input field. Unused fields are normally
+/// allowed, but a typo could make a case pass without exercising the rules.
 fn check_spelling(object: &Json, paths: &[&[String]]) -> Result<(), String> {
     let Some(members) = object.as_object() else { return Ok(()) };
     let paths = || paths.iter().filter_map(|path| path.split_first());
     for (name, member) in members {
         let inner = Vec::from_iter(paths().filter(|(first, _)| *first == name).map(|(_, rest)| rest));
         let absent = paths().map(|(first, _)| first.as_str()).filter(|first| !members.contains_key(*first));
-        if let Some(meant) = nearest(name, absent).filter(|_| inner.is_empty()) {
-            return Err(format!("the policy reads no member {name} of a body; did you mean {meant}?"));
+        if let Some(suggestion) = nearest(name, absent).filter(|_| inner.is_empty()) {
+            return Err(format!("the policy does not read body field {name}; did you mean {suggestion}?"));
         }
         check_spelling(member, &inner)?;
     }
     Ok(())
 }
 
-/// To an event at the database's time, unless its body has one. `ids`: those of the events so far, each with
-/// its first entity.
-fn answer(
+/// Submits an event and returns the response fields. The event time defaults to the database clock.
+///
+/// `ids` holds the event ID and first entity key of each earlier event, to detect retries.
+fn submit_event(
     database: &mut Database,
     policy: &Policy,
     body: &Json,
@@ -290,28 +312,32 @@ fn answer(
 ) -> Result<BTreeMap<String, Box<RawValue>>, String> {
     let inputs = policy.trigger.http.as_ref().map(|http| &http.inputs);
     let inputs = inputs.or(policy.trigger.kafka.as_ref().map(|kafka| &kafka.inputs));
-    let inputs = inputs.ok_or("the policy has neither [http] nor [kafka], so nobody knows its messages")?;
+    let inputs =
+        inputs.ok_or("the policy needs an [http] or [kafka] section to define its message format")?;
     check_spelling(body, &Vec::from_iter(inputs.iter().map(|input| &input.path[..])))?;
     let mut parameters = Vec::new();
     json_event::read(body.to_string().as_bytes(), inputs, &policy.event.parameters, &mut parameters)
         .map_err(|error: MessageError| error.to_string())?;
     let parameters =
-        tokens::tokenize(&policy.event, &policy.trigger, Some(&TokenKey::of_cases()), &parameters)
+        tokens::tokenize(&policy.event, &policy.trigger, Some(&TokenKey::for_test_cases()), &parameters)
             .map_err(|e| e.to_string())?;
-    let parameters = ParamReader::new(&parameters).expect("it was written just now");
+    let parameters = ParamReader::new(&parameters).expect("the parameters were just encoded");
     let parameters = parameters.map(|value| value.ok().and_then(|value| value.to_value()));
-    let mut parameters = Vec::from_iter(parameters.map(|value| value.expect("it was written just now")));
-    // The clock neither stands still nor goes back, so such an event has to bring its time. One that comes
-    // again has that of the first call.
+    let mut parameters =
+        Vec::from_iter(parameters.map(|value| value.expect("the parameters were just encoded")));
+    // The clock is strictly increasing, so a simultaneous or late event needs an explicit time. A retry keeps
+    // the time of the original call.
     let id = policy.event.id.filter(|id| !parameters[*id].is_null());
     let is_retry = id.is_some_and(|id| !ids.insert([id, policy.home()].map(|it| parameters[it].to_string())));
-    let own_us = Some(database.now_us).filter(|at_us| database.next_us() != *at_us && !is_retry);
-    if let Some((time @ Value::Null, own_us)) = parameters.get_mut(policy.event.time).zip(own_us) {
-        *time = Value::Timestamp(own_us);
+    let explicit_time_us = Some(database.now_us).filter(|at_us| database.next_us() != *at_us && !is_retry);
+    if let Some((time @ Value::Null, explicit_time_us)) =
+        parameters.get_mut(policy.event.time).zip(explicit_time_us)
+    {
+        *time = Value::Timestamp(explicit_time_us);
     }
     let Answer { tables } =
         database.call(&policy.trigger.procedure, parameters).map_err(|error| error.to_string())?;
     let mut json = Vec::new();
     json_response::write_json(&policy.outputs, &tables[0].rows[0], 0.0, &mut json);
-    Ok(serde_json::from_slice(&json).expect("an answer is an object"))
+    Ok(serde_json::from_slice(&json).expect("the response is a JSON object"))
 }

@@ -10,7 +10,8 @@ use std::{
 };
 use tollgate_schema::catalog::{Catalog, TableId, TableKind, TopicSource};
 
-/// A kind of things to do. The first six have VoltDB's names; docs/operations/security.md says what each allows.
+/// A class of operations that a role can be granted. The first six use VoltDB's names. See
+/// `docs/operations/security.md` for what each one allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Permission {
     Admin,
@@ -54,7 +55,7 @@ impl Permission {
         ]
     };
 
-    /// Its own bit, and those of the permissions that come with it.
+    /// Returns the bit mask of this permission and all permissions that it implies.
     fn bits(self) -> u16 {
         use Permission::*;
         let included: &[Permission] = match self {
@@ -63,7 +64,7 @@ impl Permission {
             SqlRead | DefaultProc => &[DefaultProcRead],
             Operate => &[Monitor],
             Review => &[Decisions],
-            // A rule can put any column into its reason, so a mask would only make believe.
+            // A rule author can copy any column into a reason, so masking would be ineffective.
             Rules => &[Decisions, Personal],
             _ => &[],
         };
@@ -77,16 +78,16 @@ impl fmt::Display for Permission {
     }
 }
 
-/// What a role is given: `SQLREAD`, `call:ValidateEntry`, `read:FRAUD` or `write:RECHARGE`.
+/// A privilege granted to a role, such as `SQLREAD`, `call:ValidateEntry`, `read:FRAUD` or `write:RECHARGE`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum Grant {
     Permission(Permission),
-    /// Of a procedure.
+    /// Allows calling the named procedure.
     Call(String),
-    /// Of a topic or a stream.
+    /// Allows reading the named topic or stream.
     Read(String),
-    /// Of a topic.
+    /// Allows writing to the named topic.
     Write(String),
 }
 
@@ -104,7 +105,8 @@ impl FromStr for Grant {
                 found.map(|at| Grant::Permission(Permission::ALL[at])).ok_or_else(|| {
                     let names = names.join(", ");
                     format!(
-                        "{text:.80} is no grant; there are call:PROCEDURE, read:TOPIC, write:TOPIC, {names}"
+                        "invalid grant {text:.80}; expected one of call:PROCEDURE, read:TOPIC, \
+                         write:TOPIC, {names}"
                     )
                 })
             }
@@ -148,25 +150,26 @@ pub struct Privileges {
 }
 
 #[inline]
-fn is_among(names: &[String], wanted: &str) -> bool {
+fn contains_name(names: &[String], wanted: &str) -> bool {
     names.iter().any(|name| name == wanted || name.eq_ignore_ascii_case(wanted))
 }
 
 impl Privileges {
+    /// Combines the grants of the given roles.
     pub fn new(roles: Vec<String>, grants: impl IntoIterator<Item = Grant>) -> Privileges {
-        let mut rights = Privileges { roles, ..Privileges::default() };
+        let mut privileges = Privileges { roles, ..Privileges::default() };
         for grant in grants {
             match grant {
-                Grant::Permission(permission) => rights.permissions |= permission.bits(),
-                Grant::Call(name) => rights.procedures.push(name),
-                Grant::Read(name) => rights.readable.push(name),
-                Grant::Write(name) => rights.writable.push(name),
+                Grant::Permission(permission) => privileges.permissions |= permission.bits(),
+                Grant::Call(name) => privileges.procedures.push(name),
+                Grant::Read(name) => privileges.readable.push(name),
+                Grant::Write(name) => privileges.writable.push(name),
             }
         }
-        rights
+        privileges
     }
 
-    /// Of everybody, on a node without users.
+    /// Returns unrestricted privileges, which every client has when authentication is disabled.
     pub fn all() -> Privileges {
         Privileges::new(Vec::new(), [Grant::Permission(Permission::Admin)])
     }
@@ -180,30 +183,31 @@ impl Privileges {
         self.permissions & 1 << permission as u16 != 0
     }
 
-    /// Returns whether these rights include every grant of `other`, including those from `ALLOW` clauses.
+    /// Returns whether these privileges include every grant of `other`, including those from `ALLOW` clauses.
     pub fn includes(&self, other: &Privileges, catalog: &Catalog) -> bool {
-        let has_all =
-            |own: &[String], names: &[String]| own == names || names.iter().all(|name| is_among(own, name));
-        let of_topics = catalog.topics.iter().map(|topic| &topic.allow);
-        let mut clauses = of_topics.chain(catalog.procedures.iter().map(|procedure| &procedure.allow));
+        let has_all = |own: &[String], names: &[String]| {
+            own == names || names.iter().all(|name| contains_name(own, name))
+        };
+        let topic_clauses = catalog.topics.iter().map(|topic| &topic.allow);
+        let mut clauses = topic_clauses.chain(catalog.procedures.iter().map(|procedure| &procedure.allow));
         self.has(Permission::Admin)
             || other.permissions & !self.permissions == 0
                 && has_all(&self.procedures, &other.procedures)
                 && has_all(&self.readable, &other.readable)
                 && has_all(&self.writable, &other.writable)
-                && clauses.all(|roles| self.is_allowed(roles) || !other.is_allowed(roles))
+                && clauses.all(|roles| self.has_any_role(roles) || !other.has_any_role(roles))
     }
 
-    /// `catalog`: that of the procedure's registry.
+    /// Returns whether `procedure` may be called. `catalog` must come from the procedure's registry.
     #[inline]
     pub fn may_call(&self, catalog: &Catalog, procedure: &RegisteredProcedure) -> bool {
-        let place = &self.allowed[usize::from(procedure.id) % self.allowed.len()];
-        if place.load(Ordering::Relaxed) == procedure.serial {
+        let slot = &self.allowed[usize::from(procedure.id) % self.allowed.len()];
+        if slot.load(Ordering::Relaxed) == procedure.serial {
             return true;
         }
         let is_granted = self.is_granted(catalog, procedure);
         if is_granted {
-            place.store(procedure.serial, Ordering::Relaxed);
+            slot.store(procedure.serial, Ordering::Relaxed);
         }
         is_granted
     }
@@ -212,60 +216,65 @@ impl Privileges {
     fn is_granted(&self, catalog: &Catalog, procedure: &RegisteredProcedure) -> bool {
         let name = &procedure.procedure.name;
         self.has(procedure.permission())
-            || is_among(&self.procedures, name)
-            || (catalog.procedures.iter())
-                .any(|declared| self.is_allowed(&declared.allow) && declared.name.eq_ignore_ascii_case(name))
+            || contains_name(&self.procedures, name)
+            || (catalog.procedures.iter()).any(|declared| {
+                self.has_any_role(&declared.allow) && declared.name.eq_ignore_ascii_case(name)
+            })
     }
 
-    /// Of a topic or a stream.
+    /// Returns whether the named topic or stream may be read.
     pub fn may_read(&self, catalog: &Catalog, name: &str) -> bool {
-        is_among(&self.readable, name)
-            || self.by_topic(catalog, name).unwrap_or(self.has(Permission::StreamRead))
+        contains_name(&self.readable, name)
+            || self.check_allow_clause(catalog, name).unwrap_or(self.has(Permission::StreamRead))
     }
 
-    /// `procedure`: the one that the topic's records call, if they do.
+    /// Returns whether `topic` may be written to. `procedure` is the procedure that its records invoke, if
+    /// any.
     pub fn may_write(&self, catalog: &Catalog, topic: &str, procedure: Option<&RegisteredProcedure>) -> bool {
-        let in_general = || match procedure {
+        let by_permission = || match procedure {
             Some(procedure) => self.may_call(catalog, procedure),
             None => self.has(Permission::StreamWrite),
         };
-        is_among(&self.writable, topic) || self.by_topic(catalog, topic).unwrap_or_else(in_general)
+        contains_name(&self.writable, topic)
+            || self.check_allow_clause(catalog, topic).unwrap_or_else(by_permission)
     }
 
-    /// Whether `ALLOW` keeps him from the rows of a stream, or of a view over it, whatever else he may read.
-    pub fn is_kept_from(&self, catalog: &Catalog, table: TableId) -> bool {
+    /// Returns whether an `ALLOW` clause denies access to a stream or to a view over it. Such a clause
+    /// overrides general read permissions.
+    pub fn is_denied_by_allow_clause(&self, catalog: &Catalog, table: TableId) -> bool {
         let table = catalog.table(table);
         let name = match &table.kind {
             TableKind::View(view) => &catalog.table(view.source).name,
             _ => &table.name,
         };
         let is_stream = catalog.find(name).is_some_and(|source| catalog.table(source).is_stream());
-        is_stream && !self.names_readable(name) && self.by_topic(catalog, name) == Some(false)
+        is_stream && !self.has_read_grant(name) && self.check_allow_clause(catalog, name) == Some(false)
     }
 
-    /// Whether a role was given that topic by its name.
-    pub fn names_readable(&self, topic: &str) -> bool {
-        is_among(&self.readable, topic)
+    /// Returns whether there is an explicit `read:` grant for `topic`.
+    pub fn has_read_grant(&self, topic: &str) -> bool {
+        contains_name(&self.readable, topic)
     }
 
-    /// Whether there may be any topic to read, so that consumer groups and schemas are of use.
+    /// Returns whether any topic is readable, which is required to use consumer groups and schemas.
     pub fn is_consumer(&self, catalog: &Catalog) -> bool {
         self.has(Permission::StreamRead)
             || !self.readable.is_empty()
-            || catalog.topics.iter().any(|topic| self.is_allowed(&topic.allow))
+            || catalog.topics.iter().any(|topic| self.has_any_role(&topic.allow))
     }
 
-    /// A topic with `ALLOW`, and its stream, are only for the roles that it names. `None`: it has none.
-    fn by_topic(&self, catalog: &Catalog, name: &str) -> Option<bool> {
+    /// Returns whether the `ALLOW` clause of a topic, or of a stream's topic, grants access. Returns `None`
+    /// if there is no such clause.
+    fn check_allow_clause(&self, catalog: &Catalog, name: &str) -> Option<bool> {
         let topic = catalog.topics.iter().filter(|topic| !topic.allow.is_empty()).find(|topic| {
             topic.name.eq_ignore_ascii_case(name)
                 || matches!(&topic.source, TopicSource::Stream(stream) if stream.eq_ignore_ascii_case(name))
         })?;
-        Some(self.has(Permission::Admin) || self.is_allowed(&topic.allow))
+        Some(self.has(Permission::Admin) || self.has_any_role(&topic.allow))
     }
 
     #[inline]
-    fn is_allowed(&self, roles: &[String]) -> bool {
-        roles.iter().any(|role| is_among(&self.roles, role))
+    fn has_any_role(&self, roles: &[String]) -> bool {
+        roles.iter().any(|role| contains_name(&self.roles, role))
     }
 }

@@ -1,6 +1,7 @@
-//! The one explicit list of schemas and procedures that a server is built from. No linker magic: what is not
-//! named here does not run. The tables are those of the data, which may change while a server runs:
-//! [`SharedRegistry`] follows them.
+//! The registry of a server's schemas and stored procedures.
+//!
+//! Compiled procedures are registered explicitly. All other procedures are derived from the stored catalog,
+//! which can change at run time. [`SharedRegistry`] holds the registry for the current catalog.
 
 pub(crate) mod compiled;
 mod pack_check;
@@ -41,28 +42,28 @@ use tollgate_schema::{
 };
 use tollgate_storage::TokenColumns;
 
-/// Position of a procedure in [`Registry::procedures`]; the same in every run of one binary, never stored.
+/// An index into [`Registry::procedures`]. IDs are assigned deterministically but are never persisted.
 pub type ProcedureId = u16;
 
-/// Why a registry could not be built, or its procedures can't run on some data.
+/// An error from building a registry or checking it against a catalog.
 #[derive(Debug, thiserror::Error)]
 pub enum RegistryError {
     #[error("schema {schema}: {error}")]
     Ddl { schema: String, error: DdlError },
-    #[error("procedure {procedure} is said to touch {table}, which there is not")]
+    #[error("procedure {procedure} references unknown table {table}")]
     UnknownTable { procedure: String, table: String },
-    #[error("two procedures are called {0}")]
+    #[error("duplicate procedure name {0}")]
     DuplicateProcedure(String),
-    #[error("schema {schema}: {table} is a name of the server's own tables")]
+    #[error("schema {schema}: the name {table} is reserved for system tables")]
     Reserved { schema: String, table: String },
     #[error(transparent)]
     Pack(#[from] PackError),
-    #[error("{procedures} needs {table} as it was compiled with it: {reason}")]
+    #[error("table {table} must match the definition compiled into {procedures}: {reason}")]
     Needed { procedures: String, table: String, reason: String },
-    /// A procedure or a view that is written in SQL would break.
+    /// The change would break a SQL procedure or a view.
     #[error("{0}")]
     Sql(String),
-    #[error("the tables have changed too often since the server started: restart it")]
+    #[error("too many schema changes since startup; restart the server")]
     TooManyProcedures,
 }
 
@@ -79,7 +80,7 @@ pub struct RegisteredProcedure {
     /// The policy that defines this procedure, if it is the decision procedure of a pack.
     pub policy: Option<Arc<Policy>>,
     /// The policy that its compiled code evaluates.
-    pub asked: Option<Arc<Policy>>,
+    pub evaluated_policy: Option<Arc<Policy>>,
     /// The columns that it must not write in plaintext. A pack's own procedures enforce this themselves.
     pub token_columns: Option<Arc<TokenColumns>>,
     origin: Origin,
@@ -89,19 +90,19 @@ pub struct RegisteredProcedure {
 
 static NEXT_SERIAL: AtomicU64 = AtomicU64::new(1);
 
-/// Where a procedure comes from.
+/// The source of a procedure's definition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Origin {
-    /// It was written for the schema at that position.
+    /// Compiled code for the schema with this index.
     Schema(usize),
-    /// A table has it by itself.
+    /// A default procedure of a table.
     Table,
-    /// A pack of rules has it.
+    /// A procedure defined by a rule pack.
     Pack,
-    /// The DDL has it as SQL.
+    /// A SQL procedure declared in DDL.
     Sql,
-    /// A table, a pack or the DDL had it, and it was dropped or changed.
-    Former,
+    /// A placeholder for a procedure that was dropped or changed incompatibly.
+    Retired,
 }
 
 /// A procedure derived from the catalog, with its origin and its [`RegisteredProcedure::policy`].
@@ -111,23 +112,23 @@ impl RegisteredProcedure {
     /// Returns the rules to attach to this procedure's transactions.
     #[inline]
     pub fn rule_evaluator(&self) -> Option<&dyn RuleEvaluator> {
-        self.asked.as_deref().map(|policy| policy as &dyn RuleEvaluator)
+        self.evaluated_policy.as_deref().map(|policy| policy as &dyn RuleEvaluator)
     }
 
-    /// The permission that lets a client call it without a grant of its own.
+    /// Returns the permission required to call this procedure without a `call:` grant.
     #[inline]
     pub fn permission(&self) -> Permission {
         match (self.origin == Origin::Table, self.procedure.name.starts_with('@'), self.procedure.read_only) {
             (true, _, true) => Permission::DefaultProcRead,
-            // The bulk loaders do what TABLE.insert does.
+            // The bulk loaders are equivalent to `TABLE.insert`.
             (true, _, false) | (_, true, false) => Permission::DefaultProc,
-            // @StreamRead knows neither masks nor ALLOW.
+            // `@StreamRead` bypasses masking and `ALLOW` clauses.
             (false, true, true) => Permission::Admin,
             (false, false, _) => Permission::AllProc,
         }
     }
 
-    /// Returns whether calls are recorded in the audit trail. That applies to every write except those of
+    /// Returns whether calls are recorded in the audit log. That applies to every write except those of
     /// policies and compiled procedures, which are the application's regular traffic.
     #[inline]
     pub fn is_audited(&self) -> bool {
@@ -136,19 +137,19 @@ impl RegisteredProcedure {
                 Origin::Schema(_) => self.procedure.name.starts_with('@'),
                 Origin::Pack => self.policy.is_none(),
                 Origin::Table | Origin::Sql => true,
-                Origin::Former => false,
+                Origin::Retired => false,
             }
     }
 
-    /// The table that has it by itself, as `CARDS` has `CARDS.select`.
-    pub fn default_of(&self, catalog: &Catalog) -> Option<TableId> {
+    /// Returns the table of a default procedure, such as `CARDS` for `CARDS.select`.
+    pub fn default_procedure_table(&self, catalog: &Catalog) -> Option<TableId> {
         let (table, _) = (self.origin == Origin::Table).then(|| self.procedure.name.rsplit_once('.'))??;
         catalog.find(table)
     }
 
-    /// Names of the rules it decides by: bit n of a decision's hits is the n-th.
+    /// Returns the procedure's rule names. Rule `n` corresponds to bit `n` of a decision's hit mask.
     pub fn rules(&self) -> Vec<&str> {
-        match &self.asked {
+        match &self.evaluated_policy {
             Some(policy) => {
                 policy.logic.rules.iter().take(RULES_MAX).map(|rule| rule.name.as_str()).collect()
             }
@@ -156,13 +157,13 @@ impl RegisteredProcedure {
         }
     }
 
-    /// Whether another procedure has taken its place, or none: its table or pack was changed or dropped.
-    pub fn is_former(&self) -> bool {
-        self.origin == Origin::Former
+    /// Returns whether a schema change has dropped or replaced this procedure.
+    pub fn is_retired(&self) -> bool {
+        self.origin == Origin::Retired
     }
 
-    /// Whether its code is the server's own and no user's.
-    pub fn is_own(&self) -> bool {
+    /// Returns whether this is a system procedure or a default procedure, as opposed to user code.
+    pub fn is_builtin(&self) -> bool {
         matches!(self.origin, Origin::Schema(0) | Origin::Table)
     }
 }
@@ -170,58 +171,59 @@ impl RegisteredProcedure {
 /// A schema that the server was built or configured with.
 #[derive(Clone)]
 struct Schema {
-    /// Names of its tables, in its order.
+    /// The table names, in declaration order.
     tables: Vec<String>,
-    /// Its text, if that writes rows.
+    /// The source text, retained only if it contains seed rows.
     source: Option<Arc<ddl::Source>>,
 }
 
-/// Schemas and procedures, in the order they were given; over the tables that these schemas declare, or over
-/// those of some data: [`Registry::over`].
+/// A server's schemas and procedures, in registration order.
+///
+/// A new registry uses the catalog that its schemas declare. `Registry::bind` binds it to a stored catalog.
 pub struct Registry {
     schemas: Vec<Schema>,
-    /// What the schemas declare.
+    /// The catalog that the schemas declare.
     declared: Arc<Catalog>,
     catalog: Arc<Catalog>,
     procedures: Vec<RegisteredProcedure>,
     exact: FxHashMap<String, ProcedureId>,
     folded: FxHashMap<String, ProcedureId>,
-    /// Procedures by the paths of the HTTP port that their policies have.
+    /// Decision procedures by HTTP path.
     paths: FxHashMap<String, ProcedureId>,
-    /// Policies that compiled procedures ask, by the procedures' names.
-    asked: FxHashMap<String, Arc<Policy>>,
+    /// The policies that compiled procedures evaluate, by procedure name.
+    evaluated_policies: FxHashMap<String, Arc<Policy>>,
     policies: Policies,
     event_readers: EventReaders,
     token_columns: Option<Arc<TokenColumns>>,
-    /// Why procedures in SQL can't run, by their names: every caller of one is told.
-    sql_faults: FxHashMap<String, String>,
+    /// Planning errors of SQL procedures, by procedure name. Callers receive these errors.
+    sql_errors: FxHashMap<String, String>,
     tasks: Arc<Tasks>,
-    /// Of the schemas' readers.
+    /// Warnings from parsing the schemas.
     warnings: Vec<String>,
-    /// Of the packs that the data has.
+    /// Warnings from compiling the stored packs.
     pack_warnings: Vec<String>,
     lacks_compiled_schemas: bool,
 }
 
 impl Registry {
-    /// With the tables and procedures that every server has.
+    /// Creates a registry that contains only the system tables and procedures.
     pub fn new() -> Registry {
         let catalog = Arc::new(builtin::catalog());
         let mut registry = Registry::empty(catalog);
         registry.begin_schema(0);
-        let own = loaders::procedures()
+        let system_procedures = loaders::procedures()
             .into_iter()
             .chain(builtin::procedures())
-            .chain(tollgate_rules::own_procedures());
-        let own = own.map(Procedure::bounded);
-        for procedure in own.chain(tasks::procedures(&registry.tasks)) {
-            registry.add(procedure, Origin::Schema(0)).expect("their names differ");
+            .chain(tollgate_rules::system_procedures());
+        let system_procedures = system_procedures.map(Procedure::bounded);
+        for procedure in system_procedures.chain(tasks::procedures(&registry.tasks)) {
+            registry.add(procedure, Origin::Schema(0)).expect("system procedure names are unique");
         }
         registry
     }
 
-    /// The same for a server that is told to leave out the schemas that it was built with. Its data remembers
-    /// that, for their names may be those of a user's tables by the next start.
+    /// Creates a registry for a server whose compiled-in schemas are disabled. The setting is persisted,
+    /// because user tables may have taken the same names by the next start.
     pub fn without_compiled_schemas() -> Registry {
         Registry { lacks_compiled_schemas: true, ..Registry::new() }
     }
@@ -239,11 +241,11 @@ impl Registry {
             exact: FxHashMap::default(),
             folded: FxHashMap::default(),
             paths: FxHashMap::default(),
-            asked: FxHashMap::default(),
+            evaluated_policies: FxHashMap::default(),
             policies: Policies::default(),
             event_readers: EventReaders::new(),
             token_columns: None,
-            sql_faults: FxHashMap::default(),
+            sql_errors: FxHashMap::default(),
             tasks: Arc::default(),
             warnings: Vec::new(),
             pack_warnings: Vec::new(),
@@ -251,24 +253,28 @@ impl Registry {
         }
     }
 
-    /// The tables from that number on are those of a schema.
+    /// Records a new schema that consists of the tables from `first` onward.
     fn begin_schema(&mut self, first: TableId) {
         let tables = self.declared.tables[usize::from(first)..].iter().map(|table| table.name.clone());
         self.schemas.push(Schema { tables: tables.collect(), source: None });
     }
 
-    /// Adds a schema with the procedures written for it; each of its tables gets its default procedures.
+    /// Adds a schema, its compiled procedures and the default procedures of its tables.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the DDL is invalid, a name is reserved or in use, or a procedure references an unknown table.
     pub fn schema(
         self,
         name: &str,
         ddl_text: &str,
         procedures: impl IntoIterator<Item = Procedure>,
     ) -> Result<Registry, RegistryError> {
-        self.schema_of(ddl::Source::new(name, ddl_text), procedures)
+        self.schema_from_source(ddl::Source::new(name, ddl_text), procedures)
     }
 
-    /// The same for a schema that may be of several files.
-    pub fn schema_of(
+    /// Adds a schema that may span several files. See [`Registry::schema`].
+    pub fn schema_from_source(
         mut self,
         source: ddl::Source,
         procedures: impl IntoIterator<Item = Procedure>,
@@ -289,49 +295,49 @@ impl Registry {
         self.catalog = self.declared.clone();
         self.begin_schema(first);
         if !source.row_statements().is_empty() {
-            self.schemas.last_mut().expect("it was just begun").source = Some(Arc::new(source));
+            self.schemas.last_mut().expect("a schema was just added").source = Some(Arc::new(source));
         }
         for procedure in procedures {
             self.add(procedure, Origin::Schema(self.schemas.len() - 1))?;
         }
         for table in first..self.catalog.tables.len() as TableId {
-            for procedure in defaults::of_table(&self.catalog, table) {
+            for procedure in defaults::for_table(&self.catalog, table) {
                 self.add(procedure.bounded(), Origin::Table)?;
             }
         }
         for pack in &self.catalog.clone().packs[packs..] {
-            let of_pack = tollgate_rules::procedures(&self.catalog, pack)
+            let compiled_pack = tollgate_rules::procedures(&self.catalog, pack)
                 .map_err(|found| PackError::Invalid { pack: pack.name.clone(), found })?;
-            for (procedure, policy) in &of_pack.procedures {
+            for (procedure, policy) in &compiled_pack.procedures {
                 self.check_new(procedure)?;
                 self.push(procedure.clone(), Origin::Pack, policy.clone());
             }
-            for (name, policy) in of_pack.asked() {
+            for (name, policy) in compiled_pack.custom_procedure_policies() {
                 if let Some(id) = self.find(&name) {
-                    self.procedures[usize::from(id)].asked = Some(policy.clone());
+                    self.procedures[usize::from(id)].evaluated_policy = Some(policy.clone());
                 }
-                self.asked.insert(name, policy);
+                self.evaluated_policies.insert(name, policy);
             }
         }
-        // A later schema may have the tables that an earlier one's SQL lacked.
+        // This schema may add tables that the SQL procedures of an earlier schema need.
         for procedure in self.plan_sql(|registry, name| registry.find(name).is_some()) {
             self.push(procedure, Origin::Sql, None);
         }
         Ok(self)
     }
 
-    /// Plans the procedures that the catalogue has as SQL, and keeps why the others can't run. Code of the
-    /// same name comes first.
+    /// Plans the catalog's SQL procedures and records any errors. A compiled procedure with the same name
+    /// takes precedence.
     fn plan_sql(&mut self, is_taken: impl Fn(&Registry, &str) -> bool) -> Vec<Arc<Procedure>> {
-        let (mut procedures, mut faults) = (Vec::new(), FxHashMap::default());
+        let (mut procedures, mut errors) = (Vec::new(), FxHashMap::default());
         for declared in self.catalog.procedures.iter().filter(|declared| !is_taken(self, &declared.name)) {
             match sql::procedure(declared, &self.catalog) {
                 Some(Ok(procedure)) => procedures.push(Arc::new(procedure)),
-                Some(Err(error)) => drop(faults.insert(declared.name.clone(), error.to_string())),
+                Some(Err(error)) => drop(errors.insert(declared.name.clone(), error.to_string())),
                 None => {}
             }
         }
-        self.sql_faults = faults;
+        self.sql_errors = errors;
         procedures
     }
 
@@ -341,9 +347,9 @@ impl Registry {
         self
     }
 
-    /// Adds a pack of rules: the tables of its `schema.sql`, and a procedure for each policy.
+    /// Adds a rule pack: the tables in its `schema.sql` and a procedure for each policy.
     pub fn pack(self, pack: &PackDef) -> Result<Registry, RegistryError> {
-        // An error of the schema has its place in the pack's own file.
+        // Validate the schema first so that errors point into the pack's file.
         pack_schema::declare(pack)?;
         let mut registry = self.schema(&pack.name, pack_schema::schema_of(pack), [])?;
         if registry.schemas.last_mut().and_then(|schema| schema.source.take()).is_some() {
@@ -352,8 +358,8 @@ impl Registry {
         registry.schema(&pack.name, &pack_schema::ddl_of_rules(pack), [])
     }
 
-    /// The schemas that write rows and of whose tables that data has none. One without tables goes with the
-    /// one before it.
+    /// Returns the sources of the new schemas that contain seed rows. A schema is new if none of its tables
+    /// exist in `data`. A schema without tables is new if the preceding one is.
     pub(crate) fn new_sources(&self, data: &Catalog) -> Vec<&ddl::Source> {
         let (mut sources, mut is_new) = (Vec::new(), false);
         for Schema { tables, source } in &self.schemas {
@@ -385,7 +391,7 @@ impl Registry {
 
     fn push(&mut self, procedure: Arc<Procedure>, origin: Origin, policy: Option<Arc<Policy>>) {
         let id = self.procedures.len() as ProcedureId;
-        if origin != Origin::Former {
+        if origin != Origin::Retired {
             let http = policy.as_ref().and_then(|policy| policy.trigger.http.as_ref());
             self.paths.extend(http.map(|http| (http.path.clone(), id)));
             self.folded.insert(procedure.name.to_ascii_lowercase(), id);
@@ -393,13 +399,13 @@ impl Registry {
         }
         let tables = match origin {
             Origin::Schema(schema) => self.tables_of(schema),
-            // What is decided is kept in the server's own tables.
+            // Decisions are stored in system tables.
             Origin::Pack => self.tables_of(0),
-            Origin::Table | Origin::Sql | Origin::Former => Vec::new(),
+            Origin::Table | Origin::Sql | Origin::Retired => Vec::new(),
         };
         let reads_tables = procedure.reads_tables.iter().filter_map(|table| self.catalog.find(table));
         let reads_tables = reads_tables.collect();
-        let asked = self.asked.get(&procedure.name).cloned();
+        let evaluated_policy = self.evaluated_policies.get(&procedure.name).cloned();
         let (tables, token_columns) =
             (tables.into(), self.token_columns.clone().filter(|_| origin != Origin::Pack));
         let serial = NEXT_SERIAL.fetch_add(1, Ordering::Relaxed);
@@ -409,30 +415,32 @@ impl Registry {
             tables,
             reads_tables,
             policy,
-            asked,
+            evaluated_policy,
             token_columns,
             origin,
             serial,
         });
     }
 
-    /// How many schemas there are, the server's own among them.
+    /// Returns the number of schemas, including the system schema.
     pub fn schemas(&self) -> usize {
         self.schemas.len()
     }
 
-    /// The store's number of each table of a schema, in the schema's order; 0 is the server's own, then come
-    /// those that were given. Of a table that the data does not have yet there is none.
+    /// Returns the IDs of a schema's tables in declaration order, with `TableId::MAX` for tables that do not
+    /// exist yet. Schema 0 is the system schema.
     pub fn tables_of(&self, schema: usize) -> Vec<TableId> {
         let number = |table: &String| self.catalog.find(table).unwrap_or(TableId::MAX);
         self.schemas[schema].tables.iter().map(number).collect()
     }
 
-    /// The same without tables, for a server that does not know yet which its data has: until it does, nobody
-    /// else calls.
+    /// Returns a copy with an empty catalog, for use during startup. Clients cannot call procedures until the
+    /// stored catalog has been loaded.
     pub fn without_tables(&self) -> Registry {
         let mut next = self.with_tables(Arc::default());
-        for registered in self.procedures.iter().filter(|known| matches!(known.origin, Origin::Schema(_))) {
+        for registered in
+            self.procedures.iter().filter(|existing| matches!(existing.origin, Origin::Schema(_)))
+        {
             next.push(registered.procedure.clone(), registered.origin, None);
         }
         next
@@ -447,74 +455,81 @@ impl Registry {
         next
     }
 
-    /// The same procedures over the tables of some data, which may have others besides, in another order.
-    /// Each procedure keeps its id; the default procedures are those of the data's tables.
-    pub fn over(&self, data: impl Into<CompiledCatalog>) -> Registry {
+    /// Returns a copy bound to a stored catalog, which may have more tables or order them differently.
+    ///
+    /// Compatible procedures keep their IDs. Default, pack and SQL procedures are derived from the new
+    /// catalog.
+    pub fn bind(&self, data: impl Into<CompiledCatalog>) -> Registry {
         let data = data.into();
         let mut next = self.with_tables(Arc::clone(&data));
-        let mut of_data = next.procedures_of_data(&data);
-        let of_sql = next.plan_sql(|_, name| {
+        let mut derived = next.derive_procedures(&data);
+        let sql_procedures = next.plan_sql(|_, name| {
             let is_compiled =
                 self.find(name).is_some_and(|id| matches!(self.get(id).origin, Origin::Schema(_)));
-            is_compiled || of_data.keys().any(|known| known.eq_ignore_ascii_case(name))
+            is_compiled || derived.keys().any(|existing| existing.eq_ignore_ascii_case(name))
         });
-        of_data.extend(
-            of_sql.into_iter().map(|procedure| (procedure.name.clone(), (procedure, Origin::Sql, None))),
+        derived.extend(
+            sql_procedures
+                .into_iter()
+                .map(|procedure| (procedure.name.clone(), (procedure, Origin::Sql, None))),
         );
         for registered in &self.procedures {
-            let known = &registered.procedure;
-            let goes_on = |(now, _, policy): &Derived| {
-                // Whoever calls it as it was leaves out what was added.
-                let added = now.parameters.strip_prefix(&known.parameters[..]);
-                // An event that was read when a number was no token yet would be kept as a dead letter, in
-                // clear.
+            let existing = &registered.procedure;
+            let is_compatible = |(updated, _, policy): &Derived| {
+                // Existing callers omit new parameters, so those must be optional.
+                let added = updated.parameters.strip_prefix(&existing.parameters[..]);
+                // The token columns must match. Otherwise, an event that was parsed before a column became
+                // tokenized would be stored in plaintext as a dead letter.
                 let tokens = |policy: &Option<Arc<Policy>>| policy.as_ref().map(|it| it.event.tokens.clone());
-                now.kind == known.kind
+                updated.kind == existing.kind
                     && tokens(policy) == tokens(&registered.policy)
                     && added.is_some_and(|added| added.iter().all(|new| new.omittable))
             };
             match registered.origin {
-                Origin::Schema(_) => next.push(known.clone(), registered.origin, None),
+                Origin::Schema(_) => next.push(existing.clone(), registered.origin, None),
                 Origin::Table | Origin::Pack | Origin::Sql
-                    if of_data.get(&known.name).is_some_and(goes_on) =>
+                    if derived.get(&existing.name).is_some_and(is_compatible) =>
                 {
-                    let (procedure, origin, policy) = of_data.remove(&known.name).expect("it was just seen");
+                    let (procedure, origin, policy) =
+                        derived.remove(&existing.name).expect("checked by the match guard");
                     next.push(procedure, origin, policy);
                 }
-                // Calls that are under way may still name it.
+                // In-flight calls may still use this ID.
                 Origin::Table | Origin::Pack | Origin::Sql => {
-                    next.push(Arc::new(defaults::of_former_table(known)), Origin::Former, None);
+                    next.push(Arc::new(defaults::retired_stub(existing)), Origin::Retired, None);
                 }
-                Origin::Former => next.push(known.clone(), Origin::Former, None),
+                Origin::Retired => next.push(existing.clone(), Origin::Retired, None),
             }
         }
-        for (procedure, origin, policy) in of_data.into_values() {
+        for (procedure, origin, policy) in derived.into_values() {
             next.push(procedure, origin, policy);
         }
         next
     }
 
-    /// The procedures that the data's tables and packs have by themselves, by their names. A pack that this
-    /// version can't run is left out, with a warning.
-    fn procedures_of_data(&mut self, catalog: &CompiledCatalog) -> BTreeMap<String, Derived> {
+    /// Returns the procedures derived from the catalog's tables and packs, by name. A pack that fails to
+    /// compile is skipped with a warning.
+    fn derive_procedures(&mut self, catalog: &CompiledCatalog) -> BTreeMap<String, Derived> {
         let tables = 0..catalog.tables.len() as TableId;
-        let of_tables = tables.filter(|&table| !catalog.table(table).is_internal());
-        let of_tables = of_tables.flat_map(|table| defaults::of_table(catalog, table));
-        let of_tables = of_tables.map(|procedure| Arc::new(procedure.bounded()));
-        let mut procedures: BTreeMap<String, Derived> =
-            of_tables.map(|procedure| (procedure.name.clone(), (procedure, Origin::Table, None))).collect();
+        let table_procedures = tables.filter(|&table| !catalog.table(table).is_internal());
+        let table_procedures = table_procedures.flat_map(|table| defaults::for_table(catalog, table));
+        let table_procedures = table_procedures.map(|procedure| Arc::new(procedure.bounded()));
+        let mut procedures: BTreeMap<String, Derived> = table_procedures
+            .map(|procedure| (procedure.name.clone(), (procedure, Origin::Table, None)))
+            .collect();
         for (pack, compiled) in catalog.packs() {
             match compiled {
-                Ok(of_pack) => {
-                    self.pack_warnings.extend(of_pack.warning_lines(pack));
-                    self.asked.extend(of_pack.asked());
-                    for (procedure, policy) in of_pack.procedures.iter().cloned() {
+                Ok(compiled_pack) => {
+                    self.pack_warnings.extend(compiled_pack.warning_lines(pack));
+                    self.evaluated_policies.extend(compiled_pack.custom_procedure_policies());
+                    for (procedure, policy) in compiled_pack.procedures.iter().cloned() {
                         procedures.insert(procedure.name.clone(), (procedure, Origin::Pack, policy));
                     }
                 }
                 Err(found) => {
                     let errors = tollgate_rules::error_lines(found);
-                    self.pack_warnings.push(format!("pack {} does not run: {errors}", pack.name));
+                    self.pack_warnings
+                        .push(format!("pack {} failed to compile and is disabled: {errors}", pack.name));
                 }
             }
         }
@@ -528,7 +543,7 @@ impl Registry {
         procedures
     }
 
-    /// The policies of the data's packs: see [`Registry::over`].
+    /// Returns the policies of the stored packs. The result is empty until `Registry::bind` is called.
     pub fn policies(&self) -> &Policies {
         &self.policies
     }
@@ -544,7 +559,7 @@ impl Registry {
         MaskContext { policies: &self.policies, catalog: &self.catalog, event_readers: &self.event_readers }
     }
 
-    /// Whether every compiled procedure and every pack can go on over the tables of that catalogue.
+    /// Checks that all compiled procedures and packs are compatible with `catalog`.
     pub fn check(&self, catalog: &CompiledCatalog) -> Result<(), RegistryError> {
         if self.procedures.len() + 5 * catalog.tables.len() + catalog.procedures.len()
             > usize::from(ProcedureId::MAX)
@@ -573,11 +588,11 @@ impl Registry {
         self.check_packs(catalog)
     }
 
-    /// Whether what is written in SQL goes on after a change that somebody asks for. What the files of a
-    /// schema break is told by [`Registry::warnings`] instead, so that the server starts.
+    /// Checks that a requested schema change does not break SQL procedures or views. Breakage caused by
+    /// schema files is reported by [`Registry::warnings`] instead, so that the server can still start.
     pub(crate) fn check_sql(&self, before: &Catalog, after: &Catalog) -> Result<(), RegistryError> {
         let is_new = |declared: &&ProcedureDecl| {
-            declared.sql.is_some() && before.procedures.iter().all(|known| known.name != declared.name)
+            declared.sql.is_some() && before.procedures.iter().all(|existing| existing.name != declared.name)
         };
         let is_taken = |declared: &&ProcedureDecl| {
             self.find(&declared.name).is_some_and(|id| self.get(id).origin != Origin::Sql)
@@ -591,23 +606,25 @@ impl Registry {
     fn check_packs(&self, catalog: &CompiledCatalog) -> Result<(), RegistryError> {
         let mut names: Vec<(&str, &str)> = Vec::new();
         for (pack, compiled) in catalog.packs() {
-            let of_pack = compiled
+            let compiled_pack = compiled
                 .as_ref()
                 .map_err(|found| PackError::Invalid { pack: pack.name.clone(), found: found.clone() })?;
-            for (procedure, policy) in &of_pack.procedures {
+            for (procedure, policy) in &compiled_pack.procedures {
                 let name = procedure.name.as_str();
-                let known = self.find(name).map(|id| self.get(id).origin);
-                let is_taken = known.is_some_and(|origin| origin != Origin::Pack);
-                let rival = names.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
-                if is_taken || rival.is_some() {
+                let existing = self.find(name).map(|id| self.get(id).origin);
+                let is_taken = existing.is_some_and(|origin| origin != Origin::Pack);
+                let duplicate = names.iter().find(|(existing, _)| existing.eq_ignore_ascii_case(name));
+                if is_taken || duplicate.is_some() {
                     let error = RegistryError::DuplicateProcedure(name.to_string());
                     let Some(policy) = policy else { return Err(error) };
-                    let other = rival.map(|(_, owner)| owner).filter(|owner| **owner != pack.name);
+                    let other = duplicate.map(|(_, owner)| owner).filter(|owner| **owner != pack.name);
                     let other =
-                        other.map(|owner| format!(", or take the pack that has it out by DROP PACK {owner}"));
-                    let message =
-                        format!("{error}: give this policy another `procedure`{}", other.unwrap_or_default());
-                    return Err(Conflict { about: name, message }.error(pack, policy).into());
+                        other.map(|owner| format!(", or remove the conflicting pack with DROP PACK {owner}"));
+                    let message = format!(
+                        "{error}; set a different `procedure` for this policy{}",
+                        other.unwrap_or_default()
+                    );
+                    return Err(Conflict { subject: name, message }.error(pack, policy).into());
                 }
                 names.push((name, &pack.name));
             }
@@ -615,67 +632,68 @@ impl Registry {
         Ok(())
     }
 
-    /// The procedure whose policy has that path of the HTTP port.
+    /// Returns the procedure whose policy serves the HTTP `path`.
     pub fn find_path(&self, path: &str) -> Option<ProcedureId> {
         self.paths.get(path).copied()
     }
 
-    /// What the server's log says of policies that nobody reaches, since another one has the same path: older
-    /// versions let them.
+    /// Returns a warning for each policy that is unreachable because another policy has the same HTTP path.
+    /// Older versions allowed such conflicts.
     pub fn path_warnings(&self) -> impl Iterator<Item = String> {
         let policies = self.named().filter_map(|registered| registered.policy.as_ref());
         policies.filter_map(|policy| {
             let path = &policy.trigger.http.as_ref()?.path;
-            let asked = self.get(self.find_path(path)?).policy.as_ref()?;
+            let owner = self.get(self.find_path(path)?).policy.as_ref()?;
             let warning = || {
                 format!(
-                    "{path} never leads to policy {} of pack {}: {} of pack {} has it, too; give one another path",
-                    policy.id.name, policy.id.pack, asked.id.name, asked.id.pack
+                    "policy {} of pack {} is unreachable at {path} because policy {} of pack {} uses the \
+                     same path; change one of the paths",
+                    policy.id.name, policy.id.pack, owner.id.name, owner.id.pack
                 )
             };
-            (!Arc::ptr_eq(policy, asked)).then(warning)
+            (!Arc::ptr_eq(policy, owner)).then(warning)
         })
     }
 
-    /// The procedure of that name: exactly, else in any case.
+    /// Looks up a procedure by name, falling back to a case-insensitive match.
     #[inline]
     pub fn find(&self, name: &str) -> Option<ProcedureId> {
         self.exact.get(name).or_else(|| self.folded.get(&name.to_ascii_lowercase())).copied()
     }
 
-    /// What goes behind an error about a name that [`Registry::find`] does not know: which procedure may have
-    /// been meant, or nothing.
+    /// Returns a spelling suggestion to append to an unknown-procedure error, or an empty string.
     pub fn did_you_mean(&self, name: &str) -> String {
-        let known = self.named().map(|registered| &registered.procedure);
-        let known = known.filter(|procedure| !procedure.internal);
-        did_you_mean(name, known.map(|procedure| procedure.name.as_str()))
+        let existing = self.named().map(|registered| &registered.procedure);
+        let existing = existing.filter(|procedure| !procedure.internal);
+        did_you_mean(name, existing.map(|procedure| procedure.name.as_str()))
     }
 
-    /// Why there is no procedure of that name though a schema declares one; `None` if none does.
-    pub fn missing(&self, name: &str) -> Option<String> {
-        let is_it = |declared: &&ProcedureDecl| declared.name.eq_ignore_ascii_case(name);
-        let declared = self.catalog.procedures.iter().find(is_it).filter(|_| self.find(name).is_none())?;
+    /// Explains why a declared procedure is unavailable. Returns `None` if it is available or not declared.
+    pub fn unavailable_reason(&self, name: &str) -> Option<String> {
+        let has_name = |declared: &&ProcedureDecl| declared.name.eq_ignore_ascii_case(name);
+        let declared = self.catalog.procedures.iter().find(has_name).filter(|_| self.find(name).is_none())?;
         let name = &declared.name;
         Some(match (&declared.sql, &declared.class) {
-            (Some(_), _) => format!("the SQL of procedure {name} can't run: {}", self.sql_faults.get(name)?),
+            (Some(_), _) => format!("procedure {name} has invalid SQL: {}", self.sql_errors.get(name)?),
             (None, Some(class)) => format!(
-                "procedure {name} is declared from class {class}, and the server was built without a procedure {name}: \
-                 write it in Rust, and register it with its schema"
+                "procedure {name} is declared from class {class} but is not compiled into this server; \
+                 implement it in Rust and register it with its schema"
             ),
             (None, None) => format!(
-                "procedure {name} is declared, and the server was built without it: write it in Rust, and register it \
-                 with its schema"
+                "procedure {name} is declared but is not compiled into this server; implement it in Rust \
+                 and register it with its schema"
             ),
         })
     }
 
-    /// What the schemas say and the server does not do as they say it: for its log.
+    /// Returns warnings about schema declarations that are ignored or cannot run.
     pub fn warnings(&self) -> Vec<String> {
-        let missing = self.catalog.procedures.iter().filter_map(|declared| self.missing(&declared.name));
+        let missing =
+            self.catalog.procedures.iter().filter_map(|declared| self.unavailable_reason(&declared.name));
         self.warnings.iter().cloned().chain(missing).chain(sql::view_warnings(&self.catalog)).collect()
     }
 
-    /// What is probably not meant in the data's packs, each line with the pack: see [`Registry::over`].
+    /// Returns the compiler warnings for the stored packs. Each line names its pack.
     pub fn pack_warnings(&self) -> &[String] {
         &self.pack_warnings
     }
@@ -685,27 +703,27 @@ impl Registry {
         &self.procedures[id as usize]
     }
 
-    /// By their ids; those of tables that were dropped, too.
+    /// Returns all procedures, including retired ones, indexed by ID.
     pub fn procedures(&self) -> &[RegisteredProcedure] {
         &self.procedures
     }
 
-    /// Those that are found by their names.
+    /// Returns the procedures that can be called by name, which excludes retired ones.
     pub fn named(&self) -> impl Iterator<Item = &RegisteredProcedure> {
-        self.procedures.iter().filter(|registered| registered.origin != Origin::Former)
+        self.procedures.iter().filter(|registered| registered.origin != Origin::Retired)
     }
 
-    /// Where transactions that are no procedures are left to be called.
+    /// Returns the pending one-off transactions.
     pub fn tasks(&self) -> &Tasks {
         &self.tasks
     }
 
-    /// The tables that the procedures work on.
+    /// Returns the catalog that the procedures are bound to.
     pub fn catalog(&self) -> &Arc<Catalog> {
         &self.catalog
     }
 
-    /// What the schemas declare, whatever the data has.
+    /// Returns the catalog that the schemas declare, which may differ from the stored one.
     pub fn declared(&self) -> &Arc<Catalog> {
         &self.declared
     }

@@ -1,6 +1,7 @@
-//! A change of the data's catalogue as a transaction over all partitions: by DDL while the server runs, or
-//! because its schemas declare something new when it starts. What they declared last is kept in rows, so that
-//! a start does only what is new in them.
+//! Applies catalog changes as multi-partition transactions.
+//!
+//! A change comes from DDL, a pack deployment or the schema files at startup. The last applied declarations
+//! are stored in a system table, so a restart applies only those that have changed.
 
 mod start;
 mod topic_owners;
@@ -31,46 +32,45 @@ use tollgate_schema::{
     value::Value,
 };
 use tollgate_storage::{NextCatalog, Preparation, ReadSnapshot, ReplacedTables, RowCounts, Store, dynamic};
-use topic_owners::Transfer;
+use topic_owners::TopicTransfer;
 
-/// One change from the catalogue before to the catalogue after, ready to run.
+/// A validated catalog change that is ready to run.
 pub struct SchemaChange {
     before: Arc<Catalog>,
     after: CompiledCatalog,
-    /// The same, as the stores take it.
+    /// `after`, in the form that the stores accept.
     next: NextCatalog,
-    /// What the schemas declare, if the change brings it into the data.
+    /// The declarations to record, if the change comes from the schema files.
     declared: Option<Declarations>,
     now_us: i64,
-    /// What takes long, done before the transaction; by partition, none if nobody did.
+    /// The expensive work done ahead of the transaction, by partition. Empty if nothing was prepared.
     prepared: Vec<Prepared>,
-    /// Rules that it brings.
     rules: NewRules,
-    /// The numbers of the topics whose records go with it.
+    /// The IDs of the topic logs to clear.
     emptied_logs: Vec<i64>,
-    /// The packs that stay as they were deployed, though the schemas have another version.
-    kept_packs: Vec<String>,
+    /// The packs whose deployed version takes precedence over a different version in the schema files.
+    retained_packs: Vec<String>,
 }
 
-/// When a server alone was given its schemas: after every deployment that its data knows.
-pub const GIVEN_AT_START: i64 = i64::MAX;
+/// The configuration timestamp of a standalone server's schemas, which is later than any stored deployment.
+pub const CONFIGURED_AT_START: i64 = i64::MAX;
 
-/// Of one partition. A step inside the partition has it for a moment; nobody else does then.
+/// One partition's preparation state. The lock is uncontended because steps run one at a time.
 type Prepared = Arc<Mutex<Preparation>>;
 
 fn lock(prepared: &Prepared) -> MutexGuard<'_, Preparation> {
-    // A step that panics ends the whole change, so nobody goes on with what it left.
+    // A panic in a step aborts the whole change, so poisoned state is never used.
     prepared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Why a schema can't be changed so.
+/// The reason why a schema change was rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum SchemaChangeError {
     #[error(transparent)]
     Ddl(#[from] DdlError),
     #[error(transparent)]
     Registry(#[from] RegistryError),
-    /// It names the task, the role or the table.
+    /// An invalid task, role or table, which the message names.
     #[error("{0}")]
     Declaration(String),
 }
@@ -81,14 +81,14 @@ impl From<PackError> for SchemaChangeError {
     }
 }
 
-/// The table of what was declared last.
+/// The system table that stores the last applied declarations.
 const DECLARATIONS: &str = "TOLLGATE_DECLARATIONS";
 
-/// The table of rules that were in force.
+/// The system table that stores current and past rulesets.
 const RULESETS: &str = "TOLLGATE_RULESETS";
 
 impl SchemaChange {
-    /// What a text of DDL makes of the registry's catalogue, and what it says in vain.
+    /// Plans the change described by the DDL in `text`. Also returns warnings about ignored clauses.
     pub fn by_ddl(
         registry: &Registry,
         text: &str,
@@ -96,28 +96,27 @@ impl SchemaChange {
     ) -> Result<(SchemaChange, Vec<DdlWarning>), SchemaChangeError> {
         let mut after = (**registry.catalog()).clone();
         let warnings = ddl::change(&mut after, text)?;
-        pack_schema::drop_former_topics(registry.catalog(), &mut after);
+        pack_schema::drop_unused_topics(registry.catalog(), &mut after);
         topic_owners::release(&mut after, &ddl::dropped_topics(registry.catalog(), text));
         let change = SchemaChange::new(registry, registry.catalog().clone(), after, None, now_us)?;
         conflicts::check_change(&change.before, &change.after)?;
         Ok((change, warnings))
     }
 
-    /// What a pack makes of the registry's catalogue: its tables get what it says anew, and its rules replace
-    /// those it had.
+    /// Plans a pack deployment, which applies the pack's changed declarations and replaces its rules.
     pub fn by_pack(
         registry: &Registry,
         pack: &PackDef,
         now_us: i64,
     ) -> Result<(SchemaChange, Vec<DdlWarning>), SchemaChangeError> {
-        let in_force = registry.catalog().packs.iter().find(|known| known.name == pack.name);
-        let (change, warnings) = match in_force {
+        let active = registry.catalog().packs.iter().find(|known| known.name == pack.name);
+        let (change, warnings) = match active {
             Some(known) if pack_schema::has_same_schema(pack, known) => {
                 SchemaChange::by_rules(registry, pack, now_us)?
             }
             _ => {
                 let known =
-                    in_force.map(|known| pack_schema::declarations_in_force(registry.catalog(), known, pack));
+                    active.map(|known| pack_schema::applied_declarations(registry.catalog(), known, pack));
                 SchemaChange::by_pack_over(registry, pack, &known.unwrap_or_default(), now_us)?
             }
         };
@@ -125,19 +124,20 @@ impl SchemaChange {
         Ok((change, warnings))
     }
 
-    /// The same, but the tables stay as they are: to go back to a shorter TTL would delete rows.
+    /// Plans a deployment of only the rules. Tables are left unchanged, because rolling back to a shorter TTL
+    /// would delete rows.
     pub fn by_rules(
         registry: &Registry,
         pack: &PackDef,
         now_us: i64,
     ) -> Result<(SchemaChange, Vec<DdlWarning>), SchemaChangeError> {
-        let in_force = registry.catalog().packs.iter().find(|known| known.name == pack.name);
-        let known = pack_schema::declarations_beside_rules(registry.catalog(), pack, in_force);
-        SchemaChange::by_pack_over(registry, &pack_schema::over_tables_of(pack, in_force), &known, now_us)
+        let active = registry.catalog().packs.iter().find(|known| known.name == pack.name);
+        let known = pack_schema::skipped_declarations(registry.catalog(), pack, active);
+        SchemaChange::by_pack_over(registry, &pack_schema::with_tables_of(pack, active), &known, now_us)
     }
 
-    /// Gives a pack in force another shadow or other guards. Nobody has to approve that, so its schema is
-    /// not applied again: it may declare what an administrator has dropped since.
+    /// Plans a change to the shadow or guards of an active pack. Such a change needs no approval, so it must
+    /// not reapply the pack's schema, which could recreate objects that an administrator has dropped.
     pub fn by_attachments(
         registry: &Registry,
         pack: &PackDef,
@@ -148,25 +148,25 @@ impl SchemaChange {
         SchemaChange::new(registry, before, after, None, now_us)
     }
 
-    /// Puts those files in the shadow of a pack in force. Without any, its shadow ends.
+    /// Plans deploying `files` as the shadow of an active pack. An empty `files` removes the shadow.
     pub fn by_shadow(
         registry: &Registry,
-        in_force: &PackDef,
+        active: &PackDef,
         files: &[(String, String)],
         now_us: i64,
     ) -> Result<SchemaChange, SchemaChangeError> {
-        let change = SchemaChange::by_attachments(registry, &shadow::with(in_force, files), now_us)?;
-        conflicts::check_shadow(&change.after, &in_force.name)?;
+        let change = SchemaChange::by_attachments(registry, &shadow::with(active, files), now_us)?;
+        conflicts::check_shadow(&change.after, &active.name)?;
         Ok(change)
     }
 
-    /// Says what the pack's history is to tell of this change, if it changes the pack.
-    pub fn describe(&mut self, deployment: &Deployment) {
+    /// Sets the entry to record in the deployment history if the pack changes.
+    pub fn set_deployment(&mut self, deployment: &Deployment) {
         self.rules.deployments.fill(deployment.clone());
     }
 
-    /// The records of each topic that its text drops go with it. `logs_of` gives the numbers under which
-    /// those of a name are kept.
+    /// Makes the change delete the records of every topic that the DDL in `text` drops. `logs_of` maps a
+    /// topic name to its log IDs.
     pub fn delete_records(&mut self, text: &str, logs_of: impl Fn(&str) -> [i64; 2]) {
         let dropped = ddl::dropped_topics(&self.before, text);
         let stays = |name: &str| {
@@ -177,7 +177,7 @@ impl SchemaChange {
         self.emptied_logs = names.filter(|name| !stays(name)).flat_map(logs_of).collect();
     }
 
-    /// What is `known` is not done again.
+    /// Plans a pack deployment, skipping the declarations in `known`.
     fn by_pack_over(
         registry: &Registry,
         pack: &PackDef,
@@ -187,9 +187,9 @@ impl SchemaChange {
         let (declared, warnings) = pack_schema::declare(pack)?;
         let before = registry.catalog();
         let mut after = ddl::declare(before, &declared, known)?;
-        let topics = Transfer::apply(before, &declared, &mut after, |_| false);
+        let topics = TopicTransfer::apply(before, &declared, &mut after, |_| false);
         let change = SchemaChange::new(registry, before.clone(), after, None, now_us)?;
-        conflicts::check_namesakes(before, pack)?;
+        conflicts::check_name_conflicts(before, pack)?;
         topics.check(&change.after)?;
         conflicts::check_change(before, &change.after)?;
         Ok((change, warnings))
@@ -212,31 +212,40 @@ impl SchemaChange {
         path_conflicts::check(&before, &after)?;
         let rules = NewRules::new(&before, &after);
         if rules.ddl.len() > ddl::DDL_BYTES_MAX {
-            let message = format!("with this all tables and rules would have {} bytes", rules.ddl.len());
-            let message = format!("{message}; {} are allowed", ddl::DDL_BYTES_MAX);
+            let message = format!("the schema and rules would total {} bytes", rules.ddl.len());
+            let message = format!("{message}; the limit is {}", ddl::DDL_BYTES_MAX);
             return Err(DdlError { line: 1, column: 1, message }.into());
         }
         let next = NextCatalog::from(&*after);
-        // The log has the catalogue as DDL. One that can't be read would keep every node from starting.
+        // The WAL stores the catalog as DDL. If that DDL could not be parsed, no node could start.
         ddl::parse(next.ddl()).map_err(|error| {
-            SchemaChangeError::Declaration(format!("the schema could not be read again: {}", error.message))
+            SchemaChangeError::Declaration(format!("cannot parse the resulting schema: {}", error.message))
         })?;
-        let (prepared, emptied_logs, kept_packs) = Default::default();
-        Ok(SchemaChange { before, after, next, declared, now_us, prepared, rules, emptied_logs, kept_packs })
+        let (prepared, emptied_logs, retained_packs) = Default::default();
+        Ok(SchemaChange {
+            before,
+            after,
+            next,
+            declared,
+            now_us,
+            prepared,
+            rules,
+            emptied_logs,
+            retained_packs,
+        })
     }
 
-    /// Whether it brings a pack, drops one, or gives one other rules, another shadow or other guards.
+    /// Returns whether the change adds or drops a pack, or modifies a pack's rules, shadow or guards.
     pub fn changes_packs(&self) -> bool {
         !self.rules.deployments.is_empty() || self.before.packs.len() != self.after.packs.len()
     }
 
-    /// The packs that [`SchemaChange::by_schemas`] leaves as they are, though their files say otherwise.
-    pub fn kept_packs(&self) -> &[String] {
-        &self.kept_packs
+    /// Returns the packs that [`SchemaChange::by_schemas`] leaves unchanged even though their files differ.
+    pub fn retained_packs(&self) -> &[String] {
+        &self.retained_packs
     }
 
-    /// Whether there is anything to prepare: rows to be written anew, indexes to be filled, views to be
-    /// counted.
+    /// Starts the preparation. Returns whether there are rows to rewrite or indexes or views to build.
     pub fn begin_preparation(&mut self, partitions: u16) -> bool {
         let new = |_| Preparation::new(&self.before, &self.after, self.now_us);
         let new = (0..partitions).filter_map(new);
@@ -244,35 +253,39 @@ impl SchemaChange {
         !self.prepared.is_empty()
     }
 
-    /// Whether the preparation has to begin with frozen views; else [`SchemaChange::follow`] comes first.
-    pub fn needs_views(&self) -> bool {
-        self.prepared.first().is_some_and(|prepared| lock(prepared).needs_views())
+    /// Returns whether the preparation must start from read snapshots. If not, it starts with `track_writes`.
+    pub fn needs_snapshots(&self) -> bool {
+        self.prepared.first().is_some_and(|prepared| lock(prepared).needs_snapshots())
     }
 
-    /// Takes in a view of a partition: the first time all its rows, later what differs from the view before.
-    /// How many rows that were. The transaction does the rest. `pause`: as in [`Preparation::catch_up`].
+    /// Processes a read snapshot of a partition and returns the number of rows processed.
+    ///
+    /// The first call processes all rows, and later calls only those that changed since the previous
+    /// snapshot. The transaction processes the remainder. See [`Preparation::catch_up`] for `pause`.
     pub fn prepare(
         &mut self,
         partition: u16,
-        view: ReadSnapshot,
+        snapshot: ReadSnapshot,
         pause: &mut dyn FnMut(),
     ) -> Result<usize, String> {
-        let prepared = lock(&self.prepared[usize::from(partition)]).catch_up(view, pause);
+        let prepared = lock(&self.prepared[usize::from(partition)]).catch_up(snapshot, pause);
         prepared.map_err(|error| error.message(&self.after))
     }
 
-    /// To be run in that partition once, if there are views then after the first and before the last: from
-    /// then on the partition remembers which rows are written. Answers 1 if that is enough, 0 if some tables
-    /// need views until the end.
-    pub fn follow(&self, partition: u16) -> PreparationStep {
-        self.step(partition, Step::Follow)
+    /// Returns a step that makes the partition track written rows. Run it once, between the first and the
+    /// last snapshot if snapshots are used.
+    ///
+    /// The step returns 1 if tracking is sufficient, or 0 if some tables need snapshots until the end.
+    pub fn track_writes(&self, partition: u16) -> PreparationStep {
+        self.step(partition, Step::TrackWrites)
     }
 
-    /// To be run in that partition after its last view, again and again: takes in so many of the rows that
-    /// it lacks, and answers how many are left: the written ones, then the unlisted. Calls wait about a
-    /// microsecond for each.
-    pub fn take_in_written(&self, partition: u16, rows: RowCounts) -> PreparationStep {
-        self.step(partition, Step::TakeInWritten(rows))
+    /// Returns a step that processes up to `rows` pending rows. Run it repeatedly after the last snapshot.
+    ///
+    /// The step returns the remaining `RowCounts` as two values. It blocks the partition for about a
+    /// microsecond per row.
+    pub fn apply_tracked_writes(&self, partition: u16, rows: RowCounts) -> PreparationStep {
+        self.step(partition, Step::ApplyTrackedWrites(rows))
     }
 
     fn step(&self, partition: u16, step: Step) -> PreparationStep {
@@ -280,13 +293,13 @@ impl SchemaChange {
         PreparationStep { preparation, after: (*self.after).clone(), step }
     }
 
-    /// The catalogue after it, for the registry that runs over it.
+    /// Returns the resulting catalog.
     pub fn after(&self) -> &CompiledCatalog {
         &self.after
     }
 }
 
-/// Whether the new tasks have procedures that they can call, and the roles permissions that there are.
+/// Checks that roles have valid permissions and that new tasks name suitable procedures.
 fn check_tasks_and_roles(
     registry: &Registry,
     before: &Catalog,
@@ -296,20 +309,20 @@ fn check_tasks_and_roles(
         let read = role.permissions.iter().try_for_each(|permission| permission.parse::<Grant>().map(drop));
         read.map_err(|reason| format!("role {}: {reason}", role.name))?;
     }
-    // A task that has lost its procedure can still be disabled.
+    // It must remain possible to disable a task whose procedure was dropped.
     let is_new = |task: &&TaskDef| task.is_enabled && !before.tasks.contains(task);
     let mut next = None;
     for TaskDef { name, procedure, scope, .. } in after.tasks.iter().filter(is_new) {
-        let next = next.get_or_insert_with(|| registry.over(after.clone()));
+        let next = next.get_or_insert_with(|| registry.bind(after.clone()));
         let reason = match next.find(procedure).map(|id| next.get(id).procedure.kind == Kind::Directed) {
-            None if next.missing(procedure).is_none() => {
-                format!("there is no procedure {procedure}{}", next.did_you_mean(procedure))
+            None if next.unavailable_reason(procedure).is_none() => {
+                format!("unknown procedure {procedure}{}", next.did_you_mean(procedure))
             }
             Some(true) if *scope != TaskScope::Partitions => {
-                format!("{procedure} is DIRECTED: say RUN ON PARTITIONS")
+                format!("{procedure} is DIRECTED and requires RUN ON PARTITIONS")
             }
             Some(false) if *scope == TaskScope::Partitions => {
-                format!("RUN ON PARTITIONS needs a DIRECTED procedure, and {procedure} is none")
+                format!("RUN ON PARTITIONS requires a DIRECTED procedure, but {procedure} is not DIRECTED")
             }
             _ => continue,
         };
@@ -324,7 +337,7 @@ impl Task for SchemaChange {
             .iter()
             .any(|store| !Arc::ptr_eq(store.catalog(), &self.before) && **store.catalog() != *self.before)
         {
-            return Err(Abort::Row("the schema was changed meanwhile; please try again".to_string()));
+            return Err(Abort::Row("the schema was changed concurrently; try again".to_string()));
         }
         for (partition, store) in stores.iter_mut().enumerate() {
             let changed = match self.prepared.get(partition) {
@@ -335,10 +348,12 @@ impl Task for SchemaChange {
             };
             changed.map_err(|error| Abort::Row(error.message(&self.after)))?;
             if let Some(declared) = &self.declared {
-                keep_declared(store, declared, self.now_us)?;
+                store_declarations(store, declared, self.now_us)?;
             }
-            self.rules.keep(store, partition == 0, self.now_us)?;
-            self.emptied_logs.iter().try_for_each(|topic| logs::empty(store, *topic, self.now_us))?;
+            self.rules.persist(store, partition == 0, self.now_us)?;
+            self.emptied_logs
+                .iter()
+                .try_for_each(|topic| logs::discard_topic_records(store, *topic, self.now_us))?;
         }
         Ok(vec![0])
     }
@@ -346,11 +361,11 @@ impl Task for SchemaChange {
 
 #[derive(Clone, Copy)]
 enum Step {
-    Follow,
-    TakeInWritten(RowCounts),
+    TrackWrites,
+    ApplyTrackedWrites(RowCounts),
 }
 
-/// A short part of the preparation that is done inside a partition.
+/// A short preparation step that runs inside a partition.
 pub struct PreparationStep {
     preparation: Prepared,
     after: Arc<Catalog>,
@@ -359,11 +374,13 @@ pub struct PreparationStep {
 
 impl Task for PreparationStep {
     fn run(&mut self, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort> {
-        let [store] = stores else { return Err(Abort::Internal("the step is one partition's".to_string())) };
+        let [store] = stores else {
+            return Err(Abort::Internal("a preparation step must run on a single partition".to_string()));
+        };
         let mut preparation = lock(&self.preparation);
         match self.step {
-            Step::Follow => Ok(vec![preparation.follow(store).into()]),
-            Step::TakeInWritten(rows) => match preparation.take_in_written(store, rows) {
+            Step::TrackWrites => Ok(vec![preparation.start_tracking(store).into()]),
+            Step::ApplyTrackedWrites(rows) => match preparation.copy_written(store, rows) {
                 Ok(left) => Ok(vec![left.written as i64, left.unlisted as i64]),
                 Err(error) => Err(Abort::Row(error.message(&self.after))),
             },
@@ -371,16 +388,16 @@ impl Task for PreparationStep {
     }
 }
 
-/// What rules leave in the data besides the catalogue.
+/// The system table rows that a deployment writes in addition to the catalog.
 #[derive(Default)]
 struct NewRules {
     lists: Vec<ListUse>,
-    /// The rulesets that were not there before, by their packs.
+    /// The new rulesets, with their pack names.
     rulesets: Vec<(String, Ruleset)>,
     deployments: Vec<Deployment>,
-    /// What they replace, for packs that were deployed before histories were kept.
+    /// The replaced versions, which start the history of packs that predate deployment histories.
     predecessors: Vec<Deployment>,
-    /// The catalogue that they were written for, as DDL.
+    /// The catalog that the rules were compiled against, as DDL.
     ddl: String,
 }
 
@@ -393,7 +410,7 @@ impl NewRules {
         }
         let deployments: Vec<_> =
             new.iter().map(|pack| Deployment::new(pack, DeploymentKind::Deployment)).collect();
-        let rulesets = deployments.iter().map(|line| (line.pack.clone(), Ruleset(line.ruleset))).collect();
+        let rulesets = deployments.iter().map(|entry| (entry.pack.clone(), Ruleset(entry.ruleset))).collect();
         let replaced = before.packs.iter().filter(|old| new.iter().any(|pack| pack.name == old.name));
         let predecessors = replaced.map(|pack| Deployment::new(pack, DeploymentKind::Deployment)).collect();
         NewRules {
@@ -405,9 +422,9 @@ impl NewRules {
         }
     }
 
-    /// Lists are in every partition, rulesets in the first.
-    fn keep(&self, store: &mut Store, is_first: bool, now_us: i64) -> Result<(), Abort> {
-        lists::make(store, &self.lists, now_us)?;
+    /// Writes the lists to every partition, and the deployments and rulesets only to the first.
+    fn persist(&self, store: &mut Store, is_first: bool, now_us: i64) -> Result<(), Abort> {
+        lists::create_missing(store, &self.lists, now_us)?;
         for predecessor in self.predecessors.iter().filter(|_| is_first) {
             deployments::begin_history(store, predecessor)?;
         }
@@ -416,7 +433,7 @@ impl NewRules {
         }
         let rulesets = self.rulesets.iter().filter(|_| is_first);
         for (pack, ruleset) in rulesets {
-            let table = store.catalog().find(RULESETS).expect("it is declared with the server's own tables");
+            let table = store.catalog().find(RULESETS).expect("system tables always exist");
             let row = [
                 Value::from(pack.as_str()),
                 Value::BigInt(ruleset.0),
@@ -431,20 +448,20 @@ impl NewRules {
     }
 }
 
-/// Hands out what schema changes replaced, once nobody can want it back, so that it is dropped by whoever has
-/// this, and not where calls wait.
+/// A task that takes the tables replaced by committed schema changes, so that its owner can free them without
+/// blocking the partitions.
 #[derive(Default)]
-pub struct Replaced(Vec<ReplacedTables>);
+pub struct CollectReplaced(Vec<ReplacedTables>);
 
-impl Task for Replaced {
+impl Task for CollectReplaced {
     fn run(&mut self, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort> {
         self.0.extend(stores.iter_mut().filter_map(|store| store.take_replaced()));
         Ok(Vec::new())
     }
 }
 
-/// What the schemas declared when that was last brought into the data.
-fn declared_last(store: &Store) -> Declarations {
+/// Returns the declarations that were last applied from the schema files.
+fn stored_declarations(store: &Store) -> Declarations {
     let catalog = store.catalog();
     let Some(table) = catalog.find(DECLARATIONS) else { return Declarations::new() };
     let rows = store.scan(table).map(|row| decode_row(catalog.table(table), row.row()));
@@ -455,9 +472,9 @@ fn declared_last(store: &Store) -> Declarations {
     texts.collect()
 }
 
-fn keep_declared(store: &mut Store, declared: &Declarations, now_us: i64) -> Result<(), Abort> {
-    let table = store.catalog().find(DECLARATIONS).expect("it is declared with the server's own tables");
-    for name in declared_last(store).into_keys().filter(|name| !declared.contains_key(name)) {
+fn store_declarations(store: &mut Store, declared: &Declarations, now_us: i64) -> Result<(), Abort> {
+    let table = store.catalog().find(DECLARATIONS).expect("system tables always exist");
+    for name in stored_declarations(store).into_keys().filter(|name| !declared.contains_key(name)) {
         dynamic::delete(store, table, &[Value::Varchar(name)])?;
     }
     for (name, text) in declared {
@@ -474,40 +491,41 @@ mod tests {
     const DDL: &str = "CREATE TABLE t (k INTEGER NOT NULL, PRIMARY KEY (k)); CREATE TABLE u (a FLOAT);";
 
     fn registry(ddl: &str) -> Registry {
-        Registry::new().schema("test", ddl, []).expect("a schema")
+        Registry::new().schema("test", ddl, []).expect("valid schema")
     }
 
     fn start(stores: &mut [Store; 2], ddl: &str) -> Registry {
         let registry = registry(ddl);
-        let plan =
-            |store: &Store| SchemaChange::by_schemas(&registry, store, GIVEN_AT_START, 1).expect("a change");
+        let plan = |store: &Store| {
+            SchemaChange::by_schemas(&registry, store, CONFIGURED_AT_START, 1).expect("valid change")
+        };
         if let Some(mut change) = plan(&stores[0]) {
             let [a, b] = stores;
-            change.run(&mut [a, b]).expect("it can be done");
+            change.run(&mut [a, b]).expect("the change succeeds");
         }
         assert_eq!(stores[0].catalog(), stores[1].catalog());
         assert!(plan(&stores[0]).is_none());
-        registry.over(stores[0].catalog().clone())
+        registry.bind(stores[0].catalog().clone())
     }
 
     #[test]
-    fn a_start_brings_in_what_is_new_and_undoes_nothing() {
+    fn startup_applies_new_declarations_and_preserves_manual_ddl() {
         let mut stores = [(), ()].map(|()| Store::new(Arc::default()));
         let running = start(&mut stores, DDL);
-        assert_eq!(stores[0].catalog(), running.declared(), "new data has what is declared, in that order");
+        assert_eq!(stores[0].catalog(), running.declared(), "a new database has the declared catalog");
         let text = "DROP TABLE u; ALTER TABLE t ADD COLUMN n INTEGER; CREATE TABLE v (x INTEGER)";
-        let (mut change, _) = SchemaChange::by_ddl(&running, text, 2).expect("a change");
+        let (mut change, _) = SchemaChange::by_ddl(&running, text, 2).expect("valid change");
         let [a, b] = &mut stores;
-        change.run(&mut [a, b]).expect("it can be done");
-        let by_hand = stores[0].catalog().clone();
+        change.run(&mut [a, b]).expect("the change succeeds");
+        let altered = stores[0].catalog().clone();
         start(&mut stores, DDL);
-        assert_eq!(*stores[0].catalog(), by_hand);
+        assert_eq!(*stores[0].catalog(), altered);
         let registry = start(&mut stores, &format!("CREATE TABLE w (a FLOAT); {DDL}"));
         assert!(registry.find("W.insert").is_some() && registry.find("V.insert").is_some());
         assert!(registry.find("U.insert").is_none());
     }
 
-    /// A pack whose table has that column and keeps its rows for so many days, and whose topic has that name.
+    /// Returns a version of a pack with the given extra column, TTL and topic.
     fn version(column: &str, days: u32, topic: &str) -> PackDef {
         let schema = format!(
             "CREATE TABLE e (k BIGINT NOT NULL, at TIMESTAMP NOT NULL, action VARCHAR(8), {column} BIGINT)
@@ -523,51 +541,55 @@ mod tests {
     }
 
     #[test]
-    fn files_that_come_into_force_late_leave_what_was_deployed_after_they_were_given() {
+    fn pack_files_do_not_override_later_deployments() {
         const DEPLOYED_US: i64 = 200;
-        let [first, of_files, deployed] =
+        let [first, from_files, deployed] =
             [version("a", 30, "first"), version("b", 10, "of_files"), version("c", 60, "deployed")];
         let next_files = version("d", 10, "of_files");
-        let with = |pack| Registry::new().pack(pack).expect("a sound pack");
-        for (given_us, in_force, topic, days, columns) in [
+        let with = |pack| Registry::new().pack(pack).expect("valid pack");
+        for (configured_us, active, topic, days, columns) in [
             (DEPLOYED_US - 1, &deployed, "deployed", 400, "CAB"),
-            (DEPLOYED_US + 1, &of_files, "of_files", 10, "BCA"),
-            (GIVEN_AT_START, &of_files, "of_files", 10, "BCA"),
+            (DEPLOYED_US + 1, &from_files, "of_files", 10, "BCA"),
+            (CONFIGURED_AT_START, &from_files, "of_files", 10, "BCA"),
         ] {
             let mut store = Store::new(Arc::default());
-            let take_over = |store: &mut Store, pack, given_us, now_us| {
-                let change = SchemaChange::by_schemas(&with(pack), store, given_us, now_us).expect("it fits");
-                change.map(|mut change| change.run(&mut [store]).expect("it can be done")).is_some()
+            let apply_files = |store: &mut Store, pack, configured_us, now_us| {
+                let change =
+                    SchemaChange::by_schemas(&with(pack), store, configured_us, now_us).expect("valid");
+                change.map(|mut change| change.run(&mut [store]).expect("the change succeeds")).is_some()
             };
-            assert!(take_over(&mut store, &first, GIVEN_AT_START, 1));
-            let running = with(&first).over(store.catalog().clone());
-            let mut deployment = SchemaChange::by_pack(&running, &deployed, DEPLOYED_US).expect("it fits").0;
-            deployment.run(&mut [&mut store]).expect("it can be done");
+            assert!(apply_files(&mut store, &first, CONFIGURED_AT_START, 1));
+            let running = with(&first).bind(store.catalog().clone());
+            let mut deployment = SchemaChange::by_pack(&running, &deployed, DEPLOYED_US).expect("valid").0;
+            deployment.run(&mut [&mut store]).expect("the change succeeds");
             let (running, text) = (
-                running.over(store.catalog().clone()),
+                running.bind(store.catalog().clone()),
                 "ALTER TABLE e ALTER USING TTL 400 DAYS ON COLUMN at",
             );
-            let mut alteration = SchemaChange::by_ddl(&running, text, DEPLOYED_US).expect("it fits").0;
-            alteration.run(&mut [&mut store]).expect("it can be done");
+            let mut alteration = SchemaChange::by_ddl(&running, text, DEPLOYED_US).expect("valid").0;
+            alteration.run(&mut [&mut store]).expect("the change succeeds");
 
-            assert!(take_over(&mut store, &of_files, given_us, 300));
+            assert!(apply_files(&mut store, &from_files, configured_us, 300));
             let catalog = store.catalog().clone();
-            assert_eq!(tollgate_rules::ruleset(&catalog.packs[0]), tollgate_rules::ruleset(in_force));
+            assert_eq!(tollgate_rules::ruleset(&catalog.packs[0]), tollgate_rules::ruleset(active));
             assert_eq!(Vec::from_iter(catalog.topics.iter().map(|topic| &topic.name)), [topic]);
             let table = catalog.table(catalog.find("e").expect("the table"));
             assert_eq!(table.ttl.as_ref().map(|ttl| ttl.period_us), Some(days * 86_400_000_000));
             let last_columns = table.visible()[3..].iter().map(|column| &*column.name);
-            assert_eq!(String::from_iter(last_columns), columns, "callers give them in this order");
-            assert!(!take_over(&mut store, &of_files, GIVEN_AT_START, 400), "the files are known now");
+            assert_eq!(String::from_iter(last_columns), columns, "callers rely on the column order");
+            assert!(
+                !apply_files(&mut store, &from_files, CONFIGURED_AT_START, 400),
+                "the files are already applied"
+            );
 
-            // Their next version has the same topic, which may not have been made yet.
-            assert!(take_over(&mut store, &next_files, GIVEN_AT_START, 500));
+            // The next version of the files declares the same topic, which may not exist yet.
+            assert!(apply_files(&mut store, &next_files, CONFIGURED_AT_START, 500));
             assert_eq!(Vec::from_iter(store.catalog().topics.iter().map(|topic| &topic.name)), ["of_files"]);
         }
     }
 
     #[test]
-    fn two_packs_of_one_path_are_refused_unless_the_data_has_them() {
+    fn duplicate_http_path_is_rejected_unless_already_stored() {
         let pack = |name: &str, path: &str| {
             let schema = format!(
                 "CREATE TABLE {name} (k BIGINT NOT NULL, at TIMESTAMP NOT NULL, action VARCHAR(8));
@@ -582,46 +604,54 @@ mod tests {
             PackDef { name: name.to_string(), files: files.to_vec() }
         };
         let registry = |packs: &[PackDef]| {
-            packs.iter().try_fold(Registry::new(), |registry, pack| registry.pack(pack)).expect("sound packs")
+            packs.iter().try_fold(Registry::new(), |registry, pack| registry.pack(pack)).expect("valid packs")
         };
-        let refusal = |change: Result<(), SchemaChangeError>| change.expect_err("it is refused").to_string();
+        let error_message =
+            |change: Result<(), SchemaChangeError>| change.expect_err("path conflict").to_string();
         let (a, b) = (pack("a", "/judge"), pack("b", "/judge"));
-        let told = |owner: &str, newcomer: &str| {
+        let conflict_message = |owner: &str, newcomer: &str| {
             format!(
-                "pack {newcomer}: judge.toml:6:8: error: policy judge_{owner} of pack {owner} has the path /judge \
-                 already: give policy judge_{newcomer} of pack {newcomer} another one"
+                "pack {newcomer}: judge.toml:6:8: error: policy judge_{owner} of pack {owner} already \
+                 uses path /judge; choose a different path for policy judge_{newcomer} of pack {newcomer}"
             )
         };
         let deploy = |running: &Registry, pack| SchemaChange::by_pack(running, pack, 0).map(drop);
-        assert_eq!(refusal(deploy(&registry(std::slice::from_ref(&a)), &b)), told("a", "b"));
-        // Whoever had the path keeps it, also if the other pack is the older one.
+        assert_eq!(
+            error_message(deploy(&registry(std::slice::from_ref(&a)), &b)),
+            conflict_message("a", "b")
+        );
+        // The current owner keeps the path, even if the other pack is older.
         let running = registry(&[pack("a", "/other"), b.clone()]);
-        assert_eq!(refusal(deploy(&running, &a)), told("b", "a"));
+        assert_eq!(error_message(deploy(&running, &a)), conflict_message("b", "a"));
 
         let both = registry(&[a, b]);
-        let new = SchemaChange::by_schemas(&both, &Store::new(Arc::default()), GIVEN_AT_START, 0).map(drop);
-        assert_eq!(refusal(new), told("a", "b"));
+        let new =
+            SchemaChange::by_schemas(&both, &Store::new(Arc::default()), CONFIGURED_AT_START, 0).map(drop);
+        assert_eq!(error_message(new), conflict_message("a", "b"));
         let more = registry(&[pack("a", "/judge"), pack("b", "/judge"), pack("c", "/c")]);
         let store = Store::new(both.catalog().clone());
-        assert!(SchemaChange::by_schemas(&more, &store, GIVEN_AT_START, 0).expect("it starts").is_some());
+        assert!(
+            SchemaChange::by_schemas(&more, &store, CONFIGURED_AT_START, 0)
+                .expect("startup succeeds")
+                .is_some()
+        );
         let warnings: Vec<String> = both.path_warnings().collect();
         assert_eq!(
             warnings,
-            [
-                "/judge never leads to policy judge_a of pack a: judge_b of pack b has it, too; give one another path"
-            ]
+            ["policy judge_a of pack a is unreachable at /judge because policy judge_b of pack b uses \
+                 the same path; change one of the paths"]
         );
     }
 
     #[test]
-    fn a_change_of_another_schema_than_the_present_one_is_refused() {
+    fn change_planned_against_stale_catalog_is_rejected() {
         let mut stores = [(), ()].map(|()| Store::new(Arc::default()));
         let registry = start(&mut stores, DDL);
-        let plan = |text| SchemaChange::by_ddl(&registry, text, 2).expect("a change").0;
+        let plan = |text| SchemaChange::by_ddl(&registry, text, 2).expect("valid change").0;
         let (mut first, mut second) = (plan("DROP TABLE u"), plan("CREATE TABLE v (x INTEGER)"));
         let [a, b] = &mut stores;
-        first.run(&mut [a, b]).expect("it can be done");
-        let refused = second.run(&mut [a, b]).expect_err("it was planned before the first").to_string();
-        assert!(refused.contains("meanwhile"), "{refused}");
+        first.run(&mut [a, b]).expect("the change succeeds");
+        let error = second.run(&mut [a, b]).expect_err("the plan is stale").to_string();
+        assert!(error.contains("changed concurrently"), "{error}");
     }
 }

@@ -22,8 +22,12 @@ use tollgate_schema::{
 };
 use tollgate_storage::Store;
 
-/// Writes the rows of those schemas of which `before` had no table. `after`: the tables that the stores
-/// have now. Answers what was passed over; an error names the file and the line.
+/// Writes the seed rows of every schema that has no tables in `before`. `after` is the current catalog.
+/// Returns warnings about skipped statements.
+///
+/// # Errors
+///
+/// Fails if a statement fails. The error names its file and line.
 pub fn write(
     registry: &Registry,
     (before, after): (&Catalog, &CompiledCatalog),
@@ -34,8 +38,8 @@ pub fn write(
     if sources.is_empty() {
         return Ok(Vec::new());
     }
-    let registry = &registry.over(after.clone());
-    let mut writer = Writer { registry, stores, ring, now_us, passed_over: BTreeSet::new() };
+    let registry = &registry.bind(after.clone());
+    let mut writer = Writer { registry, stores, ring, now_us, skipped: BTreeSet::new() };
     for source in sources {
         for statement in source.row_statements() {
             writer.run(&statement).map_err(|abort| {
@@ -43,12 +47,12 @@ pub fn write(
                     Abort::Write(error) => error.message(registry.catalog()),
                     other => other.to_string(),
                 };
-                let (file, at) = source.place(statement.at);
-                Abort::Row(format!("schema {file}, the statement in line {}: {reason}", at.line))
+                let (file, at) = source.locate(statement.at);
+                Abort::Row(format!("schema {file}, statement on line {}: {reason}", at.line))
             })?;
         }
     }
-    Ok(writer.passed_over.into_iter().collect())
+    Ok(writer.skipped.into_iter().collect())
 }
 
 struct Writer<'a, 's> {
@@ -56,7 +60,7 @@ struct Writer<'a, 's> {
     stores: &'a mut [&'s mut Store],
     ring: &'a Ring,
     now_us: i64,
-    passed_over: BTreeSet<String>,
+    skipped: BTreeSet<String>,
 }
 
 impl Writer<'_, '_> {
@@ -66,24 +70,26 @@ impl Writer<'_, '_> {
             let (name, sql) = (statement.word(), Some(statement.text.to_string()));
             let declaration =
                 ProcedureDecl { name, directed: false, partition: None, allow: Vec::new(), class: None, sql };
-            let procedure = sql::procedure(&declaration, registry.catalog()).expect("it has SQL")?;
+            let procedure =
+                sql::procedure(&declaration, registry.catalog()).expect("the declaration contains SQL")?;
             return self.call(&procedure, None, &[]);
         }
-        let (name, values) = ddl::call_of(statement.rest()).map_err(Abort::Row)?;
-        // A policy's parameters may have to become tokens, which only a front end does.
+        let (name, values) = ddl::parse_call(statement.rest()).map_err(Abort::Row)?;
+        // A policy's parameters may need tokenization, which only the API layer performs.
         let is_plain = |found: &&RegisteredProcedure| !found.procedure.internal && found.policy.is_none();
         let found = registry.find(name).map(|id| registry.get(id));
         match found.filter(is_plain) {
             Some(found) => return self.call(&found.procedure, Some(found), &values),
             None if found.is_some() || name.starts_with('@') => {
-                self.passed_over
-                    .insert(format!("EXEC {name} is passed over: it is called once the server runs"));
+                self.skipped.insert(format!(
+                    "skipped EXEC {name}: this procedure can only be called on a running server"
+                ));
             }
             None => {
                 let unknown =
-                    || Abort::Row(format!("there is no procedure {name}{}", registry.did_you_mean(name)));
-                let reason = registry.missing(name).ok_or_else(unknown)?;
-                self.passed_over.insert(format!("EXEC {name} is passed over: {reason}"));
+                    || Abort::Row(format!("unknown procedure {name}{}", registry.did_you_mean(name)));
+                let reason = registry.unavailable_reason(name).ok_or_else(unknown)?;
+                self.skipped.insert(format!("skipped EXEC {name}: {reason}"));
             }
         }
         Ok(())
@@ -95,7 +101,7 @@ impl Writer<'_, '_> {
         registered: Option<&RegisteredProcedure>,
         values: &[Value],
     ) -> Result<(), Abort> {
-        let (mut parameters, mut answer) = (Vec::new(), Vec::new());
+        let (mut parameters, mut response) = (Vec::new(), Vec::new());
         let mut writer = ParamWriter::new(&mut parameters);
         values.iter().for_each(|value| _ = writer.put_value(value));
         writer.finish();
@@ -106,7 +112,7 @@ impl Writer<'_, '_> {
             Code::Multi(code) => {
                 let stores = self.stores.iter_mut().map(|store| &mut **store).collect();
                 let mut tx = MultiTx::new(stores, self.ring, tables, now_us, seed);
-                return code(&mut tx, &parameters, &mut Results::new(&mut answer));
+                return code(&mut tx, &parameters, &mut Results::new(&mut response));
             }
         };
         let partitions = match procedure.kind {
@@ -124,11 +130,11 @@ impl Writer<'_, '_> {
             Kind::Anywhere | Kind::Multi => 0..1,
         };
         for (partition, store) in partitions.clone().zip(&mut self.stores[partitions]) {
-            // It would else be free to write a replicated table in its partition alone.
+            // Prevent the procedure from writing to a single copy of a replicated table.
             let scope = store.narrow_guard();
             let tx = Tx::new(store, tables, now_us, seed).in_partition(partition);
-            let mut tx = tx.asking(registered.and_then(|registered| registered.rule_evaluator()));
-            let outcome = code(&mut tx, &parameters, &mut Results::new(&mut answer));
+            let mut tx = tx.with_policy(registered.and_then(|registered| registered.rule_evaluator()));
+            let outcome = code(&mut tx, &parameters, &mut Results::new(&mut response));
             scope.into_iter().for_each(|scope| store.guard(scope));
             outcome?;
         }

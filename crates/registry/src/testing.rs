@@ -1,6 +1,7 @@
-//! Procedures run without a server, for their tests: in partitions as a server has them, by the same rules
-//! and with the same errors, at a time that the test sets. Nothing is kept on disk, nothing expires.
-//! Never knows: threads, clocks.
+//! An in-memory database for testing procedures without a server.
+//!
+//! Partitioning, write checks and errors match the server's. The test controls the clock. Nothing is written
+//! to disk, and rows never expire.
 //!
 //! ```ignore
 //! let mut database = Database::new(registry());
@@ -36,47 +37,53 @@ use tollgate_storage::{ReadSnapshot, Savepoint, Scope, Store};
 const PARTITIONS: u16 = 4;
 
 /// 2024-01-01 00:00:00 UTC.
-const FIRST_MOMENT_US: i64 = 1_704_067_200_000_000;
+const INITIAL_TIME_US: i64 = 1_704_067_200_000_000;
 
-/// Rows in memory, and the procedures that may change them.
+/// An in-memory test database with four partitions.
 pub struct Database {
-    /// What the clock says, in microseconds since 1970-01-01 UTC: 2024-01-01 until a test sets it. It is the
-    /// next call's time, unless the call before was as late.
+    /// The simulated clock, in microseconds since the Unix epoch. Starts at 2024-01-01 UTC.
+    ///
+    /// Each call runs at this time or one microsecond after the previous call, whichever is later.
     pub now_us: i64,
     last_us: i64,
     registry: Registry,
     ring: Arc<Ring>,
     stores: Vec<Store>,
-    /// The stores' numbers of the first schema's tables.
+    /// The table IDs of the first user schema.
     tables: Vec<TableId>,
 }
 
 impl Database {
-    /// Without rows.
+    /// Creates an empty database.
     pub fn new(registry: Registry) -> Database {
         let ring = Arc::new(Ring::new(PARTITIONS));
         let catalog = registry.catalog().clone();
         let tables = if registry.schemas() > 1 { registry.tables_of(1) } else { Vec::new() };
         let store = |partition| {
             let mut store = Store::new(catalog.clone());
-            store.set_home(ring.clone(), partition);
+            store.set_partition(ring.clone(), partition);
             store
         };
         let mut stores: Vec<Store> = (0..PARTITIONS).map(store).collect();
         for store in &mut stores {
-            lists::make(store, &tollgate_rules::lists_of(&catalog), FIRST_MOMENT_US).expect("new lists");
+            lists::create_missing(store, &tollgate_rules::lists_of(&catalog), INITIAL_TIME_US)
+                .expect("new lists");
             store.release_to(store.mark());
             store.take_effects();
         }
-        Database { now_us: FIRST_MOMENT_US, last_us: i64::MIN, registry, ring, stores, tables }
+        Database { now_us: INITIAL_TIME_US, last_us: i64::MIN, registry, ring, stores, tables }
     }
 
-    /// Calls a procedure as a client does, a table's own too: `("VOUCHERS.insert", ("LATTE-7", 5))`. After an
-    /// error nothing has changed; its text is what the client would read.
+    /// Calls a procedure by name, for example `call("VOUCHERS.insert", ("LATTE-7", 5))`.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error that a client would receive, after rolling back the transaction.
     ///
     /// # Panics
-    /// If there is no such procedure, or it runs in a partition that the caller names:
-    /// [`Database::call_in`] does that.
+    ///
+    /// Panics if the procedure does not exist or is directed. Use [`Database::call_in`] for directed
+    /// procedures.
     #[track_caller]
     pub fn call(&mut self, procedure: &str, parameters: impl ToParameters) -> Result<Answer, Abort> {
         let (id, parameters) = (self.find(procedure), encode(parameters));
@@ -87,15 +94,16 @@ impl Database {
             }
             Kind::Anywhere => 0..1,
             Kind::Multi => 0..self.stores.len(),
-            Kind::Directed => panic!("{procedure} runs in the partition its caller names: use `call_in`"),
+            Kind::Directed => panic!("{procedure} is a directed procedure; use `call_in`"),
         };
         self.run(id, &parameters, partitions)
     }
 
-    /// Calls a procedure in one of the four partitions, from 0.
+    /// Calls a procedure in the given partition (0 to 3).
     ///
     /// # Panics
-    /// If there is no such procedure.
+    ///
+    /// Panics if the procedure does not exist.
     #[track_caller]
     pub fn call_in(
         &mut self,
@@ -106,26 +114,30 @@ impl Database {
         self.run(self.find(procedure), &encode(parameters), partition..partition + 1)
     }
 
-    /// The tables of the first schema, in the partition that the rows with this partitioning key are in: to
-    /// be looked at, or filled before a test.
+    /// Returns a transaction on the partition that owns `key`, for inspecting or populating the tables of the
+    /// first user schema.
     ///
     /// # Panics
-    /// If no row can have such a key.
+    ///
+    /// Panics if `key` is not a valid partitioning key.
     #[track_caller]
     pub fn partition_of(&mut self, key: impl Into<Value>) -> Tx<'_> {
-        let partition =
-            self.ring.partition_of_value(&key.into()).expect("a key is an integer, text or binary");
+        let partition = self
+            .ring
+            .partition_of_value(&key.into())
+            .expect("a partitioning key must be an integer, string or binary value");
         Tx::new(&mut self.stores[usize::from(partition)], &self.tables, self.now_us, 0)
     }
 
-    /// Every row of a table, stream or view: a stream's in the order they were written, others sorted.
+    /// Returns all rows of a table, stream or view. Stream rows are in write order, and others are sorted.
     ///
     /// # Panics
-    /// If there is none of that name.
+    ///
+    /// Panics if the table does not exist.
     #[track_caller]
     pub fn table(&self, name: &str) -> Table {
         let catalog = self.registry.catalog();
-        let id = catalog.find(name).unwrap_or_else(|| panic!("there is no table {name}"));
+        let id = catalog.find(name).unwrap_or_else(|| panic!("unknown table {name}"));
         let def = catalog.table(id);
         let stores = if catalog.is_replicated(id) { &self.stores[..1] } else { &self.stores[..] };
         let mut rows = Vec::new();
@@ -140,11 +152,11 @@ impl Database {
         if def.is_stream() {
             rows.sort_by_key(|(at_us, _)| *at_us);
         } else {
-            let pairs = |(_, a): &(i64, Vec<Value>), (_, b): &(i64, Vec<Value>)| {
+            let compare_rows = |(_, a): &(i64, Vec<Value>), (_, b): &(i64, Vec<Value>)| {
                 let orders = a.iter().zip(b).map(|(a, b)| compare(a, b));
                 orders.fold(std::cmp::Ordering::Equal, std::cmp::Ordering::then)
             };
-            rows.sort_by(pairs);
+            rows.sort_by(compare_rows);
         }
         let visible = def.visible();
         let columns = visible.iter().map(|column| column.name.clone()).collect();
@@ -155,13 +167,13 @@ impl Database {
         Table { columns, rows: rows.collect() }
     }
 
-    /// The tables that there are.
+    /// Returns the current catalog.
     pub fn catalog(&self) -> Arc<Catalog> {
         self.registry.catalog().clone()
     }
 
-    /// Puts entries on a list of a pack, for good.
-    pub fn put_on_list(&mut self, list: &str, entries: &[String]) -> Result<(), Abort> {
+    /// Adds permanent entries to a pack's list.
+    pub fn add_to_list(&mut self, list: &str, entries: &[String]) -> Result<(), Abort> {
         let entry = |entry: &String| ListEntry {
             entry: entry.clone(),
             until_us: None,
@@ -170,18 +182,18 @@ impl Database {
             at_us: 0,
         };
         let put = entries.iter().map(entry).collect();
-        self.call_own(&ListChange { list: list.to_string(), put, remove: Vec::new() }).map(drop)
+        self.call_system(&ListChange { list: list.to_string(), put, remove: Vec::new() }).map(drop)
     }
 
-    /// Calls a procedure of the server's own that runs in all partitions.
-    pub fn call_own<C: SystemCall>(&mut self, call: &C) -> Result<C::Answer, Abort> {
+    /// Calls a multi-partition system procedure.
+    pub fn call_system<C: SystemCall>(&mut self, call: &C) -> Result<C::Answer, Abort> {
         let mut parameters = Vec::new();
         call.write(&mut parameters);
         let answer = self.run_bytes(self.find(C::NAME), &parameters, 0..self.stores.len())?;
-        Ok(Message::read(&mut answer[size_of::<i32>()..].into()).expect("it was written just now"))
+        Ok(Message::read(&mut answer[size_of::<i32>()..].into()).expect("valid response"))
     }
 
-    /// The time that the next call will have.
+    /// Returns the timestamp of the next call.
     pub(crate) fn next_us(&self) -> i64 {
         self.now_us.max(self.last_us + 1)
     }
@@ -190,8 +202,8 @@ impl Database {
         &self.registry
     }
 
-    /// A view of each partition.
-    pub fn freeze(&self) -> Vec<ReadSnapshot> {
+    /// Returns a read snapshot of each partition.
+    pub fn read_snapshots(&self) -> Vec<ReadSnapshot> {
         self.stores.iter().map(Store::freeze).collect()
     }
 
@@ -203,12 +215,12 @@ impl Database {
         tollgate_procedures::tasks::Task::run(&mut change, &mut self.stores.iter_mut().collect::<Vec<_>>())
             .expect("the stored rows fit the new schema");
         self.stores.iter_mut().for_each(|store| store.release_to(store.mark()));
-        self.registry = self.registry.over(change.after().clone());
+        self.registry = self.registry.bind(change.after().clone());
     }
 
     #[track_caller]
     fn find(&self, procedure: &str) -> ProcedureId {
-        self.registry.find(procedure).unwrap_or_else(|| panic!("there is no procedure {procedure}"))
+        self.registry.find(procedure).unwrap_or_else(|| panic!("unknown procedure {procedure}"))
     }
 
     fn partition_of_parameter(
@@ -234,7 +246,7 @@ impl Database {
         self.run_bytes(id, parameters, partitions).map(|tables| Answer::read(&tables))
     }
 
-    /// The result tables as they are written.
+    /// Runs a procedure and returns its encoded result tables.
     fn run_bytes(
         &mut self,
         id: ProcedureId,
@@ -257,7 +269,7 @@ impl Database {
         let outcome = catch_unwind(AssertUnwindSafe(|| match &procedure.code {
             Code::Single(code) => {
                 let tx = Tx::new(&mut stores[0], &registered.tables, now_us, seed);
-                code(&mut tx.asking(registered.rule_evaluator()), parameters, &mut results)
+                code(&mut tx.with_policy(registered.rule_evaluator()), parameters, &mut results)
             }
             Code::Multi(code) => {
                 let stores = stores.iter_mut().collect();
@@ -265,16 +277,16 @@ impl Database {
                 code(&mut tx, parameters, &mut results)
             }
         }));
-        let refused = stores.iter_mut().filter_map(Store::unguard).reduce(|first, _| first);
+        let violation = stores.iter_mut().filter_map(Store::unguard).reduce(|first, _| first);
         let wrote = stores.iter().zip(&marks).any(|(store, mark)| store.mark() != *mark);
         let outcome = match outcome {
             Err(panic) => Err(Abort::Internal(panic_text(&*panic))),
             Ok(Err(Abort::Write(error))) => Err(Abort::Row(error.message(self.registry.catalog()))),
             Ok(Err(abort)) => Err(abort),
-            Ok(Ok(())) => match refused {
+            Ok(Ok(())) => match violation {
                 Some(error) => Err(Abort::Row(error.message(self.registry.catalog()))),
                 None if procedure.read_only && wrote => {
-                    Err(Abort::Internal("a read-only procedure wrote".to_string()))
+                    Err(Abort::Internal("a read-only procedure attempted a write".to_string()))
                 }
                 None => Ok(tables),
             },
@@ -290,7 +302,7 @@ impl Database {
     }
 }
 
-/// The parameters of a call: a tuple of up to twelve values, `(5,)` for one of them, `()` for none.
+/// Call parameters: a tuple of up to twelve values. Use `(5,)` for a single value and `()` for none.
 pub trait ToParameters {
     fn to_parameters(self) -> Vec<Value>;
 }
@@ -311,7 +323,7 @@ macro_rules! tuples {
     ($($($value:ident)*;)*) => {$(
         impl<$($value: Into<Value>),*> ToParameters for ($($value,)*) {
             fn to_parameters(self) -> Vec<Value> {
-                #[allow(non_snake_case, reason = "the type's name stands for its value")]
+                #[allow(non_snake_case, reason = "type parameter names are reused as variable names")]
                 let ($($value,)*) = self;
                 vec![$($value.into()),*]
             }
@@ -334,7 +346,7 @@ fn encode(parameters: impl ToParameters) -> Vec<u8> {
     bytes
 }
 
-/// What a procedure answered.
+/// The result of a procedure call.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Answer {
     pub tables: Vec<Table>,
@@ -345,40 +357,42 @@ impl Answer {
         let mut cursor = Cursor::new(bytes);
         let mut tables = Vec::new();
         while !cursor.is_empty() {
-            let body = cursor.nullable_bytes("table").ok().flatten().expect("it was written just now");
-            let reader = TableReader::new(body).expect("it was written just now");
+            let body = cursor.nullable_bytes("table").ok().flatten().expect("valid result table");
+            let reader = TableReader::new(body).expect("valid result table");
             tables.push(Table {
                 columns: reader.columns().map(|(name, _)| name.to_owned()).collect(),
-                rows: reader.to_values().expect("it was written just now"),
+                rows: reader.to_values().expect("valid result rows"),
             });
         }
         Answer { tables }
     }
 
-    /// The first row's value in the column of that name, in any case.
+    /// Returns the named column (case-insensitive) of the first row.
     ///
     /// # Panics
-    /// If there is no row, no such column, or the value is no `T`.
+    ///
+    /// Panics if the row or column does not exist, or the value cannot be converted to `T`.
     #[track_caller]
     pub fn get<T: FromParameter>(&self, column: &str) -> T {
-        let values = self.tables.first().expect("the procedure answers with a table").column(column);
-        values.into_iter().next().expect("the answer has a row")
+        let values = self.tables.first().expect("the result must have a table").column(column);
+        values.into_iter().next().expect("the result must have a row")
     }
 
-    /// The value of a procedure that returns a single one.
+    /// Returns the result as a single value.
     ///
     /// # Panics
-    /// If it answered anything else, or the value is no `T`.
+    ///
+    /// Panics if the result is not a single value that can be converted to `T`.
     #[track_caller]
     pub fn scalar<T: FromParameter>(&self) -> T {
         match &self.tables[..] {
-            [Table { rows, .. }] if rows.len() == 1 && rows[0].len() == 1 => of_value(&rows[0][0]),
-            other => panic!("this is not a single value: {other:?}"),
+            [Table { rows, .. }] if rows.len() == 1 && rows[0].len() == 1 => from_value(&rows[0][0]),
+            other => panic!("expected a single value, found {other:?}"),
         }
     }
 }
 
-/// Rows of an answer, or of a table.
+/// The decoded rows of a result table or stored table.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Table {
     pub columns: Vec<String>,
@@ -386,19 +400,20 @@ pub struct Table {
 }
 
 impl Table {
-    /// The values of the column of that name, in any case.
+    /// Returns all values of the named column (case-insensitive).
     ///
     /// # Panics
-    /// If there is no such column, or a value is no `T`.
+    ///
+    /// Panics if the column does not exist or a value cannot be converted to `T`.
     #[track_caller]
     pub fn column<T: FromParameter>(&self, name: &str) -> Vec<T> {
         let column = self.columns.iter().position(|column| column.eq_ignore_ascii_case(name));
-        let column = column.unwrap_or_else(|| panic!("there is no column {name}, only {:?}", self.columns));
-        self.rows.iter().map(|row| of_value(&row[column])).collect()
+        let column = column.unwrap_or_else(|| panic!("unknown column {name}; available: {:?}", self.columns));
+        self.rows.iter().map(|row| from_value(&row[column])).collect()
     }
 }
 
 #[track_caller]
-fn of_value<T: FromParameter>(value: &Value) -> T {
+fn from_value<T: FromParameter>(value: &Value) -> T {
     T::from_parameter(&RawParam::from(value)).unwrap_or_else(|reason| panic!("{value:?}: {reason}"))
 }

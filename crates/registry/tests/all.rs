@@ -1,6 +1,6 @@
-//! Procedures as clients call them, in one program so that it is linked once: a module for each subject.
+//! Integration tests of procedures and rule packs. They share one binary to reduce link time.
 
-#![allow(clippy::unwrap_used, reason = "what a test unwraps says where it failed")]
+#![allow(clippy::unwrap_used, reason = "a failed unwrap reports its location in the test")]
 
 mod oracle;
 mod rules;

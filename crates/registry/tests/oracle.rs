@@ -1,5 +1,5 @@
-//! A naive oracle (plain maps, no index, no undo) beside the metro's procedures: a million random calls, with
-//! late, duplicate, boundary and invalid taps, must be answered alike and leave the same rows.
+//! Differential test of the metro procedures against a naive oracle that uses plain maps. A million random
+//! calls, including late, duplicate, boundary and invalid taps, must produce the same results and rows.
 
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 use std::collections::BTreeMap;
@@ -16,7 +16,6 @@ const CARDS: i32 = 300;
 const STATIONS: i16 = 17;
 const FARE: i32 = 250;
 
-/// What a card's owner sees.
 #[derive(Clone)]
 struct Card {
     enabled: bool,
@@ -26,7 +25,7 @@ struct Card {
     notify: i8,
 }
 
-/// One row of card_events.
+/// One row of `card_events`.
 #[derive(Clone, Debug, PartialEq)]
 struct Event {
     at_us: i64,
@@ -39,23 +38,23 @@ struct Event {
 #[derive(Default)]
 struct Oracle {
     cards: BTreeMap<i32, Card>,
-    /// In the order they were recorded.
+    /// Events by card, in insertion order.
     events: BTreeMap<i32, Vec<Event>>,
-    /// Accepted entries in the order they were accepted: (time, station, an exit was paired).
+    /// Accepted entries by card, in insertion order: (time, station, whether an exit was paired with it).
     rides: BTreeMap<i32, Vec<(i64, i16, bool)>>,
     fraud: Vec<(String, i32)>,
     trips: Vec<(String, i16, i16)>,
     alerts: Vec<(i32, String)>,
 }
 
-type Answer = Result<(i8, String), String>;
+type CallResult = Result<(i8, String), String>;
 
 impl Oracle {
     fn record(&mut self, card_id: i32, at_us: i64, station: i16, code: i8, amount: i32, accept: i8) {
         self.events.entry(card_id).or_default().push(Event { at_us, station, code, amount, accept });
     }
 
-    fn validate_entry(&mut self, card_id: i32, at_ms: i64, station: i32, amount: i32) -> Answer {
+    fn validate_entry(&mut self, card_id: i32, at_ms: i64, station: i32, amount: i32) -> CallResult {
         if !(1..=i32::from(STATIONS)).contains(&station) {
             return Err(format!("unknown station {station}"));
         }
@@ -85,7 +84,7 @@ impl Oracle {
             return Ok((0, "Fraudulent transaction".into()));
         }
         let charged = if card.unlimited { 0 } else { FARE };
-        self.cards.get_mut(&card_id).expect("found above").balance -= charged;
+        self.cards.get_mut(&card_id).unwrap().balance -= charged;
         self.record(card_id, at_us, station, 1, charged, 1);
         self.rides.entry(card_id).or_default().push((at_us, station, false));
         Ok((
@@ -110,7 +109,7 @@ impl Oracle {
         double || stations.len() >= 5 || hour.len() >= 10
     }
 
-    fn process_exit(&mut self, card_id: i32, at_ms: i64, station: i32) -> Answer {
+    fn process_exit(&mut self, card_id: i32, at_ms: i64, station: i32) -> CallResult {
         if !(1..=i32::from(STATIONS)).contains(&station) {
             return Err(format!("unknown station {station}"));
         }
@@ -127,7 +126,7 @@ impl Oracle {
         Ok((1, String::new()))
     }
 
-    fn recharge(&mut self, card_id: i32, amount: i32, station: i32) -> Answer {
+    fn recharge(&mut self, card_id: i32, amount: i32, station: i32) -> CallResult {
         let known = (1..=i32::from(STATIONS)).contains(&station);
         let message = match self.cards.get_mut(&card_id) {
             None => "Card not recharged: unknown card".into(),
@@ -148,43 +147,45 @@ fn money(cents: i32) -> String {
     format!("{}.{:02}", cents / 100, cents % 100)
 }
 
-/// The real thing: procedures over a store, called with parameter bytes as a front end would.
-struct Real {
+/// The real procedures and store, called with encoded parameters as a front end would call them.
+struct SystemUnderTest {
     registry: Registry,
     store: Store,
     now_us: i64,
 }
 
-impl Real {
-    fn new() -> Real {
+impl SystemUnderTest {
+    fn new() -> SystemUnderTest {
         let registry = tollgate_metro::registry();
         let store = Store::new(registry.catalog().clone());
-        Real { registry, store, now_us: 1 }
+        SystemUnderTest { registry, store, now_us: 1 }
     }
 
     fn table(&self, name: &str) -> u16 {
-        self.registry.catalog().find(name).expect("a table of the metro")
+        self.registry.catalog().find(name).unwrap()
     }
 
     fn insert(&mut self, table: &str, values: &[Value]) {
         let id = self.table(table);
-        dynamic::insert(&mut self.store, id, values, 0).expect("a good row");
+        dynamic::insert(&mut self.store, id, values, 0).unwrap();
     }
 
-    fn call(&mut self, name: &str, parameters: &[Value]) -> Answer {
+    fn call(&mut self, name: &str, parameters: &[Value]) -> CallResult {
         let mut bytes = Vec::new();
         let mut writer = ParamWriter::new(&mut bytes);
         for value in parameters {
             writer.put_value(value);
         }
         writer.finish();
-        let registered = self.registry.get(self.registry.find(name).expect("registered"));
-        let Code::Single(code) = &registered.procedure.code else { panic!("of one partition") };
+        let registered = self.registry.get(self.registry.find(name).unwrap());
+        let Code::Single(code) = &registered.procedure.code else {
+            panic!("expected a single-partition procedure")
+        };
         let mut reply = Vec::new();
         self.now_us += 1;
         let mark = self.store.mark();
         let tx = Tx::new(&mut self.store, &registered.tables, self.now_us, 7);
-        let mut tx = tx.asking(registered.rule_evaluator());
+        let mut tx = tx.with_policy(registered.rule_evaluator());
         if let Err(abort) = code(&mut tx, &bytes, &mut Results::new(&mut reply)) {
             self.store.rollback_to(mark);
             return Err(abort.to_string());
@@ -192,7 +193,7 @@ impl Real {
         if name == "RechargeCard" {
             return Ok((0, String::new()));
         }
-        let rows = TableReader::new(&reply[4..]).and_then(|table| table.to_values()).expect("a table");
+        let rows = TableReader::new(&reply[4..]).and_then(|table| table.to_values()).unwrap();
         let [Value::TinyInt(accepted), Value::Varchar(message)] = &rows[0][..] else { panic!("{rows:?}") };
         Ok((*accepted, message.clone()))
     }
@@ -220,17 +221,17 @@ fn card(rng: &mut SmallRng, start_us: i64) -> Card {
     }
 }
 
-fn setup(oracle: &mut Oracle, real: &mut Real, rng: &mut SmallRng, start_us: i64) {
+fn setup(oracle: &mut Oracle, system: &mut SystemUnderTest, rng: &mut SmallRng, start_us: i64) {
     for id in 1..=STATIONS {
         let name = Value::Varchar(format!("Station {id}"));
-        real.insert(
+        system.insert(
             "stations",
             &[Value::SmallInt(id), name, Value::SmallInt(FARE as i16), Value::Integer(1)],
         );
     }
     for id in 1..=CARDS {
         let card = card(rng, start_us);
-        real.insert(
+        system.insert(
             "cards",
             &[
                 Value::Integer(id),
@@ -248,7 +249,7 @@ fn setup(oracle: &mut Oracle, real: &mut Real, rng: &mut SmallRng, start_us: i64
     }
 }
 
-/// A time near one the card was tapped at: boundaries of the windows, duplicates, late ones.
+/// Returns the clock time, or a time relative to a recent tap to produce boundary, duplicate and late taps.
 fn pick_time(rng: &mut SmallRng, clock_ms: i64, recent: &[i64]) -> i64 {
     if recent.is_empty() || rng.random_bool(0.6) {
         return clock_ms;
@@ -261,8 +262,8 @@ fn pick_time(rng: &mut SmallRng, clock_ms: i64, recent: &[i64]) -> i64 {
 fn run(calls: u32, seed: u64) {
     let mut rng = SmallRng::seed_from_u64(seed);
     let start_ms = 1_700_000_000_000;
-    let (mut oracle, mut real) = (Oracle::default(), Real::new());
-    setup(&mut oracle, &mut real, &mut rng, start_ms * 1000);
+    let (mut oracle, mut system) = (Oracle::default(), SystemUnderTest::new());
+    setup(&mut oracle, &mut system, &mut rng, start_ms * 1000);
     let mut clock_ms = start_ms;
     let mut recent: BTreeMap<i32, Vec<i64>> = BTreeMap::new();
     for n in 0..calls {
@@ -285,12 +286,12 @@ fn run(calls: u32, seed: u64) {
         ];
         let (expected, got) = match rng.random_range(0..10) {
             0..6 => {
-                (oracle.validate_entry(card_id, at_ms, station, amount), real.call("ValidateEntry", &tap))
+                (oracle.validate_entry(card_id, at_ms, station, amount), system.call("ValidateEntry", &tap))
             }
-            6..9 => (oracle.process_exit(card_id, at_ms, station), real.call("ProcessExit", &tap)),
+            6..9 => (oracle.process_exit(card_id, at_ms, station), system.call("ProcessExit", &tap)),
             _ => (
                 oracle.recharge(card_id, amount, station),
-                real.call(
+                system.call(
                     "RechargeCard",
                     &[Value::Integer(card_id), Value::Integer(amount), Value::Integer(station)],
                 ),
@@ -298,17 +299,17 @@ fn run(calls: u32, seed: u64) {
         };
         assert_eq!(got, expected, "seed {seed}, call {n}: card {card_id}, {at_ms} ms, station {station}");
     }
-    compare_rows(&oracle, &real);
+    compare_rows(&oracle, &system);
 }
 
-fn compare_rows(oracle: &Oracle, real: &Real) {
-    let balances: Vec<_> = real.rows("cards").into_iter().map(|r| (r[0].clone(), r[3].clone())).collect();
+fn compare_rows(oracle: &Oracle, system: &SystemUnderTest) {
+    let balances: Vec<_> = system.rows("cards").into_iter().map(|r| (r[0].clone(), r[3].clone())).collect();
     for (id, balance) in balances {
-        let Value::Integer(id) = id else { panic!("an id") };
+        let Value::Integer(id) = id else { panic!("expected an integer ID") };
         assert_eq!(balance, Value::Integer(oracle.cards[&id].balance), "card {id}");
     }
     let mut events: BTreeMap<i32, Vec<Event>> = BTreeMap::new();
-    for row in real.rows("card_events") {
+    for row in system.rows("card_events") {
         let [
             Value::Integer(card),
             Value::Timestamp(at_us),
@@ -331,24 +332,25 @@ fn compare_rows(oracle: &Oracle, real: &Real) {
         all
     };
     assert_eq!(sorted(&events), sorted(&oracle.events));
-    let text = |v: &Value| if let Value::Varchar(s) = v { s.clone() } else { panic!("text") };
-    let fraud: Vec<_> = real.rows("fraud").iter().map(|r| (text(&r[0]), r[5].clone())).collect();
+    let text = |v: &Value| if let Value::Varchar(s) = v { s.clone() } else { panic!("expected a string") };
+    let fraud: Vec<_> = system.rows("fraud").iter().map(|r| (text(&r[0]), r[5].clone())).collect();
     let expected: Vec<_> =
         oracle.fraud.iter().map(|(id, amount)| (id.clone(), Value::Integer(*amount))).collect();
     assert_eq!(fraud, expected);
     let trips: Vec<_> =
-        real.rows("trips").iter().map(|r| (text(&r[0]), r[2].clone(), r[4].clone())).collect();
+        system.rows("trips").iter().map(|r| (text(&r[0]), r[2].clone(), r[4].clone())).collect();
     let station = |s: i16| Value::Integer(i32::from(s));
     let expected: Vec<_> =
         oracle.trips.iter().map(|(id, a, b)| (id.clone(), station(*a), station(*b))).collect();
     assert_eq!(trips, expected);
-    let alerts: Vec<_> = real.rows("card_alert_export").iter().map(|r| (r[0].clone(), text(&r[7]))).collect();
+    let alerts: Vec<_> =
+        system.rows("card_alert_export").iter().map(|r| (r[0].clone(), text(&r[7]))).collect();
     let expected: Vec<_> = oracle.alerts.iter().map(|(id, m)| (Value::Integer(*id), m.clone())).collect();
     assert_eq!(alerts, expected);
 }
 
 #[test]
-fn a_million_random_calls_are_answered_as_the_oracle_answers() {
+fn million_random_calls_match_the_oracle() {
     std::thread::scope(|scope| {
         for seed in 0..10 {
             scope.spawn(move || run(100_000, seed));

@@ -1,6 +1,6 @@
-//! Packs of rules that every program brings along, to be written down where somebody wants to change them.
+//! Rule packs that are embedded in the binary. Users can write them to disk and customize them.
 
-/// The files of a pack: names and texts.
+/// The name and contents of each file in a pack.
 pub type PackFiles = &'static [(&'static str, &'static str)];
 
 macro_rules! files_of {
@@ -9,7 +9,7 @@ macro_rules! files_of {
     };
 }
 
-/// Payments, judged over HTTP and from a Kafka topic.
+/// The pack for payments received over HTTP or from a Kafka topic.
 pub const PAYMENTS: PackFiles = files_of![
     "payments",
     "amount.csv",
@@ -21,5 +21,5 @@ pub const PAYMENTS: PackFiles = files_of![
     "transactions.toml"
 ];
 
-/// What taps at the metro's gates are fraud.
+/// The pack that detects fraudulent taps at transit gates.
 pub const TRANSIT: PackFiles = files_of!["transit", "entry.toml"];

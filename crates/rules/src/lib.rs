@@ -10,7 +10,7 @@
 //! - [`analysis`]: backtests, reports and data erasure.
 //! - [`deploy`]: deployment checks and history.
 //!
-//! The crate performs no IO and reads no clock.
+//! The crate performs no I/O and reads no clock.
 
 pub mod analysis;
 pub mod bundled;
@@ -29,11 +29,11 @@ pub use compile::{
     costs::Cost,
     definition::is_attachment,
     diagnostic::{Diagnostic, PackError, error_lines},
-    is_name, length_us, lists_of, model_files,
+    is_name, lists_of, model_files,
     pack_schema::{SCHEMA_FILE, rollback_warnings},
-    ruleset, sha256,
+    parse_duration_us, ruleset, sha256,
 };
 pub use model::{OnError, Policies, Policy, PolicyName, decision_id, hex, parse_id};
 pub use runtime::retention::DecisionRetention;
-pub use system_procedures::{own_procedures, policy_procedures};
+pub use system_procedures::{policy_procedures, system_procedures};
 pub use tollgate_cel::models::{file_bytes, model_text};

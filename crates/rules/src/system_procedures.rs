@@ -12,10 +12,11 @@ use tollgate_procedures::{
 };
 
 /// Returns the system procedures for decisions, lists and deployments.
-pub fn own_procedures() -> Vec<Procedure> {
+pub fn system_procedures() -> Vec<Procedure> {
     decisions::procedures().into_iter().chain(lists::procedures()).chain(deployments::procedures()).collect()
 }
 
+/// Returns the system procedures that must be rebuilt when the deployed policies change.
 pub fn policy_procedures(policies: &Policies) -> Vec<Procedure> {
     vec![
         with_policies(policies, labels::label),
@@ -26,13 +27,13 @@ pub fn policy_procedures(policies: &Policies) -> Vec<Procedure> {
         with_policies(policies, suppression::suppress),
         with_policies(policies, suppression::list).read_only(),
         with_policies(policies, reviews::list).read_only(),
-        with_policies(policies, reviews::work),
+        with_policies(policies, reviews::update),
         with_policies(policies, timers::fire),
         with_policies(policies, schedules::step),
         with_policies(policies, schedules::record),
         with_policies(policies, links::find).read_only(),
-        Procedure::own_everywhere(erasure::erase).that_frees(),
-        Procedure::own_everywhere(erasure::erase_from_streams).that_frees(),
+        Procedure::system_multi(erasure::erase).freeing_space(),
+        Procedure::system_multi(erasure::erase_from_streams).freeing_space(),
     ]
 }
 
@@ -41,5 +42,5 @@ fn with_policies<C: SystemCall>(
     code: impl Fn(&Policies, &mut MultiTx<'_>, C) -> Result<C::Answer, Abort> + Send + Sync + 'static,
 ) -> Procedure {
     let policies = policies.clone();
-    Procedure::own_everywhere(move |tx, call| code(&policies, tx, call))
+    Procedure::system_multi(move |tx, call| code(&policies, tx, call))
 }

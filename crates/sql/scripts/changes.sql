@@ -25,7 +25,7 @@ SELECT * FROM cards WHERE card_id > 5;
 > 6 | NULL | 0 | NULL | NULL | 2024-05-06 07:08:09.000000 | NULL
 > 7 | NULL | 2 | NULL | NULL | NULL | NULL
 
--- An UPSERT keeps what it does not name.
+-- UPSERT preserves the columns that it does not list.
 UPSERT INTO cards (name, card_id) VALUES ('Eve', 1), ('Fay', 8);
 > UPSERT 2
 SELECT * FROM cards WHERE card_id IN (1, 8);
@@ -33,7 +33,7 @@ SELECT * FROM cards WHERE card_id IN (1, 8);
 > 1 | Eve | 500 | 0.5 | 10.000000000000 | 1970-01-01 00:00:00.000000 | 01
 > 8 | Fay | 0 | NULL | NULL | 2024-05-06 07:08:09.000000 | NULL
 
--- A query in a statement does not see what the statement writes.
+-- A subquery does not see the writes of its own statement.
 INSERT INTO cards (card_id, name, balance) SELECT card_id + 100, name || '2', balance * 1.5 FROM cards;
 > INSERT 8
 SELECT card_id, name, balance FROM cards WHERE card_id BETWEEN 101 AND 105;
@@ -98,17 +98,17 @@ SELECT * FROM names;
 > NULL | 2
 > Zoë_% | 1
 
--- What is refused has changed nothing.
+-- Rejected statements change nothing.
 INSERT INTO cards (card_id) VALUES (50), (4);
-> error: row 2: CARDS already has a row with this key: VOLTDB_AUTOGEN_IDX_PK_CARDS_CARD_ID
+> error: row 2: duplicate key in CARDS violates unique constraint VOLTDB_AUTOGEN_IDX_PK_CARDS_CARD_ID
 INSERT INTO cards (card_id) VALUES (NULL);
-> error: line 1, column 37: CARDS.CARD_ID is NOT NULL
+> error: line 1, column 37: CARDS.CARD_ID must not be NULL
 INSERT INTO cards (name) VALUES ('Gus');
-> error: line 1, column 1: CARDS.CARD_ID is NOT NULL
+> error: line 1, column 1: CARDS.CARD_ID must not be NULL
 INSERT INTO cards (card_id) VALUES (3000000000);
 > error: line 1, column 37: CARD_ID: 3000000000 is out of range for INTEGER
 INSERT INTO cards (card_id) VALUES (1.5);
-> error: line 1, column 37: CARD_ID: '1.500000000000' can't be read as INTEGER
+> error: line 1, column 37: CARD_ID: cannot convert '1.500000000000' to INTEGER
 INSERT INTO cards (card_id, name) VALUES (1);
 > error: line 1, column 43: expected 2 values for CARDS, found 1
 INSERT INTO cards (card_id, name) VALUES (60, REPEAT('x', 21));
@@ -116,31 +116,31 @@ INSERT INTO cards (card_id, name) VALUES (60, REPEAT('x', 21));
 INSERT INTO cards (card_id, secret) VALUES (1, 4);
 > error: line 1, column 29: CARDS has no column secret
 INSERT INTO cards (card_id, card_id) VALUES (1, 2);
-> error: line 1, column 29: CARD_ID is named twice
+> error: line 1, column 29: column CARD_ID is specified more than once
 INSERT INTO cards (card_id) VALUES (card_id);
-> error: line 1, column 37: there is no column card_id
+> error: line 1, column 37: column card_id does not exist
 INSERT INTO cards (card_id) VALUES (4) ON CONFLICT DO NOTHING;
-> error: line 1, column 1: expected INSERT INTO table [(columns)] and VALUES or a query; UPSERT changes a row that is there
+> error: line 1, column 1: expected INSERT INTO table [(columns)] followed by VALUES or a query; use UPSERT to update an existing row
 INSERT INTO names VALUES ('a', 1);
-> error: line 1, column 13: NAMES is a view: change the rows of CARDS
+> error: line 1, column 13: NAMES is a view and cannot be modified; modify CARDS instead
 UPSERT INTO cards (name) VALUES ('Eve');
 > error: line 1, column 1: UPSERT must specify a value for primary key "CARD_ID"
 UPSERT INTO alerts VALUES (1, 'x');
-> error: line 1, column 13: ALERTS has no primary key to upsert by
+> error: line 1, column 13: ALERTS has no primary key, which UPSERT requires
 UPDATE cards SET card_id = 7 WHERE card_id = 4;
-> error: CARDS.CARD_ID is the partitioning column, and can't be changed: delete the row, then insert it anew
+> error: cannot update partitioning column CARDS.CARD_ID; delete the row and insert a new one
 UPDATE cards SET balance = NULL;
-> error: line 1, column 28: CARDS.BALANCE is NOT NULL
+> error: line 1, column 28: CARDS.BALANCE must not be NULL
 UPDATE cards SET balance = worth WHERE card_id = 6;
-> error: CARDS.BALANCE is NOT NULL
+> error: CARDS.BALANCE must not be NULL
 UPDATE cards SET balance = balance + 3000000000 WHERE card_id = 4;
 > error: CARDS.BALANCE: 3000000000 is out of range for INTEGER
 UPDATE cards SET name = 'a', name = 'b';
-> error: line 1, column 30: NAME is set twice
+> error: line 1, column 30: column NAME is assigned more than once
 DELETE FROM alerts;
-> error: line 1, column 13: ALERTS is a stream: its rows stay as they are, until the oldest go by themselves
+> error: line 1, column 13: ALERTS is an append-only stream; its rows cannot be updated or deleted
 DELETE FROM cards ORDER BY balance;
-> error: line 1, column 28: expected LIMIT with ORDER BY: without it all rows go, in whatever order
+> error: line 1, column 28: expected LIMIT after ORDER BY; without LIMIT, all matching rows would be deleted
 DELETE FROM cards USING names WHERE card_id = 1;
 > error: line 1, column 1: expected DELETE FROM table [WHERE condition] [[ORDER BY …] LIMIT rows]
 SELECT card_id, balance FROM cards;
@@ -153,13 +153,13 @@ TRUNCATE TABLE cards;
 SELECT COUNT(*) FROM cards;
 > C1 BIGINT
 > 0
--- No row migrates.
+-- VoltDB's MIGRATING is always false.
 INSERT INTO cards (card_id) VALUES (1);
 > INSERT 1
 DELETE FROM cards WHERE card_id = 1 AND NOT MIGRATING;
 > DELETE 1
 
--- The groups of a view over a stream are deleted, and begin anew.
+-- Groups of a view over a stream can be deleted. They then restart from zero.
 TRUNCATE TABLE alarms;
 > TRUNCATE 2
 INSERT INTO alerts VALUES (1, 'late'), (1, 'late'), (1, NULL), (2, 'late'), (3, 'low'), (4, 'low');
@@ -176,6 +176,6 @@ SELECT * FROM alarms;
 > 2 | late | 1 | late
 > 4 | low | 1 | low
 UPDATE alarms SET n = 0;
-> error: line 1, column 8: ALARMS is a view: append rows to ALERTS. Its rows can only be deleted, and only if it groups by the partitioning column and has no COUNT(DISTINCT)
+> error: line 1, column 8: ALARMS is a view; insert into ALERTS instead. A view over a stream supports only DELETE and TRUNCATE, and only if it groups by the partitioning column and has no COUNT(DISTINCT)
 DELETE FROM reasons;
-> error: line 1, column 13: REASONS is a view: append rows to ALERTS. Its rows can only be deleted, and only if it groups by the partitioning column and has no COUNT(DISTINCT)
+> error: line 1, column 13: REASONS is a view; insert into ALERTS instead. A view over a stream supports only DELETE and TRUNCATE, and only if it groups by the partitioning column and has no COUNT(DISTINCT)

@@ -1,4 +1,4 @@
--- What PostgreSQL's clients write and expect, and what somebody sees who may not see personal columns.
+-- PostgreSQL syntax and conventions, and masking of personal columns.
 CREATE TABLE people (pan VARCHAR(19) NOT NULL PERSONAL, age INTEGER, PRIMARY KEY (pan));
 PARTITION TABLE people ON COLUMN pan;
 -- end of schema
@@ -49,7 +49,7 @@ SELECT v[0], array_upper(v, 1), generate_subscripts(v, 1), unnest(v) FROM (SELEC
 > 3 | 1 | 0 | 3
 > 3 | 1 | 1 | 6
 SELECT * FROM other.people;
-> error: line 1, column 21: there is no table other.people; did you mean PEOPLE?
+> error: line 1, column 21: table other.people does not exist; did you mean PEOPLE?
 
 -- masked
 SELECT * FROM people;

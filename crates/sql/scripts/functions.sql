@@ -12,7 +12,7 @@ SELECT BITAND(12, 10), BITOR(12, 10), BITXOR(12, 10), BITNOT(0), BIT_SHIFT_LEFT(
 > C1 BIGINT | C2 BIGINT | C3 BIGINT | C4 BIGINT | C5 BIGINT | C6 BIGINT
 > 8 | 14 | 6 | -1 | 16 | 15
 SELECT SQRT(-1);
-> error: the result of a function is NaN, which is no FLOAT
+> error: function result NaN is not a valid FLOAT
 SELECT COALESCE(NULL, 2, 1 / 0), NULLIF(1, 1), NULLIF(1, 2), GREATEST(1, NULL, 2.5), LEAST('b', 'a');
 > C1 BIGINT | C2 BIGINT | C3 BIGINT | C4 DECIMAL | C5 VARCHAR
 > 2 | NULL | 1 | 2.500000000000 | a
@@ -41,13 +41,13 @@ SELECT REGEXP_POSITION('ab12', '[0-9]+'), 'Ann' ~* '^a', REGEXP_REPLACE('a1b22',
 > C1 BIGINT | C2 BOOLEAN | C3 VARCHAR
 > 3 | true | a<1>b<22>
 SELECT REPEAT('x', 2000000);
-> error: a text would be longer than 1048576 bytes
+> error: string exceeds the maximum length of 1048576 bytes
 SELECT FIELD('{"a":{"b":[1,"x"]}}', 'a.b[1]'), FIELD('{"a":1}', 'b'), ARRAY_ELEMENT('[1,[2]]', 1),
     ARRAY_LENGTH('[1,2]'), SET_FIELD('{"a":[1]}', 'a[-1]', '{"b":2}');
 > C1 VARCHAR | C2 VARCHAR | C3 VARCHAR | C4 BIGINT | C5 VARCHAR
 > x | NULL | [2] | 2 | {"a":[1,{"b":2}]}
 SELECT FIELD('{', 'a');
-> error: a text is no JSON: EOF while parsing an object at line 1 column 1
+> error: invalid JSON: EOF while parsing an object at line 1 column 1
 SELECT TRUNCATE(HOUR, NOW), TRUNCATE(QUARTER, NOW), TIME_WINDOW(MINUTE, 15, NOW, END);
 > C1 TIMESTAMP | C2 TIMESTAMP | C3 TIMESTAMP
 > 2024-05-06 07:00:00.000000 | 2024-04-01 00:00:00.000000 | 2024-05-06 07:15:00.000000
@@ -73,9 +73,9 @@ SELECT DATEADD(YEAR, 9000, NOW);
 > C1 TIMESTAMP
 > 11024-05-06 07:08:09.000000
 SELECT NOW + INTERVAL '9000 years';
-> error: a timestamp is outside of the years from 1583 to 9999
+> error: timestamp is out of range; the year must be between 1583 and 9999
 SELECT TRUNCATE(FORTNIGHT, NOW);
-> error: line 1, column 8: FORTNIGHT is no unit of time such as SECOND, HOUR or DAY
+> error: line 1, column 8: unknown time unit FORTNIGHT; expected a unit such as SECOND, HOUR or DAY
 SELECT DATE_TRUNC(LOWER(word), NOW) AS t FROM (VALUES ('DAY'), ('YEAR'), (NULL)) v (word);
 > T TIMESTAMP
 > NULL
@@ -90,4 +90,4 @@ SELECT CAST('abcdef' AS VARCHAR(3));
 SELECT CAST(300 AS TINYINT);
 > error: line 1, column 13: 300 is out of range for TINYINT
 SELECT CAST(1 AS GEOGRAPHY);
-> error: line 1, column 13: there is no type geography
+> error: line 1, column 13: type geography does not exist

@@ -1,4 +1,4 @@
--- Queries of one table: expressions, conditions, order, groups, parameters, and what is refused.
+-- Single-table queries: expressions, conditions, ordering, grouping, parameters and errors.
 CREATE TABLE cards (
     card_id INTEGER NOT NULL, name VARCHAR(20), balance INTEGER DEFAULT 0 NOT NULL, rate FLOAT, worth DECIMAL,
     expires TIMESTAMP DEFAULT NOW, tag VARBINARY(4), secret INTEGER DEFAULT 3 NOT NULL HIDDEN,
@@ -40,7 +40,7 @@ SELECT CASE name WHEN 'Ann' THEN 1 WHEN 'Bob' THEN 2.5 ELSE 0 END, DECODE(name, 
 > 1.000000000000 | 1
 > 2.500000000000 | NULL
 
--- Conditions have three values.
+-- Conditions use three-valued logic.
 SELECT card_id FROM cards WHERE name = 'Ann' AND NOT balance > 600;
 > CARD_ID INTEGER
 > 1
@@ -91,7 +91,7 @@ SELECT card_id FROM cards WHERE expires < NOW AND expires > DATEADD(YEAR, -1, NO
 > CARD_ID INTEGER
 > 4
 
--- Keys and indexes find what a walk finds.
+-- Key and index lookups return the same rows as a full scan.
 SELECT name FROM cards WHERE card_id = 3000000000;
 > NAME VARCHAR
 SELECT name FROM cards WHERE card_id = 2.0;
@@ -157,7 +157,7 @@ SELECT DISTINCT ON (name) name, balance FROM cards ORDER BY name, balance DESC;
 > Bob | 1000
 > Zoë_% | -7
 
--- Aggregates pass over NULLs.
+-- Aggregates ignore NULLs.
 SELECT COUNT(*), COUNT(name), COUNT(DISTINCT name), SUM(balance), MIN(name), MAX(expires) FROM cards;
 > C1 BIGINT | C2 BIGINT | C3 BIGINT | C4 BIGINT | C5 VARCHAR | C6 TIMESTAMP
 > 5 | 4 | 3 | 3493 | Ann | 2024-01-01 00:00:00.000000
@@ -207,7 +207,7 @@ SELECT card_id FROM cards WHERE card_id IN ($1, $1 + 1);
 > 2
 > 3
 SELECT card_id FROM cards WHERE name = ?;
-> error: the statement has 1 parameters, 0 values were given
+> error: wrong number of parameters: expected 1, got 0
 SELECT COUNT(*) FROM cards; -- a comment; with a semicolon
 SELECT MAX(card_id) m FROM cards;
 > C1 BIGINT
@@ -215,63 +215,63 @@ SELECT MAX(card_id) m FROM cards;
 > M INTEGER
 > 5
 
--- A refusal says where and why.
+-- Errors report the position and the cause.
 SELECT nope FROM cards;
 > error: line 1, column 8: CARDS has no column nope
 SELECT secret FROM cards;
 > error: line 1, column 8: CARDS has no column secret
 SELECT x.name FROM cards;
-> error: line 1, column 8: x is no table that is read here
+> error: line 1, column 8: missing FROM-clause entry for table x
 SELECT *
   FROM card;
-> error: line 2, column 8: there is no table card; did you mean CARDS?
+> error: line 2, column 8: table card does not exist; did you mean CARDS?
 SELECT name FROM cards ORDER BY 2;
-> error: line 1, column 33: the result has no column number 2
+> error: line 1, column 33: position 2 is not in the select list
 SELECT name FROM cards LIMIT -1;
-> error: line 1, column 31: expected a number of rows, from 0
+> error: line 1, column 31: LIMIT and OFFSET must be non-negative integers
 SELECT name FROM cards garbage here;
 > error: line 1, column 32: unexpected here
 SELECT name FROM cards WHERE name;
 > error: line 1, column 30: expected a condition, found VARCHAR
 SELECT name + 1 FROM cards;
-> error: line 1, column 15: can't compute with VARCHAR and BIGINT
+> error: line 1, column 15: invalid operand types for arithmetic: VARCHAR and BIGINT
 SELECT expires + 1 FROM cards;
-> error: line 1, column 18: can't compute with TIMESTAMP and BIGINT: use DATEADD, SINCE_EPOCH or an INTERVAL
+> error: line 1, column 18: invalid operand types for arithmetic: TIMESTAMP and BIGINT; use DATEADD, SINCE_EPOCH or an INTERVAL
 SELECT name FROM cards WHERE name = 1;
-> error: line 1, column 37: can't compare VARCHAR with BIGINT
+> error: line 1, column 37: cannot compare VARCHAR with BIGINT
 SELECT name FROM cards WHERE expires > 'soon';
-> error: line 1, column 40: 'soon' can't be read as TIMESTAMP, expected YYYY-MM-DD[ hh:mm:ss[.ffffff]]
+> error: line 1, column 40: cannot convert 'soon' to TIMESTAMP: expected YYYY-MM-DD[ hh:mm:ss[.ffffff]]
 SELECT name FROM cards WHERE COUNT(*) > 1;
-> error: line 1, column 30: COUNT can't stand here
+> error: line 1, column 30: COUNT is not allowed in this context
 SELECT SUM(name) FROM cards;
-> error: line 1, column 8: SUM does not take VARCHAR
+> error: line 1, column 8: SUM cannot be applied to type VARCHAR
 SELECT SUM(MAX(balance)) FROM cards;
-> error: line 1, column 12: MAX can't stand here
+> error: line 1, column 12: MAX is not allowed in this context
 SELECT name, COUNT(*) FROM cards;
-> error: line 1, column 1: NAME must stand in GROUP BY, or in an aggregate, to have one value
+> error: line 1, column 1: NAME must appear in the GROUP BY clause or be used in an aggregate function
 SELECT COUNT(*) n FROM cards GROUP BY n;
-> error: line 1, column 1: an aggregate or a window function can't stand in GROUP BY, nor in an aggregate
+> error: line 1, column 1: aggregate and window functions are not allowed in GROUP BY or inside an aggregate
 SELECT DISTINCT name FROM cards ORDER BY balance;
-> error: line 1, column 1: with DISTINCT, what ORDER BY names must stand in the result
+> error: line 1, column 1: for SELECT DISTINCT, ORDER BY expressions must appear in the select list
 SELECT UPER(name) FROM cards;
-> error: line 1, column 8: there is no function UPER; did you mean upper?
+> error: line 1, column 8: function UPER does not exist; did you mean upper?
 SELECT SUBSTRING(balance, 1) FROM cards;
 > error: line 1, column 18: expected SUBSTRING(VARCHAR, BIGINT, [BIGINT]) or SUBSTRING(VARCHAR, VARCHAR), found (INTEGER, BIGINT)
 SELECT balance / 0 FROM cards;
 > error: division by zero
 SELECT 9223372036854775807 + balance FROM cards;
-> error: the result of a computation is too large for BIGINT
+> error: arithmetic result is too large for BIGINT
 SELECT name FROM cards FOR UPDATE;
 > error: line 1, column 1: a query with FOR, SETTINGS, FORMAT or a pipe is not supported
 SELECT name FROM cards GROUP BY ROLLUP (name);
-> error: line 1, column 1: grouping by several sets is not supported
+> error: line 1, column 1: GROUP BY with ROLLUP, CUBE or GROUPING SETS is not supported
 SELECT 1; DROP TABLE cards;
-> error: line 1, column 11: DDL can't stand in one call with other statements
+> error: line 1, column 11: DDL cannot be combined with other statements in one request
 COMMIT;
 > error: line 1, column 1: expected SELECT, INSERT, UPSERT, UPDATE, DELETE, TRUNCATE, EXPLAIN or DDL
 SELECT * FROM generate_series(1, 1001);
-> error: the result has more than 1000 rows: narrow it by WHERE or LIMIT
+> error: the result has more than 1000 rows; add WHERE or LIMIT
 SELECT COUNT(*) FROM generate_series(1, 100000000);
-> error: it was ended
+> error: work limit exceeded
 SELECT COUNT(*) FROM (SELECT DISTINCT n, n + 1, n + 2 FROM generate_series(1, 50000) n) t;
-> error: the statement needs more than 4 MiB of memory: narrow it by WHERE or LIMIT, or compute smaller values
+> error: the statement needs more than 4 MiB of memory; add WHERE or LIMIT, or compute smaller values

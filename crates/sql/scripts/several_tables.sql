@@ -84,7 +84,7 @@ LEFT JOIN LATERAL (SELECT at FROM taps t WHERE t.card = c.card ORDER BY at DESC 
 > Cid | 2024-05-06 08:00:00.000000
 > Dee | NULL
 SELECT card FROM cards, taps;
-> error: line 1, column 8: card is ambiguous: write CARDS.card or TAPS.card
+> error: line 1, column 8: column card is ambiguous; use CARDS.card or TAPS.card
 
 SELECT holder, (SELECT MAX(cents) FROM taps t WHERE t.card = c.card) FROM cards c;
 > HOLDER VARCHAR | C2 INTEGER
@@ -126,7 +126,7 @@ FROM taps t GROUP BY station;
 > 20 | Central | 2
 > 40 | NULL | 1
 SELECT (SELECT cents FROM taps WHERE card = 1);
-> error: a subquery that stands for one value gives more than one row
+> error: more than one row returned by a subquery used as an expression
 
 SELECT card FROM cards UNION SELECT card FROM taps UNION SELECT NULL ORDER BY 1 DESC LIMIT 3;
 > CARD INTEGER
@@ -154,7 +154,7 @@ SELECT card FROM taps EXCEPT SELECT card FROM cards;
 > CARD INTEGER
 > 9
 SELECT card FROM cards UNION SELECT card, home FROM cards;
-> error: line 1, column 1: a query of 1 columns can't be put together with one of 2
+> error: line 1, column 1: queries in a set operation must have the same number of columns, found 1 and 2
 
 WITH spent AS (SELECT card, SUM(cents) cents FROM taps GROUP BY card)
 SELECT a.card, COUNT(*) FROM spent a JOIN spent b ON b.cents <= a.cents GROUP BY a.card;
@@ -181,7 +181,7 @@ WITH RECURSIVE up (n) AS (SELECT 0 UNION ALL SELECT n + 1 FROM up) SELECT * FROM
 > 0
 > 1
 
--- The parts that partitions have of a view's groups are put together.
+-- A view's partial groups are merged across partitions.
 SELECT station, taps, cents, least, cards FROM per_station;
 > STATION SMALLINT | TAPS BIGINT | CENTS BIGINT | LEAST INTEGER | CARDS BIGINT
 > NULL | 1 | NULL | NULL | 1
@@ -202,33 +202,33 @@ SELECT * FROM total;
 > TAPS BIGINT | CENTS BIGINT
 > 7 | 1025
 
--- Keys lead from one table to the next.
+-- Joins are ordered so that they can use key lookups.
 EXPLAIN SELECT name FROM stations s, taps t, cards c
 WHERE s.station = t.station AND t.card = c.card AND c.card = 1 AND at > '2024-01-01';
 > EXECUTION_PLAN VARCHAR
-> Join each row of the first with those of the second
->   Join each row of the first with those of the second
->     Look up in CARDS by its primary key, in the partition of the key
->     Look up in TAPS by the key of its history, in a range, in the partition of the key, and test conditions
->   Look up in STATIONS by its primary key, in any partition
+> Inner join
+>   Inner join
+>     Primary key lookup on CARDS, in a single partition
+>     History key lookup on TAPS (range), in a single partition, with filter
+>   Primary key lookup on STATIONS, in any partition
 EXPLAIN SELECT holder, SUM(cents) FROM cards JOIN taps ON home = station GROUP BY holder ORDER BY 2 LIMIT 1;
 > EXECUTION_PLAN VARCHAR
-> Sort and keep the first
+> Top-N sort
 >   Group
->     Join each row of the first with those of the second
->       Walk over TAPS, in every partition
->       Look up in a hash table
->         Walk over CARDS, in every partition
+>     Inner join
+>       Full scan on TAPS, in every partition
+>       Hash lookup
+>         Full scan on CARDS, in every partition
 EXPLAIN SELECT 1 FROM cards c WHERE EXISTS (SELECT 1 FROM taps WHERE station = home);
 > EXECUTION_PLAN VARCHAR
-> Walk over CARDS, in every partition, and test conditions
->   Run a subquery for each row
->     Look up in a hash table
->       Walk over TAPS, in every partition
+> Full scan on CARDS, in every partition, with filter
+>   Subquery, run for each row
+>     Hash lookup
+>       Full scan on TAPS, in every partition
 EXPLAIN DELETE FROM taps WHERE cents < 100;
 > EXECUTION_PLAN VARCHAR
 > DELETE TAPS
->   Look up in TAPS by index BY_CENTS, in a range, in every partition, and test conditions
+>   Index scan on TAPS using BY_CENTS (range), in every partition, with filter
 -- A list may begin with a subquery.
 SELECT station FROM stations WHERE station IN ((SELECT MIN(station) FROM stations) + 10, 30);
 > STATION SMALLINT

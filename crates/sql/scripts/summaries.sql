@@ -1,5 +1,5 @@
--- Walks that count and add up before they join and group, one partition after the other. Each answer is also
--- computed row by row, with indexes. In tests a walk begins anew after five different rows.
+-- Scans that pre-aggregate before joining and grouping, one partition at a time. Each result is also computed
+-- row by row, using indexes. In tests, pre-aggregation flushes after five distinct keys.
 CREATE TABLE taps (
     card INTEGER NOT NULL, at TIMESTAMP NOT NULL,
     station SMALLINT, kind TINYINT, cents BIGINT, gate VARCHAR(9)
@@ -73,8 +73,8 @@ SELECT FLOOR(EXTRACT(EPOCH FROM at) / 50040), COUNT(*) FROM taps WHERE at > '197
 > 1.000000000000 | 500
 > 2.000000000000 | 501
 > 3.000000000000 | 499
--- A sum of the other table's column, and a join by another column than the key, are done
--- row by row and over all partitions.
+-- Summing a column of the joined table prevents pre-aggregation. Joining on a column other than the partition
+-- key prevents partitionwise execution.
 SELECT SUM(friend), COUNT(*) FROM taps JOIN cards USING (card);
 > C1 BIGINT | C2 BIGINT
 > 2859 | 1429
@@ -92,7 +92,7 @@ SELECT tariff, SUM(n) FROM hours JOIN cards USING (card) GROUP BY tariff;
 > month | 572
 > ride | 571
 
--- Only the whole sum has to fit.
+-- Intermediate sums may exceed BIGINT as long as the total fits.
 INSERT INTO taps (card, at, kind, cents) VALUES
     (1, NOW, 5, 9000000000000000000), (1, NOW, 5, 9000000000000000000), (2, NOW, 5, -9000000000000000000);
 > INSERT 3
@@ -100,7 +100,7 @@ SELECT SUM(cents), AVG(cents) FROM taps WHERE kind = 5;
 > C1 BIGINT | C2 BIGINT
 > 9000000000000000000 | 3000000000000000000
 SELECT card, SUM(cents) FROM taps WHERE kind = 5 GROUP BY card;
-> error: a sum is too large for BIGINT
+> error: sum is out of range for BIGINT
 -- as PostgreSQL
 SELECT kind, AVG(cents) FROM taps GROUP BY kind;
 > kind TINYINT | avg DECIMAL

@@ -72,8 +72,8 @@ SELECT card, SUM(cents), SUM(cents) * 100 / SUM(SUM(cents)) OVER () FROM taps GR
 > 3 | 50 | 4
 > 9 | 75 | 7
 SELECT card FROM taps WHERE RANK() OVER (ORDER BY at) = 1;
-> error: line 1, column 29: RANK can't stand here
+> error: line 1, column 29: RANK is not allowed in this context
 SELECT SUM(RANK() OVER ()) FROM taps;
-> error: line 1, column 12: RANK can't stand here
+> error: line 1, column 12: RANK is not allowed in this context
 SELECT card, RANK() OVER (ORDER BY cents) FROM taps GROUP BY card;
-> error: line 1, column 1: CENTS must stand in GROUP BY, or in an aggregate, to have one value
+> error: line 1, column 1: CENTS must appear in the GROUP BY clause or be used in an aggregate function

@@ -27,16 +27,16 @@ pub(crate) const BYTES_PER_STEP: usize = 32;
 const REPORT_STEPS: usize = 1_024 * STEPS_PER_ROW;
 const REPORT_BYTES: usize = 256 << 10;
 
-/// A progress report of a statement.
+/// A statement's resource usage, as reported to the budget's callback.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Usage {
-    /// The work since the previous report, as the number of rows that take as long to read.
+    /// Work done since the previous report, in units of one row read.
     pub rows: usize,
     /// The approximate memory in use now.
     pub bytes: usize,
 }
 
-/// The budget for parsing and planning. Clones share it, so one budget can cover several texts.
+/// The budget for parsing and planning. Clones share it, so one budget can cover several scripts.
 #[derive(Clone)]
 pub struct PlanBudget(Rc<PlanAccount>);
 
@@ -117,7 +117,7 @@ impl PlanBudget {
 /// creation until its last reference is gone.
 pub(crate) struct Budget<'a> {
     watch: &'a mut dyn FnMut(Usage) -> Result<()>,
-    /// Since the last report.
+    /// Steps spent since the last report.
     steps: usize,
     bytes: usize,
     bytes_max: usize,
@@ -126,7 +126,7 @@ pub(crate) struct Budget<'a> {
     values: Vec<(Datum, usize)>,
     /// Bytes that may be tracked before unreferenced values are freed.
     bytes_until_sweep: usize,
-    /// Whether the budget has ended the statement.
+    /// Whether the statement was aborted by this budget.
     pub(crate) is_exhausted: bool,
 }
 
@@ -180,8 +180,8 @@ impl<'a> Budget<'a> {
         if self.bytes > self.bytes_max {
             self.is_exhausted = true;
             let message = format!(
-                "the statement needs more than {} MiB of memory: narrow it by WHERE or LIMIT, or compute \
-                 smaller values",
+                "the statement needs more than {} MiB of memory; add WHERE or LIMIT, or compute smaller \
+                 values",
                 self.bytes_max >> 20
             );
             return Err(SqlError::new(ErrorKind::Limit, message));

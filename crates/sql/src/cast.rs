@@ -1,5 +1,6 @@
-//! Casts and arithmetic for the types that only queries have. Column types use the implementation in
-//! [`tollgate_schema::expression::scalar`] and [`tollgate_schema::value`], as materialized views do.
+//! Casts and arithmetic for query-only types such as BOOLEAN, INTERVAL and arrays. Column types share their
+//! implementation with materialized views, in [`tollgate_schema::expression::scalar`] and
+//! [`tollgate_schema::value`].
 
 use crate::{
     Datum, ErrorKind, Interval, SqlError, SqlType,
@@ -14,7 +15,11 @@ use tollgate_schema::{
     value::{self, ArithmeticError, ArithmeticOp},
 };
 
-/// The datum as that type, as CAST gives it: a fraction is cut off, a text is read.
+/// Converts `datum` as SQL's CAST does. Strings are parsed, and casts to integers truncate.
+///
+/// # Errors
+///
+/// Fails if the types are incompatible, or if the value is malformed or out of range.
 pub fn cast(datum: Datum, to: SqlType) -> Result<Datum> {
     Ok(match (datum, to) {
         (datum @ Datum::Null, _)
@@ -27,15 +32,15 @@ pub fn cast(datum: Datum, to: SqlType) -> Result<Datum> {
         (datum, SqlType::Vector) => cast(datum, SqlType::BigInt.array())?,
         (Datum::Integer(number), SqlType::Float) => Datum::Float(number as f64),
         (Datum::Integer(number), SqlType::Boolean) => Datum::Boolean(number != 0),
-        (Datum::Text(text), SqlType::Boolean) => Datum::Boolean(truth_of(&text)?),
-        (Datum::Text(text), SqlType::Interval) => Datum::Interval(time::interval_of(&text)?),
-        (Datum::Text(text), SqlType::Array(_)) => cast(array_of(&text)?, to)?,
+        (Datum::Text(text), SqlType::Boolean) => Datum::Boolean(parse_boolean(&text)?),
+        (Datum::Text(text), SqlType::Interval) => Datum::Interval(time::parse_interval(&text)?),
+        (Datum::Text(text), SqlType::Array(_)) => cast(parse_array(&text)?, to)?,
         (Datum::Array(elements), SqlType::Array(element)) => {
             Datum::Array(elements.iter().map(|datum| cast(datum.clone(), *element)).collect::<Result<_>>()?)
         }
         (datum, SqlType::Date) => {
             let micros = cast(datum, SqlType::Timestamp)?.integer();
-            time::moment(micros.checked_sub(micros.rem_euclid(MICROS_PER_DAY)))?
+            time::checked_timestamp(micros.checked_sub(micros.rem_euclid(MICROS_PER_DAY)))?
         }
         (datum @ (Datum::Boolean(_) | Datum::Interval(_) | Datum::Array(_)), SqlType::Text) => {
             check_length(
@@ -47,7 +52,7 @@ pub fn cast(datum: Datum, to: SqlType) -> Result<Datum> {
         }
         (datum @ (Datum::Interval(_) | Datum::Array(_)), _)
         | (datum, SqlType::Boolean | SqlType::Interval | SqlType::Array(_)) => {
-            let message = format!("{} does not convert to {to}", SqlType::of(&datum));
+            let message = format!("cannot cast {} to {to}", SqlType::of(&datum));
             return Err(SqlError::new(ErrorKind::Type, message));
         }
         (datum, _) => cast_to_column(&datum, to.column_type())?,
@@ -59,25 +64,26 @@ pub(crate) fn cast_to_column(datum: &Datum, to: Type) -> Result<Datum> {
     Ok(Datum::from(&scalar::cast(&datum.to_value(), to)?))
 }
 
-fn truth_of(text: &str) -> Result<bool> {
+fn parse_boolean(text: &str) -> Result<bool> {
     match text.trim().to_ascii_lowercase().as_str() {
         "t" | "true" | "yes" | "on" | "1" => Ok(true),
         "f" | "false" | "no" | "off" | "0" => Ok(false),
-        _ => Err(SqlError::value(format!("'{text:.40}' can't be read as BOOLEAN"))),
+        _ => Err(SqlError::value(format!("invalid input for type BOOLEAN: '{text:.40}'"))),
     }
 }
 
-/// The texts of `{a,"b c",NULL}`.
-fn array_of(text: &str) -> Result<Datum> {
+/// Parses an array literal such as `{a,"b c",NULL}` into an array of strings.
+fn parse_array(text: &str) -> Result<Datum> {
     let inside = text.trim().strip_prefix('{').and_then(|rest| rest.strip_suffix('}'));
-    let inside =
-        inside.ok_or_else(|| SqlError::value(format!("'{text:.40}' is no array; write '{{1,2}}'")))?;
+    let inside = inside.ok_or_else(|| {
+        SqlError::value(format!("malformed array literal '{text:.40}'; expected a value such as '{{1,2}}'"))
+    })?;
     let (mut elements, mut element) = (Vec::new(), String::new());
     let (mut is_quoted, mut was_quoted) = (false, false);
-    let mut letters = inside.chars().chain((!inside.trim().is_empty()).then_some(','));
-    while let Some(letter) = letters.next() {
-        match letter {
-            '\\' => element.extend(letters.next()),
+    let mut characters = inside.chars().chain((!inside.trim().is_empty()).then_some(','));
+    while let Some(character) = characters.next() {
+        match character {
+            '\\' => element.extend(characters.next()),
             '"' => (is_quoted, was_quoted) = (!is_quoted, true),
             ',' if !is_quoted => {
                 let text = if was_quoted { &element } else { element.trim() };
@@ -86,24 +92,24 @@ fn array_of(text: &str) -> Result<Datum> {
                 check_array(size_of_val(&elements[..]))?;
                 (element, was_quoted) = (String::new(), false);
             }
-            _ if letter.is_whitespace() && !is_quoted && (element.is_empty() || was_quoted) => {}
-            _ => element.push(letter),
+            _ if character.is_whitespace() && !is_quoted && (element.is_empty() || was_quoted) => {}
+            _ => element.push(character),
         }
     }
     Ok(Datum::Array(elements.into()))
 }
 
-/// Integers give a BIGINT, a DECIMAL makes the result DECIMAL, a FLOAT makes it FLOAT. The planner has seen
-/// to it that the types go together.
+/// Applies an arithmetic operator to operands that the planner has type-checked. For numbers, the result is
+/// FLOAT if either operand is, otherwise DECIMAL if either is, otherwise BIGINT.
 #[inline]
 pub(crate) fn arithmetic(op: ArithmeticOp, left: &Datum, right: &Datum) -> Result<Datum> {
     if let (Datum::Integer(left), Datum::Integer(right)) = (left, right) {
         return Ok(Datum::Integer(value::integer_arithmetic(op, *left, *right)?));
     }
-    any_arithmetic(op, left, right)
+    general_arithmetic(op, left, right)
 }
 
-fn any_arithmetic(op: ArithmeticOp, left: &Datum, right: &Datum) -> Result<Datum> {
+fn general_arithmetic(op: ArithmeticOp, left: &Datum, right: &Datum) -> Result<Datum> {
     let too_large = || SqlError::from(ArithmeticError::TooLarge(Type::Timestamp));
     let sign = if op == ArithmeticOp::Subtract { -1.0 } else { 1.0 };
     let signed = |interval: Interval| scale(interval, sign).ok_or_else(too_large);
@@ -136,11 +142,12 @@ fn any_arithmetic(op: ArithmeticOp, left: &Datum, right: &Datum) -> Result<Datum
             Datum::Integer(_) | Datum::Float(_) | Datum::Decimal(_),
             Datum::Integer(_) | Datum::Float(_) | Datum::Decimal(_),
         ) => Datum::from(&value::arithmetic(op, &left.to_value(), &right.to_value())?),
-        _ => return Err(SqlError::new(ErrorKind::Type, "can't compute with these values")),
+        _ => return Err(SqlError::new(ErrorKind::Type, "invalid operand types for arithmetic")),
     })
 }
 
-/// A part of a month is a part of 30 days.
+/// Multiplies an interval by `factor`, converting fractional months at 30 days each. Returns `None` on
+/// overflow.
 pub(crate) fn scale(interval: Interval, factor: f64) -> Option<Interval> {
     if factor.fract() == 0.0 && factor.abs() < 1e18 {
         let months = i64::from(interval.months).checked_mul(factor as i64)?.try_into().ok()?;

@@ -1,5 +1,5 @@
-//! A value while a statement computes with it. It knows more types than a column can have (truth values,
-//! intervals, arrays) and one width of integers, and it is cheap to copy. It never knows rows.
+//! `Datum`, the runtime representation of SQL values. It is cheap to clone. Unlike a column value, it has a
+//! single integer width and can also be a boolean, an interval or an array.
 
 use smol_str::SmolStr;
 use std::{
@@ -13,10 +13,10 @@ use tollgate_schema::{
     value::{Decimal, Value, compare_floats},
 };
 
-/// A value or NULL.
+/// A SQL value or NULL.
 ///
-/// Data of one [`SqlType`](crate::SqlType) have a total order, in which NULL is first and equals itself: that
-/// is how groups are told apart. The planner converts data of different types before they are compared.
+/// Values of the same [`SqlType`](crate::SqlType) are totally ordered. NULL sorts first and equals itself, as
+/// grouping requires. The planner converts values of different types before comparing them.
 #[derive(Clone, Debug, Default)]
 pub enum Datum {
     #[default]
@@ -26,16 +26,16 @@ pub enum Datum {
     Integer(i64),
     Float(f64),
     Decimal(Decimal),
-    /// Microseconds since 1970-01-01 UTC. A DATE is its midnight.
+    /// Microseconds since 1970-01-01 UTC. A DATE is represented by its midnight.
     Timestamp(i64),
     Interval(Interval),
     Text(SmolStr),
     Binary(Arc<[u8]>),
-    /// An array has one dimension.
+    /// A one-dimensional array.
     Array(Arc<[Datum]>),
 }
 
-/// A length of time. Months are kept apart, because their length depends on where they are added.
+/// A time span. Months are stored separately because their length varies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Interval {
     pub months: i32,
@@ -43,7 +43,7 @@ pub struct Interval {
 }
 
 impl Interval {
-    /// The length in microseconds, with months of 30 days.
+    /// Returns the length in microseconds, counting a month as 30 days.
     pub fn length_us(self) -> i128 {
         i128::from(self.months) * 30 * i128::from(MICROS_PER_DAY) + i128::from(self.micros)
     }
@@ -62,7 +62,7 @@ impl Datum {
         matches!(self, Datum::Null)
     }
 
-    /// The number of an integer, or the microseconds of a timestamp; 0 of anything else.
+    /// Returns the value of an integer or the microseconds of a timestamp, and 0 for other types.
     #[inline]
     pub fn integer(&self) -> i64 {
         match self {
@@ -71,7 +71,7 @@ impl Datum {
         }
     }
 
-    /// The nearest double of a number; 0 of anything else.
+    /// Returns a number as the nearest `f64`, and 0 for types without a numeric value.
     pub fn float(&self) -> f64 {
         match self {
             Datum::Float(number) => *number,
@@ -80,22 +80,21 @@ impl Datum {
         }
     }
 
-    /// The text; empty of anything else.
+    /// Returns the string, or an empty string for other types.
     pub fn as_str(&self) -> &str {
         if let Datum::Text(text) = self { text } else { "" }
     }
 
-    /// The elements of an array; none of anything else.
+    /// Returns the elements of an array, or an empty slice for other types.
     pub fn elements(&self) -> &[Datum] {
         if let Datum::Array(elements) = self { elements } else { &[] }
     }
 
-    /// The nearest value that a column can have: a truth value is 0 or 1, intervals and arrays are their
-    /// texts.
+    /// Converts to a column value. Booleans become 0 or 1, and intervals and arrays become strings.
     pub fn to_value(&self) -> Value {
         match self {
             Datum::Null => Value::Null,
-            Datum::Boolean(truth) => Value::TinyInt((*truth).into()),
+            Datum::Boolean(flag) => Value::TinyInt((*flag).into()),
             Datum::Integer(number) => Value::BigInt(*number),
             Datum::Float(number) => Value::Float(*number),
             Datum::Decimal(number) => Value::Decimal(*number),
@@ -106,7 +105,7 @@ impl Datum {
         }
     }
 
-    /// About how many bytes it takes in memory.
+    /// Returns the approximate memory size in bytes.
     #[inline]
     pub fn bytes(&self) -> usize {
         size_of::<Datum>()
@@ -163,7 +162,7 @@ impl Datum {
     }
 }
 
-/// About how many bytes a row takes in memory.
+/// Returns the approximate memory size of a row in bytes.
 pub(crate) fn bytes_of(row: &[Datum]) -> usize {
     row.iter().map(Datum::bytes).sum()
 }
@@ -207,10 +206,10 @@ impl Datum {
     fn hash_other<H: Hasher>(&self, state: &mut H) {
         match self {
             Datum::Null => state.write_u8(0x9E),
-            Datum::Boolean(truth) => truth.hash(state),
+            Datum::Boolean(flag) => flag.hash(state),
             Datum::Integer(number) | Datum::Timestamp(number) => number.hash(state),
             Datum::Float(number) if number.is_nan() => state.write_u8(1),
-            // The low bits of most doubles are zeros.
+            // Swap the bytes because the low bits of most doubles are zero.
             Datum::Float(number) => (number + 0.0).to_bits().swap_bytes().hash(state),
             Datum::Decimal(number) => number.hash(state),
             Datum::Interval(interval) => interval.length_us().hash(state),
@@ -241,8 +240,8 @@ impl From<i64> for Datum {
 }
 
 impl From<bool> for Datum {
-    fn from(truth: bool) -> Datum {
-        Datum::Boolean(truth)
+    fn from(flag: bool) -> Datum {
+        Datum::Boolean(flag)
     }
 }
 
@@ -258,7 +257,7 @@ impl From<String> for Datum {
     }
 }
 
-/// `None` is NULL.
+/// Converts `None` to NULL.
 impl<T: Into<Datum>> From<Option<T>> for Datum {
     fn from(value: Option<T>) -> Datum {
         value.map_or(Datum::Null, Into::into)
@@ -266,10 +265,10 @@ impl<T: Into<Datum>> From<Option<T>> for Datum {
 }
 
 impl fmt::Display for Datum {
-    /// What a column can have prints as VoltDB prints it, the rest as PostgreSQL does.
+    /// Formats column types as VoltDB does, and other types as PostgreSQL does.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Datum::Boolean(truth) => truth.fmt(f),
+            Datum::Boolean(flag) => flag.fmt(f),
             Datum::Text(text) => f.write_str(text),
             Datum::Interval(interval) => interval.fmt(f),
             Datum::Array(elements) => {
@@ -281,10 +280,10 @@ impl fmt::Display for Datum {
     }
 }
 
-/// An element is quoted where it could be taken for something else.
+/// Formats an array element, quoting it if it would be ambiguous.
 fn element_text(element: &Datum) -> String {
     let text = element.to_string();
-    let is_plain = |letter: char| !letter.is_whitespace() && !"{},\"\\".contains(letter);
+    let is_plain = |character: char| !character.is_whitespace() && !"{},\"\\".contains(character);
     if element.is_null()
         || !text.is_empty() && !text.eq_ignore_ascii_case("NULL") && text.chars().all(is_plain)
     {
@@ -294,7 +293,7 @@ fn element_text(element: &Datum) -> String {
 }
 
 impl fmt::Display for Interval {
-    /// `1 year 2 mons 3 days 04:05:06.5`.
+    /// Formats the interval in PostgreSQL's style, such as `1 year 2 mons 3 days 04:05:06.5`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (years, months) = (i64::from(self.months / 12), i64::from(self.months % 12));
         let counts = [(years, "year"), (months, "mon"), (self.micros / MICROS_PER_DAY, "day")];

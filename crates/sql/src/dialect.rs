@@ -32,7 +32,7 @@ pub(crate) struct BoundedDialect {
 }
 
 impl BoundedDialect {
-    /// Creates the dialect for one statement of a text. The longer the text, the less it may be reparsed.
+    /// Creates the dialect for one statement of a script. Longer scripts are allowed less backtracking.
     pub(crate) fn new(budget: &PlanBudget, tokens: usize, text_bytes: usize) -> BoundedDialect {
         let attempts = (4 * TEXT_BYTES_MAX / text_bytes).min(128);
         BoundedDialect {
@@ -100,12 +100,12 @@ impl Dialect for BoundedDialect {
         Some(expr)
     }
 
-    fn is_identifier_start(&self, letter: char) -> bool {
-        GenericDialect.is_identifier_start(letter)
+    fn is_identifier_start(&self, character: char) -> bool {
+        GenericDialect.is_identifier_start(character)
     }
 
-    fn is_identifier_part(&self, letter: char) -> bool {
-        GenericDialect.is_identifier_part(letter)
+    fn is_identifier_part(&self, character: char) -> bool {
+        GenericDialect.is_identifier_part(character)
     }
 
     // The features of the generic dialect that the planner either supports or rejects by name.

@@ -1,4 +1,4 @@
-//! What is wrong with a statement, and where. It never knows how a front end words that.
+//! SQL errors, with a protocol-independent category and a source position.
 
 use sqlparser::tokenizer::Span;
 use std::fmt;
@@ -7,59 +7,59 @@ use tollgate_schema::{
     value::{ArithmeticError, ConvertError},
 };
 
-/// A statement that can't be planned, or a computation that failed.
+/// An error from parsing, planning or executing a statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SqlError {
     pub kind: ErrorKind,
-    /// Where in the text, if that is known.
+    /// Position in the SQL text, if known.
     pub position: Option<Position>,
     pub message: String,
 }
 
-/// What kind of thing is wrong, for front ends whose clients want a code.
+/// The error category, which front ends map to protocol error codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorKind {
-    /// The text is no statement, or its parts do not fit each other.
+    /// The statement is malformed or semantically invalid.
     Syntax,
     UnknownTable,
     UnknownColumn,
     UnknownFunction,
-    /// Types do not fit.
+    /// A type mismatch.
     Type,
-    /// It is SQL that this server does not run.
+    /// Valid SQL that Tollgate does not support.
     Unsupported,
-    /// A value can't be converted, or is out of range.
+    /// A value is invalid or out of range.
     Value,
     DivisionByZero,
-    /// A row would break a rule of its table.
+    /// A constraint violation.
     Constraint(Constraint),
-    /// The statement is too large, or needs too much.
+    /// The statement exceeds a size or resource limit.
     Limit,
     /// Other requests hold the memory that the statement needs, so a retry may succeed.
     Busy,
-    /// The statement ran out of time, or its caller ended it.
+    /// The statement timed out or was canceled.
     Cancellation,
-    /// Others changed rows or the schema meanwhile; the same statement may succeed now.
+    /// Rows or the schema changed concurrently. A retry may succeed.
     Conflict,
 }
 
-/// The rule that a row would break.
+/// The kind of constraint that a row violates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Constraint {
     Unique,
     NotNull,
-    /// A view can't count it, or it belongs to another partition.
+    /// The row cannot be applied to a materialized view, or belongs to another partition.
     Other,
 }
 
 impl SqlError {
-    /// An error without a place.
+    /// Creates an error without a position.
     #[cold]
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> SqlError {
         SqlError { kind, position: None, message: message.into() }
     }
 
-    /// A value that a function or a conversion can't take.
+    /// Creates an error for an invalid input to a function or conversion.
     #[cold]
     pub fn value(message: impl Into<String>) -> SqlError {
         SqlError::new(ErrorKind::Value, message)
@@ -69,12 +69,13 @@ impl SqlError {
         SqlError::new(ErrorKind::Syntax, message)
     }
 
-    /// `what` is the subject of "is not supported".
-    pub(crate) fn unsupported(what: impl fmt::Display) -> SqlError {
-        SqlError::new(ErrorKind::Unsupported, format!("{what} is not supported"))
+    /// Creates the error "`feature` is not supported".
+    pub(crate) fn unsupported(feature: impl fmt::Display) -> SqlError {
+        SqlError::new(ErrorKind::Unsupported, format!("{feature} is not supported"))
     }
 
-    /// Gives it a place, unless it has one. The parser gives line 0 to what it has no place for.
+    /// Sets the position unless one is already set. Ignores spans at line 0, which the parser uses for
+    /// unknown positions.
     pub(crate) fn at(mut self, span: Span) -> SqlError {
         let (line, column) = (span.start.line as u32, span.start.column as u32);
         self.position = self.position.or((line > 0).then_some(Position { line, column }));

@@ -1,5 +1,5 @@
-//! A plan in words, for EXPLAIN: a line for each step, with those that feed it indented below. It never knows
-//! how many rows there are.
+//! EXPLAIN output: one line per plan node, with its inputs indented below it. There are no row or cost
+//! estimates.
 
 use crate::{
     Write,
@@ -46,43 +46,41 @@ fn add_subqueries<'e>(
         expr.visit(&mut |expr| {
             let Some(subquery) = expr.subquery() else { return };
             let when = if subquery.outer.is_empty() { "once" } else { "for each row" };
-            lines.push(format!("{}Run a subquery {when}", "  ".repeat(depth)));
+            lines.push(format!("{}Subquery, run {when}", "  ".repeat(depth)));
             add(&subquery.node, catalog, depth + 1, lines);
         });
     }
 }
 
-/// `None`: the step is not worth a line.
+/// Describes a node, or returns `None` if it is omitted from the output.
 fn step(node: &Node, catalog: &Catalog) -> Option<String> {
     let step = match node {
         Node::Project { .. } => return None,
-        Node::Scan(of) => return Some(scan(of, catalog)),
+        Node::Scan(table_scan) => return Some(scan(table_scan, catalog)),
         Node::Function { function, .. } => {
-            return Some(format!("Take the rows of {}", function.name.to_uppercase()));
+            return Some(format!("Function scan on {}", function.name.to_uppercase()));
         }
-        Node::Values { .. } => "Take the values that are written out",
-        Node::Rows { .. } => "Read a table of the catalogue",
-        Node::Filter { .. } => "Test conditions",
-        Node::Join { kind: JoinKind::Inner, .. } => "Join each row of the first with those of the second",
-        Node::Join { kind: JoinKind::Left, .. } => {
-            "Join each row of the first with those of the second, or with NULLs"
-        }
-        Node::Join { kind: JoinKind::Anti, .. } => "Take the rows of the first that have none in the second",
-        Node::HashLookup { keys, .. } if keys.is_empty() => "Keep in memory",
-        Node::HashLookup { .. } => "Look up in a hash table",
-        Node::Partitionwise { .. } => "Take one partition after the other",
+        Node::Values { .. } => "Values scan",
+        Node::Rows { .. } => "System catalog scan",
+        Node::Filter { .. } => "Filter",
+        Node::Join { kind: JoinKind::Inner, .. } => "Inner join",
+        Node::Join { kind: JoinKind::Left, .. } => "Left join",
+        Node::Join { kind: JoinKind::Anti, .. } => "Anti join",
+        Node::HashLookup { keys, .. } if keys.is_empty() => "Materialize",
+        Node::HashLookup { .. } => "Hash lookup",
+        Node::Partitionwise { .. } => "For each partition",
         Node::Group { keys, .. } if keys.is_empty() => "Aggregate",
         Node::Group { .. } => "Group",
-        Node::Window { .. } => "Compute a window function",
-        Node::Distinct { .. } => "Drop duplicates",
+        Node::Window { .. } => "Window",
+        Node::Distinct { .. } => "Distinct",
         Node::Sort { keys, .. } if keys.is_empty() => "Limit",
         Node::Sort { limit, .. } if *limit == Expr::NULL => "Sort",
-        Node::Sort { .. } => "Sort and keep the first",
-        Node::Union { .. } => "Take the rows of all",
-        Node::Intersection { is_except: true, .. } => "Take the rows of the first that the second lacks",
-        Node::Intersection { .. } => "Take the rows that both have",
-        Node::Recursion { .. } => "Take the first, then repeat the second",
-        Node::LastRound { .. } => "Read the rows of the last round",
+        Node::Sort { .. } => "Top-N sort",
+        Node::Union { .. } => "Union all",
+        Node::Intersection { is_except: true, .. } => "Except",
+        Node::Intersection { .. } => "Intersect",
+        Node::Recursion { .. } => "Recursive union",
+        Node::WorkTableScan { .. } => "Work table scan",
     };
     Some(step.to_string())
 }
@@ -91,26 +89,25 @@ fn scan(scan: &Scan, catalog: &Catalog) -> String {
     let table = catalog.table(scan.table);
     let mut indexes =
         table.indexes.iter().map(|index| &index.name).chain(table.uniques.iter().map(|key| &key.name));
-    let range = if scan.access.from.is_some() || scan.access.to.is_some() { ", in a range" } else { "" };
-    let way = match scan.access.path {
-        Path::Walk => format!("Walk over {}", table.name),
-        Path::PrimaryKey => format!("Look up in {} by its primary key", table.name),
-        Path::Group => format!("Look up in {} by its group", table.name),
-        Path::History => format!("Look up in {} by the key of its history{range}", table.name),
+    let range = if scan.access.from.is_some() || scan.access.to.is_some() { " (range)" } else { "" };
+    let access = match scan.access.path {
+        Path::FullScan => format!("Full scan on {}", table.name),
+        Path::PrimaryKey => format!("Primary key lookup on {}", table.name),
+        Path::Group => format!("Group key lookup on {}", table.name),
+        Path::History => format!("History key lookup on {}{range}", table.name),
         Path::Index(index) => format!(
-            "Look up in {} by index {}{range}",
+            "Index scan on {} using {}{range}",
             table.name,
             indexes.nth(index).map_or("", |name| name)
         ),
     };
-    let place = match scan.placement {
+    let partitions = match scan.placement {
         Placement::Replicated => "any partition",
-        Placement::Key(_) => "the partition of the key",
-        Placement::All | Placement::Parts => "every partition",
+        Placement::Key(_) => "a single partition",
+        Placement::All | Placement::PartialGroups => "every partition",
     };
-    let tests =
-        if scan.conditions.is_empty() && scan.ranges.is_empty() { "" } else { ", and test conditions" };
-    let summary = if scan.summary.is_some() { ", with subtotals" } else { "" };
+    let filter = if scan.conditions.is_empty() && scan.ranges.is_empty() { "" } else { ", with filter" };
+    let summary = if scan.summary.is_some() { ", with pre-aggregation" } else { "" };
     let order = if scan.hides_order { ", sorted by the visible values" } else { "" };
-    format!("{way}, in {place}{tests}{summary}{order}")
+    format!("{access}, in {partitions}{filter}{summary}{order}")
 }

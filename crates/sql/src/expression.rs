@@ -1,13 +1,13 @@
-//! A planned expression: names are slots, and types agree. It never knows the text that it came from, nor
-//! how it is computed.
+//! Planned expressions, in which names are resolved to slots and types are checked.
 
 use crate::{Datum, Function, SqlType, plan::Node};
 use std::{collections::BTreeSet, sync::Arc};
 use tollgate_schema::{catalog::CompareOp, value::ArithmeticOp};
 
-/// A place in the one array of data that a running statement has. The parameters come first; then each column
-/// of each table that is read, and each value that is computed, has its own. So a subquery sees the row of
-/// the query around it without being handed it.
+/// An index into the single value array of a running statement.
+///
+/// Parameters come first. Every scanned column and every computed value then has its own slot, so a
+/// correlated subquery can read the outer row directly.
 pub(crate) type Slot = usize;
 
 pub(crate) type Slots = BTreeSet<Slot>;
@@ -16,24 +16,24 @@ pub(crate) type Slots = BTreeSet<Slot>;
 pub(crate) enum Expr {
     Literal(Datum),
     Slot(Slot),
-    /// The transaction's time.
+    /// The transaction timestamp.
     Now,
     Not(Box<Expr>),
     And(Vec<Expr>),
     Or(Vec<Expr>),
     IsNull(Box<Expr>),
     Compare(CompareOp, Box<[Expr; 2]>),
-    /// Whether two are equal, where a NULL equals a NULL.
+    /// `IS NOT DISTINCT FROM`: equality where NULL equals NULL.
     Identical(Box<[Expr; 2]>),
     /// `value op ANY (array)`. ALL is the negation of ANY with the opposite operator.
     Any(CompareOp, Box<[Expr; 2]>),
-    /// Whether a value is among these, which are sorted.
+    /// `value IN (constants)`. The constants are sorted.
     In(Box<Expr>, Arc<[Datum]>),
-    /// Whether a value is among those of a subquery.
+    /// `value IN (subquery)`.
     InSubquery(Box<Expr>, Arc<Subquery>),
     Arithmetic(ArithmeticOp, Box<[Expr; 2]>),
     Cast(Box<Expr>, SqlType),
-    /// Conditions and their values in turn, and at last the value if none holds.
+    /// Alternating conditions and results, followed by the ELSE result.
     Case(Vec<Expr>),
     Coalesce(Vec<Expr>),
     Array(Vec<Expr>),
@@ -41,13 +41,13 @@ pub(crate) enum Expr {
     Subquery(SubqueryUse, Arc<Subquery>),
 }
 
-/// What is asked of a subquery's rows.
+/// The way an expression uses a subquery's rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SubqueryUse {
     Exists,
-    /// The value of its one row, or NULL.
+    /// A scalar subquery, which is NULL if there are no rows.
     Value,
-    /// The values of all rows.
+    /// An array of the values of all rows.
     Array,
 }
 
@@ -55,11 +55,12 @@ pub(crate) enum SubqueryUse {
 #[derive(Debug)]
 pub(crate) struct Subquery {
     pub(crate) node: Node,
-    /// Where its rows have their value; of EXISTS there is none.
+    /// The slot of the output column, or `None` for EXISTS.
     pub(crate) column: Option<Slot>,
-    /// The slots of the queries around it that it reads. As long as they hold the same, so does its answer.
+    /// The slots of enclosing queries that the subquery reads. Its result is reused until one of them
+    /// changes.
     pub(crate) outer: Vec<Slot>,
-    /// Where that answer is kept.
+    /// Index of the cache that holds the result.
     pub(crate) cache: usize,
 }
 
@@ -120,13 +121,13 @@ impl Expr {
         }
     }
 
-    /// Shows itself and every expression in it, but not those in subqueries.
+    /// Visits this expression and its subexpressions in pre-order, without entering subqueries.
     pub(crate) fn visit<'e>(&'e self, visit: &mut dyn FnMut(&'e Expr)) {
         visit(self);
         self.operands().iter().for_each(|operand| operand.visit(visit));
     }
 
-    /// The subquery that this very expression asks.
+    /// Returns the subquery at the root of this expression, if any.
     pub(crate) fn subquery(&self) -> Option<&Subquery> {
         match self {
             Expr::InSubquery(_, subquery) | Expr::Subquery(_, subquery) => Some(subquery),
@@ -134,7 +135,7 @@ impl Expr {
         }
     }
 
-    /// Adds the slots that it reads.
+    /// Adds the slots that this expression reads to `slots`.
     pub(crate) fn add_slots(&self, slots: &mut Slots) {
         self.visit(&mut |expr| match expr {
             Expr::Slot(slot) => _ = slots.insert(*slot),
@@ -148,7 +149,7 @@ impl Expr {
         slots
     }
 
-    /// The conditions that all have to hold for it to hold.
+    /// Flattens nested ANDs into a list of conditions.
     pub(crate) fn conjuncts(self) -> Vec<Expr> {
         match self {
             Expr::And(all) => all.into_iter().flat_map(Expr::conjuncts).collect(),

@@ -1,30 +1,32 @@
-//! What a front end adds to the dialect: tables that it computes, functions, names of types. It never knows
-//! which front end that is.
+//! Extension points through which a front end adds virtual tables, functions and types.
 
 use crate::{Column, Datum, Function, ResultSet, SqlError, SqlType};
 use std::{fmt, sync::Arc};
 
-/// Tables, functions and types of a front end. Every name comes in lower case.
+/// A provider of additional tables, functions and types. All names are passed in lowercase.
 pub trait Extension: Send + Sync {
-    /// The table of that name, with its rows. Without a schema, the user's own tables come first. The user's
-    /// tables are in the schema `public`.
+    /// Returns the contents of a virtual table. User tables belong to the schema `public` and take precedence
+    /// for unqualified names.
     fn table(&self, _schema: Option<&str>, _name: &str) -> Option<Arc<ResultSet>> {
         None
     }
 
-    /// The functions of that name; the first one that takes the arguments is called. They come before the
-    /// built-in ones. A word such as `current_user` that is no column is a function without arguments.
+    /// Returns the overloads of a function. The first one that accepts the arguments is called, and all take
+    /// precedence over built-in functions.
+    ///
+    /// An identifier that is not a column, such as `current_user`, is looked up as a function without
+    /// arguments.
     fn functions(&self, _name: &str) -> Vec<Function> {
         Vec::new()
     }
 
-    /// The function of that name that stands in FROM, for arguments of these types.
+    /// Returns the table function with this name and these argument types.
     fn table_function(&self, _name: &str, _arguments: &[SqlType]) -> Option<TableFunction> {
         None
     }
 
-    /// The function of one argument that a cast to the type of that name is. It comes before the built-in
-    /// types.
+    /// Returns the single-argument function that casts to the named type. It takes precedence over built-in
+    /// casts.
     fn cast(&self, _from: SqlType, _to: &str) -> Option<Function> {
         None
     }
@@ -35,12 +37,12 @@ pub trait Extension: Send + Sync {
     }
 }
 
-/// The rows of a table function, made one by one.
+/// The lazily produced rows of a table function.
 pub type RowIterator = Box<dyn Iterator<Item = Vec<Datum>>>;
 
 type TableCode = dyn Fn(&[Datum]) -> Result<RowIterator, SqlError> + Send + Sync;
 
-/// A function that gives rows.
+/// A set-returning function.
 #[derive(Clone)]
 pub struct TableFunction {
     pub(crate) name: String,
@@ -50,7 +52,8 @@ pub struct TableFunction {
 }
 
 impl TableFunction {
-    /// The arguments are converted to the `parameters`. If one of them is NULL, there are no rows.
+    /// Creates a table function. Arguments are converted to the types in `parameters`. If any argument is
+    /// NULL, the function returns no rows.
     pub fn new(
         name: &str,
         parameters: Vec<SqlType>,
@@ -60,8 +63,9 @@ impl TableFunction {
         TableFunction { name: name.to_string(), parameters, columns, code: Arc::new(code) }
     }
 
-    /// The rows of both side by side, with NULLs where one has ended. It takes the arguments of both.
-    pub(crate) fn beside(self, other: TableFunction) -> TableFunction {
+    /// Combines two functions into one that returns their rows side by side, padding the shorter result with
+    /// NULLs. The parameter lists are concatenated.
+    pub(crate) fn zip(self, other: TableFunction) -> TableFunction {
         let (count, widths) = (self.parameters.len(), [self.columns.len(), other.columns.len()]);
         let (left, right) = (self.code, other.code);
         let (parameters, columns) =

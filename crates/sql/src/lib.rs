@@ -1,6 +1,7 @@
-//! The SQL planner and executor, for both transactions and read snapshots. docs/reference/sql.md describes the dialect.
+//! The SQL planner and executor, for both transactions and read snapshots. See `docs/reference/sql.md` for
+//! the dialect.
 //!
-//! 1. [`Script`] parses a text into syntax trees.
+//! 1. [`Script`] parses SQL into syntax trees.
 //! 2. [`plan()`] resolves names and types, selects indexes and orders joins, producing [`Statement`]s.
 //! 3. A [`Query`] or [`Write`] runs on [`Partitions`]. A query returns a [`ResultSet`] of [`Datum`]s.
 //!

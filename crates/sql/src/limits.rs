@@ -1,56 +1,57 @@
-//! How large a text and its plan may be. Each limit is kept where what exceeds it comes in.
+//! Size limits for SQL scripts, plans and transactions.
 
-/// A text is at most this long.
+/// Maximum length of a script.
 pub const TEXT_BYTES_MAX: usize = 1 << 20;
 
-/// Statements in one text.
+/// Maximum number of statements in a script.
 pub const STATEMENTS_MAX: usize = 1_000;
 
-/// Parameters of one text: as many as VoltDB takes.
+/// Maximum number of parameters in a script, the same as in VoltDB.
 pub const PARAMETERS_MAX: usize = 1_025;
 
-/// Words and operators in one statement, values and punctuation not counted. The parser makes a tree of
-/// `a OR b OR …` that is as deep as the chain is long, and dropping a tree takes stack.
+/// Maximum number of words and operators in a statement, excluding literals and punctuation. A chain such as
+/// `a OR b OR …` parses into a tree of the same depth, and dropping that tree uses stack space.
 pub(crate) const WORDS_MAX: usize = 3_000;
 
-/// The parser nests parentheses and the like at most this deep.
+/// Maximum nesting depth in the parser.
 pub(crate) const NESTING_MAX: usize = 60;
 
-/// Expressions, queries and joins stand in each other at most this deep: planning and running them recurses.
+/// Maximum nesting depth of expressions, queries and joins, which are planned and executed recursively.
 pub(crate) const DEPTH_MAX: usize = 90;
 
-/// Expressions and columns in one statement's plan. Views, WITH and some operators repeat what they are
-/// given, so a short text could have a huge plan.
+/// Maximum number of expressions and columns in a plan. Views, WITH and some operators duplicate their input,
+/// so a short statement can expand into a huge plan.
 pub(crate) const PLAN_SIZE_MAX: usize = 600_000;
 
-/// The length of an identifier. The planner copies a name for each column that carries it.
+/// Maximum length of an identifier. The planner copies names for each column.
 pub(crate) const NAME_BYTES_MAX: usize = 256;
 
-/// Columns of one SELECT or VALUES: four times the widest table.
+/// Maximum number of columns in a SELECT or VALUES, four times the limit for a table.
 pub(crate) const COLUMNS_MAX: usize = 4_096;
 
-/// The work of parsing and planning under one budget: a few seconds at most.
+/// Maximum parsing and planning work per budget, equivalent to a few seconds.
 pub(crate) const PLAN_STEPS_MAX: usize = 400_000_000;
 
-/// The estimated size of the syntax trees and plans under one budget.
+/// Maximum estimated size of the syntax trees and plans per budget.
 pub(crate) const PLAN_BYTES_MAX: usize = 512 << 20;
 
-/// The size of one array, about two million numbers. An operation on a single value is not interruptible.
+/// Maximum size of an array, about two million numbers. Operations on a single value cannot be interrupted.
 pub const ARRAY_BYTES_MAX: usize = 64 << 20;
 
-/// Tables and queries in one statement's plan.
+/// Maximum number of tables and subqueries in a plan.
 pub(crate) const RELATIONS_MAX: usize = 1_000;
 
-/// Joins, window functions and changes of set operation in one statement's plan: each makes it deeper.
+/// Maximum number of joins, window functions and switches between set operators in a plan. Each adds a level
+/// to the plan tree.
 pub(crate) const JOINS_MAX: usize = 100;
 
-/// A recursive query takes at most so many rounds.
+/// Maximum number of iterations of a recursive query.
 pub(crate) const ROUNDS_MAX: usize = 100_000;
 
-/// Rows that the statements of one transaction change: other calls wait meanwhile, a tenth of a second for
-/// plain tables, three for those with indexes and views.
+/// Maximum number of rows that one transaction may change. At this limit, other calls are blocked for about
+/// 0.1 s with plain tables and 0.3 s with indexes and views.
 pub const CHANGED_ROWS_MAX: usize = 100_000;
 
-/// Those rows as they were and as they will be, in all partitions together: they are held in memory, and go
-/// into one record of the log.
+/// Maximum total size of the old and new versions of the changed rows, across all partitions. They are held
+/// in memory and written to a single log record.
 pub const CHANGED_BYTES_MAX: usize = 32 << 20;

@@ -1,5 +1,4 @@
-//! A planned query: a tree of nodes, each of which puts one row after the other into slots. It never knows
-//! the text that it came from, nor the rows.
+//! Query plans. A plan is a tree of nodes, each of which produces rows by writing them to slots.
 
 use crate::{
     ResultSet, TableFunction,
@@ -10,7 +9,7 @@ use tollgate_schema::{catalog::TableId, mask::Mask, row, types::Type};
 
 #[derive(Clone, Debug)]
 pub(crate) enum Node {
-    /// Rows that are written out. Without slots it is the one row of a SELECT without FROM.
+    /// A VALUES list. A single row without slots represents a SELECT without FROM.
     Values {
         rows: Vec<Vec<Expr>>,
         slots: Vec<Slot>,
@@ -20,7 +19,8 @@ pub(crate) enum Node {
         table: Arc<ResultSet>,
         slots: Vec<Slot>,
     },
-    /// The rows of a function. A slot beyond its columns gets their numbers, from 1.
+    /// A table function call. An extra slot after the columns receives the one-based row number (WITH
+    /// ORDINALITY).
     Function {
         function: TableFunction,
         arguments: Vec<Expr>,
@@ -35,8 +35,8 @@ pub(crate) enum Node {
         input: Box<Node>,
         computed: Vec<(Slot, Expr)>,
     },
-    /// Runs `right` for each row of `left`. The optimizer moves the conditions into `right`, where they lead
-    /// to an index or to a hash table. `nulled` are the slots that are NULL beside a row without a partner.
+    /// Runs `right` for each row of `left`. The optimizer pushes the conditions into `right`, where they
+    /// become index or hash lookups. The slots in `nulled` are set to NULL for unmatched rows.
     Join {
         kind: JoinKind,
         left: Box<Node>,
@@ -44,7 +44,7 @@ pub(crate) enum Node {
         conditions: Vec<Expr>,
         nulled: Vec<Slot>,
     },
-    /// The rows of the input whose `keys` equal the `probes`. The input runs once for a statement.
+    /// Emits the input rows whose `keys` equal `probes`. The input runs once and is cached in a hash table.
     HashLookup {
         input: Box<Node>,
         keys: Vec<Expr>,
@@ -52,11 +52,11 @@ pub(crate) enum Node {
         carried: Vec<Slot>,
         cache: usize,
     },
-    /// Runs its input for one partition after the other. No row of it needs one of another partition, and no
-    /// other part of the statement reads anything partitioned.
+    /// Runs the input once per partition. The input never combines rows of different partitions, and the rest
+    /// of the statement reads no partitioned tables.
     Partitionwise {
         input: Box<Node>,
-        /// Those of the hash tables that hold rows of one partition.
+        /// Caches of the hash tables that must be rebuilt for each partition.
         caches: Vec<usize>,
     },
     Group {
@@ -69,12 +69,12 @@ pub(crate) enum Node {
         window: Box<Window>,
         carried: Vec<Slot>,
     },
-    /// The first row of those with the same keys.
+    /// Emits the first row for each distinct key.
     Distinct {
         input: Box<Node>,
         keys: Vec<Expr>,
     },
-    /// Sorts if there are keys, then passes over `offset` rows and gives `limit` at most; NULL is no limit.
+    /// Sorts by `keys`, if any, then applies `offset` and `limit`. A NULL limit means no limit.
     Sort {
         input: Box<Node>,
         keys: Vec<SortKey>,
@@ -82,35 +82,36 @@ pub(crate) enum Node {
         limit: Expr,
         carried: Vec<Slot>,
     },
-    /// The rows of all inputs, which use the same slots.
+    /// UNION ALL. All inputs write to the same slots.
     Union {
         inputs: Vec<Node>,
     },
-    /// The rows of the first input that the second one has, too, or lacks. Both use these slots.
+    /// INTERSECT or EXCEPT. Both inputs write to `slots`.
     Intersection {
         inputs: Box<[Node; 2]>,
         is_except: bool,
         is_all: bool,
         slots: Vec<Slot>,
     },
-    /// The rows of the first input, then those of the second one, again and again while it gives any.
+    /// A recursive query. Runs the first input once, then repeats the second until it produces no rows.
     Recursion {
         inputs: Box<[Node; 2]>,
         is_all: bool,
         slots: Vec<Slot>,
-        round: Round,
+        round: WorkTable,
     },
-    /// The rows that the last round of a recursion gave.
-    LastRound {
+    /// Emits the rows from the previous iteration of a recursive query.
+    WorkTableScan {
         slots: Vec<Slot>,
-        round: Round,
+        round: WorkTable,
     },
 }
 
-/// Where a recursion keeps the rows of its last round.
+/// The location of the rows from a recursive query's previous iteration.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Round {
-    /// It holds another number in each round, so that whatever reads the rows is known to depend on it.
+pub(crate) struct WorkTable {
+    /// A slot whose value changes in each iteration, which invalidates cached results that depend on the
+    /// rows.
     pub(crate) slot: Slot,
     pub(crate) cache: usize,
 }
@@ -119,15 +120,15 @@ pub(crate) struct Round {
 pub(crate) enum JoinKind {
     Inner,
     Left,
-    /// Only the rows of the left side that have no partner.
+    /// Emits only the left rows that have no match.
     Anti,
 }
 
-/// The rows of a table, stream or view.
+/// A scan of a table, stream or materialized view.
 #[derive(Clone, Debug)]
 pub(crate) struct Scan {
     pub(crate) table: TableId,
-    /// Its columns have the slots from this one on.
+    /// Slot of the first column. The other columns follow consecutively.
     pub(crate) first: Slot,
     pub(crate) columns: Arc<[Load]>,
     pub(crate) mask: Option<Arc<Mask>>,
@@ -135,33 +136,35 @@ pub(crate) struct Scan {
     pub(crate) hides_order: bool,
     pub(crate) placement: Placement,
     pub(crate) access: Access,
-    /// Conditions that keep an integer or a timestamp between numbers are tested on the stored row, first.
+    /// Range conditions on integer and timestamp columns. They are tested first, directly on the stored row.
     pub(crate) ranges: Vec<(Load, RangeInclusive<i64>)>,
     pub(crate) conditions: Vec<Expr>,
-    /// The columns that the conditions read, and those that are read only of the rows that pass.
+    /// Columns that the conditions read.
     pub(crate) early: Vec<Load>,
+    /// Columns that are loaded only for rows that satisfy the conditions.
     pub(crate) late: Vec<Load>,
     pub(crate) summary: Option<Summary>,
 }
 
-/// Lets a walk give one row for many that are equal in all columns that anything but aggregates reads.
+/// Pre-aggregation in a full scan. The scan groups rows by all columns that are used outside aggregates, and
+/// emits one row per group.
 #[derive(Clone, Debug)]
 pub(crate) struct Summary {
     pub(crate) keys: Vec<SummaryKey>,
     pub(crate) subtotals: Vec<Subtotal>,
 }
 
-/// An integer, a string, or a timestamp of which only the second, minute or hour counts.
+/// A grouping column of a `Summary`: an integer, a string or a truncated timestamp.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SummaryKey {
     pub(crate) load: Load,
-    /// Of a timestamp.
+    /// The period to which a timestamp is truncated.
     pub(crate) period: Option<Period>,
-    /// How many it takes of the 64 that all keys have together. A string is a number there.
+    /// Width of this column in the packed 64-bit key. Strings are dictionary-encoded.
     pub(crate) bits: u32,
 }
 
-/// Its number is its length in microseconds.
+/// A timestamp granularity. The discriminant is its length in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(i64)]
 pub(crate) enum Period {
@@ -170,68 +173,68 @@ pub(crate) enum Period {
     Hour = 3_600_000_000,
 }
 
-/// What an aggregate makes of the rows that one row of a [`Summary`] stands for.
+/// A partial aggregate that a scan computes for each group of its [`Summary`].
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Subtotal {
     pub(crate) kind: AggregateKind,
-    /// An integer or a timestamp; `COUNT(*)` has none.
+    /// The integer or timestamp argument, or `None` for `COUNT(*)`.
     pub(crate) column: Option<Load>,
-    /// Whether the aggregate takes the column as a DECIMAL.
+    /// Whether the argument is cast to DECIMAL.
     pub(crate) is_decimal: bool,
-    /// Where the walk leaves it for the aggregate.
+    /// Index of the cache through which the scan passes the value to the aggregate.
     pub(crate) cache: usize,
 }
 
-/// How a column gets from a stored row into its slot.
+/// The information needed to decode a stored column into its slot.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Load {
     pub(crate) slot: Slot,
-    pub(crate) place: row::Slot,
+    pub(crate) location: row::Slot,
     pub(crate) column_type: Type,
 }
 
-/// Which partitions have the rows that a scan gives.
+/// The partitions that a scan must read.
 #[derive(Clone, Debug)]
 pub(crate) enum Placement {
-    /// Each one has all of them.
+    /// Any one partition, because the table is replicated.
     Replicated,
-    /// The one that this value of the partitioning column belongs to.
+    /// The partition that owns this partition key.
     Key(Expr),
     All,
-    /// Each one has a part of each group of a view, and the parts are put together.
-    Parts,
+    /// All partitions. Each holds partial groups of a materialized view, which must be merged.
+    PartialGroups,
 }
 
-/// How a scan finds its rows in a partition.
+/// The access method that a scan uses within a partition.
 #[derive(Clone, Debug)]
 pub(crate) struct Access {
     pub(crate) path: Path,
-    /// Values of the first columns of the path, with the types of those columns.
+    /// Values and types of the path's leading columns.
     pub(crate) keys: Vec<(Expr, Type)>,
-    /// The position of the key that is an array, each of whose values is looked up.
+    /// Index of the key that is an array. Each element is looked up separately.
     pub(crate) list: Option<usize>,
-    /// Inclusive bounds of the column behind the keys. The scan's conditions say the same, exactly.
+    /// Inclusive bounds on the first column after the keys. The scan's conditions enforce the exact bounds.
     pub(crate) from: Option<(Expr, Type)>,
     pub(crate) to: Option<(Expr, Type)>,
 }
 
+/// An access path. The variants are ordered from most to least preferred.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Path {
     PrimaryKey,
-    /// All that a view groups by.
+    /// The complete GROUP BY key of a materialized view.
     Group,
-    /// The key of a history, and a range of its time.
+    /// The key of a history table, with an optional time range.
     History,
-    /// The position of an index, as [`Store::index_range`](tollgate_storage::Store::index_range)
-    /// counts.
+    /// A secondary index, numbered as in `Store::index_range`.
     Index(usize),
-    /// Every row is looked at.
-    Walk,
+    /// A scan of all rows.
+    FullScan,
 }
 
 impl Access {
-    pub(crate) const WALK: Access =
-        Access { path: Path::Walk, keys: Vec::new(), list: None, from: None, to: None };
+    pub(crate) const FULL_SCAN: Access =
+        Access { path: Path::FullScan, keys: Vec::new(), list: None, from: None, to: None };
 
     pub(crate) fn expressions(&self) -> impl Iterator<Item = &Expr> {
         self.keys.iter().chain(&self.from).chain(&self.to).map(|(expr, _)| expr)
@@ -248,12 +251,12 @@ pub(crate) struct SortKey {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Aggregate {
     pub(crate) kind: AggregateKind,
-    /// `COUNT(*)` has none.
+    /// Empty for `COUNT(*)`.
     pub(crate) arguments: Vec<Expr>,
     pub(crate) is_distinct: bool,
     pub(crate) filter: Option<Expr>,
     pub(crate) order: Vec<SortKey>,
-    /// It takes these instead of arguments.
+    /// If set, the aggregate merges the scan's partial results instead of evaluating arguments.
     pub(crate) subtotal: Option<Subtotal>,
 }
 
@@ -261,7 +264,7 @@ pub(crate) struct Aggregate {
 pub(crate) enum AggregateKind {
     Count,
     Sum,
-    /// The sum by the count, in the type of the argument.
+    /// The sum divided by the count, in the type of the argument.
     Average,
     Min,
     Max,
@@ -269,12 +272,12 @@ pub(crate) enum AggregateKind {
         is_sample: bool,
         is_root: bool,
     },
-    /// The value at the fraction that is the second argument.
+    /// A percentile. The second argument is the fraction.
     Percentile {
         interpolates: bool,
     },
     Array,
-    /// The texts, with the second argument between them.
+    /// `STRING_AGG`. The second argument is the separator.
     Text,
 }
 
@@ -283,11 +286,11 @@ pub(crate) enum AggregateKind {
 pub(crate) struct Window {
     pub(crate) slot: Slot,
     pub(crate) function: WindowFunction,
-    /// Those of an aggregate are in it.
+    /// Empty for an aggregate, which stores its own arguments.
     pub(crate) arguments: Vec<Expr>,
     pub(crate) partition: Vec<Expr>,
     pub(crate) order: Vec<SortKey>,
-    /// Whether the bounds of the frame count rows; else they are distances from the value of the order.
+    /// True for a ROWS frame and false for a RANGE frame.
     pub(crate) counts_rows: bool,
     pub(crate) bounds: [FrameBound; 2],
 }
@@ -345,7 +348,7 @@ impl Scan {
         self.conditions.iter().chain(self.access.expressions()).chain(key)
     }
 
-    /// Decides which columns are read: those of the conditions, and those that are needed afterwards.
+    /// Selects the columns to load: those that the conditions read and those in `needed`.
     pub(crate) fn choose_columns(&mut self, needed: &Slots) {
         let mut tested = Slots::new();
         self.conditions.iter().for_each(|condition| condition.add_slots(&mut tested));
@@ -356,7 +359,7 @@ impl Scan {
 }
 
 impl Node {
-    /// The one row that has no columns.
+    /// Returns a node that produces one row with no columns.
     pub(crate) fn unit() -> Node {
         Node::Values { rows: vec![Vec::new()], slots: Vec::new() }
     }
@@ -379,7 +382,7 @@ impl Node {
             | Node::Rows { .. }
             | Node::Function { .. }
             | Node::Scan(_)
-            | Node::LastRound { .. } => Vec::new(),
+            | Node::WorkTableScan { .. } => Vec::new(),
             Node::Filter { input, .. }
             | Node::Project { input, .. }
             | Node::HashLookup { input, .. }
@@ -400,7 +403,7 @@ impl Node {
             | Node::Rows { .. }
             | Node::Function { .. }
             | Node::Scan(_)
-            | Node::LastRound { .. } => Vec::new(),
+            | Node::WorkTableScan { .. } => Vec::new(),
             Node::Filter { input, .. }
             | Node::Project { input, .. }
             | Node::HashLookup { input, .. }
@@ -415,7 +418,7 @@ impl Node {
         }
     }
 
-    /// The expressions of this node, without those of its inputs.
+    /// Returns the expressions of this node, excluding those of its inputs.
     pub(crate) fn expressions(&self) -> Vec<&Expr> {
         match self {
             Node::Values { rows, .. } => rows.iter().flatten().collect(),
@@ -427,8 +430,8 @@ impl Node {
             Node::Project { computed, .. } => computed.iter().map(|(_, expr)| expr).collect(),
             Node::HashLookup { keys, probes, .. } => keys.iter().chain(probes).collect(),
             Node::Group { keys, aggregates, .. } => {
-                let of_aggregates = aggregates.iter().flat_map(|(_, aggregate)| aggregate.expressions());
-                keys.iter().map(|(_, key)| key).chain(of_aggregates).collect()
+                let aggregate_exprs = aggregates.iter().flat_map(|(_, aggregate)| aggregate.expressions());
+                keys.iter().map(|(_, key)| key).chain(aggregate_exprs).collect()
             }
             Node::Window { window, .. } => window.expressions().collect(),
             Node::Sort { keys, offset, limit, .. } => {
@@ -439,24 +442,24 @@ impl Node {
             | Node::Union { .. }
             | Node::Intersection { .. }
             | Node::Recursion { .. }
-            | Node::LastRound { .. } => Vec::new(),
+            | Node::WorkTableScan { .. } => Vec::new(),
         }
     }
 
-    /// Shows itself and every node below it, but not those of subqueries.
+    /// Visits this node and its descendants in pre-order, without entering subqueries.
     pub(crate) fn visit<'n>(&'n self, visit: &mut dyn FnMut(&'n Node)) {
         visit(self);
         self.inputs().into_iter().for_each(|input| input.visit(visit));
     }
 
-    /// The slots that it and the nodes below it write.
+    /// Returns the slots written by this node and its descendants.
     pub(crate) fn written(&self) -> Slots {
         let mut written = Slots::new();
         self.visit(&mut |node| match node {
             Node::Values { slots, .. }
             | Node::Rows { slots, .. }
             | Node::Function { slots, .. }
-            | Node::LastRound { slots, .. } => {
+            | Node::WorkTableScan { slots, .. } => {
                 written.extend(slots);
             }
             Node::Scan(scan) => written.extend(scan.columns.iter().map(|load| load.slot)),
@@ -472,28 +475,29 @@ impl Node {
         written
     }
 
-    /// The slots that it reads and that are written outside of it. `parameters` is their number; they do not
-    /// count, for they stay the same.
+    /// Returns the slots that this subtree reads but does not write. The first `parameters` slots are
+    /// constant and are excluded.
     pub(crate) fn outer(&self, parameters: usize) -> Slots {
         let mut read = Slots::new();
         self.visit(&mut |node| match node {
-            Node::LastRound { round, .. } => read.extend([round.slot]),
+            Node::WorkTableScan { round, .. } => read.extend([round.slot]),
             _ => node.expressions().into_iter().for_each(|expr| expr.add_slots(&mut read)),
         });
         read.split_off(&parameters).difference(&self.written()).copied().collect()
     }
 
-    /// Lets every node read, compute and carry only what is needed. `needed` are the slots that are read
-    /// after it; it becomes those that are read by it or after it.
+    /// Removes unused columns and computations. On entry, `needed` holds the slots read downstream. The slots
+    /// that this subtree reads are added to it.
     pub(crate) fn prune(&mut self, needed: &mut Slots) {
-        let of = |node: &Node, needed: &Slots| node.written().intersection(needed).copied().collect();
+        let needed_from =
+            |node: &Node, needed: &Slots| node.written().intersection(needed).copied().collect();
         match self {
             Node::Scan(scan) => scan.choose_columns(needed),
             Node::Project { computed, .. } => computed.retain(|(slot, _)| needed.contains(slot)),
             Node::Join { right: input, nulled: carried, .. }
             | Node::HashLookup { input, carried, .. }
             | Node::Window { input, carried, .. }
-            | Node::Sort { input, carried, .. } => *carried = of(input, needed),
+            | Node::Sort { input, carried, .. } => *carried = needed_from(input, needed),
             Node::Intersection { slots, .. } | Node::Recursion { slots, .. } => needed.extend(slots.iter()),
             _ => {}
         }
@@ -502,14 +506,14 @@ impl Node {
     }
 }
 
-/// Shows the scans of the subqueries in an expression.
+/// Visits the scans in all subqueries of `expr`.
 pub(crate) fn visit_scans_in<'n>(expr: &'n Expr, visit: &mut dyn FnMut(&'n Scan)) {
     expr.visit(&mut |expr| {
         expr.subquery().into_iter().for_each(|subquery| visit_scans(&subquery.node, visit))
     });
 }
 
-/// Shows every scan of a plan, those of subqueries too.
+/// Visits every scan in a plan, including those in subqueries.
 pub(crate) fn visit_scans<'n>(node: &'n Node, visit: &mut dyn FnMut(&'n Scan)) {
     node.visit(&mut |node| {
         if let Node::Scan(scan) = node {

@@ -1,5 +1,4 @@
-//! A planned query as its users hold it: what it reads, and how it is run. It never knows where the
-//! partitions come from.
+//! The public API for inspecting and running planned queries.
 
 use crate::{
     Column, Datum, Environment, ErrorKind, Partitions, ResultSet, SqlError, SqlType,
@@ -13,7 +12,7 @@ use crate::{
 use std::collections::BTreeSet;
 use tollgate_schema::{catalog::TableId, ring::Ring};
 
-/// A query, ready to run any number of times.
+/// A planned query, which can be run any number of times.
 #[derive(Debug)]
 pub struct Query {
     node: Node,
@@ -26,29 +25,29 @@ pub struct Query {
 /// The partitions that a statement needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PartitionScope {
-    /// It reads no table.
+    /// No partition, because the statement reads no table.
     None,
-    /// Any single partition, because it reads only replicated tables.
+    /// Any single partition, because the statement reads only replicated tables.
     Any,
     One(u16),
     All,
 }
 
 impl PartitionScope {
-    /// What both need.
+    /// Returns the smallest scope that covers both.
     #[must_use]
     pub fn and(self, other: PartitionScope) -> PartitionScope {
         match (self, other) {
-            (PartitionScope::None, reach)
-            | (reach, PartitionScope::None)
-            | (PartitionScope::Any, reach)
-            | (reach, PartitionScope::Any) => reach,
+            (PartitionScope::None, scope)
+            | (scope, PartitionScope::None)
+            | (PartitionScope::Any, scope)
+            | (scope, PartitionScope::Any) => scope,
             _ if self == other => self,
             _ => PartitionScope::All,
         }
     }
 
-    /// The partition of a key, if that is known before the statement runs.
+    /// Returns the partition of `key` if it is a literal, and `All` otherwise.
     pub(crate) fn of_key(key: &Expr, ring: &Ring) -> PartitionScope {
         let Expr::Literal(key) = key else { return PartitionScope::All };
         partition_of(key, ring).map_or(PartitionScope::Any, PartitionScope::One)
@@ -58,19 +57,19 @@ impl PartitionScope {
         match &scan.placement {
             Placement::Replicated => PartitionScope::Any,
             Placement::Key(key) => PartitionScope::of_key(key, ring),
-            Placement::All | Placement::Parts => PartitionScope::All,
+            Placement::All | Placement::PartialGroups => PartitionScope::All,
         }
     }
 }
 
-/// A row of a query's answer, while it runs.
+/// A borrowed result row of a running query.
 pub struct Row<'r> {
     data: &'r [Datum],
     slots: &'r [Slot],
 }
 
 impl<'r> Row<'r> {
-    /// A datum for each column.
+    /// Returns the values in column order.
     pub fn data(&self) -> impl Iterator<Item = &'r Datum> + use<'r> {
         let data = self.data;
         self.slots.iter().map(move |slot| &data[*slot])
@@ -82,8 +81,8 @@ impl Query {
         Query { node, frame, columns, slots, explanation: None }
     }
 
-    /// The same query, which answers with these lines instead of running.
-    pub(crate) fn explained_by(self, heading: &str, lines: Vec<String>) -> Query {
+    /// Turns the query into an EXPLAIN that returns `lines` instead of running.
+    pub(crate) fn with_explanation(self, heading: &str, lines: Vec<String>) -> Query {
         let columns = vec![Column::new(heading, SqlType::Text)];
         let rows = lines.into_iter().map(|line| vec![line.into()]).collect();
         Query { explanation: Some(ResultSet { columns: columns.clone(), rows }), columns, ..self }
@@ -93,43 +92,51 @@ impl Query {
         &self.columns
     }
 
-    /// The answer of EXPLAIN, for which no partition is needed.
+    /// Returns the output of an EXPLAIN statement, which needs no partition access.
     pub fn explanation(&self) -> Option<&ResultSet> {
         self.explanation.as_ref()
     }
 
-    /// The tables, streams and stored views that it reads.
+    /// Returns the tables, streams and materialized views that the query reads.
     pub fn tables(&self) -> BTreeSet<TableId> {
         let mut tables = BTreeSet::new();
         visit_scans(&self.node, &mut |scan| _ = tables.insert(scan.table));
         tables
     }
 
-    pub fn reach(&self, ring: &Ring) -> PartitionScope {
-        let mut reach = PartitionScope::None;
-        visit_scans(&self.node, &mut |scan| reach = reach.and(PartitionScope::of_scan(scan, ring)));
-        reach
-    }
-
-    /// Whether it looks at every row of something partitioned, since no key and no index leads to its rows.
-    pub fn walks(&self) -> bool {
-        let mut walks = false;
+    /// Returns the partitions that the query needs.
+    pub fn partition_scope(&self, ring: &Ring) -> PartitionScope {
+        let mut partition_scope = PartitionScope::None;
         visit_scans(&self.node, &mut |scan| {
-            walks |= scan.access.path == Path::Walk && !matches!(scan.placement, Placement::Replicated);
+            partition_scope = partition_scope.and(PartitionScope::of_scan(scan, ring))
         });
-        walks
+        partition_scope
     }
 
-    /// Whether it reads one partition after the other and never looks back, so that it can do with
-    /// [`Partitions::InTurn`].
+    /// Returns whether the query does a full scan of any partitioned table.
+    pub fn has_full_scan(&self) -> bool {
+        let mut has_full_scan = false;
+        visit_scans(&self.node, &mut |scan| {
+            has_full_scan |=
+                scan.access.path == Path::FullScan && !matches!(scan.placement, Placement::Replicated);
+        });
+        has_full_scan
+    }
+
+    /// Returns whether the query reads partitions one at a time, as `Partitions::Sequential` requires.
     pub fn is_partitionwise(&self) -> bool {
         let mut is_found = false;
         self.node.visit(&mut |node| is_found |= matches!(node, Node::Partitionwise { .. }));
         is_found
     }
 
-    /// Shows each row of the answer until `visit` fails. The partitions have the catalogue that it was
-    /// planned for, and at least those of its [`Query::reach`].
+    /// Runs the query and calls `visit` for each result row.
+    ///
+    /// `partitions` must cover the query's partition scope and use the catalog that it was planned for.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first error from evaluation, the budget or `visit`.
     #[inline]
     pub fn visit(
         &self,
@@ -153,18 +160,23 @@ impl Query {
                 .iter()
                 .try_for_each(|data| visit(Row { data, slots: &[0] }, &mut context.budget));
         }
-        if let Partitions::InTurn(_) = partitions {
-            context.freeze_replicated(&self.node)?;
+        if let Partitions::Sequential(_) = partitions {
+            context.snapshot_replicated(&self.node)?;
         }
         let mut sink = |context: &mut Context<'_>| {
             context.budget.spend(self.slots.iter().map(|slot| context.slots[*slot].steps()).sum())?;
-            visit(Row { data: &context.slots, slots: &self.slots }, &mut context.budget).map(|()| Flow::More)
+            visit(Row { data: &context.slots, slots: &self.slots }, &mut context.budget)
+                .map(|()| Flow::Continue)
         };
         self.node.run(context, &mut sink).map(drop)
     }
 
-    /// The whole answer, which is refused if it has more than `rows_max` rows or does not fit the memory.
-    pub fn answer(
+    /// Runs the query and collects its result.
+    ///
+    /// # Errors
+    ///
+    /// Fails if execution fails, or if the result exceeds `rows_max` rows or the memory limit.
+    pub fn execute(
         &self,
         partitions: Partitions<'_>,
         environment: &mut Environment<'_>,
@@ -183,7 +195,7 @@ impl Query {
                 };
                 return Err(SqlError::new(
                     ErrorKind::Limit,
-                    format!("the result has more than {size}: narrow it by WHERE or LIMIT"),
+                    format!("the result has more than {size}; add WHERE or LIMIT"),
                 ));
             }
             budget.hold(size_of_val(&row) + held_bytes(&row))?;

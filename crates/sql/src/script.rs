@@ -1,5 +1,5 @@
-//! A text becomes the syntax trees of its statements, with its parameters numbered. What VoltDB writes in
-//! words that the parser lacks is rewritten first. It never knows a table.
+//! Parses SQL into syntax trees and numbers its parameters. VoltDB syntax that `sqlparser` does not support
+//! is first rewritten at the token level.
 
 use crate::{
     ErrorKind, PlanBudget, SqlError,
@@ -18,11 +18,11 @@ use tollgate_schema::{
     lexer::{self, Kind, Lexer, Locator},
 };
 
-/// Stack for each word, operator and level of parentheses. Every recursion over the syntax consumes one of
-/// them per level, and a level of the unoptimized parser has several frames of up to 52 KiB.
+/// Stack space per syntax tree level. Each level corresponds to a word, an operator or a parenthesis. In
+/// unoptimized builds, the parser uses several frames of up to 52 KiB per level.
 const LEVEL_STACK_BYTES: usize = 128 << 10;
 
-/// The statements of a text that is no DDL.
+/// One or more parsed queries or DML statements.
 #[derive(Debug)]
 pub struct Script {
     pub(crate) statements: Vec<Syntax>,
@@ -43,32 +43,37 @@ impl Drop for Script {
     }
 }
 
-/// Runs `work` with enough stack for that many levels. Pages that it does not touch use no memory.
+/// Runs `work` with enough stack for `levels` levels. Untouched stack pages use no memory.
 fn with_stack<T>(levels: usize, work: impl FnOnce() -> T) -> T {
     let bytes = (4 + levels) * LEVEL_STACK_BYTES;
     stacker::maybe_grow(bytes, bytes, work)
 }
 
-/// One statement as it is written. Its parameters are `$1`, `$2`, ….
+/// One parsed statement, with its parameters normalized to `$n`.
 #[derive(Debug)]
 pub(crate) struct Syntax {
     pub(crate) tree: ast::Statement,
     pub(crate) span: Span,
-    /// It said UPSERT, a word that the parser does not know; the tree says INSERT.
+    /// Whether the statement is an UPSERT. The parser lacks that keyword, so `tree` holds an INSERT.
     pub(crate) is_upsert: bool,
-    /// EXPLAIN stood before it.
+    /// Whether the statement is prefixed with EXPLAIN.
     pub(crate) is_explanation: bool,
 }
 
 impl Script {
-    /// Reads a text of statements between semicolons, whose parameters are all `?` or all `$n`. `None`: it
-    /// begins with DDL, which [`tollgate_schema::ddl`] reads.
-    /// The budget also covers planning the script.
+    /// Parses semicolon-separated statements whose parameters are either all `?` or all `$n`. `budget` also
+    /// covers planning the script later.
+    ///
+    /// Returns `None` if `text` starts with DDL, which is parsed by [`tollgate_schema::ddl`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if `text` is empty, has a syntax error or exceeds a limit.
     pub fn parse(text: &str, budget: &PlanBudget) -> Result<Option<Script>> {
         if text.len() > TEXT_BYTES_MAX {
             return Err(SqlError::new(
                 ErrorKind::Limit,
-                format!("the text is longer than {TEXT_BYTES_MAX} bytes"),
+                format!("the SQL text is longer than {TEXT_BYTES_MAX} bytes"),
             ));
         }
         if Lexer::new(text).find(|token| !token.is(";")).is_some_and(|first| first.starts_ddl()) {
@@ -87,7 +92,7 @@ impl Script {
             if script.statements.len() == STATEMENTS_MAX {
                 return Err(SqlError::new(
                     ErrorKind::Limit,
-                    format!("{STATEMENTS_MAX} statements are allowed"),
+                    format!("too many statements (limit {STATEMENTS_MAX})"),
                 ));
             }
             let levels = count_levels(tokens)?;
@@ -95,7 +100,7 @@ impl Script {
             script.statements.push(with_stack(levels, || syntax(tokens, text.len(), budget))?);
         }
         if script.statements.is_empty() {
-            return Err(SqlError::syntax("there is no statement"));
+            return Err(SqlError::syntax("the SQL text contains no statement"));
         }
         Ok(Some(script))
     }
@@ -105,20 +110,20 @@ impl Script {
         with_stack(self.levels, work)
     }
 
-    /// How many parameters its statements have together.
+    /// Returns the total number of parameters in the script.
     pub fn parameters(&self) -> usize {
         self.parameters
     }
 }
 
-/// Returns whether every statement of a text is a query, by its first word.
+/// Returns whether every statement in `text` is a query, based on its first word.
 pub fn only_reads(text: &str) -> bool {
     let is_query = |first: lexer::Token<'_>| first.is_any(&["(", "SELECT", "WITH", "VALUES", "EXPLAIN"]);
     text.len() > TEXT_BYTES_MAX
         || lexer::statements(text).all(|at| Lexer::new(&text[at]).next().is_none_or(is_query))
 }
 
-/// Estimates the memory for the tokens and the syntax trees of a text, before either is allocated.
+/// Estimates the memory for the tokens and syntax trees of `text` before they are allocated.
 fn syntax_bytes(text: &str) -> usize {
     const QUERY_BYTES: usize = size_of::<ast::Query>() + size_of::<ast::SetExpr>() + size_of::<ast::Select>();
     let (mut bytes, mut parentheses) = (4 * text.len(), 0);
@@ -147,7 +152,9 @@ fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>> {
         let start = Location::new(line.into(), column.into());
         let span = Span::new(start, start);
         if std::mem::replace(&mut is_first, lexeme.is(";")) && lexeme.starts_ddl() {
-            return Err(SqlError::syntax("DDL can't stand in one call with other statements").at(span));
+            return Err(
+                SqlError::syntax("DDL cannot be combined with other statements in one request").at(span)
+            );
         }
         let token = lexeme.decode().map_err(|message| SqlError::syntax(message).at(span))?;
         if let Token::Word(word) = &token {
@@ -180,7 +187,7 @@ fn count_levels(tokens: &[TokenWithSpan]) -> Result<usize> {
             return Err(too_deep().at(*span));
         }
         if words > WORDS_MAX {
-            let message = format!("more than {WORDS_MAX} words and operators");
+            let message = format!("the statement has more than {WORDS_MAX} words and operators");
             return Err(SqlError::new(ErrorKind::Limit, message).at(*span));
         }
     }
@@ -188,7 +195,7 @@ fn count_levels(tokens: &[TokenWithSpan]) -> Result<usize> {
     Ok(words + 2 * deepest)
 }
 
-/// Turns each `?` into `$n`, and answers how many parameters there are.
+/// Rewrites each `?` as `$n` and returns the number of parameters.
 fn number_parameters(tokens: &mut [TokenWithSpan]) -> Result<usize> {
     let (mut marks, mut highest) = (0, 0);
     for TokenWithSpan { token, span } in tokens {
@@ -200,28 +207,33 @@ fn number_parameters(tokens: &mut [TokenWithSpan]) -> Result<usize> {
                 *name = format!("${marks}");
             }
             _ => {
-                return Err(SqlError::syntax(format!("{name}: parameters are all ?, or $1, $2, …")).at(*span));
+                return Err(SqlError::syntax(format!(
+                    "invalid parameter {name}; use either ? or $1, $2, … throughout"
+                ))
+                .at(*span));
             }
         }
         if marks.max(highest) > PARAMETERS_MAX {
-            return Err(
-                SqlError::new(ErrorKind::Limit, format!("{PARAMETERS_MAX} parameters are allowed")).at(*span)
-            );
+            return Err(SqlError::new(
+                ErrorKind::Limit,
+                format!("too many parameters (limit {PARAMETERS_MAX})"),
+            )
+            .at(*span));
         }
     }
     Ok(marks.max(highest))
 }
 
-/// `tokens` is not empty.
+/// Parses one statement. `tokens` must not be empty.
 fn syntax(tokens: &[TokenWithSpan], text_bytes: usize, budget: &PlanBudget) -> Result<Syntax> {
-    let is_explanation = tokens.len() > 1 && is_among(&tokens[0].token, &["EXPLAIN"]);
-    let mut tokens = rewrite(&enclose_first_items(&tokens[usize::from(is_explanation)..]));
+    let is_explanation = tokens.len() > 1 && is_any_keyword(&tokens[0].token, &["EXPLAIN"]);
+    let mut tokens = rewrite(&wrap_leading_subqueries(&tokens[usize::from(is_explanation)..]));
     let TokenWithSpan { token: first, span } = &mut tokens[0];
-    let (span, is_upsert) = (*span, is_among(first, &["UPSERT"]));
+    let (span, is_upsert) = (*span, is_any_keyword(first, &["UPSERT"]));
     let verbs = ["SELECT", "WITH", "VALUES", "INSERT", "UPDATE", "DELETE", "TRUNCATE"];
     if is_upsert {
         *first = Token::make_keyword("INSERT");
-    } else if *first != Token::LParen && !is_among(first, &verbs) {
+    } else if *first != Token::LParen && !is_any_keyword(first, &verbs) {
         let message = "expected SELECT, INSERT, UPSERT, UPDATE, DELETE, TRUNCATE, EXPLAIN or DDL";
         return Err(SqlError::syntax(message).at(span));
     }
@@ -236,9 +248,9 @@ fn syntax(tokens: &[TokenWithSpan], text_bytes: usize, budget: &PlanBudget) -> R
     Ok(Syntax { tree, span, is_upsert, is_explanation })
 }
 
-/// The parser takes `IN ((SELECT …), 2)` for a query that goes on wrongly, so such a first item of a list is
-/// put into a CASE.
-fn enclose_first_items(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
+/// Wraps a subquery at the start of an IN list in a CASE expression. The parser would otherwise treat `IN
+/// ((SELECT …), 2)` as a malformed subquery.
+fn wrap_leading_subqueries(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
     let token = |at: usize| tokens.get(at).map_or(&Token::EOF, |token| &token.token);
     let (mut open, mut enclosed) = (Vec::new(), vec![false; tokens.len()]);
     for at in 0..tokens.len() {
@@ -246,11 +258,11 @@ fn enclose_first_items(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
             open.push(at);
         } else if *token(at) == Token::RParen
             && let Some(first @ 2..) = open.pop()
-            && is_among(token(first - 2), &["IN"])
+            && is_any_keyword(token(first - 2), &["IN"])
             && *token(first - 1) == Token::LParen
-            && is_among(token(first + 1), &["SELECT", "WITH"])
+            && is_any_keyword(token(first + 1), &["SELECT", "WITH"])
             && *token(at + 1) != Token::RParen
-            && !is_among(
+            && !is_any_keyword(
                 token(at + 1),
                 &["UNION", "INTERSECT", "EXCEPT", "ORDER", "LIMIT", "OFFSET", "FETCH"],
             )
@@ -272,13 +284,13 @@ fn enclose_first_items(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
     all
 }
 
-/// Says `IN ?`, `IS DISTINCT FROM`, `STARTS WITH`, `VARCHAR(n BYTES)`, `NOT MIGRATING`, `TOP ?` and
-/// `VALUES ?, ?` in the parser's words.
+/// Rewrites `IN ?`, `IS DISTINCT FROM`, `STARTS WITH`, `VARCHAR(n BYTES)`, `NOT MIGRATING`, `TOP ?` and
+/// `VALUES ?, ?` into syntax that the parser handles.
 fn rewrite(mut rest: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
     let mut rewritten = Vec::with_capacity(rest.len());
     while let Some(first) = rest.first() {
         let token = |at: usize| rest.get(at).map_or(&Token::EOF, |token| &token.token);
-        let is = |at: usize, word: &str| is_among(token(at), &[word]);
+        let is = |at: usize, word: &str| is_any_keyword(token(at), &[word]);
         let is_parameter = |at: usize| matches!(token(at), Token::Placeholder(_));
         let quantified = |op: Token, quantifier: &str, at: usize| {
             (
@@ -289,15 +301,16 @@ fn rewrite(mut rest: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
         let operator = |name| {
             vec![Token::make_keyword("OPERATOR"), Token::LParen, Token::make_word(name, None), Token::RParen]
         };
-        let (taken, given) = match token(0) {
+        let (consumed, replacement) = match token(0) {
             _ if is(0, "NOT") && is(1, "IN") && is_parameter(2) => quantified(Token::Neq, "ALL", 2),
             _ if is(0, "IN") && is_parameter(1) => quantified(Token::Eq, "ANY", 1),
-            // The parser would take all that follows these for their right side, AND and OR too.
+            // The parser gives these too low a precedence and would include a following AND or OR in the
+            // right operand.
             _ if is(0, "IS") && is(1, "DISTINCT") && is(2, "FROM") => (3, operator("distinct")),
             _ if is(0, "IS") && is(1, "NOT") && is(2, "DISTINCT") && is(3, "FROM") => {
                 (4, operator("identical"))
             }
-            // No row ever migrates here.
+            // Tollgate does not implement VoltDB's row migration.
             _ if is(0, "NOT") && is(1, "MIGRATING") => (2, vec![Token::make_keyword("TRUE")]),
             _ if is(0, "VALUES") && is_parameter(1) => {
                 let row = rest[1..].iter().map(|token| token.token.clone());
@@ -321,37 +334,37 @@ fn rewrite(mut rest: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
             }
             _ => (1, vec![first.token.clone()]),
         };
-        rewritten.extend(given.into_iter().map(|token| TokenWithSpan { token, span: first.span }));
-        rest = &rest[taken..];
+        rewritten.extend(replacement.into_iter().map(|token| TokenWithSpan { token, span: first.span }));
+        rest = &rest[consumed..];
     }
     rewritten
 }
 
 fn ends_in_varchar(tokens: &[TokenWithSpan]) -> bool {
-    matches!(tokens, [.., name, open] if is_among(&name.token, &["VARCHAR", "CHAR", "CHARACTER", "VARYING"]) && open.token == Token::LParen)
+    matches!(tokens, [.., name, open] if is_any_keyword(&name.token, &["VARCHAR", "CHAR", "CHARACTER", "VARYING"]) && open.token == Token::LParen)
 }
 
-/// The parser tells the place at the end of its message.
+/// Converts a parser error, extracting the position from the end of its message.
 fn parse_error(error: ParserError) -> SqlError {
     let (ParserError::TokenizerError(message) | ParserError::ParserError(message)) = error else {
         return too_deep();
     };
-    let place = message.rsplit_once(" at Line: ").and_then(|(text, place)| {
-        let (line, column) = place.split_once(", Column: ")?;
+    let location = message.rsplit_once(" at Line: ").and_then(|(text, location)| {
+        let (line, column) = location.split_once(", Column: ")?;
         Some((text, Some(Position { line: line.parse().ok()?, column: column.parse().ok()? })))
     });
-    let (text, position) = place.unwrap_or((&message, None));
-    let mut letters = text.chars();
-    let message = letters.next().into_iter().flat_map(char::to_lowercase).chain(letters).collect();
+    let (text, position) = location.unwrap_or((&message, None));
+    let mut characters = text.chars();
+    let message = characters.next().into_iter().flat_map(char::to_lowercase).chain(characters).collect();
     SqlError { kind: ErrorKind::Syntax, position, message }
 }
 
-fn is_among(token: &Token, words: &[&str]) -> bool {
+fn is_any_keyword(token: &Token, words: &[&str]) -> bool {
     let Token::Word(Word { value, quote_style: None, .. }) = token else { return false };
     words.iter().any(|word| value.eq_ignore_ascii_case(word))
 }
 
-/// Whether the token can make the tree deeper.
+/// Returns whether the token can add a level to the syntax tree.
 fn is_counted(token: &Token) -> bool {
     match token {
         Token::Comma
@@ -361,7 +374,7 @@ fn is_counted(token: &Token) -> bool {
         | Token::SingleQuotedString(_)
         | Token::HexStringLiteral(_)
         | Token::Placeholder(_) => false,
-        word => !is_among(word, &["NULL", "NOW", "CURRENT_TIMESTAMP", "DEFAULT"]),
+        word => !is_any_keyword(word, &["NULL", "NOW", "CURRENT_TIMESTAMP", "DEFAULT"]),
     }
 }
 
@@ -370,7 +383,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_only_reads_if_each_of_its_statements_does() {
+    fn only_reads_checks_every_statement() {
         assert!(only_reads(
             "SELECT 1; (SELECT 2); WITH t AS (SELECT 3) SELECT * FROM t; EXPLAIN DELETE FROM t;"
         ));

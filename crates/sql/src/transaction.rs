@@ -1,7 +1,8 @@
-//! Statements that write, as one transaction that holds up other calls as little as it can. Rows that no key
-//! leads to are looked for in frozen views first; the transaction itself looks only at the pages that have
-//! changed since, and so changes exactly the rows that it would have found itself. A state machine: the views
-//! come in, and then the stores. It never knows where either comes from.
+//! Runs write statements as one transaction while blocking other calls as briefly as possible.
+//!
+//! Full scans first run on read snapshots, outside the transaction. The transaction then rescans only the
+//! pages that have changed since, so it finds the same rows as a complete scan would. The caller supplies
+//! snapshots to `Transaction::prescan` and then the live stores to `Transaction::run`.
 
 use crate::{
     ChangeSize, Environment, ErrorKind, PartitionScope, Partitions, SqlError, Write,
@@ -16,15 +17,15 @@ use tollgate_schema::{
 };
 use tollgate_storage::{PageNumber, ReadSnapshot, Store, TablePages};
 
-/// Rows beyond a LIMIT that are kept in place of those that others change meanwhile.
+/// Extra rows collected beyond a LIMIT, to replace matches that are modified concurrently.
 const SPARE_ROWS: usize = 1_000;
 
-/// The statements of one transaction, with the rows that were found for them so far.
+/// The statements of one transaction and the rows matched for them so far.
 pub struct Transaction {
     statements: Vec<(Write, Vec<MatchedRows>)>,
-    home: Option<u16>,
-    /// Of the partitions that it runs in, in their order, when rows were last looked for.
-    views: Vec<ReadSnapshot>,
+    single_partition: Option<u16>,
+    /// Snapshots from the latest prescan, in partition order.
+    snapshots: Vec<ReadSnapshot>,
 }
 
 /// The rows of one partition that a statement will modify, as they were when matched.
@@ -33,25 +34,25 @@ struct MatchedRows {
     rows: Vec<(PageNumber, FoundRow)>,
     bytes: usize,
     /// Whether more rows may match, because the search stopped after LIMIT rows plus a margin.
-    is_cut: bool,
+    is_truncated: bool,
 }
 
-/// A walk over one table for one statement.
+/// The state of one statement's table scan.
 struct Search<'s, 'c> {
     write: &'s Write,
     change: &'s Change,
     table: &'s TableDef,
     limit: Option<usize>,
     context: Context<'c>,
-    /// How many rows it has looked at.
-    looks: usize,
+    rows_scanned: usize,
 }
 
 impl Transaction {
+    /// Creates a transaction and determines the partitions that it needs.
     pub fn new(writes: Vec<Write>, catalog: &Catalog, ring: &Ring) -> Transaction {
-        let home = match writes
+        let single_partition = match writes
             .iter()
-            .map(|write| write.reach(catalog, ring))
+            .map(|write| write.partition_scope(catalog, ring))
             .fold(PartitionScope::Any, PartitionScope::and)
         {
             PartitionScope::One(partition) => Some(partition),
@@ -60,57 +61,73 @@ impl Transaction {
         };
         Transaction {
             statements: writes.into_iter().map(|write| (write, Vec::new())).collect(),
-            home,
-            views: Vec::new(),
+            single_partition,
+            snapshots: Vec::new(),
         }
     }
 
-    /// The only partition that it runs in. `None`: it runs in all.
-    pub fn home(&self) -> Option<u16> {
-        self.home
+    /// Returns the transaction's partition, or `None` for a multi-partition transaction.
+    pub fn single_partition(&self) -> Option<u16> {
+        self.single_partition
     }
 
-    /// Whether there are rows to be looked for in frozen views.
-    pub fn wants_views(&self) -> bool {
-        self.statements.iter().any(|(write, _)| walk_of(write).is_some())
+    /// Returns whether any statement has a full scan that can run on read snapshots.
+    pub fn needs_prescan(&self) -> bool {
+        self.statements.iter().any(|(write, _)| prescannable_change(write).is_some())
     }
 
-    /// Looks for the rows to change, but only where something has changed since the last time. `views` are of
-    /// the partitions that it runs in, in their order. Answers how many rows it looked at.
-    pub fn look(&mut self, views: Vec<ReadSnapshot>, environment: &mut Environment<'_>) -> Result<usize> {
-        let (mut looks, mut bytes) = (0, 0);
-        for (write, findings) in &mut self.statements {
-            let Some(change) = walk_of(write) else { continue };
-            let mut search = Search::new(write, change, views[0].catalog(), environment)?;
-            search.update(findings, views.iter().map(|view| view.pages(write.table)), &self.views)?;
-            looks += search.looks;
+    /// Finds the rows to modify and returns the number of rows scanned. Repeated calls scan only the pages
+    /// that have changed. `snapshots` must hold the transaction's partitions in order.
+    ///
+    /// # Errors
+    ///
+    /// Fails if evaluation fails or a limit is exceeded.
+    pub fn prescan(
+        &mut self,
+        snapshots: Vec<ReadSnapshot>,
+        environment: &mut Environment<'_>,
+    ) -> Result<usize> {
+        let (mut rows_scanned, mut bytes) = (0, 0);
+        for (write, matched) in &mut self.statements {
+            let Some(change) = prescannable_change(write) else { continue };
+            let mut search = Search::new(write, change, snapshots[0].catalog(), environment)?;
+            search.update(
+                matched,
+                snapshots.iter().map(|snapshot| snapshot.pages(write.table)),
+                &self.snapshots,
+            )?;
+            rows_scanned += search.rows_scanned;
             // The rows of all statements stay in memory until the transaction runs.
-            bytes += findings.iter().map(|found| found.bytes + size_of_val(&found.rows[..])).sum::<usize>();
+            bytes += matched.iter().map(|found| found.bytes + size_of_val(&found.rows[..])).sum::<usize>();
             search.context.budget.hold(bytes)?;
         }
-        self.views = views;
-        Ok(looks)
+        self.snapshots = snapshots;
+        Ok(rows_scanned)
     }
 
-    /// Carries it out, once, and answers how many rows each statement changed. After an error the stores have
-    /// to be rolled back.
+    /// Executes the transaction and returns the number of rows affected by each statement. Call it only once.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a statement fails, or with `ErrorKind::Conflict` if too many prescanned rows have changed.
+    /// The caller must then roll back the stores.
     pub fn run(&mut self, stores: &mut [&mut Store], environment: &mut Environment<'_>) -> Result<Vec<u64>> {
         let (mut counts, mut size) = (Vec::new(), ChangeSize::default());
-        for (write, findings) in &mut self.statements {
-            let Some(change) = walk_of(write) else {
+        for (write, matched) in &mut self.statements {
+            let Some(change) = prescannable_change(write) else {
                 counts.push(write.run(stores, environment, &mut size)?);
                 continue;
             };
             let mut search = Search::new(write, change, stores[0].catalog(), environment)?;
-            search.update(findings, stores.iter().map(|store| store.pages(write.table)), &self.views)?;
-            let (limit, is_cut) =
-                (search.limit.unwrap_or(usize::MAX), findings.iter().any(|findings| findings.is_cut));
+            search.update(matched, stores.iter().map(|store| store.pages(write.table)), &self.snapshots)?;
+            let (limit, is_truncated) =
+                (search.limit.unwrap_or(usize::MAX), matched.iter().any(|matched| matched.is_truncated));
             let mut rows: Vec<FoundRow> =
-                findings.drain(..).flat_map(|findings| findings.rows).map(|(_, row)| row).collect();
-            if is_cut && rows.len() < limit {
+                matched.drain(..).flat_map(|matched| matched.rows).map(|(_, row)| row).collect();
+            if is_truncated && rows.len() < limit {
                 return Err(SqlError::new(
                     ErrorKind::Conflict,
-                    "others changed too many of the rows meanwhile; please try again",
+                    "too many matching rows were modified concurrently; retry the statement",
                 ));
             }
             change.keep_first(&mut rows, limit);
@@ -120,14 +137,15 @@ impl Transaction {
     }
 }
 
-/// The change of a statement that looks at every row, each by itself. With a subquery, what becomes of a row
-/// depends on others, so all has to be done inside the transaction. So it is for a view, which has no pages
+/// Returns the statement's `Change` if it is a full scan that evaluates each row independently.
+///
+/// Subqueries rule out a prescan because they depend on other rows. Views do too, because they have no pages
 /// to compare.
-fn walk_of(write: &Write) -> Option<&Change> {
+fn prescannable_change(write: &Write) -> Option<&Change> {
     let Action::Change(change) = &write.action else { return None };
     let mut scans = 0;
     write.visit_scans(&mut |_| scans += 1);
-    (change.scan.access.path == Path::Walk && scans == 1 && !change.is_of_view).then_some(change)
+    (change.scan.access.path == Path::FullScan && scans == 1 && !change.targets_view).then_some(change)
 }
 
 impl<'s, 'c> Search<'s, 'c> {
@@ -137,30 +155,30 @@ impl<'s, 'c> Search<'s, 'c> {
         catalog: &'s Catalog,
         environment: &'c mut Environment<'_>,
     ) -> Result<Self> {
-        let mut context = Context::new(write.frame, Partitions::Frozen(&[]), environment);
+        let mut context = Context::new(write.frame, Partitions::Snapshots(&[]), environment);
         let limit = sort::count(&change.limit, &mut context)?;
-        Ok(Search { write, change, table: catalog.table(write.table), limit, context, looks: 0 })
+        Ok(Search { write, change, table: catalog.table(write.table), limit, context, rows_scanned: 0 })
     }
 
-    /// Brings what was found in the views `before` (nothing, without those) up to the rows as they are `now`.
-    /// Every partition has all rows of a replicated table, so those are looked for in one.
+    /// Brings the matches found in the snapshots `before` up to date with the pages in `now`. A replicated
+    /// table is scanned in only one partition.
     fn update<'p>(
         &mut self,
-        findings: &mut Vec<MatchedRows>,
+        matched: &mut Vec<MatchedRows>,
         now: impl ExactSizeIterator<Item = TablePages<'p>>,
         before: &[ReadSnapshot],
     ) -> Result<()> {
         let is_replicated = matches!(self.change.scan.placement, Placement::Replicated);
-        findings.resize_with(if is_replicated { 1 } else { now.len() }, MatchedRows::default);
+        matched.resize_with(if is_replicated { 1 } else { now.len() }, MatchedRows::default);
         let mut size = ChangeSize::default();
-        for (partition, (findings, now)) in findings.iter_mut().zip(now).enumerate() {
+        for (partition, (matched, now)) in matched.iter_mut().zip(now).enumerate() {
             self.update_partition(
                 partition,
-                findings,
+                matched,
                 now,
-                before.get(partition).map(|view| view.pages(self.write.table)),
+                before.get(partition).map(|snapshot| snapshot.pages(self.write.table)),
             )?;
-            (size.rows, size.bytes) = (size.rows + findings.rows.len(), size.bytes + findings.bytes);
+            (size.rows, size.bytes) = (size.rows + matched.rows.len(), size.bytes + matched.bytes);
         }
         if self.limit.is_none() { self.write.check(size, self.table) } else { Ok(()) }
     }
@@ -168,37 +186,37 @@ impl<'s, 'c> Search<'s, 'c> {
     fn update_partition(
         &mut self,
         partition: usize,
-        findings: &mut MatchedRows,
+        matched: &mut MatchedRows,
         now: TablePages<'_>,
         before: Option<TablePages<'_>>,
     ) -> Result<()> {
-        findings.rows.retain(|(page, _)| before.is_some_and(|before| now.is_as_before(before, *page)));
-        findings.bytes = findings.rows.iter().map(|(_, row)| row.bytes()).sum();
-        let enough = self
+        matched.rows.retain(|(page, _)| before.is_some_and(|before| now.is_unchanged_since(before, *page)));
+        matched.bytes = matched.rows.iter().map(|(_, row)| row.bytes()).sum();
+        let rows_max = self
             .limit
             .filter(|_| self.change.order.is_empty())
             .map_or(usize::MAX, |limit| limit.saturating_add(SPARE_ROWS));
-        // The walk ends with `None` when there are enough.
-        let walked = now.visit_changed(before, &mut |page, row| {
-            self.looks += 1;
-            if findings.rows.len() >= enough {
-                findings.is_cut = true;
+        // `Err(None)` stops the scan once enough rows have matched.
+        let scan_result = now.visit_changed(before, &mut |page, row| {
+            self.rows_scanned += 1;
+            if matched.rows.len() >= rows_max {
+                matched.is_truncated = true;
                 return Err(None);
             }
             if self.change.scan.passes(row, &mut self.context)? {
-                let row = self.change.of_row(
+                let row = self.change.prepare_row(
                     StoredRow { partition, row, id: None },
                     self.table,
                     &mut self.context,
                 )?;
-                findings.bytes += row.bytes();
-                findings.rows.push((page, row));
-                let rows = findings.rows.len().saturating_sub(SPARE_ROWS);
-                self.write.check(ChangeSize { rows, bytes: findings.bytes }, self.table)?;
+                matched.bytes += row.bytes();
+                matched.rows.push((page, row));
+                let rows = matched.rows.len().saturating_sub(SPARE_ROWS);
+                self.write.check(ChangeSize { rows, bytes: matched.bytes }, self.table)?;
             }
             Ok(())
         });
-        walked.err().flatten().map_or(Ok(()), Err)
+        scan_result.err().flatten().map_or(Ok(()), Err)
     }
 }
 

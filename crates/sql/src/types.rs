@@ -1,4 +1,4 @@
-//! The types of expressions, and the shape of a query's answer. It never knows how a value is computed.
+//! Expression types, result columns and result sets.
 
 use crate::Datum;
 use std::fmt;
@@ -8,18 +8,18 @@ use tollgate_schema::{
     value::Value,
 };
 
-/// The type of an expression. Numbers stand in the order in which they widen.
+/// The type of an expression. Numeric types are declared in widening order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SqlType {
-    /// The type of a NULL, of a text in quotes and of a parameter, until their place says what they are.
+    /// The type of NULL, a string literal or a parameter before it is inferred from context.
     #[default]
     Unknown,
     Boolean,
     TinyInt,
     SmallInt,
     Integer,
-    /// The number of something in an extension's catalogue, such as `regclass`. It computes as an integer;
-    /// the extension knows by the byte what it names.
+    /// An object ID in an extension's catalog, such as `regclass`. It behaves like an integer. The extension
+    /// uses the payload to identify the kind of object.
     Reference(u8),
     BigInt,
     Decimal,
@@ -29,14 +29,14 @@ pub enum SqlType {
     Interval,
     Text,
     Binary,
-    /// An array of integers whose positions count from 0, as PostgreSQL's catalogue has them.
+    /// An integer array with zero-based subscripts, like PostgreSQL's `int2vector`.
     Vector,
-    /// An array of that type, which is no array: see [`SqlType::array`].
+    /// A one-dimensional array. Create it with [`SqlType::array`].
     Array(&'static SqlType),
 }
 
 impl SqlType {
-    /// The type of arrays of this type. Arrays have one dimension, so that of an array is its own.
+    /// Returns the array type with this element type. An array type is returned unchanged.
     pub fn array(self) -> SqlType {
         use SqlType::*;
         static ELEMENTS: [SqlType; 13] = [
@@ -47,7 +47,7 @@ impl SqlType {
         ELEMENTS.iter().find(|element| **element == own).map_or(self, Array)
     }
 
-    /// The type of an array's elements.
+    /// Returns the element type, or `None` if this is not an array type.
     pub fn element(self) -> Option<SqlType> {
         match self {
             SqlType::Array(element) => Some(*element),
@@ -64,12 +64,12 @@ impl SqlType {
         (SqlType::TinyInt..=SqlType::Float).contains(&self)
     }
 
-    /// Whether it is DATE or TIMESTAMP.
-    pub fn is_moment(self) -> bool {
+    /// Returns whether this is DATE or TIMESTAMP.
+    pub fn is_datetime(self) -> bool {
         matches!(self, SqlType::Date | SqlType::Timestamp)
     }
 
-    /// The type that a datum has by itself. That of a text is open, like that of one in quotes.
+    /// Returns the type of a value. Strings are `Unknown`, like string literals.
     pub fn of(datum: &Datum) -> SqlType {
         match datum {
             Datum::Null | Datum::Text(_) => SqlType::Unknown,
@@ -84,7 +84,7 @@ impl SqlType {
         }
     }
 
-    /// The type that values of both types can be had as, without a CAST.
+    /// Returns the type to which both types can be converted implicitly.
     pub(crate) fn common(self, other: SqlType) -> Option<SqlType> {
         let (low, high) = (self.min(other), self.max(other));
         match (low, high) {
@@ -92,13 +92,13 @@ impl SqlType {
             (SqlType::Vector, SqlType::Array(_)) => SqlType::BigInt.array().common(high),
             _ if low == high || low == SqlType::Unknown => Some(high),
             _ if low.is_number() && high.is_number() => Some(high),
-            // VoltDB takes an integer for microseconds.
+            // VoltDB interprets an integer as microseconds since the Unix epoch.
             (_, SqlType::Timestamp) if low.is_integer() || low == SqlType::Date => Some(high),
             _ => None,
         }
     }
 
-    /// The type of a column that takes every value of this type, as [`Datum::to_value`] gives them.
+    /// Returns a column type that can store any value of this type after [`Datum::to_value`].
     pub fn column_type(self) -> Type {
         match self {
             SqlType::Boolean | SqlType::TinyInt => Type::TinyInt,
@@ -115,8 +115,7 @@ impl SqlType {
         }
     }
 
-    /// The type of that name, which is in lower case and has no length. VoltDB's and PostgreSQL's names
-    /// count.
+    /// Looks up a VoltDB or PostgreSQL type name, which must be lowercase and have no length modifier.
     pub fn named(name: &str) -> Option<SqlType> {
         if let Some(element) = name.strip_suffix("[]") {
             return SqlType::named(element).map(SqlType::array);
@@ -171,13 +170,13 @@ impl fmt::Display for SqlType {
     }
 }
 
-/// A column of an answer.
+/// A result column.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Column {
     pub name: String,
     /// Never `Unknown`.
     pub sql_type: SqlType,
-    /// The type in the DDL, with its length, if this is a table's column as it is.
+    /// The declared type, including its length, if the value comes directly from a table column.
     pub declared: Option<Type>,
 }
 
@@ -186,12 +185,12 @@ impl Column {
         Column { name: name.into(), sql_type, declared: None }
     }
 
-    /// Its type for those who know only the types of tables.
+    /// Returns the equivalent table column type, for protocols that support only those types.
     pub fn column_type(&self) -> Type {
         self.declared.unwrap_or_else(|| self.sql_type.column_type())
     }
 
-    /// One of its data as a value of [`Column::column_type`].
+    /// Converts `datum` to a value of [`Column::column_type`].
     pub fn value(&self, datum: &Datum) -> Value {
         match (datum, self.sql_type) {
             (Datum::Integer(number), SqlType::TinyInt) => Value::TinyInt(*number as i8),
@@ -201,7 +200,7 @@ impl Column {
         }
     }
 
-    /// Writes one of its data as the next cell of one of VoltDB's tables.
+    /// Appends `datum` to a row of a VoltDB result table.
     #[inline]
     pub fn put(&self, datum: &Datum, row: &mut RowWriter<'_>) {
         match datum {
@@ -211,10 +210,10 @@ impl Column {
     }
 }
 
-/// The answer of a query.
+/// The result of a query.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ResultSet {
     pub columns: Vec<Column>,
-    /// Each row has a datum for each column.
+    /// The rows, each with one value per column.
     pub rows: Vec<Vec<Datum>>,
 }

@@ -1,6 +1,7 @@
-//! A planned statement that writes. It finds all of its rows first and changes them afterwards, so it never
-//! sees what it has written itself. It never knows how a transaction is undone: after an error, its caller
-//! has to.
+//! Execution of INSERT, UPSERT, UPDATE, DELETE and TRUNCATE.
+//!
+//! A statement collects all affected rows before it modifies any, so it never sees its own writes. The caller
+//! is responsible for rolling back after an error.
 
 use crate::{
     Constraint, Datum, Environment, ErrorKind, PartitionScope, Partitions, SqlError, Usage,
@@ -25,7 +26,7 @@ use tollgate_storage::{
     dynamic::{self, DynamicError, RowChange},
 };
 
-/// A statement that writes, ready to run any number of times.
+/// A planned write statement, which can be run any number of times.
 #[derive(Debug)]
 pub struct Write {
     pub(crate) table: TableId,
@@ -34,6 +35,7 @@ pub struct Write {
     pub(crate) frame: Frame,
 }
 
+/// The kind of a write statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verb {
     Insert,
@@ -58,56 +60,56 @@ pub(crate) enum Action {
 #[derive(Debug)]
 pub(crate) struct Insert {
     pub(crate) source: Node,
-    /// One for each column that clients know, of a row of the source.
+    /// One expression per non-hidden column, evaluated for each source row.
     pub(crate) cells: Vec<Expr>,
-    /// The columns that an UPSERT does not name: a row that is there keeps what it has in them.
-    pub(crate) kept: Vec<usize>,
+    /// Columns that an UPSERT omits. An existing row keeps its values for them.
+    pub(crate) preserved: Vec<usize>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Change {
     pub(crate) scan: Scan,
-    /// Columns and their new values. Without any, the rows are deleted.
+    /// Column indexes and their new values. Empty for DELETE and TRUNCATE.
     pub(crate) assignments: Vec<(usize, Expr)>,
     pub(crate) order: Vec<SortKey>,
     pub(crate) limit: Expr,
-    /// It deletes groups of a view over a stream.
-    pub(crate) is_of_view: bool,
+    /// Whether the statement deletes groups from a view over a stream.
+    pub(crate) targets_view: bool,
     /// See [`Change::sets_numbers_by_key`].
     pub(crate) is_in_place: bool,
 }
 
-/// A row that is to be changed.
+/// A matched row and the change to apply to it.
 pub(crate) struct FoundRow {
-    /// The position of its partition among those that the statement sees.
+    /// Index of the row's partition in the statement's `Partitions`.
     pub(crate) partition: usize,
     id: Option<RowId>,
-    /// What it is ordered by.
+    /// Values of the ORDER BY keys.
     order: Vec<Datum>,
     change: RowChange,
 }
 
 impl FoundRow {
     pub(crate) fn bytes(&self) -> usize {
-        let of = |row: &RowBuf| row.fixed.len() + row.tail.len();
-        // A short sort key does not reduce the number of rows that may change.
+        let row_bytes = |row: &RowBuf| row.fixed.len() + row.tail.len();
+        // Short sort keys are not counted, so that ORDER BY does not lower the effective row limit.
         let key = crate::datum::bytes_of(&self.order).saturating_sub(Datum::SMALL_BYTES_MAX);
-        of(&self.change.old) + self.change.new.as_ref().map_or(0, of) + key
+        row_bytes(&self.change.old) + self.change.new.as_ref().map_or(0, row_bytes) + key
     }
 }
 
-/// How much the statements of one transaction have changed so far.
+/// The number of rows and bytes that a transaction has modified so far.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ChangeSize {
     pub(crate) rows: usize,
     pub(crate) bytes: usize,
 }
 
-/// Rows beyond a LIMIT that are gathered before the worst of them are dropped.
+/// Number of rows beyond a LIMIT that are buffered before the excess is discarded.
 const SURPLUS_ROWS: usize = 1_000;
 
 impl Write {
-    /// The table that it writes.
+    /// Returns the target table.
     pub fn table(&self) -> TableId {
         self.table
     }
@@ -116,7 +118,7 @@ impl Write {
         self.verb
     }
 
-    /// Shows the scans that it reads by: those of its query, or its own and those of its subqueries.
+    /// Visits every scan in the statement, including those in subqueries.
     pub(crate) fn visit_scans<'w>(&'w self, visit: &mut dyn FnMut(&'w Scan)) {
         match &self.action {
             Action::Insert(insert) => visit_scans(&insert.source, visit),
@@ -127,25 +129,36 @@ impl Write {
         }
     }
 
-    /// The tables, streams and stored views that it reads; UPDATE and DELETE read their own.
+    /// Returns the tables, streams and materialized views that the statement reads. For UPDATE and DELETE,
+    /// this includes the target table.
     pub fn tables(&self) -> BTreeSet<TableId> {
         let mut tables = BTreeSet::new();
         self.visit_scans(&mut |scan| _ = tables.insert(scan.table));
         tables
     }
 
-    pub fn reach(&self, catalog: &Catalog, ring: &Ring) -> PartitionScope {
-        let mut reach = match (&self.action, catalog.table(self.table).partition_column) {
+    /// Returns the partitions that the statement reads or writes.
+    pub fn partition_scope(&self, catalog: &Catalog, ring: &Ring) -> PartitionScope {
+        let mut partition_scope = match (&self.action, catalog.table(self.table).partition_column) {
             _ if catalog.is_replicated(self.table) => PartitionScope::All,
-            (Action::Insert(insert), Some(column)) => insert.reach(column, ring),
+            (Action::Insert(insert), Some(column)) => insert.partition_scope(column, ring),
             _ => PartitionScope::Any,
         };
-        self.visit_scans(&mut |scan| reach = reach.and(PartitionScope::of_scan(scan, ring)));
-        reach
+        self.visit_scans(&mut |scan| {
+            partition_scope = partition_scope.and(PartitionScope::of_scan(scan, ring))
+        });
+        partition_scope
     }
 
-    /// Carries it out in one partition, or in all of them in the order of their numbers, and answers how many
-    /// rows it changed. The stores have the catalogue that it was planned for.
+    /// Executes the statement and returns the number of affected rows.
+    ///
+    /// `stores` holds either one partition or all of them ordered by ID. They must use the catalog that the
+    /// statement was planned for.
+    ///
+    /// # Errors
+    ///
+    /// Fails on an evaluation error, a constraint violation or an exceeded limit. The caller must then roll
+    /// back the stores.
     #[inline]
     pub fn run(
         &self,
@@ -179,7 +192,7 @@ impl Write {
         let (catalog, mut values) = (stores[0].catalog(), Vec::with_capacity(insert.cells.len()));
         let (table, is_replicated) = (catalog.table(self.table), catalog.is_replicated(self.table));
         let copies = if is_replicated { stores.len() } else { 1 };
-        let (mut homes, mut buffered) = (SmallVec::<[usize; 4]>::new(), 0);
+        let (mut row_partitions, mut buffered) = (SmallVec::<[usize; 4]>::new(), 0);
         insert.source.run(
             &mut Context::new(self.frame, Partitions::Stores(stores), environment),
             &mut |context| {
@@ -193,37 +206,39 @@ impl Write {
                 let held = size_of_val(&values[start..]) + bytes - table.layout.fixed_width;
                 buffered += held;
                 context.budget.hold(held)?;
-                homes.push(match (table.partition_column, ring) {
-                    (Some(column), Some(ring)) => home_of(&values[start + column], table, column, ring)?,
+                row_partitions.push(match (table.partition_column, ring) {
+                    (Some(column), Some(ring)) => {
+                        partition_of_row(&values[start + column], table, column, ring)?
+                    }
                     _ => 0,
                 });
                 (size.rows, size.bytes) = (size.rows + 1, size.bytes + bytes * copies);
-                self.check(*size, table).map(|()| Flow::More)
+                self.check(*size, table).map(|()| Flow::Continue)
             },
         )?;
-        for (number, (row, home)) in values.chunks(insert.cells.len()).zip(&homes).enumerate() {
+        for (number, (row, partition)) in values.chunks(insert.cells.len()).zip(&row_partitions).enumerate() {
             // Views and indexes can make a row expensive to store.
             if number % 256 == 255 {
                 (environment.watch)(Usage { rows: 0, bytes: buffered })?;
             }
-            for store in &mut stores[*home..][..copies] {
+            for store in &mut stores[*partition..][..copies] {
                 let written = match self.verb {
-                    Verb::Upsert => dynamic::upsert(store, self.table, row, &insert.kept, now_us),
+                    Verb::Upsert => dynamic::upsert(store, self.table, row, &insert.preserved, now_us),
                     _ => dynamic::insert(store, self.table, row, now_us),
                 };
-                written.map_err(|error| match refusal(error, store.catalog()) {
-                    error if homes.len() > 1 => {
+                written.map_err(|error| match storage_error(error, store.catalog()) {
+                    error if row_partitions.len() > 1 => {
                         SqlError { message: format!("row {}: {}", number + 1, error.message), ..error }
                     }
                     error => error,
                 })?;
             }
         }
-        Ok(homes.len() as u64)
+        Ok(row_partitions.len() as u64)
     }
 
-    /// What most procedures do, without a copy of the row's strings. `None`: nothing is done, for a value is
-    /// NULL or does not fit.
+    /// Updates one row without copying its strings. This is the fast path for typical stored procedures.
+    /// Returns `None` without changing anything if a value is NULL or out of range.
     #[inline]
     fn update_in_place(
         &self,
@@ -237,26 +252,29 @@ impl Write {
         change.scan.visit(
             &mut Context::new(self.frame, Partitions::Stores(&stores), environment),
             |context, stored| {
-                let stored = stored.expect("a table's rows are stored");
+                let stored = stored.expect("a table scan yields stored rows");
                 fixed.extend_from_slice(stored.row.fixed);
                 for (column, value) in &change.assignments {
                     all_fit &= put_number(&value.value(context)?, &change.scan.columns[*column], &mut fixed);
                 }
-                found = Some((stored.id.expect("it was found by its key"), stored.row.tail.len()));
-                Ok(Flow::Enough)
+                found =
+                    Some((stored.id.expect("a primary key lookup yields a row ID"), stored.row.tail.len()));
+                Ok(Flow::Stop)
             },
         )?;
         let ([store], Some((id, tail_bytes)), true) = (stores, found, all_fit) else {
             return Ok(all_fit.then_some(0));
         };
-        // As a `FoundRow` counts, with the row before and after.
+        // Count both the old and the new row, as `FoundRow::bytes` does.
         (size.rows, size.bytes) = (size.rows + 1, size.bytes + 2 * (fixed.len() + tail_bytes));
         self.check(*size, store.catalog().table(self.table))?;
-        store.update_fixed(self.table, id, &fixed).map_err(|error| refusal(error.into(), store.catalog()))?;
+        store
+            .update_fixed(self.table, id, &fixed)
+            .map_err(|error| storage_error(error.into(), store.catalog()))?;
         Ok(Some(1))
     }
 
-    /// The rows to change, within the LIMIT.
+    /// Collects the rows to modify, applying ORDER BY and LIMIT.
     fn find(
         &self,
         change: &Change,
@@ -269,48 +287,48 @@ impl Write {
         let (mut rows, mut bytes) = (Vec::new(), 0);
         change.scan.visit(context, |context, stored| {
             if change.order.is_empty() && rows.len() >= limit {
-                return Ok(Flow::Enough);
+                return Ok(Flow::Stop);
             }
-            let row = change.of_row(stored.expect("a table's rows are stored"), table, context)?;
+            let row = change.prepare_row(stored.expect("a table scan yields stored rows"), table, context)?;
             bytes += row.bytes();
             rows.push(row);
             if rows.len() > limit.saturating_add(SURPLUS_ROWS) {
                 change.keep_first(&mut rows, limit);
                 bytes = rows.iter().map(FoundRow::bytes).sum();
             }
-            self.check(ChangeSize { rows: rows.len().min(limit), bytes }, table).map(|()| Flow::More)
+            self.check(ChangeSize { rows: rows.len().min(limit), bytes }, table).map(|()| Flow::Continue)
         })?;
         change.keep_first(&mut rows, limit);
         Ok(rows)
     }
 
-    /// Changes rows that were found in these stores as they are now.
+    /// Applies the changes in `rows`, which must reflect the current contents of `stores`.
     pub(crate) fn apply(
         &self,
         rows: Vec<FoundRow>,
         stores: &mut [&mut Store],
         size: &mut ChangeSize,
     ) -> Result<u64> {
-        let Action::Change(change) = &self.action else { unreachable!("an INSERT finds no rows") };
+        let Action::Change(change) = &self.action else { unreachable!("`apply` is never called for INSERT") };
         let is_replicated = matches!(change.scan.placement, Placement::Replicated);
         let (count, table) = (rows.len(), stores[0].catalog().table(self.table));
         size.rows += count;
         size.bytes +=
             rows.iter().map(FoundRow::bytes).sum::<usize>() * if is_replicated { stores.len() } else { 1 };
         self.check(*size, table)?;
-        let is_of_key = |column: &usize| table.primary_key.iter().any(|key| key.columns.contains(column));
-        // One row that keeps its key is changed where it was found.
+        let is_key_column = |column: &usize| table.primary_key.iter().any(|key| key.columns.contains(column));
+        // A single row whose primary key is unchanged can be updated directly by row ID.
         if let [FoundRow { partition, id: Some(id), change: RowChange { old, new: Some(new) }, .. }] =
             &rows[..]
             && !is_replicated
-            && !change.assignments.iter().any(|(column, _)| is_of_key(column))
+            && !change.assignments.iter().any(|(column, _)| is_key_column(column))
         {
             let store = &mut stores[*partition];
             let updated = match old.tail == new.tail {
                 true => store.update_fixed(self.table, *id, &new.fixed),
                 false => store.update(self.table, *id, new.as_ref()),
             };
-            return updated.map(|()| 1).map_err(|error| refusal(error.into(), store.catalog()));
+            return updated.map(|()| 1).map_err(|error| storage_error(error.into(), store.catalog()));
         }
         let mut changes: Vec<Vec<RowChange>> = stores.iter().map(|_| Vec::new()).collect();
         rows.into_iter().for_each(|row| changes[row.partition].push(row.change));
@@ -318,40 +336,44 @@ impl Write {
             let changes = &changes[if is_replicated { 0 } else { partition }];
             if !changes.is_empty() {
                 dynamic::change_rows(store, self.table, changes)
-                    .map_err(|error| refusal(error.into(), store.catalog()))?;
+                    .map_err(|error| storage_error(error.into(), store.catalog()))?;
             }
         }
         Ok(count as u64)
     }
 
-    /// Refuses what is more than a transaction may change, and says what to do instead.
+    /// Enforces the transaction size limits. The error suggests how to split the statement.
     #[inline]
     pub(crate) fn check(&self, ChangeSize { rows, bytes }: ChangeSize, table: &TableDef) -> Result<()> {
         if rows <= CHANGED_ROWS_MAX && bytes <= CHANGED_BYTES_MAX {
             return Ok(());
         }
-        // Of rows about as large as these, half of what would fit.
-        let most = (rows * (CHANGED_BYTES_MAX / 2) / bytes.max(1)).clamp(1, CHANGED_ROWS_MAX);
+        // Suggest a batch that fills half of the byte limit at the current average row size.
+        let batch_size = (rows * (CHANGED_BYTES_MAX / 2) / bytes.max(1)).clamp(1, CHANGED_ROWS_MAX);
         let advice = match (self.verb, &self.action) {
             (Verb::Delete, Action::Change(change)) if change.order.is_empty() => {
-                format!("narrow it by WHERE, or end it with LIMIT {most} and repeat it until it changes none")
+                format!(
+                    "use a narrower WHERE clause, or add LIMIT {batch_size} and repeat until no rows are \
+                     affected"
+                )
             }
             (Verb::Truncate, _) => {
-                format!("repeat DELETE FROM {} LIMIT {most} until it changes none", table.name)
+                format!("repeat DELETE FROM {} LIMIT {batch_size} until no rows are affected", table.name)
             }
-            _ => "narrow it by WHERE, and do it part by part".to_string(),
+            _ => "use WHERE to split the statement into smaller batches".to_string(),
         };
         let megabytes = CHANGED_BYTES_MAX >> 20;
         let message = format!(
-            "a transaction changes {CHANGED_ROWS_MAX} rows at most, and {megabytes} MiB of them; here are more: {advice}"
+            "a transaction cannot change more than {CHANGED_ROWS_MAX} rows or {megabytes} MiB; {advice}"
         );
         Err(SqlError::new(ErrorKind::Limit, message))
     }
 }
 
 impl Insert {
-    /// Where the rows go, as far as that is written out. `column` is the partitioning column.
-    fn reach(&self, column: usize, ring: &Ring) -> PartitionScope {
+    /// Returns the target partitions, to the extent that literals determine them. `column` is the
+    /// partitioning column.
+    fn partition_scope(&self, column: usize, ring: &Ring) -> PartitionScope {
         let (Node::Values { rows, slots }, Expr::Slot(slot)) = (&self.source, &self.cells[column]) else {
             return PartitionScope::of_key(&self.cells[column], ring);
         };
@@ -363,8 +385,8 @@ impl Insert {
 }
 
 impl Change {
-    /// Whether it finds one row by its primary key, and sets only integers and timestamps that are no part of
-    /// that key or the partitioning column.
+    /// Returns whether the statement can update in place. It must find one row by primary key and assign only
+    /// integer or timestamp columns outside the primary key and the partitioning column.
     pub(crate) fn sets_numbers_by_key(&self, table: &TableDef) -> bool {
         let is_number = |(column, _): &(usize, Expr)| {
             let column_type = table.columns[*column].column_type;
@@ -384,8 +406,8 @@ impl Change {
         own.chain([&self.limit]).chain(self.scan.expressions())
     }
 
-    /// What becomes of the row whose columns are in the slots.
-    pub(crate) fn of_row(
+    /// Computes the change for the row that is currently loaded in the slots.
+    pub(crate) fn prepare_row(
         &self,
         stored: StoredRow<'_>,
         table: &TableDef,
@@ -406,7 +428,8 @@ impl Change {
         })
     }
 
-    /// Integers and timestamps are put into a copy of the row; for anything else it is encoded anew.
+    /// Returns the updated row. Integers and timestamps are patched into a copy, while other types require
+    /// re-encoding the row.
     fn updated(&self, old: RowRef<'_>, table: &TableDef, context: &mut Context<'_>) -> Result<RowBuf> {
         let (mut new, mut others, mut copied) = (old.to_buf(), Vec::new(), 0);
         for (column, value) in &self.assignments {
@@ -421,14 +444,14 @@ impl Change {
             let mut values = decode_row(table, std::mem::take(&mut new).as_ref());
             others.into_iter().for_each(|(column, value)| values[column] = value);
             let encoded = encode_row(table, &values, 0, &mut new.fixed, &mut new.tail);
-            encoded.map_err(|error| misfit(&error))?;
+            encoded.map_err(|error| row_error(&error))?;
         }
         context.budget.release(copied);
         let assigned = self.assignments.iter().map(|(column, _)| *column);
         for column in assigned.filter(|column| table.partition_column == Some(*column)) {
             if self.scan.columns[column].read(old) != self.scan.columns[column].read(new.as_ref()) {
                 let message = format!(
-                    "{}.{} is the partitioning column, and can't be changed: delete the row, then insert it anew",
+                    "cannot update partitioning column {}.{}; delete the row and insert a new one",
                     table.name, table.columns[column].name
                 );
                 return Err(SqlError::new(ErrorKind::Unsupported, message));
@@ -437,7 +460,7 @@ impl Change {
         Ok(new)
     }
 
-    /// Keeps so many rows, the first ones in the order.
+    /// Retains the first `count` rows in ORDER BY order.
     pub(crate) fn keep_first(&self, rows: &mut Vec<FoundRow>, count: usize) {
         if rows.len() > count {
             rows.sort_by(|a, b| sort::compare(&self.order, &a.order, &b.order));
@@ -446,8 +469,8 @@ impl Change {
     }
 }
 
-/// Puts an integer or a timestamp into the fixed part of a row. False: the datum is none that the column can
-/// hold.
+/// Writes an integer or timestamp into the fixed part of a row. Returns `false` if `datum` has another type
+/// or is out of range.
 #[inline]
 fn put_number(datum: &Datum, column: &Load, fixed: &mut [u8]) -> bool {
     let (number, column_type) = match (datum, column.column_type) {
@@ -456,7 +479,7 @@ fn put_number(datum: &Datum, column: &Load, fixed: &mut [u8]) -> bool {
         _ => return false,
     };
     let (row::Slot::Fixed { offset }, Some(width), true) =
-        (column.place, column_type.fixed_width(), column_type.holds(number))
+        (column.location, column_type.fixed_width(), column_type.can_hold(number))
     else {
         return false;
     };
@@ -464,34 +487,34 @@ fn put_number(datum: &Datum, column: &Load, fixed: &mut [u8]) -> bool {
     true
 }
 
-/// The partition of a row whose partitioning column is to have that value.
-fn home_of(key: &Value, table: &TableDef, column: usize, ring: &Ring) -> Result<usize> {
+/// Returns the partition for a new row whose partitioning column has the value `key`.
+fn partition_of_row(key: &Value, table: &TableDef, column: usize, ring: &Ring) -> Result<usize> {
     let column = &table.columns[column];
-    let refused = |constraint, reason: String| {
+    let violation = |constraint, reason: String| {
         SqlError::new(ErrorKind::Constraint(constraint), format!("{}.{}{reason}", table.name, column.name))
     };
     let key = tollgate_schema::value::convert(key, column.column_type)
-        .map_err(|error| refused(Constraint::Other, format!(": {error}")))?;
+        .map_err(|error| violation(Constraint::Other, format!(": {error}")))?;
     ring.partition_of_value(&key)
         .map(usize::from)
-        .ok_or_else(|| refused(Constraint::NotNull, " must not be NULL".to_string()))
+        .ok_or_else(|| violation(Constraint::NotNull, " must not be NULL".to_string()))
 }
 
 #[cold]
-fn refusal(error: DynamicError, catalog: &Catalog) -> SqlError {
+fn storage_error(error: DynamicError, catalog: &Catalog) -> SqlError {
     match error {
         DynamicError::Write(error) => {
             let is_duplicate = matches!(error, WriteError::Duplicate { .. });
             let constraint = if is_duplicate { Constraint::Unique } else { Constraint::Other };
             SqlError::new(ErrorKind::Constraint(constraint), error.message(catalog))
         }
-        DynamicError::Row(error) => misfit(&error),
+        DynamicError::Row(error) => row_error(&error),
         other => SqlError::value(other.to_string()),
     }
 }
 
-/// Values are no row of their table.
-fn misfit(error: &RowError) -> SqlError {
+/// Converts a row encoding error.
+fn row_error(error: &RowError) -> SqlError {
     let kind = if let RowError::NotNull { .. } = error {
         ErrorKind::Constraint(Constraint::NotNull)
     } else {

@@ -1,7 +1,9 @@
-//! How long a change of the schema holds a store whose rows change all the time, when it is prepared on
-//! another thread:
-//! `cargo bench --profile dist -p tollgate-storage --bench prepared_change
-//! [-- ROWS CHANGES_PER_SECOND DELAY_MS STATEMENT]`.
+//! Measures how long a prepared schema change blocks a store under a constant write load.
+//!
+//! ```text
+//! cargo bench --profile dist -p tollgate-storage --bench prepared_change \
+//!     [-- ROWS CHANGES_PER_SECOND DELAY_MS STATEMENT]
+//! ```
 
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 use std::{
@@ -34,25 +36,25 @@ const STATEMENTS: [&str; 6] = [
     "CREATE INDEX h_a ON h (a)",
 ];
 
-/// The rows of a history have so many keys.
+/// Number of distinct keys in the history table.
 const KEYS: i32 = 100_000;
-/// Work comes in batches, as it does from the network.
+/// Interval between write batches, which simulate requests from the network.
 const BATCH: Duration = Duration::from_millis(1);
-/// So few rows, and the transaction takes in the rest.
-const FEW: usize = 200;
-/// The store takes in so many rows after each batch.
+/// Backlog size at which the remaining rows are left to the transaction.
+const FINAL_ROWS_MAX: usize = 200;
+/// Rows copied after each batch.
 const ROWS_PER_STEP: usize = 1000;
 const STEPS_MAX: u32 = 2000;
-const BATCHES_ALONE: u32 = 4000;
+const BASELINE_BATCHES: u32 = 4000;
 
 enum Message {
-    View,
-    /// From now on the store is to remember what is written.
-    Follow(Box<Preparation>),
+    TakeSnapshot,
+    /// A request to start tracking writes.
+    StartTracking(Box<Preparation>),
     Prepared(Box<Preparation>),
 }
 
-struct Work {
+struct Workload {
     store: Store,
     random: SmallRng,
     rows: i32,
@@ -60,7 +62,7 @@ struct Work {
     time_us: i64,
 }
 
-#[allow(clippy::disallowed_methods, reason = "an example measures; the store itself never asks for the time")]
+#[allow(clippy::disallowed_methods, reason = "benchmarks read the clock, but the store does not")]
 fn now() -> Instant {
     Instant::now()
 }
@@ -69,7 +71,7 @@ fn milliseconds(since: Instant) -> f64 {
     since.elapsed().as_secs_f64() * 1e3
 }
 
-impl Work {
+impl Workload {
     fn row(&mut self, table: u16, key: i32) {
         let number = self.random.random::<u32>();
         self.time_us += 1;
@@ -96,8 +98,8 @@ impl Work {
         if table == 0 {
             let key = self.random.random_range(0..self.rows);
             self.row(table, key);
-            let id = self.store.find_int(table, key.into()).expect("it is there");
-            self.store.update(table, id, self.row.as_ref()).expect("it can be changed");
+            let id = self.store.find_int(table, key.into()).expect("the row exists");
+            self.store.update(table, id, self.row.as_ref()).expect("the update succeeds");
             return;
         }
         let key = self.random.random_range(0..KEYS);
@@ -105,7 +107,7 @@ impl Work {
         self.store.insert(table, self.row.as_ref()).expect("a new row");
         if let Some(last) = self.store.history(table, key.into()).nth(40) {
             let last = last.to_buf();
-            self.store.delete_equal(table, last.as_ref()).expect("it can go");
+            self.store.delete_equal(table, last.as_ref()).expect("the delete succeeds");
         }
     }
 
@@ -114,7 +116,7 @@ impl Work {
         self.store.release_to(self.store.mark());
     }
 
-    /// One batch, in milliseconds.
+    /// Runs one batch and returns its duration in milliseconds.
     fn batch(&mut self, table: u16, count: usize) -> f64 {
         let began = now();
         (0..count).for_each(|_| self.change(table));
@@ -122,11 +124,11 @@ impl Work {
         milliseconds(began)
     }
 
-    /// The longest of many batches when nothing is prepared: what the machine itself does to them.
-    fn longest_alone(&mut self, table: u16, per_batch: usize) -> f64 {
-        let (_nobody, messages) = channel::<Message>();
+    /// Returns the longest batch duration without a schema change, as a measure of system noise.
+    fn baseline_max_ms(&mut self, table: u16, per_batch: usize) -> f64 {
+        let (_sender, messages) = channel::<Message>();
         let (mut next, mut longest) = (now(), 0f64);
-        for _ in 0..BATCHES_ALONE {
+        for _ in 0..BASELINE_BATCHES {
             _ = messages.recv_timeout(next.saturating_duration_since(now()));
             longest = longest.max(self.batch(table, per_batch));
             next += BATCH;
@@ -134,8 +136,8 @@ impl Work {
         longest
     }
 
-    /// Takes in what the store remembers, some rows after each batch.
-    fn take_in_written(&mut self, table: u16, per_batch: usize, preparation: &mut Preparation) {
+    /// Copies the tracked rows, a few after each batch.
+    fn copy_written(&mut self, table: u16, per_batch: usize, preparation: &mut Preparation) {
         let (mut next, mut longest, began) = (now(), 0f64, now());
         for steps in 1..=STEPS_MAX {
             thread::park_timeout(next.saturating_duration_since(now()));
@@ -143,43 +145,46 @@ impl Work {
             next += BATCH;
             let step = now();
             let counts = RowCounts { written: ROWS_PER_STEP, unlisted: 0 };
-            let left = preparation.take_in_written(&mut self.store, counts).expect("all rows fit").written;
+            let left = preparation.copy_written(&mut self.store, counts).expect("all rows convert").written;
             longest = longest.max(milliseconds(step));
-            if left <= FEW || steps == STEPS_MAX {
+            if left <= FINAL_ROWS_MAX || steps == STEPS_MAX {
                 let all = milliseconds(began);
-                println!("    {steps} steps in {all:.2} ms, the longest {longest:.2} ms, {left} rows left");
+                println!("    {steps} steps in {all:.2} ms, longest {longest:.2} ms, {left} rows left");
                 return;
             }
         }
     }
 
-    /// Changes rows until the change is prepared; the longest that a batch took, in milliseconds.
+    /// Writes rows until the preparation finishes. Returns it with the longest batch duration in
+    /// milliseconds.
     fn until_prepared(
         &mut self,
         table: u16,
         per_batch: usize,
         messages: &Receiver<Message>,
-        views: &Sender<ReadSnapshot>,
-        followed: &Sender<(Box<Preparation>, bool)>,
+        snapshots: &Sender<ReadSnapshot>,
+        tracking_started: &Sender<(Box<Preparation>, bool)>,
     ) -> (Box<Preparation>, f64) {
         let (mut next, mut longest) = (now(), 0f64);
         loop {
             match messages.recv_timeout(next.saturating_duration_since(now())) {
-                Ok(Message::View) => {
+                Ok(Message::TakeSnapshot) => {
                     let frozen = now();
-                    views.send(self.store.freeze()).expect("somebody waits for it");
+                    snapshots.send(self.store.freeze()).expect("the preparation thread is running");
                     longest = longest.max(milliseconds(frozen));
                 }
-                Ok(Message::Follow(mut preparation)) => {
-                    let follows_all = preparation.follow(&mut self.store);
-                    followed.send((preparation, follows_all)).expect("somebody waits for it");
+                Ok(Message::StartTracking(mut preparation)) => {
+                    let tracks_all = preparation.start_tracking(&mut self.store);
+                    tracking_started
+                        .send((preparation, tracks_all))
+                        .expect("the preparation thread is running");
                 }
                 Ok(Message::Prepared(preparation)) => return (preparation, longest),
                 Err(RecvTimeoutError::Timeout) => {
                     longest = longest.max(self.batch(table, per_batch));
                     next += BATCH;
                 }
-                Err(RecvTimeoutError::Disconnected) => panic!("the preparing thread is gone"),
+                Err(RecvTimeoutError::Disconnected) => panic!("the preparation thread exited unexpectedly"),
             }
         }
     }
@@ -187,48 +192,48 @@ impl Work {
 
 fn prepare(
     mut preparation: Box<Preparation>,
-    views: &Receiver<ReadSnapshot>,
-    followed: &Receiver<(Box<Preparation>, bool)>,
+    snapshots: &Receiver<ReadSnapshot>,
+    tracking_started: &Receiver<(Box<Preparation>, bool)>,
     messages: &Sender<Message>,
 ) {
     let catch_up = |preparation: &mut Preparation| {
-        messages.send(Message::View).expect("the store is there");
-        let view = views.recv().expect("a view");
+        messages.send(Message::TakeSnapshot).expect("the store thread is running");
+        let snapshot = snapshots.recv().expect("a read snapshot");
         let began = now();
-        let rows = preparation.catch_up(view, &mut || ()).expect("all rows fit");
-        println!("    {rows:>8} rows taken in in {:>8.2} ms", milliseconds(began));
+        let rows = preparation.catch_up(snapshot, &mut || ()).expect("all rows convert");
+        println!("    {rows:>8} rows copied in {:>10.2} ms", milliseconds(began));
         rows
     };
     let rounds = |preparation: &mut Preparation, factor: usize| {
         let mut before = usize::MAX;
         loop {
             let rows = catch_up(preparation);
-            if rows <= FEW || rows >= before / factor {
+            if rows <= FINAL_ROWS_MAX || rows >= before / factor {
                 break;
             }
             before = rows;
         }
     };
     rounds(&mut preparation, 2);
-    messages.send(Message::Follow(preparation)).expect("the store is there");
-    let (mut preparation, follows_all) = followed.recv().expect("the preparation");
-    match follows_all {
+    messages.send(Message::StartTracking(preparation)).expect("the store thread is running");
+    let (mut preparation, tracks_all) = tracking_started.recv().expect("the preparation");
+    match tracks_all {
         true => _ = catch_up(&mut preparation),
         false => rounds(&mut preparation, 1),
     }
-    messages.send(Message::Prepared(preparation)).expect("the store is there");
+    messages.send(Message::Prepared(preparation)).expect("the store thread is running");
 }
 
 fn main() {
-    // Cargo adds one of its own.
+    // Cargo appends `--bench` to the arguments.
     let arguments = std::env::args().skip(1).filter(|argument| argument != "--bench");
     let mut arguments = arguments.map(|argument| argument.parse::<u32>().expect("a number"));
     let rows = arguments.next().unwrap_or(2_500_000) as i32;
     let per_batch = arguments.next().unwrap_or(100_000) as usize / 1000;
     let delay = arguments.next().unwrap_or(0) as usize;
     let only = arguments.next().map(|statement| statement as usize);
-    let catalog = Arc::new(ddl::parse(DDL).expect("a schema"));
-    let mut work = Work {
+    let catalog = Arc::new(ddl::parse(DDL).expect("valid DDL"));
+    let mut work = Workload {
         store: Store::new(catalog),
         random: SmallRng::seed_from_u64(1),
         rows,
@@ -247,33 +252,34 @@ fn main() {
         let table = u16::from(statement.contains(" h "));
         let before = work.store.catalog().clone();
         let mut after = (*before).clone();
-        ddl::change(&mut after, statement).expect("a change");
+        ddl::change(&mut after, statement).expect("valid DDL");
         let after = Arc::new(after);
-        let preparation = Box::new(Preparation::new(&before, &after, 0).expect("it takes long"));
-        println!("    longest batch alone {:>22.2} ms", work.longest_alone(table, per_batch));
+        let preparation =
+            Box::new(Preparation::new(&before, &after, 0).expect("the change needs preparation"));
+        println!("    longest batch, baseline {:>18.2} ms", work.baseline_max_ms(table, per_batch));
         let (to_store, messages) = channel();
-        let (to_preparing, views) = channel();
-        let (follow, followed) = channel();
-        let preparing = thread::spawn(move || prepare(preparation, &views, &followed, &to_store));
+        let (to_preparing, snapshots) = channel();
+        let (tracking_sender, tracking_started) = channel();
+        let preparing = thread::spawn(move || prepare(preparation, &snapshots, &tracking_started, &to_store));
         let (mut preparation, longest) =
-            work.until_prepared(table, per_batch, &messages, &to_preparing, &follow);
-        preparing.join().expect("it ended well");
-        println!("    longest batch meanwhile {longest:>18.2} ms");
-        work.take_in_written(table, per_batch, &mut preparation);
+            work.until_prepared(table, per_batch, &messages, &to_preparing, &tracking_sender);
+        preparing.join().expect("the preparation thread succeeds");
+        println!("    longest batch while preparing {longest:>12.2} ms");
+        work.copy_written(table, per_batch, &mut preparation);
         (0..per_batch * delay).for_each(|_| work.change(table));
         let began = now();
-        work.store.change_catalog_prepared(&after, 0, &mut preparation).expect("all rows fit");
-        println!("    the change held the store for {:>12.2} ms", milliseconds(began));
+        work.store.change_catalog_prepared(&after, 0, &mut preparation).expect("all rows convert");
+        println!("    schema change transaction {:>16.2} ms", milliseconds(began));
         let mark = work.store.mark();
         let began = now();
         work.store.release_to(mark);
-        println!("    its release {:>30.2} ms", milliseconds(began));
+        println!("    releasing undo {:>27.2} ms", milliseconds(began));
         let replaced = work.store.take_replaced();
         let began = now();
         drop((replaced, preparation));
-        println!("    dropping what was replaced {:>15.2} ms", milliseconds(began));
-        // Back, so that each statement finds the same tables.
-        work.store.change_catalog(&before, 0).expect("all rows fit");
+        println!("    dropping replaced tables {:>17.2} ms", milliseconds(began));
+        // Revert the change, so that every statement starts from the same schema.
+        work.store.change_catalog(&before, 0).expect("all rows convert");
         work.release();
         drop(work.store.take_replaced());
     }

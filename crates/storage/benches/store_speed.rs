@@ -1,5 +1,8 @@
-//! What the store's part of a tap costs, without procedures, log and network:
-//! `cargo bench --profile dist -p tollgate-storage --bench store_speed [-- CARDS TAPS AHEAD]`.
+//! Measures the storage cost of a tap, excluding procedures, logging and networking.
+//!
+//! ```text
+//! cargo bench --profile dist -p tollgate-storage --bench store_speed [-- CARDS TAPS AHEAD]
+//! ```
 
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 use std::{collections::VecDeque, hint::black_box, sync::Arc};
@@ -16,38 +19,35 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const STATIONS: i16 = 17;
 const HOUR_US: i64 = 3_600_000_000;
-/// Transactions of a block.
+/// Transactions per block.
 const BLOCK: u32 = 256;
 
-/// Time on a processor, where the system tells, so that a busy machine does not count; else the clock's.
+/// A timer that uses thread CPU time where available, to exclude other load, and otherwise wall-clock time.
 struct Clock {
     started: std::time::Instant,
-    on_processor: Option<u64>,
+    cpu_time_ns: Option<u64>,
 }
 
-/// Nanoseconds this thread has run.
-fn on_processor() -> Option<u64> {
+/// Returns this thread's CPU time in nanoseconds.
+fn cpu_time_ns() -> Option<u64> {
     std::fs::read_to_string("/proc/thread-self/schedstat").ok()?.split(' ').next()?.parse().ok()
 }
 
 impl Clock {
-    #[allow(
-        clippy::disallowed_methods,
-        reason = "an example measures; the store itself never asks for the time"
-    )]
+    #[allow(clippy::disallowed_methods, reason = "benchmarks read the clock, but the store does not")]
     fn start() -> Clock {
-        Clock { started: std::time::Instant::now(), on_processor: on_processor() }
+        Clock { started: std::time::Instant::now(), cpu_time_ns: cpu_time_ns() }
     }
 
-    fn lap(&self, what: &str, count: u64) {
+    fn lap(&self, label: &str, count: u64) {
         let wall_ns = self.started.elapsed().as_nanos() as u64;
-        let ran_ns = on_processor().zip(self.on_processor).map_or(wall_ns, |(now, then)| now - then);
+        let ran_ns = cpu_time_ns().zip(self.cpu_time_ns).map_or(wall_ns, |(now, then)| now - then);
         let each = ran_ns as f64 / count.max(1) as f64;
-        println!("{what:<58} {:>9.1} ms {each:>9.1} ns each", ran_ns as f64 / 1e6);
+        println!("{label:<58} {:>9.1} ms {each:>9.1} ns each", ran_ns as f64 / 1e6);
     }
 }
 
-/// The store with the metro's tables, and where their rows have what a tap looks at.
+/// A store with the metro schema, and the offsets of the columns that a tap uses.
 struct Metro {
     store: Store,
     cards: TableId,
@@ -55,21 +55,21 @@ struct Metro {
     balance: usize,
     time: usize,
     station: usize,
-    /// A tap whose card, time and station are to be filled in.
+    /// A template row for taps. The card, time and station are overwritten for each tap.
     tap: Vec<u8>,
 }
 
 impl Metro {
     fn new() -> Metro {
         let catalog =
-            Arc::new(ddl::parse(include_str!("../../../schema/metro.sql")).expect("the schema is right"));
-        let id = |name: &str| catalog.find(name).expect("it is declared");
+            Arc::new(ddl::parse(include_str!("../../../schema/metro.sql")).expect("the schema is valid"));
+        let id = |name: &str| catalog.find(name).expect("the table exists");
         let (cards, taps) = (id("cards"), id("card_events"));
         let offset = |table: TableId, column: &str| {
             let table = catalog.table(table);
-            match table.layout.slots[table.column(column).expect("it is declared")] {
+            match table.layout.slots[table.column(column).expect("the column exists")] {
                 Slot::Fixed { offset } => offset as usize,
-                Slot::Tail { .. } => panic!("a number"),
+                Slot::Tail { .. } => panic!("expected a fixed-width column"),
             }
         };
         let (balance, time, station) =
@@ -100,11 +100,12 @@ impl Metro {
     }
 }
 
-/// What a tap does to the store: find the card, walk its last hour, record the tap, charge the fare.
+/// Performs the storage operations of a tap: finds the card, scans its last hour, records the tap and charges
+/// the fare.
 #[inline]
-fn judge(metro: &mut Metro, card_id: i32, time_us: i64, station_id: i16) -> u32 {
+fn process_tap(metro: &mut Metro, card_id: i32, time_us: i64, station_id: i16) -> u32 {
     let Metro { store, cards, taps, balance, time, station, tap } = metro;
-    let id = store.find_int(*cards, i64::from(card_id)).expect("the card is there");
+    let id = store.find_int(*cards, i64::from(card_id)).expect("the card exists");
     let mut fixed = [0; 64];
     let row = store.row(*cards, id).fixed;
     let width = row.len();
@@ -121,33 +122,39 @@ fn judge(metro: &mut Metro, card_id: i32, time_us: i64, station_id: i16) -> u32 
     tap[*time..*time + 8].copy_from_slice(&time_us.to_le_bytes());
     tap[*station..*station + 2].copy_from_slice(&station_id.to_le_bytes());
     store.insert(*taps, RowRef { fixed: tap, tail: &[] }).expect("a tap is inserted");
-    let place = &mut fixed[*balance..*balance + 4];
-    let left = i32::from_le_bytes((&*place).try_into().expect("four bytes")).wrapping_sub(250);
-    place.copy_from_slice(&left.to_le_bytes());
+    let balance_bytes = &mut fixed[*balance..*balance + 4];
+    let left = i32::from_le_bytes((&*balance_bytes).try_into().expect("four bytes")).wrapping_sub(250);
+    balance_bytes.copy_from_slice(&left.to_le_bytes());
     store.update_fixed(*cards, id, &fixed[..width]).expect("a balance is charged");
     entries + stations.count_ones()
 }
 
-/// Taps at random, in the order of time.
+/// A generator of random taps in time order.
 struct Riders {
     random: SmallRng,
     cards: i32,
     time_us: i64,
     step_us: i64,
-    seen: u64,
+    checksum: u64,
 }
 
 impl Riders {
     fn new(cards: i32) -> Riders {
-        // Two taps an hour of each card.
+        // Each card taps twice per hour on average.
         let step_us = HOUR_US / (i64::from(cards) * 2);
-        Riders { random: SmallRng::seed_from_u64(1), cards, time_us: 1_700_000_000_000_000, step_us, seen: 0 }
+        Riders {
+            random: SmallRng::seed_from_u64(1),
+            cards,
+            time_us: 1_700_000_000_000_000,
+            step_us,
+            checksum: 0,
+        }
     }
 
-    /// Judges so many taps; memory is asked for when a tap is known, so many taps ahead of its turn.
-    fn tap(&mut self, metro: &mut Metro, count: u64, ahead: usize, what: &str, keep: Option<&mut Vec<u8>>) {
+    /// Processes `count` taps, prefetching their rows in batches of `ahead`.
+    fn tap(&mut self, metro: &mut Metro, count: u64, ahead: usize, label: &str, keep: Option<&mut Vec<u8>>) {
         let mut block = Vec::new();
-        let is_kept = keep.is_some();
+        let retains_effects = keep.is_some();
         let effects = keep.unwrap_or(&mut block);
         let clock = Clock::start();
         let mut next: VecDeque<(i32, i16)> = VecDeque::new();
@@ -169,18 +176,18 @@ impl Riders {
                 }
                 prefetch.run();
             }
-            let (card_id, station_id) = next.pop_front().expect("there is one more");
+            let (card_id, station_id) = next.pop_front().expect("the queue was refilled");
             self.time_us += self.step_us;
-            self.seen += u64::from(judge(metro, card_id, self.time_us, station_id));
+            self.checksum += u64::from(process_tap(metro, card_id, self.time_us, station_id));
             if n % u64::from(BLOCK) == 0 {
-                if !is_kept {
+                if !retains_effects {
                     effects.clear();
                 }
                 commit(metro, effects);
             }
         }
         commit(metro, effects);
-        clock.lap(what, count);
+        clock.lap(label, count);
     }
 }
 
@@ -201,38 +208,38 @@ fn main() {
     let mut riders = Riders::new(cards);
     let part = taps / 5;
     for n in 0..5 {
-        let what = format!("judge taps, history of {} to {}", n * part, (n + 1) * part);
-        riders.tap(&mut metro, part, ahead, &what, None);
+        let label = format!("process taps, history of {} to {} rows", n * part, (n + 1) * part);
+        riders.tap(&mut metro, part, ahead, &label, None);
     }
     for ahead in [0, 2, 4, 8, 16] {
-        let what = format!("judge taps, asking for memory {ahead} taps ahead");
-        riders.tap(&mut metro, part / 4, ahead, &what, None);
+        let label = format!("process taps, prefetching {ahead} at a time");
+        riders.tap(&mut metro, part / 4, ahead, &label, None);
     }
     let mut tap_effects = Vec::with_capacity(part as usize * 32);
-    riders.tap(&mut metro, part / 2, ahead, "judge taps, and keep their effects", Some(&mut tap_effects));
+    riders.tap(&mut metro, part / 2, ahead, "process taps, retaining effects", Some(&mut tap_effects));
     memory(&metro);
     let sections = snapshot(&mut metro, &mut riders, part / 2);
     recover(&metro, &sections, &card_effects, &tap_effects);
-    black_box(riders.seen);
+    black_box(riders.checksum);
 }
 
-/// Takes a snapshot while taps go on.
+/// Takes and serializes a snapshot while taps continue.
 fn snapshot(metro: &mut Metro, riders: &mut Riders, taps: u64) -> Vec<(u32, Vec<u8>)> {
     let clock = Clock::start();
     let frozen = metro.store.freeze();
     clock.lap("freeze", 1);
-    riders.tap(metro, taps, 8, "judge taps while a frozen view is held", None);
+    riders.tap(metro, taps, 8, "process taps while a read snapshot is held", None);
     let clock = Clock::start();
     let mut sections: Vec<(u32, Vec<u8>)> = Vec::new();
     let result: Result<(), ()> = frozen.write(&mut |kind, bytes| {
         sections.push((kind, bytes.to_vec()));
         Ok(())
     });
-    result.expect("the sink takes everything");
+    result.expect("the sink never fails");
     let bytes: usize = sections.iter().map(|(_, bytes)| bytes.len()).sum();
     clock.lap(&format!("write a snapshot of {} MB", bytes >> 20), metro.store.count(metro.taps));
     drop(frozen);
-    riders.tap(metro, taps, 8, "judge taps after it is dropped", None);
+    riders.tap(metro, taps, 8, "process taps after dropping the snapshot", None);
     sections
 }
 
@@ -240,16 +247,16 @@ fn snapshot(metro: &mut Metro, riders: &mut Riders, taps: u64) -> Vec<(u32, Vec<
 fn recover(metro: &Metro, sections: &[(u32, Vec<u8>)], card_effects: &[u8], tap_effects: &[u8]) {
     let sections = sections.iter().map(|(kind, bytes)| (*kind, bytes));
     let clock = Clock::start();
-    let mut loaded = Store::load(metro.store.catalog().clone(), sections).expect("what was written loads");
+    let mut loaded = Store::load(metro.store.catalog().clone(), sections).expect("the snapshot loads");
     clock.lap("load the snapshot", loaded.count(metro.taps));
     let before = loaded.count(metro.taps);
     let clock = Clock::start();
-    loaded.apply(tap_effects).expect("what a store gave applies");
+    loaded.apply(tap_effects).expect("the effects apply");
     clock.lap(&format!("apply {} MB of taps", tap_effects.len() >> 20), loaded.count(metro.taps) - before);
     drop(loaded);
     let mut follower = Store::new(metro.store.catalog().clone());
     let clock = Clock::start();
-    follower.apply(card_effects).expect("what a store gave applies");
+    follower.apply(card_effects).expect("the effects apply");
     clock.lap("apply cards", follower.count(metro.cards));
 }
 
@@ -265,7 +272,7 @@ fn memory(metro: &Metro) {
             let name = &metro.store.catalog().table(table.table).name;
             let bytes = table.row_bytes + table.tail_bytes + table.index_bytes;
             let each = bytes as f64 / table.rows as f64;
-            println!("{name:<20} {table:?} = {each:.1} bytes a row");
+            println!("{name:<20} {table:?} = {each:.1} bytes per row");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Applying committed effects: a follower's way, and recovery's.
+//! Replay of committed effects, used by followers and during recovery.
 
 use crate::{
     EffectError, Malformed, RowId, Store,
@@ -8,17 +8,25 @@ use crate::{
 use std::sync::Arc;
 use tollgate_schema::{catalog::TableId, ddl, row::RowRef};
 
-/// Effects whose rows are asked for together: a call mostly has two.
-const GROUP: usize = 2 * RowPrefetch::KEYS;
+/// Number of effects whose rows are prefetched together. A typical call produces two effects.
+const BATCH_EFFECTS: usize = 2 * RowPrefetch::KEYS;
 
 impl Store {
-    /// Applies effects that are committed. After an error a part of them is applied, and the store is to be
-    /// thrown away.
+    /// Applies a block of committed effects.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an effect is malformed or inconsistent with the stored rows. The block is then partially
+    /// applied, and the store must be discarded.
     ///
     /// # Panics
-    /// When there are changes that are neither rolled back nor released.
+    ///
+    /// Panics if there are changes that have been neither rolled back nor released.
     pub fn apply(&mut self, effects: &[u8]) -> Result<(), EffectError> {
-        assert!(self.undo.start() == self.undo.end(), "changes are to be rolled back or released first");
+        assert!(
+            self.undo.start() == self.undo.end(),
+            "pending changes must be rolled back or released before applying effects"
+        );
         self.is_recording = false;
         let result = self.apply_all(effects);
         self.is_recording = true;
@@ -26,14 +34,14 @@ impl Store {
     }
 
     fn apply_all(&mut self, effects: &[u8]) -> Result<(), EffectError> {
-        let mut group = Vec::with_capacity(GROUP);
+        let mut batch = Vec::with_capacity(BATCH_EFFECTS);
         let mut rest = effects;
         while !rest.is_empty() {
             let at = effects.len() - rest.len();
             let malformed = |reason| EffectError::Malformed { at, reason };
             if let Some((timestamp_us, ddl, after)) = effect::split_catalog(rest).map_err(malformed)? {
-                // What comes before it is of the catalogue before.
-                self.apply_group(&mut group)?;
+                // The preceding effects were encoded with the old catalog.
+                self.apply_batch(&mut batch)?;
                 let catalog = ddl::parse(ddl).map_err(|_| malformed(Malformed::Catalog))?;
                 self.change_catalog(&Arc::new(catalog), timestamp_us)
                     .map_err(|error| EffectError::CatalogChange { at, error })?;
@@ -42,40 +50,40 @@ impl Store {
             }
             match effect::split(&self.shapes, rest) {
                 Ok((effect, after)) => {
-                    group.push((at, effect));
+                    batch.push((at, effect));
                     rest = after;
                 }
-                // The first error counts, which may be one of the effects before.
-                Err(reason) => return self.apply_group(&mut group).and(Err(malformed(reason))),
+                // Report the first error, which may come from an effect that is still in the batch.
+                Err(reason) => return self.apply_batch(&mut batch).and(Err(malformed(reason))),
             }
-            if group.len() == GROUP {
-                self.apply_group(&mut group)?;
+            if batch.len() == BATCH_EFFECTS {
+                self.apply_batch(&mut batch)?;
             }
         }
-        self.apply_group(&mut group)
+        self.apply_batch(&mut batch)
     }
 
-    /// Empties the group: effects, each with where it stands in its block.
-    fn apply_group(&mut self, group: &mut Vec<(usize, Effect<'_>)>) -> Result<(), EffectError> {
-        // The way to a view's row has three steps, and the others' rows are asked for between them.
+    /// Applies and drains a batch of effects, each paired with its byte offset in the block.
+    fn apply_batch(&mut self, batch: &mut Vec<(usize, Effect<'_>)>) -> Result<(), EffectError> {
+        // Prefetching a view row takes three dependent steps. Table rows are prefetched in between.
         let mut view_groups = Vec::new();
-        for (_, effect) in group.iter() {
+        for (_, effect) in batch.iter() {
             if let Effect::Append { table, row, .. } = *effect {
                 self.prefetch_groups_of(table, row, &mut view_groups);
             }
         }
         let mut prefetch = RowPrefetch::default();
-        for (_, effect) in group.iter() {
+        for (_, effect) in batch.iter() {
             if let Effect::Put { table, row: RowRef { fixed, .. } } | Effect::PutFixed { table, fixed } =
                 effect
             {
                 prefetch.add_row(self, *table, fixed);
             }
         }
-        view_groups.iter().for_each(|ahead| self.prefetch_group_row(*ahead));
+        view_groups.iter().for_each(|view_group| self.prefetch_group_row(*view_group));
         prefetch.run();
-        view_groups.iter().for_each(|ahead| self.prefetch_group_strings(*ahead));
-        group.drain(..).try_for_each(|(at, effect)| self.apply_one(at, effect))
+        view_groups.iter().for_each(|view_group| self.prefetch_group_strings(*view_group));
+        batch.drain(..).try_for_each(|(at, effect)| self.apply_one(at, effect))
     }
 
     #[inline]
@@ -84,8 +92,11 @@ impl Store {
         let (table, result) = match effect {
             Effect::Put { table, row } => (table, self.put(table, row)),
             Effect::PutFixed { table, fixed } => {
-                let id =
-                    self.table(table).rows().find_like(RowRef { fixed, tail: &[] }).ok_or(missing(table))?;
+                let id = self
+                    .table(table)
+                    .rows()
+                    .find_matching(RowRef { fixed, tail: &[] })
+                    .ok_or(missing(table))?;
                 (table, self.update_fixed(table, RowId(id), fixed))
             }
             Effect::Delete { table, key } if self.catalog.table(table).is_view() => {
@@ -112,15 +123,15 @@ impl Store {
                 (table, Ok(()))
             }
         };
-        result.map_err(|error| EffectError::Refused { at, table, error })
+        result.map_err(|error| EffectError::Rejected { at, table, error })
     }
 
     #[inline]
     fn put(&mut self, table: TableId, row: RowRef<'_>) -> Result<(), crate::WriteError> {
-        let of = self.table(table);
-        if let crate::table::Body::Rows(rows) = &of.body
+        let target = self.table(table);
+        if let crate::table::Body::Rows(rows) = &target.body
             && rows.keying.is_some()
-            && let Some(id) = rows.find_like(row)
+            && let Some(id) = rows.find_matching(row)
         {
             return self.update(table, RowId(id), row);
         }

@@ -1,9 +1,8 @@
-//! The rows of a partition go on under another catalogue. Tables that are new begin empty; the rows of those
-//! whose columns changed are written anew; the others stay where they are. Tables are known by their numbers,
-//! columns by their names.
+//! Migration of a partition's data to a new catalog.
 //!
-//! On every replica the same comes of it, wherever its rows are. Never knows: who changes a catalogue and
-//! why.
+//! New tables start empty, tables whose row format changed are rewritten, and all others stay in place.
+//! Tables are matched by ID and columns by name. The result is the same on every replica, regardless of the
+//! physical order of its rows.
 
 use crate::{
     Store, UniqueKey, WriteError,
@@ -28,23 +27,23 @@ use tollgate_schema::{
     types::Type,
 };
 
-/// Why rows can't go on under another catalogue. Nothing has changed then.
+/// The reason the data cannot be migrated to a new catalog. The store is left unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum CatalogChangeError {
-    #[error("a row of table {table} has a value in column {column} that the column no longer takes")]
+    #[error("column {column} of table {table} contains a value that is invalid under its new definition")]
     Value { table: TableId, column: u16 },
-    #[error("the rows of table {table} would have no value for the new column {column}")]
+    #[error("existing rows of table {table} have no value for new column {column}")]
     NoDefault { table: TableId, column: u16 },
-    #[error("the columns of stream {table} can't be changed")]
+    #[error("cannot change the columns of stream {table}")]
     Stream { table: TableId },
-    #[error("table {table} has rows, which would belong to other partitions")]
+    #[error("cannot change the partitioning of table {table} because it is not empty")]
     Partitioning { table: TableId },
     #[error(transparent)]
     Write(#[from] WriteError),
 }
 
 impl CatalogChangeError {
-    /// The error in the user's names. `catalog`: the one that was to come.
+    /// Formats the error with table and column names from `catalog`, which must be the new catalog.
     pub fn message(&self, catalog: &Catalog) -> String {
         match *self {
             CatalogChangeError::Value { table, column } => {
@@ -52,24 +51,27 @@ impl CatalogChangeError {
                 let column = &table.columns[usize::from(column)];
                 let null = if column.nullable { "" } else { " NOT NULL" };
                 format!(
-                    "{} has a row whose {} is no {}{null}: change such rows first",
+                    "column {}.{} contains a value that is not a valid {}{null}: update or delete those \
+                     rows first",
                     table.name, column.name, column.column_type
                 )
             }
             CatalogChangeError::NoDefault { table, column } => {
                 let table = catalog.table(table);
                 format!(
-                    "the rows of {} would have no value for the new column {}: give it a DEFAULT, or let it be NULL",
+                    "existing rows of {} have no value for new column {}: add a DEFAULT or make the \
+                     column nullable",
                     table.name,
                     table.columns[usize::from(column)].name
                 )
             }
             CatalogChangeError::Stream { table } => format!(
-                "the columns of stream {} can't be changed: its rows stay as they were published. Create another stream",
+                "cannot change the columns of stream {} because published rows are immutable: create a \
+                 new stream instead",
                 catalog.table(table).name
             ),
             CatalogChangeError::Partitioning { table } => format!(
-                "{} has rows, which would belong to other partitions: only an empty table is partitioned anew",
+                "cannot change the partitioning of {} because the table is not empty",
                 catalog.table(table).name
             ),
             CatalogChangeError::Write(error) => error.message(catalog),
@@ -77,27 +79,27 @@ impl CatalogChangeError {
     }
 }
 
-/// What a catalogue change took away, until nobody can want it back.
+/// The catalog and tables that a catalog change replaced, retained while the change can be rolled back.
 #[derive(Debug)]
 pub(crate) struct EarlierCatalog {
-    /// Where undo stood before the change.
+    /// The undo log position before the change.
     undo_at: u64,
     catalog: Arc<Catalog>,
     replaced: BTreeMap<TableId, StoredTable>,
 }
 
-/// Tables that nobody will want back. To drop them takes long when they have many rows.
+/// Tables that are no longer needed for rollback. Dropping large tables is slow.
 #[derive(Debug)]
 pub struct ReplacedTables(
-    #[allow(dead_code, reason = "all that is left to do is to drop it")] Vec<StoredTable>,
+    #[allow(dead_code, reason = "the tables are held only to be dropped")] Vec<StoredTable>,
 );
 
 const _: () = {
-    const fn is_sent<T: Send + 'static>() {}
-    is_sent::<ReplacedTables>();
+    const fn assert_send<T: Send + 'static>() {}
+    assert_send::<ReplacedTables>();
 };
 
-/// A table, stream or view with all that is stored of it.
+/// The stored data of a table, stream or view.
 #[derive(Debug)]
 pub(crate) struct StoredTable {
     pub(crate) table: Table,
@@ -108,28 +110,30 @@ pub(crate) struct StoredTable {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RowsMigration {
     /// The table has no rows yet.
-    Begin,
-    Stay,
-    WrittenAnew,
+    Empty,
+    Keep,
+    Rewrite,
 }
 
 /// The effect of a schema change on a table.
-#[allow(clippy::large_enum_variant, reason = "there are as many as tables, for as long as a change takes")]
+#[allow(clippy::large_enum_variant, reason = "there is only one per table, and only during a catalog change")]
 enum TableMigration {
     /// The rows remain in place, with these indexes.
-    Stays(Vec<IndexMigration>),
+    Reused(Vec<IndexMigration>),
     Replaced(StoredTable),
 }
 
-#[allow(clippy::large_enum_variant, reason = "there are few, and only during a change")]
+#[allow(clippy::large_enum_variant, reason = "there is only one per index, and only during a catalog change")]
 enum IndexMigration {
     /// Reuses the existing index at this position.
-    Stays(usize),
+    Reused(usize),
     New(Index),
 }
 
-/// A catalogue with what every partition needs of it. To write these texts takes longer than all else in a
-/// small change, so it is done once, and before the transaction that calls wait for.
+/// A new catalog with its canonical DDL and fingerprint.
+///
+/// Computing these dominates the cost of a small change, so it is done once for all partitions, before the
+/// transaction that blocks other calls.
 #[derive(Clone, Debug)]
 pub struct NextCatalog {
     pub(crate) catalog: Arc<Catalog>,
@@ -138,7 +142,7 @@ pub struct NextCatalog {
 }
 
 impl NextCatalog {
-    /// As the log has it.
+    /// Returns the canonical DDL that is written to the log.
     pub fn ddl(&self) -> &str {
         &self.ddl
     }
@@ -155,7 +159,12 @@ impl From<&Arc<Catalog>> for NextCatalog {
 }
 
 impl Store {
-    /// Goes on with another catalogue. `now_us`: the transaction's time, for columns that begin with it.
+    /// Migrates the store to a new catalog. `now_us` is the transaction timestamp, used for new columns with
+    /// `DEFAULT NOW`.
+    ///
+    /// # Errors
+    ///
+    /// Fails without changing the store if the existing rows are incompatible with the new catalog.
     pub fn change_catalog(
         &mut self,
         next: impl Into<NextCatalog>,
@@ -164,21 +173,21 @@ impl Store {
         self.change_catalog_with(next.into(), now_us, BTreeMap::new())
     }
 
-    /// `known`: tables and views as they will be.
+    /// Like `change_catalog`, but uses the tables and views in `prebuilt` instead of migrating them.
     pub(crate) fn change_catalog_with(
         &mut self,
         next: NextCatalog,
         now_us: i64,
-        known: BTreeMap<TableId, StoredTable>,
+        prebuilt: BTreeMap<TableId, StoredTable>,
     ) -> Result<(), CatalogChangeError> {
-        // A log may have such a change from before it was refused, and what is committed has to be applied.
+        // Skip the check during replay: an older version may have committed a change that is now rejected.
         if self.is_recording {
             self.check_columns(&next.catalog)?;
         }
-        // Those that nobody took before.
+        // Drop any tables from the previous change that were not collected with `take_replaced`.
         self.replaced.clear();
         let (undo_at, before) = (self.undo.end(), self.catalog.clone());
-        let replaced = self.go_on_with(next.catalog, known, now_us)?;
+        let replaced = self.switch_catalog(next.catalog, prebuilt, now_us)?;
         self.fingerprint = next.fingerprint.into();
         if self.is_recording {
             self.undo.push(Inverse::Catalog, 0, &[]);
@@ -190,17 +199,18 @@ impl Store {
         Ok(())
     }
 
-    /// Refuses a new column that the rows would lack, and a type under which they would not be found.
+    /// Rejects two changes to non-empty tables: a new NOT NULL column without a default, and a new partition
+    /// key type that hashes differently.
     fn check_columns(&self, next: &Catalog) -> Result<(), CatalogChangeError> {
         for (table, (old, new)) in (0..).zip(self.catalog.tables.iter().zip(&next.tables)) {
             let is_table = matches!((&old.kind, &new.kind), (TableKind::Table(_), TableKind::Table(_)));
             if !is_table || old.name != new.name || self.count(table) == 0 {
                 continue;
             }
-            if !is_hashed_alike(old, new) {
+            if !has_same_key_hash(old, new) {
                 return Err(CatalogChangeError::Partitioning { table });
             }
-            // Whoever reads a column that is NOT NULL does not look for NULL, and would take it for a number.
+            // Readers do not check NOT NULL columns for the NULL sentinel and would treat it as a number.
             let lacks_value = |column: &ColumnDef| {
                 !column.nullable && default_value(column, 0).is_null() && old.column(&column.name).is_none()
             };
@@ -211,61 +221,65 @@ impl Store {
         Ok(())
     }
 
-    /// The same without a trace: for data of before catalogues were part of it.
-    pub fn take_catalog(&mut self, catalog: &Arc<Catalog>) -> Result<(), CatalogChangeError> {
-        self.go_on_with(catalog.clone(), BTreeMap::new(), 0).map(drop)
+    /// Switches the catalog without recording undo or effects. Used for data from versions that did not store
+    /// the catalog.
+    pub fn set_catalog_unlogged(&mut self, catalog: &Arc<Catalog>) -> Result<(), CatalogChangeError> {
+        self.switch_catalog(catalog.clone(), BTreeMap::new(), 0).map(drop)
     }
 
-    /// Goes back to the catalogue before the last change.
+    /// Rolls back the most recent catalog change.
     pub(crate) fn undo_catalog_change(&mut self) {
-        let earlier = self.earlier_catalogs.pop_back().expect("what is undone was kept");
-        let undone = self.go_on_with(earlier.catalog, earlier.replaced, 0);
-        let undone = undone.expect("the rows that are back were there under this catalogue");
+        let earlier = self
+            .earlier_catalogs
+            .pop_back()
+            .expect("the previous catalog is retained until the change is released");
+        let undone = self.switch_catalog(earlier.catalog, earlier.replaced, 0);
+        let undone = undone.expect("the restored rows were valid under the previous catalog");
         self.replaced.extend(undone.into_values());
     }
 
-    /// The tables that catalogue changes replaced and nobody can want back any more, to be dropped on another
-    /// thread; those that are not taken are dropped by the next change.
+    /// Returns the replaced tables that are no longer needed for rollback, so that the caller can drop them
+    /// on another thread. Otherwise the next catalog change drops them.
     pub fn take_replaced(&mut self) -> Option<ReplacedTables> {
         let replaced = std::mem::take(&mut self.replaced);
         (!replaced.is_empty()).then_some(ReplacedTables(replaced))
     }
 
-    /// Forgets what changes before that position of the undo took away.
+    /// Releases the rollback state of the catalog changes before undo position `undo_at`.
     pub(crate) fn release_catalogs(&mut self, undo_at: u64) {
         while let Some(earlier) = self.earlier_catalogs.pop_front_if(|earlier| earlier.undo_at < undo_at) {
             self.replaced.extend(earlier.replaced.into_values());
         }
     }
 
-    /// `known`: tables as they will be, or were when the catalogue was in force before. Gives what was
-    /// replaced.
-    fn go_on_with(
+    /// Installs `catalog` and returns the tables that were replaced. `prebuilt` holds tables that already
+    /// match it, because they were prepared in advance or retained for rollback.
+    fn switch_catalog(
         &mut self,
         catalog: Arc<Catalog>,
-        mut known: BTreeMap<TableId, StoredTable>,
+        mut prebuilt: BTreeMap<TableId, StoredTable>,
         now_us: i64,
     ) -> Result<BTreeMap<TableId, StoredTable>, CatalogChangeError> {
-        // Most deployments change nothing but rules, and calls wait meanwhile.
-        if known.is_empty() && catalog.tables == self.catalog.tables {
+        // Fast path: most deployments change only rules, and calls are blocked in the meantime.
+        if prebuilt.is_empty() && catalog.tables == self.catalog.tables {
             (self.catalog, self.fingerprint) = (catalog, Default::default());
             return Ok(BTreeMap::new());
         }
         let shapes: Arc<[Shape]> = shapes(&catalog).into();
-        let mut fates: Vec<TableMigration> = Vec::with_capacity(shapes.len());
+        let mut migrations: Vec<TableMigration> = Vec::with_capacity(shapes.len());
         for id in 0..shapes.len() as TableId {
-            let fate = match known.remove(&id) {
+            let migration = match prebuilt.remove(&id) {
                 Some(table) => Ok(TableMigration::Replaced(table)),
-                None => self.fate(&catalog, &shapes, &fates, id, now_us),
+                None => self.migration(&catalog, &shapes, &migrations, id, now_us),
             };
-            match fate {
-                Ok(fate) => fates.push(fate),
+            match migration {
+                Ok(migration) => migrations.push(migration),
                 Err(error) => {
-                    let tables = fates.into_iter().filter_map(|fate| match fate {
+                    let tables = migrations.into_iter().filter_map(|migration| match migration {
                         TableMigration::Replaced(table) => Some(table),
-                        TableMigration::Stays(_) => None,
+                        TableMigration::Reused(_) => None,
                     });
-                    self.replaced.extend(tables.chain(known.into_values()));
+                    self.replaced.extend(tables.chain(prebuilt.into_values()));
                     return Err(error);
                 }
             }
@@ -273,15 +287,15 @@ impl Store {
         let before = std::mem::take(&mut self.tables).into_iter().zip(std::mem::take(&mut self.views));
         let mut before = before.map(|(table, view)| StoredTable { table, view });
         let mut replaced = BTreeMap::new();
-        for (id, fate) in (0..).zip(fates) {
+        for (id, migration) in (0..).zip(migrations) {
             let old = before.next();
-            let StoredTable { mut table, view } = match (fate, old) {
+            let StoredTable { mut table, view } = match (migration, old) {
                 (TableMigration::Replaced(new), old) => {
                     replaced.extend(old.map(|old| (id, old)));
                     new
                 }
-                (TableMigration::Stays(indexes), Some(old)) => with_indexes(old, indexes, catalog.table(id)),
-                (TableMigration::Stays(_), None) => unreachable!("only what is there stays"),
+                (TableMigration::Reused(indexes), Some(old)) => with_indexes(old, indexes, catalog.table(id)),
+                (TableMigration::Reused(_), None) => unreachable!("only existing tables are reused"),
             };
             table.views.clear();
             self.tables.push(table);
@@ -298,142 +312,147 @@ impl Store {
         Ok(replaced)
     }
 
-    /// `fates`: of the tables before it.
-    fn fate(
+    /// Computes the migration of table `id`, given the `migrations` of all tables with lower IDs.
+    fn migration(
         &self,
         catalog: &Catalog,
         shapes: &[Shape],
-        fates: &[TableMigration],
+        migrations: &[TableMigration],
         id: TableId,
         now_us: i64,
     ) -> Result<TableMigration, CatalogChangeError> {
         let (new, shape) = (catalog.table(id), &shapes[usize::from(id)]);
         let old = self.catalog.tables.get(usize::from(id));
         if let TableKind::View(view) = &new.kind {
-            let source_stays = matches!(fates[usize::from(view.source)], TableMigration::Stays(_));
-            if source_stays && old.is_some_and(|old| is_same_view(&self.catalog, old, catalog, new)) {
-                return Ok(TableMigration::Stays(Vec::new()));
+            let is_source_reused = matches!(migrations[usize::from(view.source)], TableMigration::Reused(_));
+            if is_source_reused && old.is_some_and(|old| is_same_view(&self.catalog, old, catalog, new)) {
+                return Ok(TableMigration::Reused(Vec::new()));
             }
             let table = Table::new(catalog, id, shape);
             let view = match table.body {
-                Body::View => Some(self.new_view(catalog, id, &fates[usize::from(view.source)])?),
+                Body::View => Some(self.new_view(catalog, id, &migrations[usize::from(view.source)])?),
                 _ => None,
             };
             return Ok(TableMigration::Replaced(StoredTable { table, view }));
         }
         let replaced = |table| Ok(TableMigration::Replaced(StoredTable { table, view: None }));
-        let old = match (rows_fate(old, new), old) {
-            (RowsMigration::Begin, _) | (_, None) => return replaced(Table::new(catalog, id, shape)),
-            (RowsMigration::Stay, Some(old)) => return self.indexes(id, old, new).map(TableMigration::Stays),
-            (RowsMigration::WrittenAnew, Some(old)) => old,
+        let old = match (rows_migration(old, new), old) {
+            (RowsMigration::Empty, _) | (_, None) => return replaced(Table::new(catalog, id, shape)),
+            (RowsMigration::Keep, Some(old)) => {
+                return self.migrate_indexes(id, old, new).map(TableMigration::Reused);
+            }
+            (RowsMigration::Rewrite, Some(old)) => old,
         };
         if old.is_stream() || new.is_stream() {
             return Err(CatalogChangeError::Stream { table: id });
         }
-        if !is_partitioned_alike(old, new) && self.count(id) > 0 {
+        if !has_same_partition_column(old, new) && self.count(id) > 0 {
             return Err(CatalogChangeError::Partitioning { table: id });
         }
         let conversion = Conversion::new(id, old, new, now_us);
-        replaced(written_anew(catalog, shape, &conversion, self.pages(id), &mut || ())?)
+        replaced(rewrite_table(catalog, shape, &conversion, self.pages(id), &mut || ())?)
     }
 
-    /// A view that is new, or whose source's rows are; over a stream it begins with the rows to come, for the
-    /// first ones may have been trimmed.
+    /// Builds a view that is new or whose source was rewritten. A view over a stream starts empty, because
+    /// the stream's oldest rows may have been trimmed.
     fn new_view(&self, catalog: &Catalog, id: TableId, source: &TableMigration) -> Result<View, WriteError> {
-        let TableKind::View(of) = &catalog.table(id).kind else { unreachable!("it was seen to be a view") };
-        if catalog.table(of.source).is_stream() {
-            return Ok(View::new(ViewPlan::new(catalog, catalog.table(id), of), true));
+        let TableKind::View(view_def) = &catalog.table(id).kind else { unreachable!("the table is a view") };
+        if catalog.table(view_def.source).is_stream() {
+            return Ok(View::new(ViewPlan::new(catalog, catalog.table(id), view_def), true));
         }
         let source = match source {
-            TableMigration::Stays(_) => self.table(of.source),
+            TableMigration::Reused(_) => self.table(view_def.source),
             TableMigration::Replaced(source) => &source.table,
         };
-        counted_view(catalog, id, of, source.pages(), &mut || ())
+        build_view(catalog, id, view_def, source.pages(), &mut || ())
     }
 
-    /// The indexes of a table whose rows stay.
-    fn indexes(
+    /// Computes the index migrations of a table whose rows stay in place.
+    fn migrate_indexes(
         &self,
         id: TableId,
         old: &TableDef,
         new: &TableDef,
     ) -> Result<Vec<IndexMigration>, CatalogChangeError> {
-        let fates = known_indexes(old, new).into_iter().enumerate().map(|(place, known)| match known {
-            Some(known) => Ok(IndexMigration::Stays(known)),
-            None => Ok(IndexMigration::New(filled_index(new, id, place, &self.table(id).body, &mut || ())?)),
-        });
-        fates.collect()
+        let migrations =
+            match_indexes(old, new).into_iter().enumerate().map(|(position, known)| match known {
+                Some(known) => Ok(IndexMigration::Reused(known)),
+                None => {
+                    Ok(IndexMigration::New(build_index(new, id, position, &self.table(id).body, &mut || ())?))
+                }
+            });
+        migrations.collect()
     }
 }
 
-/// For each index of the new definition, which one of the old it is.
-fn known_indexes(old: &TableDef, new: &TableDef) -> Vec<Option<usize>> {
+/// Returns, for each index of `new`, the position of the equivalent index of `old`, if any.
+fn match_indexes(old: &TableDef, new: &TableDef) -> Vec<Option<usize>> {
     let mut before: Vec<_> =
         index_definitions(old).map(|(columns, key)| Some((columns, key.is_some()))).collect();
-    let places = index_definitions(new).map(|(columns, key)| {
-        let place = before.iter().position(|known| *known == Some((columns, key.is_some())))?;
-        before[place] = None;
-        Some(place)
+    let positions = index_definitions(new).map(|(columns, key)| {
+        let position = before.iter().position(|known| *known == Some((columns, key.is_some())))?;
+        before[position] = None;
+        Some(position)
     });
-    places.collect()
+    positions.collect()
 }
 
-/// Whether indexes are to be filled when the rows stay where they are.
+/// Returns whether any index must be built even if the rows stay in place.
 pub(crate) fn has_new_indexes(old: &TableDef, new: &TableDef) -> bool {
-    let known = known_indexes(old, new).into_iter().enumerate();
-    known.filter(|(_, known)| known.is_none()).any(|(place, _)| new_index(new, place).has_entries())
+    let known = match_indexes(old, new).into_iter().enumerate();
+    known.filter(|(_, known)| known.is_none()).any(|(position, _)| new_index(new, position).has_entries())
 }
 
-/// `old`: what has the table's number before.
-pub(crate) fn rows_fate(old: Option<&TableDef>, new: &TableDef) -> RowsMigration {
+/// Determines how a table's rows are migrated. `old` is the previous definition with the same table ID.
+pub(crate) fn rows_migration(old: Option<&TableDef>, new: &TableDef) -> RowsMigration {
     match old {
         Some(old) if old.name == new.name && old.is_view() == new.is_view() => {
-            match has_same_rows(old, new) {
-                true => RowsMigration::Stay,
-                false => RowsMigration::WrittenAnew,
+            match has_compatible_rows(old, new) {
+                true => RowsMigration::Keep,
+                false => RowsMigration::Rewrite,
             }
         }
-        _ => RowsMigration::Begin,
+        _ => RowsMigration::Empty,
     }
 }
 
-pub(crate) fn is_partitioned_alike(old: &TableDef, new: &TableDef) -> bool {
+pub(crate) fn has_same_partition_column(old: &TableDef, new: &TableDef) -> bool {
     let column = |table: &TableDef| table.partition_column.map(|c| table.columns[c].name.clone());
     column(old) == column(new)
 }
 
-/// Whether a key leads to the same partition under both types of the partitioning column.
-fn is_hashed_alike(old: &TableDef, new: &TableDef) -> bool {
+/// Returns whether the old and new types of the partitioning column map keys to the same partitions.
+fn has_same_key_hash(old: &TableDef, new: &TableDef) -> bool {
     let key_type = |table: &TableDef| table.partition_column.map(|column| table.columns[column].column_type);
-    key_type(old).zip(key_type(new)).is_none_or(|(old, new)| old.is_key_like(new))
+    key_type(old).zip(key_type(new)).is_none_or(|(old, new)| old.is_key_compatible(new))
 }
 
-/// Whether two definitions, each in its catalogue, are of one view.
+/// Returns whether `old` in catalog `before` and `new` in catalog `after` define the same view.
 pub(crate) fn is_same_view(before: &Catalog, old: &TableDef, after: &Catalog, new: &TableDef) -> bool {
     old.is_view() && ddl::table_text(before, old) == ddl::table_text(after, new)
 }
 
-/// A view over a table that has these rows.
-pub(crate) fn counted_view(
+/// Builds a materialized view from the rows of its source table.
+pub(crate) fn build_view(
     catalog: &Catalog,
     id: TableId,
-    of: &ViewDef,
+    view_def: &ViewDef,
     rows: TablePages<'_>,
     pause: &mut dyn FnMut(),
 ) -> Result<View, WriteError> {
-    let mut view = View::new(ViewPlan::new(catalog, catalog.table(id), of), false);
+    let mut view = View::new(ViewPlan::new(catalog, catalog.table(id), view_def), false);
     rows.iter()
         .inspect(|_| pause())
-        .try_for_each(|row| view.recount(row))
-        .map_err(|error| error.of_view(id))?;
+        .try_for_each(|row| view.add_unchecked(row))
+        .map_err(|error| error.for_view(id))?;
     if !view.check_sums() {
         return Err(WriteError::SumOverflow { view: id });
     }
     Ok(view)
 }
 
-/// The rows of a table as a table that has other columns, or keeps them in another way.
-pub(crate) fn written_anew(
+/// Converts `rows` into a new table with different columns or a different organization.
+pub(crate) fn rewrite_table(
     catalog: &Catalog,
     shape: &Shape,
     conversion: &Conversion<'_>,
@@ -452,26 +471,26 @@ pub(crate) fn written_anew(
     } else {
         rows.try_for_each(|row| add_row(&mut table, id, conversion.row(row, &mut image)?))?;
     }
-    for place in 0..table.indexes.len() {
-        table.indexes[place] = filled_index(catalog.table(id), id, place, &table.body, pause)?;
+    for position in 0..table.indexes.len() {
+        table.indexes[position] = build_index(catalog.table(id), id, position, &table.body, pause)?;
     }
     Ok(table)
 }
 
-fn new_index(table: &TableDef, place: usize) -> Index {
-    let (columns, unique) = index_definitions(table).nth(place).expect("the table has so many indexes");
+fn new_index(table: &TableDef, position: usize) -> Index {
+    let (columns, unique) = index_definitions(table).nth(position).expect("the index position is in range");
     Index::new(table, columns, unique)
 }
 
-/// The index at that place with the entries of all rows.
-fn filled_index(
+/// Builds the index at `position` from all rows in `body`.
+fn build_index(
     definition: &TableDef,
     id: TableId,
-    place: usize,
+    position: usize,
     body: &Body,
     pause: &mut dyn FnMut(),
 ) -> Result<Index, WriteError> {
-    let mut index = new_index(definition, place);
+    let mut index = new_index(definition, position);
     match body {
         Body::Rows(rows) => index.fill(rows.rows.pages.iter().inspect(|_| pause())),
         Body::History(history) => {
@@ -485,13 +504,15 @@ fn filled_index(
     }
 }
 
-fn with_indexes(old: StoredTable, fates: Vec<IndexMigration>, definition: &TableDef) -> StoredTable {
+fn with_indexes(old: StoredTable, migrations: Vec<IndexMigration>, definition: &TableDef) -> StoredTable {
     let StoredTable { mut table, view } = old;
     let mut before: Vec<Option<Index>> = table.indexes.drain(..).map(Some).collect();
     let uniques = index_definitions(definition).map(|(_, unique)| unique);
-    for (fate, unique) in fates.into_iter().zip(uniques) {
-        let mut index = match fate {
-            IndexMigration::Stays(place) => before[place].take().expect("each stays in one place"),
+    for (migration, unique) in migrations.into_iter().zip(uniques) {
+        let mut index = match migration {
+            IndexMigration::Reused(position) => {
+                before[position].take().expect("each index is reused at most once")
+            }
             IndexMigration::New(index) => index,
         };
         index.unique = unique;
@@ -509,33 +530,33 @@ fn add_row(table: &mut Table, id: TableId, row: RowRef<'_>) -> Result<(), Catalo
             rows.insert(vacancy, row).is_some()
         }
         Body::History(history) => history.insert(row),
-        _ => unreachable!("only tables are written anew"),
+        _ => unreachable!("only tables are rewritten"),
     };
     if is_added { Ok(()) } else { Err(WriteError::Full { table: id }.into()) }
 }
 
-/// Whether the rows of the one definition are, as they lie, rows of the other.
-fn has_same_rows(old: &TableDef, new: &TableDef) -> bool {
-    let way = |table: &TableDef| match table.kind {
-        TableKind::Table(organisation) => Some(organisation),
+/// Returns whether rows stored under `old` are valid under `new` without being rewritten.
+fn has_compatible_rows(old: &TableDef, new: &TableDef) -> bool {
+    let organization_of = |table: &TableDef| match table.kind {
+        TableKind::Table(organization) => Some(organization),
         _ => None,
     };
     let key = |table: &TableDef| table.primary_key.as_ref().map(|key| key.columns.clone());
     old.is_view() == new.is_view()
         && old.is_stream() == new.is_stream()
-        && way(old) == way(new)
+        && organization_of(old) == organization_of(new)
         && old.layout == new.layout
         && old.partition_column == new.partition_column
         && key(old) == key(new)
         && old.columns.iter().zip(&new.columns).all(|(old, new)| {
             old.name == new.name
                 && (!old.nullable || new.nullable)
-                && takes_all(new.column_type, old.column_type)
+                && is_widening(new.column_type, old.column_type)
         })
 }
 
-/// Whether every value of `old` is one of `new`, and lies in a row in the same way.
-pub(crate) fn takes_all(new: Type, old: Type) -> bool {
+/// Returns whether every value of type `old` is valid for type `new` and has the same encoding.
+pub(crate) fn is_widening(new: Type, old: Type) -> bool {
     match (new, old) {
         (Type::Varchar { max: new, in_bytes: a }, Type::Varchar { max: old, in_bytes: b }) => {
             a == b && new >= old

@@ -1,22 +1,28 @@
-//! Chunks: runs of a history's rows on copy-on-write pages. Knows nothing of keys and times.
+//! Chunk storage for history tables. A chunk holds consecutive rows of one key on a copy-on-write page.
 //!
-//! A chunk is a header of eight bytes - the older chunk of its key (`u48`), its rows (`u8`), and about how
-//! many rows the older chunks hold (`u8`, a hint for the size of the next chunk) - and room for 2, 4, 8 ...
-//! 64 rows, oldest first. A page holds chunks of one size. A free chunk has no rows. A stored row is its
-//! fixed part, then the place of its tail if the table has tails.
+//! Each chunk has an 8-byte header followed by space for 2, 4, 8, ... or 64 rows, oldest first. The header
+//! contains:
+//!
+//! - the ID of the key's next older chunk (`u48`),
+//! - the row count (`u8`), which is 0 for a free chunk,
+//! - the approximate number of rows in older chunks (`u8`), used to size the next chunk.
+//!
+//! All chunks on a page belong to the same size class. A stored row consists of its fixed part, followed by
+//! its tail location if the table has variable-length columns.
 
 use crate::{
     PageVisitor,
     cow::{CowPages, DIRECTORY_PAGES, page_bytes},
-    cpu_cache::{LINE, pages_ahead, prefetch_line, prefetch_lines, prefetch_many_lines},
+    cpu_cache::{LINE, prefetch_line, prefetch_lines, prefetch_many_lines, prefetched_pages},
     free_slots::FreeSlots,
     id_table::{ID_BITS, Id},
     tails::Tails,
 };
 use std::{ops::Range, sync::Arc};
-use tollgate_schema::row::{HISTORY_ROW_BYTES_MAX, RowRef, TAIL_PLACE_BYTES};
+use tollgate_schema::row::{HISTORY_ROW_BYTES_MAX, RowRef, TAIL_REF_BYTES};
 
-/// Small, because whoever writes to a page that a frozen view still has copies all of it (docs/DESIGN.md).
+/// Page size. It is small because a write to a page shared with a read snapshot copies the whole page (see
+/// `docs/DESIGN.md`).
 pub(crate) const PAGE_BYTES: usize = page_bytes(8 << 10);
 
 const CLASSES: usize = 6;
@@ -32,12 +38,12 @@ const ROWS_BEFORE_AT: usize = 7;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ChunkId(pub(crate) u64);
 
-/// No chunk: of a class that does not exist.
+/// The null chunk ID. Its size class does not exist.
 pub(crate) const NO_CHUNK: ChunkId = ChunkId((1 << ID_BITS) - 1);
 
 /// Addresses 512 GiB per class. An exhausted class borrows from the others.
-const PAGE_BITS: u32 = ID_BITS - 3 - PLACE_BITS;
-const PLACE_BITS: u32 = 9;
+const PAGE_BITS: u32 = ID_BITS - 3 - POSITION_BITS;
+const POSITION_BITS: u32 = 9;
 const PAGES_MAX: u32 = 1 << PAGE_BITS;
 
 impl Id for ChunkId {
@@ -52,34 +58,38 @@ impl Id for ChunkId {
     }
 }
 
-/// Most walks over a history end within so many rows.
+/// Number of rows within which most history scans end.
 pub(crate) const FEW_ROWS: usize = 4;
 
-/// Beyond so many lines the header is worth waiting for.
+/// Maximum number of cache lines to prefetch before a chunk's row count is known.
 const PREFETCH_LINES_MAX: usize = 8;
 
 impl ChunkId {
     #[inline]
     fn class(self) -> usize {
-        (self.0 >> (PAGE_BITS + PLACE_BITS)) as usize
+        (self.0 >> (PAGE_BITS + POSITION_BITS)) as usize
     }
 
     #[inline]
     fn page(self) -> u32 {
-        (self.0 >> PLACE_BITS) as u32 & (PAGES_MAX - 1)
+        (self.0 >> POSITION_BITS) as u32 & (PAGES_MAX - 1)
     }
 
     #[inline]
-    fn place(self) -> usize {
-        (self.0 & ((1 << PLACE_BITS) - 1)) as usize
+    fn position(self) -> usize {
+        (self.0 & ((1 << POSITION_BITS) - 1)) as usize
     }
 
-    fn new(class: usize, page: u32, place: usize) -> ChunkId {
-        ChunkId((class as u64) << (PAGE_BITS + PLACE_BITS) | u64::from(page) << PLACE_BITS | place as u64)
+    fn new(class: usize, page: u32, position: usize) -> ChunkId {
+        ChunkId(
+            (class as u64) << (PAGE_BITS + POSITION_BITS)
+                | u64::from(page) << POSITION_BITS
+                | position as u64,
+        )
     }
 }
 
-/// The part of a history that is frozen.
+/// The row data of a history table, which read snapshots share.
 #[derive(Debug)]
 pub(crate) struct ChunkPages {
     classes: [ClassPages; CLASSES],
@@ -87,7 +97,7 @@ pub(crate) struct ChunkPages {
     fixed_width: usize,
     row_width: usize,
     pub(crate) count: u64,
-    pub(crate) arrangement: LayoutVersion,
+    pub(crate) layout_version: LayoutVersion,
 }
 
 /// A version of the chunk layout. Two versions are equal if rows were only inserted or expired between them,
@@ -96,8 +106,8 @@ pub(crate) struct ChunkPages {
 pub(crate) struct LayoutVersion(Arc<()>);
 
 impl LayoutVersion {
-    /// Makes it differ from its clones, at no cost if there are none.
-    pub(crate) fn end(&mut self) {
+    /// Starts a new version that differs from all clones. This costs nothing if there are no clones.
+    pub(crate) fn bump(&mut self) {
         Arc::make_mut(&mut self.0);
     }
 }
@@ -108,7 +118,7 @@ impl PartialEq for LayoutVersion {
     }
 }
 
-/// A directory of pages among those of a history.
+/// The position of a page directory within a history table.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DirectoryNumber {
     class: usize,
@@ -120,14 +130,14 @@ type ChunkPage = [u8; PAGE_BYTES];
 #[derive(Debug)]
 struct ClassPages {
     pages: CowPages<ChunkPage>,
-    /// Rows.
+    /// Rows per chunk.
     capacity: usize,
-    /// Of a chunk, in bytes.
+    /// Bytes per chunk.
     size: usize,
-    places: usize,
+    chunks_per_page: usize,
 }
 
-/// A chunk, borrowed: its header and its rows.
+/// A borrowed chunk.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Chunk<'a> {
     pub(crate) older: ChunkId,
@@ -135,35 +145,34 @@ pub(crate) struct Chunk<'a> {
     pub(crate) rows: &'a [u8],
 }
 
-/// All chunks of a history.
+/// The chunk pages of a history table and their allocator.
 #[derive(Debug)]
 pub(crate) struct Chunks {
     pub(crate) pages: ChunkPages,
     free: [FreeSlots<ChunkId>; CLASSES],
-    /// Of each class the chunk after the last one ever used, as page and place.
+    /// The first never-used chunk of each class, as a page number and a position on the page.
     next: [(u32, usize); CLASSES],
 }
 
 impl ChunkPages {
     fn new(fixed_width: usize, has_tails: bool) -> ChunkPages {
-        let row_width = fixed_width + if has_tails { TAIL_PLACE_BYTES } else { 0 };
+        let row_width = fixed_width + if has_tails { TAIL_REF_BYTES } else { 0 };
         let capacity_max = ((PAGE_BYTES - HEADER) / row_width).min(CAPACITY_MAX);
-        assert!(capacity_max >= 2, "rows of {fixed_width} bytes do not fit a chunk");
+        assert!(capacity_max >= 2, "rows of {fixed_width} bytes do not fit in a chunk");
         let classes = std::array::from_fn(|class| {
             let capacity = (2 << class).min(capacity_max);
             let size = HEADER + capacity * row_width;
-            let places = (PAGE_BYTES / size).min(1 << PLACE_BITS);
-            ClassPages { pages: CowPages::default(), capacity, size, places }
+            let chunks_per_page = (PAGE_BYTES / size).min(1 << POSITION_BITS);
+            ClassPages { pages: CowPages::default(), capacity, size, chunks_per_page }
         });
-        let (tails, arrangement) = (has_tails.then(Tails::default), LayoutVersion::default());
-        ChunkPages { classes, tails, fixed_width, row_width, count: 0, arrangement }
+        let (tails, layout_version) = (has_tails.then(Tails::default), LayoutVersion::default());
+        ChunkPages { classes, tails, fixed_width, row_width, count: 0, layout_version }
     }
 
-    /// The bytes of a chunk.
     #[inline(always)]
     fn bytes(&self, id: ChunkId) -> &[u8] {
         let class = &self.classes[id.class()];
-        &class.pages.page(id.page())[id.place().wrapping_mul(class.size)..][..class.size]
+        &class.pages.page(id.page())[id.position().wrapping_mul(class.size)..][..class.size]
     }
 
     #[inline(always)]
@@ -173,9 +182,9 @@ impl ChunkPages {
 
     #[inline(always)]
     fn chunk_in<'a>(&self, bytes: &'a [u8]) -> Chunk<'a> {
-        let (header, room) = bytes.split_first_chunk::<HEADER>().expect("a chunk has a header");
+        let (header, body) = bytes.split_first_chunk::<HEADER>().expect("a chunk has a header");
         let header = u64::from_le_bytes(*header);
-        let rows = &room[..usize::from((header >> (8 * LEN_AT)) as u8).wrapping_mul(self.row_width)];
+        let rows = &body[..usize::from((header >> (8 * LEN_AT)) as u8).wrapping_mul(self.row_width)];
         Chunk { older: ChunkId(header & NO_CHUNK.0), rows }
     }
 
@@ -194,9 +203,9 @@ impl ChunkPages {
         self.classes[id.class()].capacity
     }
 
-    /// How many of `left` rows the first of their chunks takes, when the last chunk is the largest and only
-    /// the first may not be full.
-    pub(crate) fn first_of(&self, left: usize) -> usize {
+    /// Returns the row count of the first chunk when `left` rows are split into chunks of increasing size.
+    /// Only the first chunk may be partially filled.
+    pub(crate) fn first_chunk_rows(&self, left: usize) -> usize {
         let mut take = left;
         for class in self.classes.iter().rev() {
             if take >= class.capacity {
@@ -209,28 +218,29 @@ impl ChunkPages {
         take
     }
 
-    /// The row whose stored form this is.
+    /// Resolves a stored row into its fixed part and tail.
     #[inline(always)]
     pub(crate) fn row<'a>(&'a self, stored: &'a [u8]) -> RowRef<'a> {
-        let (fixed, place) = stored.split_at(self.fixed_width);
-        let tail = match (&self.tails, place.first_chunk()) {
-            (Some(tails), Some(place)) => tails.get(*place),
+        let (fixed, location) = stored.split_at(self.fixed_width);
+        let tail = match (&self.tails, location.first_chunk()) {
+            (Some(tails), Some(location)) => tails.get(*location),
             _ => &[],
         };
         RowRef { fixed, tail }
     }
 
-    /// Every chunk that has rows.
+    /// Iterates over the non-empty chunks.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (ChunkId, Chunk<'_>)> {
-        self.classes.iter().enumerate().flat_map(move |(class, of)| {
-            let pages = of.pages.iter();
-            let ids =
-                pages.flat_map(move |(page, _)| (0..of.places).map(move |p| ChunkId::new(class, page, p)));
+        self.classes.iter().enumerate().flat_map(move |(class, class_pages)| {
+            let pages = class_pages.pages.iter();
+            let ids = pages.flat_map(move |(page, _)| {
+                (0..class_pages.chunks_per_page).map(move |p| ChunkId::new(class, page, p))
+            });
             ids.map(|id| (id, self.chunk(id))).filter(|(_, chunk)| !chunk.rows.is_empty())
         })
     }
 
-    /// The rows page by page, from a page of a class on: class, page and rows.
+    /// Iterates over `(class, page, rows)`, starting at the given class and page.
     pub(crate) fn pages_from(
         &self,
         class: usize,
@@ -243,13 +253,13 @@ impl ChunkPages {
         })
     }
 
-    /// As [`TablePages::visit`](crate::TablePages::visit).
+    /// Implements [`TablePages::visit`](crate::TablePages::visit) for history tables.
     pub(crate) fn visit<'a, E>(&'a self, visit: PageVisitor<'_, 'a, E>) -> Result<(), E> {
         let mut rows = Vec::new();
         for class in &self.classes {
-            for page in pages_ahead(class.pages.iter()) {
+            for page in prefetched_pages(class.pages.iter()) {
                 rows.clear();
-                for chunk in page.chunks_exact(class.size).take(class.places) {
+                for chunk in page.chunks_exact(class.size).take(class.chunks_per_page) {
                     let mut rest = &chunk[HEADER..];
                     for _ in 0..chunk[LEN_AT] {
                         let stored;
@@ -264,40 +274,41 @@ impl ChunkPages {
     }
 
     fn on_page(&self, class: usize, page: u32) -> impl Iterator<Item = RowRef<'_>> {
-        let places = 0..self.classes[class].places;
-        let chunks = places.map(move |place| self.chunk(ChunkId::new(class, page, place)));
+        let positions = 0..self.classes[class].chunks_per_page;
+        let chunks = positions.map(move |position| self.chunk(ChunkId::new(class, page, position)));
         let rows = chunks.flat_map(|chunk| chunk.rows.chunks_exact(self.row_width));
         rows.map(|stored| self.row(stored))
     }
 
-    /// The rows of each page that is not as it was in `before`, frozen pages of the same history, or of all:
-    /// class, page and rows.
+    /// Iterates over `(class, page, rows)` for the pages that changed since the snapshot `before`, or for all
+    /// pages if it is `None`.
     pub(crate) fn changed_since<'a>(
         &'a self,
         before: Option<&'a ChunkPages>,
     ) -> impl Iterator<Item = (usize, u32, impl Iterator<Item = RowRef<'a>>)> {
-        self.classes.iter().enumerate().flat_map(move |(class, of)| {
-            let changed = of.pages.changed_since(before.map(|before| &before.classes[class].pages));
+        self.classes.iter().enumerate().flat_map(move |(class, class_pages)| {
+            let changed = class_pages.pages.changed_since(before.map(|before| &before.classes[class].pages));
             changed.map(move |(page, _)| (class, page, self.on_page(class, page)))
         })
     }
 
-    /// Shows the rows of each chunk that are not where they were in `before`, frozen pages of the same
-    /// history: their chunk, the places where other rows were, and the places where other rows are. The rows
-    /// of a chunk with another one before it are all shown.
+    /// Calls `visit` for each chunk that changed since the snapshot `before`, with the ranges of differing
+    /// rows in the old and the new chunk. If the link to the older chunk changed, the ranges cover all rows.
     pub(crate) fn visit_differences(
         &self,
         before: &ChunkPages,
         visit: &mut dyn FnMut(ChunkId, Range<usize>, Range<usize>),
     ) {
-        for (class, of) in self.classes.iter().enumerate() {
+        for (class, class_pages) in self.classes.iter().enumerate() {
             let pages_before = &before.classes[class].pages;
-            for (page, _) in of.pages.changed_since(Some(pages_before)) {
+            for (page, _) in class_pages.pages.changed_since(Some(pages_before)) {
                 let is_new = pages_before.get(page).is_none();
-                for id in (0..of.places).map(|place| ChunkId::new(class, page, place)) {
-                    let now = self.chunk(id);
-                    let then = if is_new { Chunk { older: NO_CHUNK, rows: &[] } } else { before.chunk(id) };
-                    let (old, new) = self.different_places(now, before, then);
+                for id in (0..class_pages.chunks_per_page).map(|position| ChunkId::new(class, page, position))
+                {
+                    let current = self.chunk(id);
+                    let previous =
+                        if is_new { Chunk { older: NO_CHUNK, rows: &[] } } else { before.chunk(id) };
+                    let (old, new) = self.changed_ranges(current, before, previous);
                     if !(old.is_empty() && new.is_empty()) {
                         visit(id, old, new);
                     }
@@ -306,45 +317,47 @@ impl ChunkPages {
         }
     }
 
-    /// Leaves out the rows that two forms of a chunk begin and end with.
-    fn different_places(
+    /// Returns the old and new row ranges of a chunk, excluding their common prefix and suffix.
+    fn changed_ranges(
         &self,
-        now: Chunk<'_>,
+        current: Chunk<'_>,
         before: &ChunkPages,
-        then: Chunk<'_>,
+        previous: Chunk<'_>,
     ) -> (Range<usize>, Range<usize>) {
         let width = self.row_width;
-        let (old, new) = (then.rows.len() / width, now.rows.len() / width);
-        if now.older != then.older {
+        let (old, new) = (previous.rows.len() / width, current.rows.len() / width);
+        if current.older != previous.older {
             return (0..old, 0..new);
         }
         let is_same = |(old, new): &(&[u8], &[u8])| {
             old == new
                 && match (&self.tails, &before.tails, new[self.fixed_width..].first_chunk()) {
-                    (Some(now), Some(before), Some(place)) => now.is_as_before(before, *place),
+                    (Some(current), Some(before), Some(location)) => {
+                        current.is_unchanged_since(before, *location)
+                    }
                     _ => true,
                 }
         };
-        let pairs = then.rows.chunks_exact(width).zip(now.rows.chunks_exact(width));
+        let pairs = previous.rows.chunks_exact(width).zip(current.rows.chunks_exact(width));
         let first = pairs.take_while(is_same).count();
-        let (then, now) = (&then.rows[first * width..], &now.rows[first * width..]);
-        let pairs = then.rchunks_exact(width).zip(now.rchunks_exact(width));
+        let (previous, current) = (&previous.rows[first * width..], &current.rows[first * width..]);
+        let pairs = previous.rchunks_exact(width).zip(current.rchunks_exact(width));
         let last = pairs.take_while(is_same).count();
         (first..old - last, first..new - last)
     }
 
-    /// The newest chunk of each key: those that no other chunk has before it.
+    /// Returns the newest chunk of each key, which is the one that no other chunk links to.
     pub(crate) fn heads(&self) -> Vec<ChunkId> {
-        let mut olders: Vec<u64> = self.iter().map(|(_, chunk)| chunk.older.0).collect();
-        olders.retain(|older| *older != NO_CHUNK.0);
-        olders.sort_unstable();
-        let mut olders = olders.into_iter().peekable();
-        // Chunks come by rising number.
+        let mut referenced: Vec<u64> = self.iter().map(|(_, chunk)| chunk.older.0).collect();
+        referenced.retain(|older| *older != NO_CHUNK.0);
+        referenced.sort_unstable();
+        let mut referenced = referenced.into_iter().peekable();
+        // `iter` yields chunks in ascending ID order.
         let ids = self.iter().map(|(id, _)| id);
-        ids.filter(|id| olders.next_if_eq(&id.0).is_none()).collect()
+        ids.filter(|id| referenced.next_if_eq(&id.0).is_none()).collect()
     }
 
-    /// Each key's rows in the order of time.
+    /// Iterates over the keys, yielding the rows of each in time order.
     pub(crate) fn keys_oldest_first(&self) -> impl Iterator<Item = impl Iterator<Item = RowRef<'_>>> {
         self.heads().into_iter().map(|head| {
             let mut chain = vec![head];
@@ -360,25 +373,28 @@ impl ChunkPages {
         })
     }
 
-    /// Whether a page of a class is as it was in `before`.
-    pub(crate) fn is_as_before(&self, before: &ChunkPages, class: usize, page: u32) -> bool {
-        self.classes[class].pages.is_as_before(&before.classes[class].pages, page)
+    /// Returns whether a page is unchanged since the snapshot `before`.
+    pub(crate) fn is_unchanged_since(&self, before: &ChunkPages, class: usize, page: u32) -> bool {
+        self.classes[class].pages.is_unchanged_since(&before.classes[class].pages, page)
     }
 
-    /// Asks for the header of a chunk that is there.
+    /// Prefetches the header of an existing chunk.
     #[inline]
     pub(crate) fn prefetch_header(&self, id: ChunkId) {
         prefetch_line(self.bytes(id).as_ptr());
     }
 
-    /// Asks for a chunk's header and first row, which tell its key and how far back it reaches.
+    /// Prefetches a chunk's header and first row, which contains its key and oldest timestamp.
     #[inline(always)]
     pub(crate) fn prefetch_oldest(&self, id: ChunkId) {
         prefetch_lines(self.bytes(id)[..HEADER + self.fixed_width].as_ptr_range());
     }
 
-    /// Asks for so many of the newest rows of a chunk whose header is here, for the place of the next, and
-    /// for the header of the chunk before it. Answers that chunk and how many rows it is wanted for, if any.
+    /// Prefetches the newest `wanted` rows of a chunk and its next free slot. The header should already be
+    /// cached.
+    ///
+    /// If the chunk has too few rows, also prefetches the header of the older chunk, and returns its ID and
+    /// the number of rows still wanted.
     #[inline(always)]
     pub(crate) fn prefetch_newest(&self, id: ChunkId, wanted: usize) -> Option<(ChunkId, usize)> {
         let bytes = self.bytes(id);
@@ -397,9 +413,9 @@ impl ChunkPages {
         })
     }
 
-    /// As [`ChunkPages::chunk`], but it asks for the rows before the header says where the last one is.
+    /// Like [`ChunkPages::chunk`], but starts prefetching the rows before reading the header.
     #[inline(always)]
-    pub(crate) fn whole_chunk(&self, id: ChunkId) -> Chunk<'_> {
+    pub(crate) fn prefetched_chunk(&self, id: ChunkId) -> Chunk<'_> {
         let bytes = self.bytes(id);
         prefetch_lines(bytes[..bytes.len().min(PREFETCH_LINES_MAX * LINE)].as_ptr_range());
         prefetch_line(bytes.as_ptr_range().end.wrapping_sub(1));
@@ -417,11 +433,11 @@ impl Chunks {
     }
 
     pub(crate) fn freeze(&self) -> ChunkPages {
-        self.frozen(|_, pages| pages.freeze())
+        self.freeze_with(|_, pages| pages.freeze())
     }
 
-    /// The pages from a directory on that have room for about so many rows, and where the others begin. They
-    /// can only be [visited](ChunkPages::visit).
+    /// Snapshots enough page directories for about `rows` rows, starting at `from`. Also returns the next
+    /// directory, if any. The snapshot supports only [`ChunkPages::visit`].
     pub(crate) fn freeze_part(
         &self,
         from: DirectoryNumber,
@@ -429,7 +445,7 @@ impl Chunks {
     ) -> (ChunkPages, Option<DirectoryNumber>) {
         let directory_rows = DIRECTORY_PAGES * PAGE_BYTES / self.pages.row_width;
         let (mut left, mut next) = (rows.div_ceil(directory_rows as u64).max(1) as usize, None);
-        let part = self.frozen(|class, pages| {
+        let part = self.freeze_with(|class, pages| {
             let first = if class == from.class { from.directory } else { 0 };
             let end = if class < from.class { 0 } else { pages.directories().min(first + left) };
             left -= end - first;
@@ -441,25 +457,25 @@ impl Chunks {
         (part, next)
     }
 
-    /// `freeze` is asked for one class after the other.
-    fn frozen(
+    /// Builds a snapshot by calling `freeze` for each size class in order.
+    fn freeze_with(
         &self,
         mut freeze: impl FnMut(usize, &CowPages<ChunkPage>) -> CowPages<ChunkPage>,
     ) -> ChunkPages {
         let classes = std::array::from_fn(|class| {
-            let of = &self.pages.classes[class];
-            ClassPages { pages: freeze(class, &of.pages), ..*of }
+            let class_pages = &self.pages.classes[class];
+            ClassPages { pages: freeze(class, &class_pages.pages), ..*class_pages }
         });
         let tails = self.pages.tails.as_ref().map(Tails::freeze);
-        ChunkPages { classes, tails, arrangement: self.pages.arrangement.clone(), ..self.pages }
+        ChunkPages { classes, tails, layout_version: self.pages.layout_version.clone(), ..self.pages }
     }
 
-    /// Adds a row at the end of a chunk; whether there was room.
+    /// Appends a row to a chunk. Returns `false` if the chunk is full.
     #[inline]
     pub(crate) fn push(&mut self, id: ChunkId, row: RowRef<'_>) -> bool {
         let stored = self.pages.row_width;
         let class = &mut self.pages.classes[id.class()];
-        let at = id.place() * class.size;
+        let at = id.position() * class.size;
         let chunk = &mut class.pages.page_mut(id.page())[at..at + class.size];
         let len = usize::from(chunk[LEN_AT]);
         if len == class.capacity {
@@ -472,42 +488,44 @@ impl Chunks {
         true
     }
 
-    /// Puts a row at that place of a chunk that has room, and moves the ones after it.
-    pub(crate) fn insert(&mut self, id: ChunkId, place: usize, row: RowRef<'_>) {
+    /// Inserts a row at `position`, shifting the following rows. The chunk must not be full.
+    pub(crate) fn insert(&mut self, id: ChunkId, position: usize, row: RowRef<'_>) {
         let stored = self.pages.row_width;
         let chunk = self.bytes_mut(id);
         let len = usize::from(chunk[LEN_AT]);
-        assert!(place <= len, "place {place} of a chunk of {len}");
+        assert!(position <= len, "position {position} is out of range for a chunk of {len} rows");
         chunk[LEN_AT] += 1;
         let rows = &mut chunk[HEADER..HEADER + (len + 1) * stored];
-        rows.copy_within(place * stored..len * stored, (place + 1) * stored);
-        let at = id.place() * self.pages.classes[id.class()].size + HEADER + place * stored;
+        rows.copy_within(position * stored..len * stored, (position + 1) * stored);
+        let at = id.position() * self.pages.classes[id.class()].size + HEADER + position * stored;
         let page = self.pages.classes[id.class()].pages.page_mut(id.page());
         write_row(&mut page[at..at + stored], row, &mut self.pages.tails);
         self.pages.count += 1;
     }
 
-    /// Takes a row out of a chunk and says how many are left. A chunk left empty is still to be unlinked and
-    /// freed.
-    pub(crate) fn remove(&mut self, id: ChunkId, place: usize) -> usize {
+    /// Removes a row and returns the number of remaining rows. The caller must unlink and release a chunk
+    /// that becomes empty.
+    pub(crate) fn remove(&mut self, id: ChunkId, position: usize) -> usize {
         let stored = self.pages.row_width;
         let fixed = self.pages.fixed_width;
         let chunk = self.bytes_mut(id);
         let len = usize::from(chunk[LEN_AT]);
-        assert!(place < len, "place {place} of a chunk of {len}");
+        assert!(position < len, "position {position} is out of range for a chunk of {len} rows");
         chunk[LEN_AT] -= 1;
         let rows = &mut chunk[HEADER..HEADER + len * stored];
-        let tail = rows[place * stored + fixed..(place + 1) * stored].first_chunk().copied();
-        rows.copy_within((place + 1) * stored.., place * stored);
-        if let (Some(place), Some(tails)) = (tail, &mut self.pages.tails) {
-            tails.remove(place);
+        let tail = rows[position * stored + fixed..(position + 1) * stored].first_chunk().copied();
+        rows.copy_within((position + 1) * stored.., position * stored);
+        if let (Some(location), Some(tails)) = (tail, &mut self.pages.tails) {
+            tails.remove(location);
         }
         self.pages.count -= 1;
         len - 1
     }
 
-    /// A new chunk without rows, before which come `older` and about `rows_before` rows. Of the largest class
-    /// with room for at most `rows_wanted`, or the smallest; of any other if that class has no address left.
+    /// Allocates an empty chunk that links to `older` and is preceded by about `rows_before` rows.
+    ///
+    /// Uses the largest class with a capacity of at most `rows_wanted`, or else the smallest class. Falls
+    /// back to the other classes if that class has run out of addresses.
     pub(crate) fn allocate(
         &mut self,
         rows_wanted: usize,
@@ -526,26 +544,26 @@ impl Chunks {
         Some(id)
     }
 
-    /// A chunk never used before.
+    /// Allocates the next never-used chunk of a class.
     fn extend(&mut self, class: usize) -> Option<ChunkId> {
-        let of = &mut self.pages.classes[class];
-        let (mut page, mut place) = self.next[class];
-        if place == of.places {
-            (page, place) = (page + 1, 0);
+        let class_pages = &mut self.pages.classes[class];
+        let (mut page, mut position) = self.next[class];
+        if position == class_pages.chunks_per_page {
+            (page, position) = (page + 1, 0);
         }
         if page == PAGES_MAX {
             return None;
         }
-        if place == 0 {
-            of.pages.set(page, [0; PAGE_BYTES]);
+        if position == 0 {
+            class_pages.pages.set(page, [0; PAGE_BYTES]);
         }
-        self.next[class] = (page, place + 1);
-        Some(ChunkId::new(class, page, place))
+        self.next[class] = (page, position + 1);
+        Some(ChunkId::new(class, page, position))
     }
 
-    /// Gives back a chunk without rows.
+    /// Adds an empty chunk to the free list.
     pub(crate) fn release(&mut self, id: ChunkId) {
-        assert!(self.pages.chunk(id).rows.is_empty(), "chunk {id:?} has rows");
+        assert!(self.pages.chunk(id).rows.is_empty(), "chunk {id:?} is not empty");
         self.free[id.class()].push(id, id.page());
     }
 
@@ -558,7 +576,7 @@ impl Chunks {
         let len = rows.len() / stored;
         let half = (len / 2).min(self.pages.capacity(new) - 1);
         let moved = rows[..half * stored].to_vec();
-        self.pages.arrangement.end();
+        self.pages.layout_version.bump();
         let chunk = self.bytes_mut(new);
         chunk[LEN_AT] = half as u8;
         chunk[HEADER..HEADER + moved.len()].copy_from_slice(&moved);
@@ -569,7 +587,7 @@ impl Chunks {
         Some((new, half))
     }
 
-    /// About how many rows the chunks before this one hold, up to 255.
+    /// Returns the approximate number of rows in older chunks, saturating at 255.
     pub(crate) fn rows_before(&self, id: ChunkId) -> usize {
         self.pages.bytes(id)[ROWS_BEFORE_AT].into()
     }
@@ -580,11 +598,11 @@ impl Chunks {
 
     fn bytes_mut(&mut self, id: ChunkId) -> &mut [u8] {
         let class = &mut self.pages.classes[id.class()];
-        let at = id.place() * class.size;
+        let at = id.position() * class.size;
         &mut class.pages.page_mut(id.page())[at..at + class.size]
     }
 
-    /// Bytes of chunks and of tails, as allocated.
+    /// Returns the bytes allocated for chunks and for tails.
     pub(crate) fn allocated_bytes(&self) -> (u64, u64) {
         let classes = self.free.iter().zip(&self.pages.classes);
         let chunks = classes.map(|(free, class)| free.allocated_bytes(&class.pages)).sum();
@@ -593,13 +611,14 @@ impl Chunks {
 
     pub(crate) fn reusable_bytes(&self) -> u64 {
         let classes = self.free.iter().zip(&self.pages.classes);
-        let chunks: u64 = classes.map(|(free, class)| free.reusable_bytes(class.places, class.size)).sum();
+        let chunks: u64 =
+            classes.map(|(free, class)| free.reusable_bytes(class.chunks_per_page, class.size)).sum();
         chunks + self.pages.tails.as_ref().map_or(0, Tails::reusable_bytes)
     }
 
     pub(crate) fn release_pages(&mut self) {
         for (free, class) in self.free.iter_mut().zip(&mut self.pages.classes) {
-            free.release_pages(&mut class.pages, class.places);
+            free.release_pages(&mut class.pages, class.chunks_per_page);
         }
         self.pages.tails.iter_mut().for_each(Tails::release_pages);
     }

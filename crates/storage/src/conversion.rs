@@ -1,60 +1,62 @@
-//! Rows of a table as rows of the same table with other columns. Knows nothing of where rows are.
+//! Conversion of rows from a table's old columns to its new columns during a catalog change.
 
-use crate::catalog_change::{CatalogChangeError, takes_all};
+use crate::catalog_change::{CatalogChangeError, is_widening};
 use tollgate_schema::{
     catalog::{TableDef, TableId, TableKind, TableOrganization},
     record::{self, default_value},
     row::{RowBuf, RowRef, Slot},
 };
 
-/// How a row with the new columns is made of one with the old.
+/// A plan for converting rows from the old layout to the new one.
 pub(crate) struct Conversion<'a> {
     table: TableId,
     old: &'a TableDef,
     new: &'a TableDef,
-    /// One after the other, as columns follow each other in a row.
+    /// The parts of a new row, in storage order.
     parts: Vec<Part>,
 }
 
-/// How rows of one key and time follow each other in a history that is written anew.
+/// The order of rows with the same key and timestamp in a rewritten history table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
-    /// As they did before.
-    AsBefore,
-    /// By their bytes: where rows lay before differs from replica to replica.
+    /// The existing order.
+    Preserved,
+    /// Byte order, used when the previous physical order may differ between replicas.
     ByImage,
 }
 
 enum Part {
-    /// Bytes of the fixed part as they are.
+    /// A byte range copied from the old fixed part.
     Fixed { from: usize, to: usize },
-    /// A string as it is.
+    /// A variable-length value copied from the old tail.
     Tail { ordinal: usize },
-    /// The old column's value as one of the new column.
+    /// A value converted from the old column's type to the new one.
     Value { old: usize, new: usize },
-    /// The same for every row.
+    /// The default value of a new column.
     Constant(RowBuf),
 }
 
 impl<'a> Conversion<'a> {
-    /// `now_us`: what columns hold that begin with the present time.
+    /// Plans the conversion. `now_us` is the value of new columns with `DEFAULT NOW`.
     pub(crate) fn new(table: TableId, old: &'a TableDef, new: &'a TableDef, now_us: i64) -> Conversion<'a> {
         let mut parts: Vec<Part> = Vec::new();
         for &position in &new.layout.order {
             let position = usize::from(position);
             let column = &new.columns[position];
-            let Some(before) = old.column(&column.name) else {
+            let Some(old_position) = old.column(&column.name) else {
                 let (mut constant, default) = (RowBuf::default(), default_value(column, now_us));
                 record::write(&default, column.column_type, &mut constant.fixed, &mut constant.tail);
                 parts.push(Part::Constant(constant));
                 continue;
             };
-            let known = &old.columns[before];
-            if !takes_all(column.column_type, known.column_type) || known.nullable && !column.nullable {
-                parts.push(Part::Value { old: before, new: position });
+            let old_column = &old.columns[old_position];
+            if !is_widening(column.column_type, old_column.column_type)
+                || old_column.nullable && !column.nullable
+            {
+                parts.push(Part::Value { old: old_position, new: position });
                 continue;
             }
-            match (old.layout.slots[before], known.column_type.fixed_width(), parts.last_mut()) {
+            match (old.layout.slots[old_position], old_column.column_type.fixed_width(), parts.last_mut()) {
                 (Slot::Tail { ordinal }, ..) => parts.push(Part::Tail { ordinal: ordinal as usize }),
                 (Slot::Fixed { offset }, Some(width), Some(Part::Fixed { to, .. }))
                     if *to == offset as usize =>
@@ -74,7 +76,7 @@ impl<'a> Conversion<'a> {
         self.table
     }
 
-    /// `None`: the new table is no history, and its rows have no order.
+    /// Returns the row order of the new table, or `None` if it is not a history table.
     pub(crate) fn order(&self) -> Option<Order> {
         let clustering = |table: &'a TableDef| match table.kind {
             TableKind::Table(TableOrganization::History { key, time }) => {
@@ -83,17 +85,17 @@ impl<'a> Conversion<'a> {
             _ => None,
         };
         let (new, new_time) = clustering(self.new)?;
-        let is_as_before = clustering(self.old).is_some_and(|(old, old_time)| {
-            // Keys that differ stay different.
-            let is_one_to_one = takes_all(new.column_type, old.column_type)
+        let is_preserved = clustering(self.old).is_some_and(|(old, old_time)| {
+            // The conversion must not merge distinct keys.
+            let is_one_to_one = is_widening(new.column_type, old.column_type)
                 || new.column_type.is_integer() && old.column_type.is_integer();
             old.name == new.name && old_time == new_time && is_one_to_one
         });
-        Some(if is_as_before { Order::AsBefore } else { Order::ByImage })
+        Some(if is_preserved { Order::Preserved } else { Order::ByImage })
     }
 
-    /// The fixed part of the row with the new columns, in `image`, if that can be had without its strings;
-    /// whether it can.
+    /// Converts only the fixed part of `row` into `image`, without reading the tail. Returns `false` if a
+    /// value needs a type conversion, which requires the full row.
     pub(crate) fn fixed(&self, row: RowRef<'_>, image: &mut RowBuf) -> bool {
         image.fixed.clear();
         self.parts.iter().all(|part| {
@@ -107,7 +109,7 @@ impl<'a> Conversion<'a> {
         })
     }
 
-    /// The row with the new columns, in `image`.
+    /// Converts `row`, using `image` as the output buffer.
     pub(crate) fn row<'r>(
         &self,
         row: RowRef<'_>,

@@ -1,11 +1,11 @@
-//! Copy-on-write pages: a numbered set of pages whose frozen copy costs one pointer for 256 of them.
-//! Knows nothing of what is on a page. The one place of the store with `unsafe` code, but for prefetching.
+//! Copy-on-write pages with cheap snapshots. Apart from prefetching, this is the crate's only `unsafe` code.
 //!
-//! Pages hang from directories of 256. A frozen copy clones the pointers to the directories; whoever writes
-//! to a directory or a page that is reachable from another copy clones it first. To ask the reference count
-//! about that would touch the page's first line with a locked instruction at each write, so each pointer
-//! remembers the *epoch* in which it was last found to be the only one; freezing, or sharing a page, begins a
-//! new epoch.
+//! Pages are grouped into directories of 256, and a snapshot clones only the directory pointers. A writer
+//! copies a shared directory or page before modifying it.
+//!
+//! Checking the reference count on every write would need a locked instruction on the page's first cache
+//! line. Instead, each pointer records the *epoch* in which it was last known to be unique. Taking a snapshot
+//! or sharing a page starts a new epoch.
 
 use crate::cpu_cache::prefetch_line;
 use std::{
@@ -19,24 +19,26 @@ use std::{
 
 pub(crate) const DIRECTORY_PAGES: usize = 256;
 
-/// What an allocation of `total` bytes, a power of two, leaves for a page's contents beside its reference
-/// counts. Allocators round up what is larger than 4 KiB and not a little smaller than a power of two.
+/// Returns the usable page size of a `total`-byte allocation, where `total` is a power of two.
+///
+/// This excludes the reference counts. Above 4 KiB it also excludes 8 bytes of slack, because allocators
+/// round such sizes up unless they are slightly below a power of two.
 pub(crate) const fn page_bytes(total: usize) -> usize {
     total - 2 * size_of::<usize>() - if total > 4096 { 8 } else { 0 }
 }
 
-/// Pages of `P`, numbered from 0; a number may be empty.
+/// A sparse array of copy-on-write pages of type `P`, numbered from 0.
 #[derive(Debug)]
 pub(crate) struct CowPages<P> {
     directories: Vec<Pointer<Directory<P>>>,
-    /// Directories that were dropped from the front.
+    /// The number of directories dropped from the front.
     dropped: usize,
-    /// How many pages there are. Calls wait while memory is measured, so nobody counts them then.
+    /// The number of pages, cached because measuring memory blocks calls.
     count: usize,
-    /// Never 0. Atomic so that a frozen copy may be read on several threads; only freezing and
-    /// [`CowPages::share`] change it.
+    /// The current epoch, which is never 0. It is atomic so that several threads can read a snapshot. Only
+    /// taking a snapshot and [`CowPages::share`] advance it.
     epoch: AtomicU64,
-    /// The page of zeros that all [released](CowPages::release) numbers share. Never written through.
+    /// The read-only zero page that stands in for all [released](CowPages::release) pages.
     zeros: Option<Pointer<P>>,
 }
 
@@ -45,20 +47,20 @@ struct Directory<P> {
     pages: [Option<Pointer<P>>; DIRECTORY_PAGES],
 }
 
-/// A pointer to something perhaps shared with frozen copies.
+/// A pointer to a page or directory that may be shared with snapshots.
 #[derive(Debug)]
 struct Pointer<T> {
     target: Arc<Shared<T>>,
-    /// The epoch in which `target` was found to be, or made, the only pointer; 0 for none.
+    /// The epoch in which `target` was last known to be unique, or 0 if never.
     owned_in: u64,
 }
 
 #[derive(Debug)]
 struct Shared<T>(UnsafeCell<T>);
 
-#[allow(unsafe_code, reason = "pages are read on other threads while this one writes to its own")]
-// SAFETY: `Shared` hands out `&T` to whoever holds a pointer and `&mut T` to a pointer that is the only one
-// (see `Pointer::write`), which is what `Arc<T>` with `Arc::get_mut` allows for the same bounds.
+#[allow(unsafe_code, reason = "other threads read shared pages while the owner writes to unshared ones")]
+// SAFETY: Any pointer can obtain `&T`, but only a unique pointer can obtain `&mut T` (see `Pointer::write`).
+// `Arc<T>` allows the same access through `Arc::get_mut`, with the same bounds.
 unsafe impl<T: Send + Sync> Sync for Shared<T> {}
 
 impl<T> Pointer<T> {
@@ -70,8 +72,8 @@ impl<T> Pointer<T> {
     #[inline]
     fn read(&self) -> &T {
         #[allow(unsafe_code, reason = "the cell is behind a reference count")]
-        // SAFETY: a `&mut T` exists only while `write` borrows, mutably, the only pointer to the target; this
-        // one is another pointer, or borrowed here.
+        // SAFETY: A `&mut T` exists only while `write` mutably borrows the sole pointer to the target. That
+        // cannot happen while `self`, which points to the target, is borrowed here.
         unsafe {
             &*self.target.0.get()
         }
@@ -79,19 +81,20 @@ impl<T> Pointer<T> {
 }
 
 impl<T: Clone> Pointer<T> {
-    /// The target, to be changed. `epoch` is the current one of the pages this pointer belongs to.
+    /// Returns the target for writing, copying it first if it is shared. `epoch` must be the current epoch of
+    /// the owning `CowPages`.
     #[inline]
     fn write(&mut self, epoch: u64) -> &mut T {
         if self.owned_in != epoch {
-            self.own(epoch);
+            self.make_unique(epoch);
         }
-        #[allow(unsafe_code, reason = "asking the reference count at each write is what epochs avoid")]
-        // SAFETY: `owned_in == epoch` means that `own` or `new` saw the target with no other pointer in this
-        // epoch. Since then no pointer to it was added: `Pointer` is cloned (`Directory::clone`) only by
-        // `own`, on a directory that was not written to in this epoch, so that none of its pages is owned in
-        // it; and a directory is cloned only by `CowPages::share_directories`, a page by itself only by
-        // `CowPages::share`, and both begin a new epoch. So this is the only pointer to the target, and it is
-        // borrowed mutably.
+        #[allow(unsafe_code, reason = "epochs avoid checking the reference count on every write")]
+        // SAFETY: `owned_in == epoch` means that `make_unique` or `new` found this pointer unique in the
+        // current epoch. It cannot have been duplicated since then:
+        // - `Directory::clone` is called only by `make_unique`, on a directory that has not been written in
+        //   this epoch. None of its pages can be owned in this epoch.
+        // - `CowPages::share_directories` and `CowPages::share` both start a new epoch.
+        // The pointer is therefore still unique, and it is borrowed mutably.
         unsafe {
             &mut *self.target.0.get()
         }
@@ -99,7 +102,7 @@ impl<T: Clone> Pointer<T> {
 
     #[cold]
     #[inline(never)]
-    fn own(&mut self, epoch: u64) {
+    fn make_unique(&mut self, epoch: u64) {
         if Arc::get_mut(&mut self.target).is_none() {
             self.target = Arc::new(Shared(UnsafeCell::new(self.read().clone())));
         }
@@ -108,8 +111,8 @@ impl<T: Clone> Pointer<T> {
 }
 
 impl<P> Directory<P> {
-    /// Asks for the reference counts of all pages, each beside its page: one after the other they would take
-    /// longer than all else.
+    /// Prefetches the reference counts of all pages. Otherwise their cache misses would dominate the cost of
+    /// cloning or dropping a directory.
     fn prefetch_counts(&self) {
         self.pages.iter().flatten().for_each(|page| prefetch_line(Arc::as_ptr(&page.target)));
     }
@@ -129,19 +132,19 @@ impl<P> Clone for Directory<P> {
 }
 
 impl<T> Pointer<T> {
-    /// Whether both point to the same target.
     #[inline]
-    fn is(&self, other: &Pointer<T>) -> bool {
+    fn ptr_eq(&self, other: &Pointer<T>) -> bool {
         Arc::ptr_eq(&self.target, &other.target)
     }
 
-    /// One more pointer to the target, owned in no epoch. The caller sees to it that this one isn't either.
+    /// Returns an unowned pointer to the same target. The caller must ensure that `self` is not owned in the
+    /// current epoch either.
     fn share(&self) -> Pointer<T> {
         Pointer { target: self.target.clone(), owned_in: 0 }
     }
 }
 
-/// A page that keeps its contents while the pages it comes from change.
+/// An immutable snapshot of a single page.
 #[derive(Debug)]
 pub(crate) struct Page<P>(Pointer<P>);
 
@@ -160,19 +163,19 @@ impl<P> Default for CowPages<P> {
 }
 
 impl<P> CowPages<P> {
-    /// A copy that keeps its contents while this one changes (and the other way round).
+    /// Returns a snapshot. Later writes to either copy do not affect the other.
     pub(crate) fn freeze(&self) -> CowPages<P> {
         self.share_directories(0..self.directories.len(), self.count)
     }
 
-    /// The same of the pages of some directories only. Writes to the others copy nothing.
+    /// Returns a snapshot of a range of directories. Writes to other directories cause no copying.
     pub(crate) fn freeze_part(&self, directories: Range<usize>) -> CowPages<P> {
         let pages = self.directories[directories.clone()].iter().flat_map(|all| &all.read().pages);
         self.share_directories(directories, pages.flatten().count())
     }
 
     fn share_directories(&self, directories: Range<usize>, count: usize) -> CowPages<P> {
-        // The copy is in the new epoch, too: none of the pointers that it can reach is owned in that one.
+        // The snapshot also starts in the new epoch, in which none of its pointers is owned.
         let epoch = AtomicU64::new(self.epoch.fetch_add(1, Ordering::Relaxed) + 1);
         let dropped = self.dropped + directories.start;
         let directories = self.directories[directories].iter().map(Pointer::share).collect();
@@ -183,18 +186,18 @@ impl<P> CowPages<P> {
         self.directories.len()
     }
 
-    /// A copy of a page that is there; costs one pointer.
+    /// Returns a snapshot of an existing page by cloning its pointer.
     pub(crate) fn share(&self, number: u32) -> Page<P> {
         self.epoch.fetch_add(1, Ordering::Relaxed);
         let directory = self.directories[self.directory(number)].read();
         let page = directory.pages[number as usize % DIRECTORY_PAGES].as_ref();
-        Page(page.expect("the page is there").share())
+        Page(page.expect("the page exists").share())
     }
 
-    /// A page that is there.
+    /// Returns a page, which must exist.
     #[inline]
     pub(crate) fn page(&self, number: u32) -> &P {
-        self.get(number).expect("the page is there")
+        self.get(number).expect("the page exists")
     }
 
     #[inline]
@@ -208,14 +211,13 @@ impl<P> CowPages<P> {
         directory.read().pages[number as usize % DIRECTORY_PAGES].as_ref()
     }
 
-    /// Whether that page is still the one that it was `before`, a frozen copy of these pages: nobody has
-    /// written to it since.
-    pub(crate) fn is_as_before(&self, before: &CowPages<P>, number: u32) -> bool {
+    /// Returns whether a page has not been written since the snapshot `before`.
+    pub(crate) fn is_unchanged_since(&self, before: &CowPages<P>, number: u32) -> bool {
         let (now, before) = (self.pointer(number), before.pointer(number));
-        now.zip(before).is_some_and(|(now, before)| now.is(before))
+        now.zip(before).is_some_and(|(now, before)| now.ptr_eq(before))
     }
 
-    /// The pages that are there and are not as they were in `before`, with their numbers; without it all.
+    /// Iterates over the pages that changed since the snapshot `before`, or over all pages if it is `None`.
     pub(crate) fn changed_since<'a>(
         &'a self,
         before: Option<&'a CowPages<P>>,
@@ -223,43 +225,44 @@ impl<P> CowPages<P> {
         let directories = self.numbers().step_by(DIRECTORY_PAGES).zip(&self.directories);
         directories.flat_map(move |(first, now)| {
             let before = before.and_then(|before| before.directories.get(before.directory(first)));
-            let is_same = before.is_some_and(|before| now.is(before));
+            let is_same = before.is_some_and(|before| now.ptr_eq(before));
             let before = before.map(|before| &before.read().pages);
-            let places = if is_same { 0..0 } else { 0..DIRECTORY_PAGES };
+            let slots = if is_same { 0..0 } else { 0..DIRECTORY_PAGES };
             let pages = &now.read().pages;
-            places.filter_map(move |place| {
-                let page = pages[place].as_ref()?;
-                let before = before.and_then(|before| before[place].as_ref());
-                (!before.is_some_and(|before| page.is(before))).then(|| (first + place as u32, page.read()))
+            slots.filter_map(move |slot| {
+                let page = pages[slot].as_ref()?;
+                let before = before.and_then(|before| before[slot].as_ref());
+                (!before.is_some_and(|before| page.ptr_eq(before)))
+                    .then(|| (first + slot as u32, page.read()))
             })
         })
     }
 
-    /// Where the directory of a number is; beyond all when it was dropped.
+    /// Returns the index of a page's directory. The index is out of bounds if the directory was dropped.
     #[inline]
     fn directory(&self, number: u32) -> usize {
         (number as usize / DIRECTORY_PAGES).wrapping_sub(self.dropped)
     }
 
-    /// Numbers that may have a page.
+    /// Returns the range of page numbers that the directories cover.
     fn numbers(&self) -> Range<u32> {
         let start = self.dropped * DIRECTORY_PAGES;
         start as u32..(start + self.directories.len() * DIRECTORY_PAGES) as u32
     }
 
-    /// The pages that are there, with their numbers.
+    /// Iterates over the existing pages and their numbers.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u32, &P)> {
         self.iter_from(0)
     }
 
-    /// The pages that are there from that number on, with their numbers.
+    /// Iterates over the existing pages and their numbers, starting at `number`.
     pub(crate) fn iter_from(&self, number: u32) -> impl Iterator<Item = (u32, &P)> {
         let numbers = self.numbers();
         let numbers = numbers.start.max(number)..numbers.end;
         numbers.filter_map(|number| Some((number, self.get(number)?)))
     }
 
-    /// Bytes allocated for directories and pages, when a page owns nothing else.
+    /// Returns the bytes allocated for directories and pages, excluding any heap memory that the pages own.
     pub(crate) fn allocated_bytes(&self) -> u64 {
         debug_assert_eq!(self.count, self.iter().count());
         let counts = 2 * size_of::<usize>();
@@ -272,26 +275,26 @@ impl<P> CowPages<P> {
 impl<const N: usize> CowPages<[u8; N]> {
     /// Frees a page. It reads as zeros from now on, and the next write allocates it again.
     pub(crate) fn release(&mut self, number: u32) {
-        // No pointer to the zeros is ever owned: `self.zeros` keeps them shared, so `own` always copies.
+        // `self.zeros` keeps the zero page shared, so `make_unique` always copies it before a write.
         let zeros = self.zeros.get_or_insert_with(|| Pointer::new([0; N], 0)).share();
         self.set_pointer(number, zeros);
     }
 }
 
 impl<P: Clone> CowPages<P> {
-    /// A page that is there, to be changed.
+    /// Returns an existing page for writing, copying it first if it is shared.
     #[inline]
     pub(crate) fn page_mut(&mut self, number: u32) -> &mut P {
         let epoch = *self.epoch.get_mut();
         let at = self.directory(number);
         let directory = self.directories[at].write(epoch);
-        directory.pages[number as usize % DIRECTORY_PAGES].as_mut().expect("the page is there").write(epoch)
+        directory.pages[number as usize % DIRECTORY_PAGES].as_mut().expect("the page exists").write(epoch)
     }
 
-    /// Puts a page there, in place of any other.
+    /// Stores a page, replacing any existing page with that number.
     #[inline(always)]
     pub(crate) fn set(&mut self, number: u32, page: P) {
-        // Inlined, an empty page is zeroed where it will lie instead of being copied there.
+        // Inlining lets the compiler zero an empty page in its final allocation instead of copying it.
         let page = Pointer::new(page, *self.epoch.get_mut());
         self.set_pointer(number, page);
     }
@@ -309,7 +312,7 @@ impl<P: Clone> CowPages<P> {
         self.count += usize::from(old.is_none());
     }
 
-    /// Empties that number.
+    /// Removes a page, if it exists.
     pub(crate) fn clear(&mut self, number: u32) {
         let epoch = *self.epoch.get_mut();
         let at = self.directory(number);
@@ -319,15 +322,15 @@ impl<P: Clone> CowPages<P> {
         }
     }
 
-    /// Says that no page below that number will ever be set, as long as none is.
+    /// Skips the page numbers below `number`. Must be called before any page is stored.
     #[cfg(test)]
     pub(crate) fn start_at(&mut self, number: u32) {
-        assert!(self.directories.is_empty(), "pages are there");
+        assert!(self.directories.is_empty(), "start_at requires an empty page array");
         self.dropped = number as usize / DIRECTORY_PAGES;
     }
 
-    /// Drops the directories whose numbers are all below that one, and renumbers the remaining pages.
-    /// Returns by how much their numbers decreased.
+    /// Drops the directories that lie entirely below page `number` and renumbers the remaining pages. Returns
+    /// the amount subtracted from each page number.
     pub(crate) fn drop_front(&mut self, number: u32) -> u64 {
         let count =
             (number as usize / DIRECTORY_PAGES).saturating_sub(self.dropped).min(self.directories.len());
@@ -345,18 +348,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_with_its_counts_is_four_kibibytes() {
+    fn page_with_reference_counts_is_4_kib() {
         assert_eq!(size_of::<Shared<[u8; page_bytes(4096)]>>() + 2 * size_of::<usize>(), 4096);
         assert_eq!(size_of::<Option<Pointer<u8>>>(), 16);
     }
 
     #[test]
-    fn frozen_copies_keep_what_they_saw() {
+    fn snapshots_are_isolated_from_later_writes() {
         let mut random = SmallRng::seed_from_u64(7);
         let mut pages = CowPages::<[u32; 4]>::default();
         let mut model = vec![None; 1000];
         let (mut copies, mut shared) = (Vec::new(), Vec::new());
-        // Miri, which checks the unsafe code, takes a thousand times as long.
+        // Miri, which checks the unsafe code, is about a thousand times slower.
         let (steps, numbers) = if cfg!(miri) { (1500, 40) } else { (40_000, 1000) };
         for step in 0..steps {
             let number = random.random_range(0..numbers);
@@ -368,12 +371,12 @@ mod tests {
                     copies.swap_remove(random.random_range(0..copies.len()));
                 }
                 4 if !copies.is_empty() && step % 20 == 0 => {
-                    // A copy of a copy, and a change to a copy: as independent.
+                    // Snapshots of snapshots, and writes to snapshots, must be isolated too.
                     let at = random.random_range(0..copies.len());
-                    let (mut copy, mut seen) = (copies[at].0.freeze(), copies[at].1.clone());
+                    let (mut copy, mut expected) = (copies[at].0.freeze(), copies[at].1.clone());
                     copy.set(number, [step; 4]);
-                    seen[number as usize] = Some([step; 4]);
-                    copies.push((copy, seen));
+                    expected[number as usize] = Some([step; 4]);
+                    copies.push((copy, expected));
                     continue;
                 }
                 5 if pages.get(number).is_some() => shared.push((pages.share(number), *pages.page(number))),
@@ -386,7 +389,7 @@ mod tests {
             model[number as usize] = pages.get(number).copied();
         }
         assert!(!copies.is_empty() && !shared.is_empty());
-        shared.iter().for_each(|(page, seen)| assert_eq!(**page, *seen));
+        shared.iter().for_each(|(page, expected)| assert_eq!(**page, *expected));
         copies.push((pages, model));
         for (copy, model) in &copies {
             for number in 0..1000u32 {
@@ -396,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_that_is_left_alone_with_a_directory_does_not_own_its_pages() {
+    fn unique_directory_does_not_imply_unique_pages() {
         let mut pages = CowPages::<[u8; 1]>::default();
         (0..2).for_each(|number| pages.set(number, [0]));
         let mut copy = pages.freeze();
@@ -406,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn other_threads_read_a_copy_while_pages_change() {
+    fn snapshots_are_readable_during_concurrent_writes() {
         let mut pages = CowPages::<[u64; 8]>::default();
         let count = if cfg!(miri) { 20 } else { 600 };
         (0..count).for_each(|number| pages.set(number, [u64::from(number); 8]));

@@ -1,6 +1,6 @@
 //! CPU cache prefetch hints. They affect speed only, never results.
 
-use crate::id_table::{Id, IdTable, NEAR};
+use crate::id_table::{Id, IdTable, PROBE_WINDOW};
 use std::ops::Range;
 
 /// Number of keys to prefetch together: enough to overlap the misses, few enough to stay in the cache.
@@ -18,7 +18,7 @@ pub(crate) fn prefetch_entry(ids: &IdTable<impl Id>, tag: u32) {
     if let Some(address) = ids.address(tag) {
         prefetch_line(address);
         // The probe may continue into the next line.
-        prefetch_line(address.wrapping_add(NEAR - 1));
+        prefetch_line(address.wrapping_add(PROBE_WINDOW - 1));
     }
 }
 
@@ -39,7 +39,7 @@ pub(crate) fn prefetch_lines(bytes: Range<*const u8>) {
 /// Prefetches an address range into the L2 cache. The history windows of a batch would overflow L1.
 #[inline(always)]
 pub(crate) fn prefetch_many_lines(bytes: Range<*const u8>) {
-    for_each_line(bytes, prefetch::<SECOND_CACHE>);
+    for_each_line(bytes, prefetch::<L2_CACHE>);
 }
 
 #[inline(always)]
@@ -54,7 +54,7 @@ fn for_each_line(Range { start, end }: Range<*const u8>, hint: impl Fn(*const u8
 /// Iterates over pages while prefetching the next one. Pages are not contiguous, so the hardware prefetcher
 /// cannot predict them.
 #[inline]
-pub(crate) fn pages_ahead<'a, const BYTES: usize>(
+pub(crate) fn prefetched_pages<'a, const BYTES: usize>(
     pages: impl Iterator<Item = (u32, &'a [u8; BYTES])>,
 ) -> impl Iterator<Item = &'a [u8; BYTES]> {
     let mut pages = pages.map(|(_, page)| page).peekable();
@@ -71,7 +71,7 @@ pub(crate) fn pages_ahead<'a, const BYTES: usize>(
 
 /// Prefetches the memory that `buffer` will grow into. A write that misses the cache stalls later writes.
 #[inline]
-pub fn prefetch_behind(buffer: &[u8]) {
+pub fn prefetch_past_end(buffer: &[u8]) {
     for ahead in [512, 576] {
         prefetch_line(buffer.as_ptr_range().end.wrapping_add(ahead));
     }
@@ -80,20 +80,20 @@ pub fn prefetch_behind(buffer: &[u8]) {
 /// Prefetches the cache line that contains `address`.
 #[inline]
 pub fn prefetch_line<T>(address: *const T) {
-    prefetch::<FIRST_CACHE>(address.cast());
+    prefetch::<L1_CACHE>(address.cast());
 }
 
 /// Target cache levels: the values of `_MM_HINT_T0` and `_MM_HINT_T1`.
-const FIRST_CACHE: i32 = 3;
-const SECOND_CACHE: i32 = 2;
+const L1_CACHE: i32 = 3;
+const L2_CACHE: i32 = 2;
 
 #[inline(always)]
 fn prefetch<const CACHE: i32>(address: *const u8) {
     #[cfg(target_arch = "x86_64")]
     {
         #[allow(unsafe_code, reason = "the intrinsic takes any address")]
-        // SAFETY: a prefetch reads nothing the program sees and does not fault, whatever the address; every
-        // x86_64 has it.
+        // SAFETY: A prefetch has no observable effect and never faults, even on an invalid address. All
+        // x86_64 CPUs support the instruction.
         unsafe {
             std::arch::x86_64::_mm_prefetch::<CACHE>(address.cast());
         }

@@ -1,5 +1,7 @@
-//! Which rows of a table differ between two moments. Looks at changed pages alone, and there for the places
-//! that changed, for under random changes most rows of a changed page are as they were.
+//! Row-level differences between two versions of a table.
+//!
+//! Only changed pages are examined. They are compared slot by slot, because random writes leave most rows of
+//! a changed page untouched.
 
 use crate::{
     chunks::ChunkPages,
@@ -9,22 +11,22 @@ use crate::{
 };
 use tollgate_schema::row::RowRef;
 
-/// A row that is not as it was: what it was, and what it is.
+/// The old and new versions of a changed row.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Difference<'a> {
     pub(crate) old: Option<RowRef<'a>>,
     pub(crate) new: Option<RowRef<'a>>,
-    /// Of a history, whose differences have an old row or a new one: how many rows of its key and time come
-    /// before it.
+    /// For a history table, the number of preceding rows with the same key and timestamp. Exactly one of
+    /// `old` and `new` is set in that case.
     pub(crate) equals_before: u32,
-    /// The number of the rows, if those of the table have one.
+    /// The row ID, or `NO_ID` for a history table.
     pub(crate) id: u32,
-    /// Both rows are there and have the same strings.
+    /// Whether both versions exist and have the same tail.
     pub(crate) has_same_tail: bool,
 }
 
 impl<'a> TablePages<'a> {
-    /// Every row there is; a history's key by key in the order of time.
+    /// Iterates over all rows. History rows are grouped by key, in time order.
     pub(crate) fn iter(self) -> Box<dyn Iterator<Item = RowRef<'a>> + 'a> {
         match self.0 {
             Pages::Rows(pages) => Box::new(pages.iter().map(|(_, row)| row)),
@@ -32,7 +34,7 @@ impl<'a> TablePages<'a> {
         }
     }
 
-    /// How many rows the pages have.
+    /// Returns the number of rows.
     pub fn count(self) -> usize {
         match self.0 {
             Pages::Rows(pages) => pages.count() as usize,
@@ -40,9 +42,10 @@ impl<'a> TablePages<'a> {
         }
     }
 
-    /// What differs from `before`, frozen pages of the same table. Of a history first the old rows, those
-    /// with more equals before them first; then the new ones, those with fewer first. In this order each is
-    /// taken out and put in at the place it says.
+    /// Returns the changes since `before`, a snapshot of the same table.
+    ///
+    /// For a history table, removed rows come first, by descending `equals_before`. Added rows follow, by
+    /// ascending `equals_before`. Applying them in this order keeps every position valid.
     pub(crate) fn differences(self, before: TablePages<'a>) -> Vec<Difference<'a>> {
         match (self.0, before.0) {
             (Pages::Rows(now), Pages::Rows(before)) => {
@@ -52,22 +55,26 @@ impl<'a> TablePages<'a> {
                 });
                 differences
             }
-            (Pages::History(now, time), Pages::History(before, _)) => of_history(now, before, time),
-            _ => panic!("the pages are of different tables"),
+            (Pages::History(now, time), Pages::History(before, _)) => history_differences(now, before, time),
+            _ => panic!("the pages belong to different tables"),
         }
     }
 }
 
-fn of_history<'a>(now: &'a ChunkPages, before: &'a ChunkPages, time: TimeColumn) -> Vec<Difference<'a>> {
+fn history_differences<'a>(
+    now: &'a ChunkPages,
+    before: &'a ChunkPages,
+    time: TimeColumn,
+) -> Vec<Difference<'a>> {
     let (mut old, mut new) = (Vec::new(), Vec::new());
-    let row = |pages: &'a ChunkPages, chunk, place: usize| {
+    let row = |pages: &'a ChunkPages, chunk, position: usize| {
         let width = pages.row_width();
-        let row = pages.row(&pages.chunk(chunk).rows[place * width..(place + 1) * width]);
-        (row, equals_before(pages, time, chunk, place) as u32)
+        let row = pages.row(&pages.chunk(chunk).rows[position * width..(position + 1) * width]);
+        (row, equals_before(pages, time, chunk, position) as u32)
     };
-    now.visit_differences(before, &mut |chunk, old_places, new_places| {
-        old.extend(old_places.map(|place| row(before, chunk, place)));
-        new.extend(new_places.map(|place| row(now, chunk, place)));
+    now.visit_differences(before, &mut |chunk, old_positions, new_positions| {
+        old.extend(old_positions.map(|position| row(before, chunk, position)));
+        new.extend(new_positions.map(|position| row(now, chunk, position)));
     });
     old.sort_by_key(|(_, equals_before)| std::cmp::Reverse(*equals_before));
     new.sort_by_key(|(_, equals_before)| *equals_before);

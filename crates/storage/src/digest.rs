@@ -1,4 +1,4 @@
-//! What a store holds, as one number; and what it takes. For comparing copies, and for statistics.
+//! Content digests for comparing replicas, and memory usage statistics.
 
 use crate::{ReadSnapshot, Store, TableMemory, id_table::bytes_hash, table::Body};
 use tollgate_schema::{catalog::TableId, row::RowRef};
@@ -8,14 +8,15 @@ fn row_hash(row: RowRef<'_>) -> u64 {
 }
 
 impl ReadSnapshot {
-    /// A checksum of a table's rows, whatever their order.
+    /// Returns an order-independent checksum of a table's rows.
     pub fn table_digest(&self, table: TableId) -> u64 {
         self.scan(table).map(|row| row_hash(row.row())).fold(0, u64::wrapping_add)
     }
 }
 
 impl Store {
-    /// A digest of the contents: equal on every replica that holds the same rows, wherever they are.
+    /// Returns a digest of all data. Replicas with the same rows have the same digest, regardless of physical
+    /// layout.
     pub fn state_digest(&self) -> u64 {
         let tables = (0..self.tables.len() as TableId).map(|id| {
             let sum = self.table_digest(id);
@@ -24,13 +25,13 @@ impl Store {
         tables.fold(0, u64::wrapping_add)
     }
 
-    /// Sums, so that the order in which rows are met does not count.
+    /// Sums the row hashes, which makes the digest independent of the scan order.
     fn table_digest(&self, id: TableId) -> u64 {
         match &self.table(id).body {
             Body::Rows(rows) => {
                 rows.rows.pages.iter().map(|(_, row)| row_hash(row)).fold(0, u64::wrapping_add)
             }
-            // The order of a key's rows counts.
+            // The order of the rows within a key is significant.
             Body::History(history) => {
                 let key = |rows: crate::History<'_>| {
                     rows.fold(1, |hash: u64, row| {
@@ -43,8 +44,8 @@ impl Store {
                 let (first, next) = stream.bounds();
                 let bounds = bytes_hash(&[first.to_le_bytes(), next.to_le_bytes()].concat());
                 let rows = stream.read(first).map(|(offset, timestamp_us, row)| {
-                    let place = [offset.to_le_bytes(), timestamp_us.to_le_bytes()].concat();
-                    bytes_hash(&[&place[..], &row_hash(row).to_le_bytes()].concat())
+                    let position = [offset.to_le_bytes(), timestamp_us.to_le_bytes()].concat();
+                    bytes_hash(&[&position[..], &row_hash(row).to_le_bytes()].concat())
                 });
                 rows.fold(bounds, u64::wrapping_add)
             }
@@ -54,15 +55,15 @@ impl Store {
                 let rows = view.rows.pages.iter().map(|(_, row)| row_hash(row));
                 rows.chain(values).fold(0, u64::wrapping_add)
             }
-            // What it shows is its source's.
+            // The view stores nothing, and its source has its own digest.
             Body::Runs(_) => 0,
         }
     }
 
-    /// What each table, stream and view takes, as allocated.
+    /// Returns the allocated memory of each table, stream and view.
     pub fn memory(&self) -> Vec<TableMemory> {
-        let each = |(id, table): (usize, &crate::table::Table)| {
-            let (row_bytes, tail_bytes, more) = match &table.body {
+        let memory_of = |(id, table): (usize, &crate::table::Table)| {
+            let (row_bytes, tail_bytes, lookup_bytes) = match &table.body {
                 Body::Rows(rows) => rows.allocated_bytes(),
                 Body::History(history) => history.allocated_bytes(),
                 Body::Stream(stream) => (stream.allocated_bytes(), 0, 0),
@@ -71,10 +72,10 @@ impl Store {
             };
             let rows = if matches!(table.body, Body::Runs(_)) { 0 } else { self.count(id as TableId) };
             let indexes: u64 = table.indexes.iter().map(crate::index::Index::allocated_bytes).sum();
-            let index_bytes = more + indexes + table.totals.allocated_bytes();
+            let index_bytes = lookup_bytes + indexes + table.totals.allocated_bytes();
             let reusable_bytes = self.reusable_bytes(id);
             TableMemory { table: id as TableId, rows, row_bytes, tail_bytes, index_bytes, reusable_bytes }
         };
-        self.tables.iter().enumerate().map(each).collect()
+        self.tables.iter().enumerate().map(memory_of).collect()
     }
 }

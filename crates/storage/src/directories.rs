@@ -1,11 +1,13 @@
-//! The chunks of long histories, listed oldest first. A chunk only names the one before it, so without a list
-//! the way to a row of last month leads through all later ones. Knows nothing of keys and times.
+//! Chunk directories, which allow binary search in long histories.
+//!
+//! A chunk links only to the next older one, so reaching an old row would mean traversing all newer chunks. A
+//! directory lists all chunks of a key, oldest first.
 
 use crate::chunks::{ChunkId, ChunkPages, NO_CHUNK};
 use rustc_hash::FxHashMap;
 use std::collections::VecDeque;
 
-/// A key gets a directory with so many chunks, and loses it with half as many.
+/// Number of chunks at which a key gets a directory. The directory is dropped at half this number.
 const CHUNKS_MIN: usize = 12;
 
 pub(crate) type Directory = VecDeque<ChunkId>;
@@ -13,7 +15,7 @@ pub(crate) type Directory = VecDeque<ChunkId>;
 #[derive(Debug, Default)]
 pub(crate) struct Directories {
     by_head: FxHashMap<u64, Directory>,
-    /// The capacity of all directories together, so that measuring memory need not visit them.
+    /// The total capacity of all directories, cached for memory statistics.
     capacity: usize,
 }
 
@@ -23,7 +25,7 @@ impl Directories {
         self.by_head.get(&head.0)
     }
 
-    /// Lists the chunks of a key that has no directory, if there are enough of them.
+    /// Creates a directory for a key that has none, if the key has enough chunks.
     pub(crate) fn create(&mut self, pages: &ChunkPages, head: ChunkId) {
         let older = |chunk: &ChunkId| Some(pages.chunk(*chunk).older).filter(|older| *older != NO_CHUNK);
         let chain = || std::iter::successors(Some(head), older);
@@ -34,7 +36,8 @@ impl Directories {
         }
     }
 
-    /// Changes the directory of a key, whose head may be another afterwards. Whether it had one.
+    /// Applies `change` to a key's directory and stores it under its new head. Returns `false` if the key has
+    /// no directory.
     #[inline]
     pub(crate) fn change(&mut self, head: ChunkId, change: impl FnOnce(&mut Directory)) -> bool {
         let Some(mut directory) = self.by_head.remove(&head.0) else { return false };

@@ -1,4 +1,4 @@
-//! Rows by value: what loaders, default procedures and ad hoc SQL do to a store without typed rows.
+//! Row operations on dynamically typed values, used by bulk loaders, default procedures and ad hoc SQL.
 
 use crate::{
     RowId, Store, WriteError,
@@ -17,7 +17,7 @@ use tollgate_schema::{
     value::{ConvertError, Value, convert},
 };
 
-/// Why a row was not written.
+/// An error from a dynamically typed row operation.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum DynamicError {
     #[error(transparent)]
@@ -43,7 +43,11 @@ fn encode(
     Ok(row)
 }
 
-/// Inserts a row; a stream gets it appended.
+/// Inserts a row into a table, or appends it to a stream.
+///
+/// # Errors
+///
+/// Fails if a value is invalid for its column or the store rejects the row.
 pub fn insert(
     store: &mut Store,
     table: TableId,
@@ -55,7 +59,7 @@ pub fn insert(
     })
 }
 
-/// The same for one who has no list of values: `fill` is asked for each column, by its position.
+/// Like [`insert`], but calls `fill` with each column's position to write its value.
 #[inline]
 pub fn insert_columns(
     store: &mut Store,
@@ -88,19 +92,23 @@ fn insert_image(
     Ok(())
 }
 
-/// Inserts a row or changes the one with its primary key: to these values, but for the columns `kept`, which
-/// stay as they are. None of them is of the key.
+/// Inserts a row, or updates the row with the same primary key. An update leaves the columns in `preserved`
+/// unchanged; they must not be part of the key.
+///
+/// # Panics
+///
+/// Panics if the table has no primary key.
 pub fn upsert(
     store: &mut Store,
     table: TableId,
     values: &[Value],
-    kept: &[usize],
+    preserved: &[usize],
     now_us: i64,
 ) -> Result<(), DynamicError> {
-    if !kept.is_empty() {
+    if !preserved.is_empty() {
         let primary = store.catalog().table(table).primary_key.as_ref().expect("the table has a primary key");
         let key: Vec<Value> = primary.columns.iter().map(|&column| values[column].clone()).collect();
-        if change(store, table, &key, values, kept, now_us)? {
+        if update_except(store, table, &key, values, preserved, now_us)? {
             return Ok(());
         }
     }
@@ -112,7 +120,7 @@ pub fn upsert(
     Ok(())
 }
 
-/// Gives the row of that primary key new values in all columns; false: there is no such row.
+/// Replaces all columns of the row with primary key `key`. Returns `false` if there is no such row.
 pub fn update(
     store: &mut Store,
     table: TableId,
@@ -120,21 +128,21 @@ pub fn update(
     values: &[Value],
     now_us: i64,
 ) -> Result<bool, DynamicError> {
-    change(store, table, key, values, &[], now_us)
+    update_except(store, table, key, values, &[], now_us)
 }
 
-/// The same, but for the columns `kept`, which stay as they are.
-fn change(
+/// Like `update`, but leaves the columns in `preserved` unchanged.
+fn update_except(
     store: &mut Store,
     table: TableId,
     key: &[Value],
     values: &[Value],
-    kept: &[usize],
+    preserved: &[usize],
     now_us: i64,
 ) -> Result<bool, DynamicError> {
     let Some(id) = find_id(store, table, key)? else { return Ok(false) };
     let mut values = Cow::Borrowed(values);
-    for &column in kept {
+    for &column in preserved {
         let old = record::column_value(store.catalog().table(table), store.row(table, id), column);
         values.to_mut()[column] = old;
     }
@@ -143,7 +151,7 @@ fn change(
     Ok(true)
 }
 
-/// Replaces a row; its hidden columns stay as they are.
+/// Replaces a row, preserving its hidden columns.
 fn replace(store: &mut Store, table: TableId, id: RowId, mut row: RowBuf) -> Result<(), WriteError> {
     let def = store.catalog().table(table);
     let visible = def.visible().len();
@@ -156,7 +164,7 @@ fn replace(store: &mut Store, table: TableId, id: RowId, mut row: RowBuf) -> Res
     store.update(table, id, row.as_ref())
 }
 
-/// Deletes the row of that primary key; false: there is no such row.
+/// Deletes the row with primary key `key`. Returns `false` if there is no such row.
 pub fn delete(store: &mut Store, table: TableId, key: &[Value]) -> Result<bool, DynamicError> {
     let found = find_id(store, table, key)?;
     if let Some(id) = found {
@@ -165,7 +173,8 @@ pub fn delete(store: &mut Store, table: TableId, key: &[Value]) -> Result<bool, 
     Ok(found.is_some())
 }
 
-/// Deletes one row equal to that one, or its group of a view over a stream; false: there is none.
+/// Deletes one row that matches `row`: by primary key if the table has one, by group for a view over a
+/// stream, and otherwise by equality. Returns `false` if there is no match.
 pub fn delete_row(store: &mut Store, table: TableId, row: RowRef<'_>) -> Result<bool, WriteError> {
     let def = store.catalog().table(table);
     if let TableKind::View(view) = &def.kind {
@@ -180,39 +189,46 @@ pub fn delete_row(store: &mut Store, table: TableId, row: RowRef<'_>) -> Result<
     Ok(found.is_some())
 }
 
-/// What becomes of a row.
+/// An update or deletion of one row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RowChange {
     pub old: RowBuf,
-    /// `None`: it is deleted.
+    /// The new row, or `None` to delete the row.
     pub new: Option<RowBuf>,
 }
 
-/// Changes rows that are there, each of them once, as if all changed at the same moment: a unique key may go
-/// from one to another. A row of a history keeps its place among those of its time, unless more than
-/// 16 KiB of them follow it, or the call has written 16 MiB of such rows again already.
+/// Applies changes to distinct rows as if simultaneously, so a unique key may move from one row to another.
+///
+/// An updated history row keeps its position among the rows with the same key and timestamp, which requires
+/// rewriting those that follow it. The position is not preserved if that would rewrite more than 16 KiB for
+/// the row, or 16 MiB for the whole call.
+///
+/// # Panics
+///
+/// Panics if an old row does not exist.
 pub fn change_rows(store: &mut Store, table: TableId, changes: &[RowChange]) -> Result<(), WriteError> {
-    let there = "the row is there";
+    let row_exists = "the row exists";
     let def = store.catalog().table(table);
     let keys = def.primary_key.iter().map(|key| &key.columns);
     let keys = keys.chain(def.uniques.iter().map(|unique| &unique.columns));
     let keys = keys.chain(def.indexes.iter().filter(|index| index.unique).map(|index| &index.columns));
     let keys: Vec<_> = keys.map(|columns| shape::key_columns(def, columns)).collect();
-    let stays = |change: &RowChange| {
+    let keeps_keys = |change: &RowChange| {
         let Some(new) = &change.new else { return false };
         keys.iter().all(|key| key::of_row(change.old.as_ref(), key) == key::of_row(new.as_ref(), key))
     };
-    if def.primary_key.is_some() && !def.has_unique_expressions() && changes.iter().all(stays) {
+    if def.primary_key.is_some() && !def.has_unique_expressions() && changes.iter().all(keeps_keys) {
         for change in changes {
-            let id = find_image(store, table, change.old.as_ref()).expect(there);
-            store.update(table, id, change.new.as_ref().expect("every row stays").as_ref())?;
+            let id = find_image(store, table, change.old.as_ref()).expect(row_exists);
+            store.update(table, id, change.new.as_ref().expect("every change is an update").as_ref())?;
         }
         return Ok(());
     }
     let has_updates = changes.iter().any(|change| change.new.is_some());
     match def.kind {
         TableKind::Table(TableOrganization::History { key, time }) if has_updates => {
-            let changes = last_first(store, table, &shape::key_columns(def, &[key, time]), changes);
+            let changes =
+                reverse_ordered_changes(store, table, &shape::key_columns(def, &[key, time]), changes);
             let changes = changes.iter().map(Cow::as_ref);
             rewrite(store, table, changes.clone(), changes.rev())
         }
@@ -220,7 +236,7 @@ pub fn change_rows(store: &mut Store, table: TableId, changes: &[RowChange]) -> 
     }
 }
 
-/// Deletes the old rows in one order, and then inserts the new ones in another.
+/// Deletes all old rows, then inserts all new rows.
 fn rewrite<'c>(
     store: &mut Store,
     table: TableId,
@@ -228,36 +244,39 @@ fn rewrite<'c>(
     insertions: impl Iterator<Item = &'c RowChange>,
 ) -> Result<(), WriteError> {
     for change in deletions {
-        assert!(delete_row(store, table, change.old.as_ref())?, "the row is there");
+        assert!(delete_row(store, table, change.old.as_ref())?, "the row to change does not exist");
     }
     insertions.filter_map(|change| change.new.as_ref()).try_for_each(|new| store.insert(table, new.as_ref()))
 }
 
-/// So much of other rows may be written again for each changed row of a history, and for all together.
-/// Without a bound, one label among a million rows of one time would put them all into the log.
+/// Limits on the unchanged history rows that are rewritten, per changed row and in total. Without them,
+/// labeling one of a million rows with the same timestamp could write all of them to the log.
 const LATER_BYTES_MAX: usize = 16 << 10;
 const ALL_LATER_BYTES_MAX: usize = 16 << 20;
 
-/// The changes of a history from its last row to its first. An inserted row comes behind all of its time, so
-/// the rows that follow a changed one are among them, each changed into itself. `moment`: key and time.
-fn last_first<'c>(
+/// Orders the changes to a history table from the last row to the first.
+///
+/// A reinserted row goes after all rows with the same key and timestamp. To preserve the order, the result
+/// includes a no-op change for each such row that follows a changed row.
+fn reverse_ordered_changes<'c>(
     store: &Store,
     history: TableId,
-    moment: &[KeyColumn],
+    key_and_time: &[KeyColumn],
     changes: &'c [RowChange],
 ) -> Vec<Cow<'c, RowChange>> {
-    let mut changes: Vec<_> = changes.iter().map(|it| (key::of_row(it.old.as_ref(), moment), it)).collect();
+    let mut changes: Vec<_> =
+        changes.iter().map(|it| (key::of_row(it.old.as_ref(), key_and_time), it)).collect();
     changes.sort_by(|(this, _), (that, _)| that.cmp(this));
     let mut ordered = Vec::with_capacity(changes.len());
     let mut bytes_left = ALL_LATER_BYTES_MAX;
-    for of_moment in changes.chunk_by(|(this, _), (that, _)| this == that) {
-        let mut open: BTreeMap<(&[u8], &[u8]), Vec<&RowChange>> = BTreeMap::new();
-        for (_, change) in of_moment {
-            open.entry((&change.old.fixed, &change.old.tail)).or_default().push(change);
+    for group in changes.chunk_by(|(this, _), (that, _)| this == that) {
+        let mut pending: BTreeMap<(&[u8], &[u8]), Vec<&RowChange>> = BTreeMap::new();
+        for (_, change) in group {
+            pending.entry((&change.old.fixed, &change.old.tail)).or_default().push(change);
         }
-        let (mut left, mut later_rows, mut later_bytes) = (of_moment.len(), Vec::new(), 0);
-        for row in store.rows_of_moment(history, of_moment[0].1.old.as_ref()) {
-            let Some(change) = open.get_mut(&(row.fixed, row.tail)).and_then(Vec::pop) else {
+        let (mut left, mut later_rows, mut later_bytes) = (group.len(), Vec::new(), 0);
+        for row in store.rows_at_same_time(history, group[0].1.old.as_ref()) {
+            let Some(change) = pending.get_mut(&(row.fixed, row.tail)).and_then(Vec::pop) else {
                 later_bytes += row.fixed.len() + row.tail.len();
                 if later_bytes > bytes_left.min(LATER_BYTES_MAX) {
                     break;
@@ -274,13 +293,13 @@ fn last_first<'c>(
                 break;
             }
         }
-        ordered.extend(open.into_values().flatten().map(Cow::Borrowed));
+        ordered.extend(pending.into_values().flatten().map(Cow::Borrowed));
     }
     ordered
 }
 
-/// Columns whose values lead to rows of the table without a walk: of the primary key, or what the rows of a
-/// history lie together by.
+/// Returns the columns by which rows can be looked up without a scan: the primary key, or the clustering key
+/// of a history table.
 pub fn lookup_columns(table: &TableDef) -> &[usize] {
     match (&table.kind, &table.primary_key) {
         (TableKind::Table(TableOrganization::History { key, .. }), _) => std::slice::from_ref(key),
@@ -288,10 +307,11 @@ pub fn lookup_columns(table: &TableDef) -> &[usize] {
     }
 }
 
-/// Shows the rows that have these values in the [`lookup_columns`], until `visit` fails.
+/// Calls `visit` for each row whose [`lookup_columns`] equal `key`, stopping at the first error.
 ///
 /// # Panics
-/// If the table has none of those, or `key` not as many values.
+///
+/// Panics if the table has no lookup columns or `key` has the wrong number of values.
 pub fn visit_rows<E: From<DynamicError>>(
     store: &Store,
     table: TableId,
@@ -307,22 +327,25 @@ pub fn visit_rows<E: From<DynamicError>>(
     }
 }
 
-/// The values of the row of that primary key.
+/// Returns the values of the row with primary key `key`.
 pub fn find(store: &Store, table: TableId, key: &[Value]) -> Result<Option<Vec<Value>>, DynamicError> {
     let def = store.catalog().table(table);
     Ok(find_id(store, table, key)?.map(|id| record::decode_row(def, store.row(table, id))))
 }
 
+/// Returns the ID of the row with primary key `key`.
+///
 /// # Panics
-/// If the table has no primary key, or `key` not as many values as it has columns.
+///
+/// Panics if the table has no primary key or `key` has the wrong number of values.
 fn find_id(store: &Store, table: TableId, key: &[Value]) -> Result<Option<RowId>, DynamicError> {
     Ok(store.find(table, &encode_key(store.catalog().table(table), key)?))
 }
 
-/// The encoding of values of the [`lookup_columns`].
+/// Encodes values of the [`lookup_columns`] as a key.
 fn encode_key(def: &TableDef, key: &[Value]) -> Result<Vec<u8>, DynamicError> {
     let columns = lookup_columns(def);
-    assert!(columns.len() == key.len() && !key.is_empty(), "one value for each key column");
+    assert!(columns.len() == key.len() && !key.is_empty(), "expected one value per key column");
     let mut bytes = Vec::with_capacity(32);
     for (&column, value) in columns.iter().zip(key) {
         let column = &def.columns[column];
@@ -333,7 +356,7 @@ fn encode_key(def: &TableDef, key: &[Value]) -> Result<Vec<u8>, DynamicError> {
     Ok(bytes)
 }
 
-/// Appends the key encoding of a value of that type, or NULL: that of a row of this one column.
+/// Appends the key encoding of `value`, which must be NULL or of type `column_type`.
 fn push_value(value: &Value, column_type: Type, bytes: &mut Vec<u8>) {
     let mut row = RowBuf::default();
     record::write(value, column_type, &mut row.fixed, &mut row.tail);

@@ -1,5 +1,7 @@
-//! Effects: what a transaction changed, as bytes that any replica applies. The form is `docs/internals/storage-format.md`,
-//! "Effects". Knows the catalogue's order and layouts; nothing of where rows are.
+//! Encoding and decoding of effects, the logical changes of a transaction that every replica applies.
+//!
+//! The format is specified under "Effects" in `docs/internals/storage-format.md`. It depends on the catalog's
+//! table IDs and row layouts, but not on the physical location of rows.
 
 use crate::{
     key,
@@ -17,65 +19,48 @@ const DELETE: u8 = 3;
 const DELETE_EQUAL: u8 = 4;
 const APPEND: u8 = 5;
 const TRIM: u8 = 6;
-/// Followed by no table, for it is about all: the transaction's time, and the new catalogue as canonical DDL
-/// with its length before it.
+/// A catalog change. It has no table ID, and is followed by the transaction timestamp and the length-prefixed
+/// canonical DDL.
 const CATALOG: u8 = 7;
 
-/// In the place of a table's byte: the number follows in two.
+/// Escape value for the one-byte table ID, followed by a two-byte ID.
 const WIDE_TABLE: u8 = 0xFF;
 
-/// One change.
+/// A single change to a table, stream or view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect<'a> {
-    /// A keyed table: insert or replace by primary key. A history or a heap: insert.
-    Put {
-        table: TableId,
-        row: RowRef<'a>,
-    },
-    /// A keyed table whose key is in the fixed part: replace that part of a row that exists.
-    PutFixed {
-        table: TableId,
-        fixed: &'a [u8],
-    },
-    /// A keyed table, or a view over a stream: delete by the encoding of the key or the group.
-    Delete {
-        table: TableId,
-        key: &'a [u8],
-    },
-    /// A history or a heap: delete one equal row.
-    DeleteEqual {
-        table: TableId,
-        row: RowRef<'a>,
-    },
-    Append {
-        table: TableId,
-        timestamp_us: i64,
-        row: RowRef<'a>,
-    },
-    /// Forget a stream's rows before that offset.
-    Trim {
-        table: TableId,
-        first_offset: u64,
-    },
+    /// Upserts a row into a keyed table, or inserts it into a history table or heap.
+    Put { table: TableId, row: RowRef<'a> },
+    /// Replaces the fixed part of an existing row. The primary key must lie entirely in the fixed part.
+    PutFixed { table: TableId, fixed: &'a [u8] },
+    /// Deletes a row of a keyed table, or a group of a view over a stream, by its encoded key.
+    Delete { table: TableId, key: &'a [u8] },
+    /// Deletes one equal row from a history table or heap.
+    DeleteEqual { table: TableId, row: RowRef<'a> },
+    /// Appends a row to a stream.
+    Append { table: TableId, timestamp_us: i64, row: RowRef<'a> },
+    /// Discards the rows of a stream before `first_offset`.
+    Trim { table: TableId, first_offset: u64 },
 }
 
-/// Effects that can't be applied: bytes that are none, or that don't fit the rows at hand.
-/// The store has applied a part of them and is to be thrown away.
+/// An effect that is malformed or inconsistent with the stored rows.
+///
+/// The preceding effects have been applied, so the store must be discarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum EffectError {
     #[error("effect at byte {at}: {reason}")]
     Malformed { at: usize, reason: Malformed },
-    #[error("effect at byte {at}: table {table} has no such row")]
+    #[error("effect at byte {at}: row not found in table {table}")]
     NoSuchRow { at: usize, table: TableId },
-    #[error("effect at byte {at}: table {table} refuses the row: {error}")]
-    Refused { at: usize, table: TableId, error: crate::WriteError },
-    #[error("effect at byte {at}: the rows can't go on under the new catalogue: {error}")]
+    #[error("effect at byte {at}: table {table} rejected the row: {error}")]
+    Rejected { at: usize, table: TableId, error: crate::WriteError },
+    #[error("effect at byte {at}: cannot migrate to the new catalog: {error}")]
     CatalogChange { at: usize, error: crate::CatalogChangeError },
-    #[error("effect at byte {at}: stream {table} can't be trimmed to offset {first_offset}")]
+    #[error("effect at byte {at}: cannot trim stream {table} to offset {first_offset}")]
     Trim { at: usize, table: TableId, first_offset: u64 },
 }
 
-/// Appends a change of the catalogue to a block.
+/// Appends a catalog change to a block.
 pub(crate) fn push_catalog(timestamp_us: i64, ddl: &str, out: &mut Vec<u8>) {
     out.push(CATALOG);
     out.extend_from_slice(&timestamp_us.to_le_bytes());
@@ -83,9 +68,9 @@ pub(crate) fn push_catalog(timestamp_us: i64, ddl: &str, out: &mut Vec<u8>) {
     out.extend_from_slice(ddl.as_bytes());
 }
 
-/// Takes a change of the catalogue off the front of `bytes`, if there is one: its time, its DDL, and what
-/// follows.
-#[allow(clippy::type_complexity, reason = "three plain values")]
+/// Decodes a catalog change at the start of `bytes`, if there is one. Returns its timestamp, its DDL and the
+/// remaining bytes.
+#[allow(clippy::type_complexity, reason = "the tuple has only three simple fields")]
 pub(crate) fn split_catalog(bytes: &[u8]) -> Result<Option<(i64, &str, &[u8])>, Malformed> {
     let Some((&CATALOG, rest)) = bytes.split_first() else { return Ok(None) };
     let (timestamp_us, rest) = rest.split_first_chunk().ok_or(Malformed::Catalog)?;
@@ -96,32 +81,33 @@ pub(crate) fn split_catalog(bytes: &[u8]) -> Result<Option<(i64, &str, &[u8])>, 
     Ok(Some((i64::from_le_bytes(*timestamp_us), ddl, rest)))
 }
 
+/// The reason an effect cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Malformed {
-    #[error("the table's number is cut short")]
-    TableCut,
-    #[error("no table has number {0}")]
+    #[error("truncated table ID")]
+    TruncatedTableId,
+    #[error("unknown table ID {0}")]
     NoSuchTable(TableId),
-    #[error("operation {operation} is not one for table {table}")]
+    #[error("operation {operation} is not valid for table {table}")]
     Operation { operation: u8, table: TableId },
     #[error("{0}")]
     Image(#[from] ImageError),
-    #[error("text column {ordinal} is not UTF-8")]
+    #[error("string column {ordinal} is not valid UTF-8")]
     Text { ordinal: usize },
-    #[error("the fixed part is cut short")]
+    #[error("truncated fixed-width row data")]
     Fixed,
-    #[error("the key is cut short or malformed")]
+    #[error("truncated or malformed key")]
     Key,
-    #[error("the number after the table is cut short")]
+    #[error("truncated timestamp or offset")]
     Number,
-    #[error("the new catalogue is cut short, or is none")]
+    #[error("truncated or invalid catalog")]
     Catalog,
 }
 
-/// Appends effects to a block.
+/// Appends an effect's operation code and table ID.
 #[inline(always)]
-pub(crate) fn push_head(operation_of: &Effect<'_>, out: &mut Vec<u8>) {
-    let (operation, table) = match *operation_of {
+pub(crate) fn push_header(effect: &Effect<'_>, out: &mut Vec<u8>) {
+    let (operation, table) = match *effect {
         Effect::Put { table, .. } => (PUT, table),
         Effect::PutFixed { table, .. } => (PUT_FIXED, table),
         Effect::Delete { table, .. } => (DELETE, table),
@@ -138,11 +124,11 @@ pub(crate) fn push_head(operation_of: &Effect<'_>, out: &mut Vec<u8>) {
 }
 
 impl Effect<'_> {
-    /// Appends the effect's bytes.
+    /// Appends the encoded effect to `out`.
     #[inline(always)]
     pub(crate) fn push(&self, out: &mut Vec<u8>) {
-        crate::cpu_cache::prefetch_behind(out);
-        push_head(self, out);
+        crate::cpu_cache::prefetch_past_end(out);
+        push_header(self, out);
         match *self {
             Effect::Put { row, .. } | Effect::DeleteEqual { row, .. } => push_row(row, out),
             Effect::PutFixed { fixed, .. } => out.extend_from_slice(fixed),
@@ -164,7 +150,7 @@ fn push_row(row: RowRef<'_>, out: &mut Vec<u8>) {
     }
 }
 
-/// Takes one effect off the front of `bytes`: the effect, and what follows it. `bytes` is not empty.
+/// Decodes the first effect in `bytes`, which must not be empty. Also returns the remaining bytes.
 #[inline]
 pub(crate) fn split<'a>(shapes: &[Shape], bytes: &'a [u8]) -> Result<(Effect<'a>, &'a [u8]), Malformed> {
     let operation = bytes[0];
@@ -181,7 +167,7 @@ pub(crate) fn split<'a>(shapes: &[Shape], bytes: &'a [u8]) -> Result<(Effect<'a>
             Ok((Effect::PutFixed { table, fixed }, rest))
         }
         (DELETE, Keyed | View) => {
-            let (key, rest) = rest.split_at(key::measure(&shape.key, rest).ok_or(Malformed::Key)?);
+            let (key, rest) = rest.split_at(key::encoded_len(&shape.key, rest).ok_or(Malformed::Key)?);
             Ok((Effect::Delete { table, key }, rest))
         }
         (DELETE_EQUAL, History | Heap) => {
@@ -204,12 +190,12 @@ pub(crate) fn split<'a>(shapes: &[Shape], bytes: &'a [u8]) -> Result<(Effect<'a>
 fn split_table(bytes: &[u8]) -> Result<(TableId, &[u8]), Malformed> {
     match bytes {
         [WIDE_TABLE, low, high, rest @ ..] => Ok((TableId::from_le_bytes([*low, *high]), rest)),
-        [WIDE_TABLE, ..] | [] => Err(Malformed::TableCut),
+        [WIDE_TABLE, ..] | [] => Err(Malformed::TruncatedTableId),
         [table, rest @ ..] => Ok((TableId::from(*table), rest)),
     }
 }
 
-/// Takes a row image of that table off the front of `bytes`, with its texts checked.
+/// Decodes the first row image in `bytes` and validates its strings as UTF-8.
 #[inline]
 pub(crate) fn split_row<'a>(shape: &Shape, bytes: &'a [u8]) -> Result<(RowRef<'a>, &'a [u8]), Malformed> {
     let (row, rest) = shape.layout.split(bytes)?;

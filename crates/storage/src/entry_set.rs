@@ -1,11 +1,12 @@
-//! An ordered set of index entries of varying length. A search in it follows a pointer to each key, so
-//! it can also count its entries by their *prefix*, all but their last bytes: to find that a prefix has none
-//! then takes one look. Knows nothing of what an entry means.
+//! An ordered set of variable-length index entries.
+//!
+//! Searches are slow because every comparison follows a pointer. The set can therefore also count entries by
+//! *prefix* (the entry without a fixed-length suffix), so that one hash lookup can rule a prefix out.
 
 use crate::id_table::{IdTable, bytes_tag};
 use std::{collections::BTreeSet, ops::Deref};
 
-/// It is read as a `BTreeSet` is.
+/// A set of index entries that dereferences to a `BTreeSet` for reading.
 #[derive(Debug, Default)]
 pub(crate) struct EntrySet {
     entries: BTreeSet<Box<[u8]>>,
@@ -14,9 +15,9 @@ pub(crate) struct EntrySet {
 
 #[derive(Debug)]
 struct PrefixCounts {
-    /// Of each entry, behind its prefix.
+    /// The number of bytes that follow the prefix in each entry.
     suffix_bytes: usize,
-    /// By the tags of prefixes; those with one tag are counted together.
+    /// Entry counts by prefix tag. Prefixes with colliding tags share a count.
     counts: IdTable,
 }
 
@@ -27,7 +28,7 @@ impl PrefixCounts {
 
     fn add(&mut self, tag: u32, change: i32) {
         let old = self.counts.find(tag, |_| true).unwrap_or(0);
-        match (old, old.checked_add_signed(change).expect("only entries that are there are taken out")) {
+        match (old, old.checked_add_signed(change).expect("only existing entries are removed")) {
             (0, new) => self.counts.insert(tag, new),
             (old, 0) => self.counts.remove(tag, old),
             (old, new) => self.counts.replace(tag, old, new),
@@ -36,13 +37,13 @@ impl PrefixCounts {
 }
 
 impl EntrySet {
-    /// An empty set that counts its entries by what stands before their last so many bytes.
+    /// Creates an empty set that counts entries by all but their last `suffix_bytes` bytes.
     pub(crate) fn with_prefixes(suffix_bytes: usize) -> EntrySet {
         let prefixes = Some(PrefixCounts { suffix_bytes, counts: IdTable::default() });
         EntrySet { entries: BTreeSet::new(), prefixes }
     }
 
-    /// Adds an entry, if it is not there yet.
+    /// Adds an entry unless it is already present.
     pub(crate) fn insert(&mut self, entry: Box<[u8]>) {
         let counted = self.prefixes.as_mut().map(|prefixes| (prefixes.tag_of(&entry), prefixes));
         if self.entries.insert(entry)
@@ -52,23 +53,24 @@ impl EntrySet {
         }
     }
 
-    /// Takes out an entry that is there.
+    /// Removes an entry, which must exist.
     pub(crate) fn remove(&mut self, entry: &[u8]) {
-        assert!(self.entries.remove(entry), "the entry is there");
+        assert!(self.entries.remove(entry), "index entry not found");
         if let Some(prefixes) = &mut self.prefixes {
             prefixes.add(prefixes.tag_of(entry), -1);
         }
     }
 
-    /// False if it counts prefixes, and no entry has this one.
+    /// Returns `false` if the prefix counts show that no entry has `prefix`. May return false positives.
     #[inline]
     pub(crate) fn may_have(&self, prefix: &[u8]) -> bool {
         self.prefixes.as_ref().is_none_or(|known| known.counts.find(bytes_tag(prefix), |_| true).is_some())
     }
 
-    /// A pointer and a length in nodes about two thirds full, and the bytes themselves, rounded up.
+    /// Estimates memory usage: a pointer and length per entry in nodes that are two-thirds full, plus the
+    /// rounded-up entry bytes.
     pub(crate) fn allocated_bytes(&self) -> u64 {
-        // Calls wait while memory is measured, so some entries at both ends stand for all.
+        // Measuring memory blocks calls, so extrapolate from a sample at both ends.
         const SAMPLE: usize = 128;
         let sample = self.iter().take(SAMPLE).chain(self.iter().rev().take(SAMPLE));
         let bytes: usize = sample.map(|entry| 24 + entry.len().next_multiple_of(16)).sum();
@@ -92,7 +94,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_prefix_is_known_while_it_has_an_entry(changes: Vec<(bool, [u8; 2])>) {
+        fn prefix_counts_track_entries(changes: Vec<(bool, [u8; 2])>) {
             let mut set = EntrySet::with_prefixes(1);
             for (is_added, entry) in changes {
                 let entry = entry.map(|byte| byte % 3);

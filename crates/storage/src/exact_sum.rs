@@ -1,8 +1,9 @@
-//! Sums that are exact whatever the order of their terms, so that a term can be taken back and a view
-//! computed afresh is the same to the bit. Knows nothing of views.
+//! Exact, order-independent sums. Terms can be subtracted again without rounding error, so an incrementally
+//! maintained view is bit-identical to a recomputed one.
 //!
-//! A sum is a little-endian two's complement number wide enough never to overflow; a FLOAT's counts units of
-//! 2^-1074, the smallest double. Only reading it in its column's type can fail.
+//! An accumulator is a little-endian two's complement integer that is too wide to overflow. For FLOAT it
+//! counts units of 2^-1074, the smallest positive double. Overflow is detected when the sum is converted to
+//! the column's type.
 
 use tollgate_schema::{
     row::RowRef,
@@ -10,17 +11,17 @@ use tollgate_schema::{
     value::{NULL_BIGINT, NULL_FLOAT},
 };
 
-/// Bytes of the sum of a FLOAT column: 2098 bits of a double's range, the sign, and room for 2^77 terms.
+/// Size of a FLOAT accumulator: 2098 bits for the range of a double, a sign bit, and headroom for 2^77 terms.
 const FLOAT_BYTES: usize = 272;
 
-/// The largest DECIMAL has 38 digits.
+/// The largest unscaled DECIMAL value (38 digits).
 const DECIMAL_MAX: u128 = 10u128.pow(38) - 1;
 
-/// The sum, or one of its terms, is more than its type holds (or no number).
+/// The error for a sum that is out of range for its type, or a term that is infinite or NaN.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Overflow;
 
-/// Bytes of the sum of a column of that type.
+/// Returns the accumulator size for a column type.
 pub(crate) fn sum_bytes(column_type: Type) -> usize {
     match column_type {
         Type::Float => FLOAT_BYTES,
@@ -29,8 +30,8 @@ pub(crate) fn sum_bytes(column_type: Type) -> usize {
     }
 }
 
-/// Adds a term, or takes it back: the value of that type at the front of `value`, which is not NULL.
-pub(crate) fn add(sum: &mut [u8], column_type: Type, value: &[u8], take_back: bool) -> Result<(), Overflow> {
+/// Adds the non-NULL value at the start of `value` to `sum`, or subtracts it if `retract` is set.
+pub(crate) fn add(sum: &mut [u8], column_type: Type, value: &[u8], retract: bool) -> Result<(), Overflow> {
     match column_type {
         Type::Float => {
             let bits = u64::from_le_bytes(value[..8].try_into().expect("eight bytes"));
@@ -40,16 +41,16 @@ pub(crate) fn add(sum: &mut [u8], column_type: Type, value: &[u8], take_back: bo
             }
             let (mantissa, shift) =
                 if exponent == 0 { (fraction, 0) } else { (fraction | 1 << 52, exponent - 1) };
-            add_shifted(sum, u128::from(mantissa), shift, (bits >> 63 == 1) != take_back);
+            add_shifted(sum, u128::from(mantissa), shift, (bits >> 63 == 1) != retract);
         }
         Type::Decimal => {
             let value = i128::from_le_bytes(value[..16].try_into().expect("sixteen bytes"));
-            add_shifted(sum, value.unsigned_abs(), 0, (value < 0) != take_back);
+            add_shifted(sum, value.unsigned_abs(), 0, (value < 0) != retract);
         }
         _ => {
-            let width = column_type.fixed_width().expect("only numbers are summed up");
+            let width = column_type.fixed_width().expect("only numeric columns are summed");
             let value = RowRef { fixed: value, tail: &[] }.integer(0, width);
-            add_shifted(sum, u128::from(value.unsigned_abs()), 0, (value < 0) != take_back);
+            add_shifted(sum, u128::from(value.unsigned_abs()), 0, (value < 0) != retract);
         }
     }
     Ok(())
@@ -82,7 +83,7 @@ fn add_shifted(sum: &mut [u8], magnitude: u128, shift: usize, subtract: bool) {
     }
 }
 
-/// Writes the sum as a value of the view's column: BIGINT for integers, else the summed column's type.
+/// Writes the sum to `value`, as a BIGINT for integer columns and otherwise as `column_type`.
 pub(crate) fn read(sum: &[u8], column_type: Type, value: &mut [u8]) -> Result<(), Overflow> {
     match column_type {
         Type::Float => value.copy_from_slice(&read_float(sum)?.to_le_bytes()),
@@ -103,14 +104,14 @@ fn read_decimal(sum: &[u8]) -> Result<i128, Overflow> {
     let (low, high) = sum.split_at(16);
     let low = i128::from_le_bytes(low.try_into().expect("sixteen bytes"));
     let high = i128::from_le_bytes(high.try_into().expect("sixteen bytes"));
-    // The upper half only repeats the lower one's sign.
+    // The upper half must be the sign extension of the lower half.
     if high != low >> 127 || low.unsigned_abs() > DECIMAL_MAX {
         return Err(Overflow);
     }
     Ok(low)
 }
 
-/// The nearest double, the even one of two.
+/// Rounds the sum to the nearest double, with ties to even.
 fn read_float(sum: &[u8]) -> Result<f64, Overflow> {
     let mut limbs: [u64; FLOAT_BYTES / 8] =
         std::array::from_fn(|i| u64::from_le_bytes(sum[i * 8..i * 8 + 8].try_into().expect("eight bytes")));
@@ -155,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn floats_sum_up_to_the_nearest_double() {
+    fn float_sum_rounds_to_nearest() {
         for value in [0.0, 1.0, -1.5, 5e-324, -5e-324, f64::MIN_POSITIVE, 1.6e308, f64::MAX, 0.1, -1e-310] {
             assert_eq!(float_sum(&[value]), Ok(value));
             assert_eq!(
@@ -165,7 +166,7 @@ mod tests {
         }
         assert_eq!(float_sum(&[1e300, 1.0, -1e300]), Ok(1.0));
         assert_eq!(float_sum(&[0.1, 0.2, 0.3, -0.1, -0.2, -0.3]), Ok(0.0));
-        // A half rounds to even; more than a half rounds up.
+        // Ties round to even, and anything above a tie rounds up.
         let one = 1u64 << 53;
         assert_eq!(float_sum(&[one as f64, 1.0]), Ok(one as f64));
         assert_eq!(float_sum(&[one as f64, 1.0, 5e-324]), Ok((one + 2) as f64));
@@ -176,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn two_terms_sum_up_as_the_processor_does() {
+    fn sum_of_two_floats_matches_hardware_addition() {
         let mut random = SmallRng::seed_from_u64(3);
         for _ in 0..20_000 {
             let a = f64::from_bits(random.random::<u64>() & !(1 << 62));
@@ -188,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_back_leaves_no_trace() {
+    fn retracting_all_terms_restores_zero() {
         let mut random = SmallRng::seed_from_u64(4);
         for column_type in [Type::Float, Type::Decimal, Type::BigInt, Type::TinyInt] {
             let width = column_type.fixed_width().expect("a number");
@@ -212,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sum_beyond_its_type_is_an_overflow() {
+    fn out_of_range_sum_overflows() {
         let mut value = [0; 8];
         let mut sum = [0; 16];
         add(&mut sum, Type::BigInt, &i64::MAX.to_le_bytes(), false).unwrap();

@@ -1,4 +1,4 @@
-//! The key that a unique index on expressions gives a row. Knows nothing of entries and of other rows.
+//! Key computation for unique indexes on expressions.
 
 use crate::key::{self, encode_fixed};
 use tollgate_schema::{
@@ -23,9 +23,11 @@ impl ExpressionKey {
         ExpressionKey { expressions: expressions.clone(), columns }
     }
 
-    /// `None`: the index is not of that row. No key begins with another. What has no value, such as a
-    /// division by zero, counts as NULL.
-    pub(crate) fn of(&self, row: RowRef<'_>) -> Option<Vec<u8>> {
+    /// Returns the row's key, or `None` if the index's filter excludes the row.
+    ///
+    /// No key is a prefix of another. An expression that fails, such as a division by zero, is treated as
+    /// NULL.
+    pub(crate) fn key_of(&self, row: RowRef<'_>) -> Option<Vec<u8>> {
         let column = |column: usize| value_at(row, self.columns[column].0, self.columns[column].1);
         // Keys must never change, or rows that are already stored could become duplicates.
         let context = RowContext { column: &column, semantics: Semantics::Legacy };
@@ -47,7 +49,7 @@ impl ExpressionKey {
                     encode_fixed(&number.to_le_bytes(), Type::Float, &mut encoded);
                     bytes.extend(encoded);
                 }
-                // One expression may give integers of several widths.
+                // The same expression can produce integers of different widths.
                 integer => bytes.extend(integer.as_integer().unwrap_or_default().to_be_bytes()),
             }
         }

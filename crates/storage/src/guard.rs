@@ -1,10 +1,12 @@
-//! Which rows a procedure may write: those whose key belongs to the partition it runs in, and rows of
-//! replicated tables only when it runs in all of them. A row elsewhere would never be found again, for
-//! callers are sent by the key; and a replicated table would no longer be the same everywhere. And which
-//! values: a column that is kept as a token takes nothing else.
+//! The write guard, which restricts what a stored procedure may write:
 //!
-//! Off unless a procedure runs: what is applied, undone or expired was right when it was first written. It
-//! costs a tap a few instructions: the key is looked up in the ring once, and compared after that.
+//! - A row's partition key must belong to the current partition. Calls are routed by key, so a misplaced row
+//!   would never be found.
+//! - Only multi-partition procedures may write replicated tables, which keeps all copies identical.
+//! - Tokenized columns accept only tokens.
+//!
+//! The guard is active only while a procedure runs, because replay, rollback and expiry handle rows that were
+//! already checked. The last integer key is cached, so most checks cost a few instructions.
 
 use crate::{Store, WriteError, shape::Partitioning};
 use std::sync::Arc;
@@ -14,28 +16,29 @@ use tollgate_schema::{
     row::{RowRef, Slot},
 };
 
-/// Where the procedure runs whose writes are guarded.
+/// The partitions in which the guarded procedure runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// In this partition.
+    /// Only this partition.
     One,
-    /// In all partitions at once, in this one too.
+    /// All partitions.
     All,
 }
 
-/// Text columns that take only tokens. They go by names, for a transaction may change the catalogue.
+/// The string columns that accept only tokens. They are identified by name because a transaction may change
+/// the catalog.
 #[derive(Debug)]
 pub struct TokenColumns {
-    /// Each with its table, in upper case.
+    /// `(table, column)` pairs, in uppercase.
     pub names: Vec<(String, String)>,
     pub is_token: fn(&[u8]) -> bool,
 }
 
 impl TokenColumns {
-    /// The position of a column that has something else.
-    fn in_clear(&self, table: &TableDef, row: RowRef<'_>) -> Option<usize> {
-        let of_table = self.names.iter().filter(|(name, _)| *name == table.name);
-        of_table.filter_map(|(_, column)| table.column(column)).find(|column| {
+    /// Returns the position of the first tokenized column whose value is not a token.
+    fn find_plaintext(&self, table: &TableDef, row: RowRef<'_>) -> Option<usize> {
+        let table_columns = self.names.iter().filter(|(name, _)| *name == table.name);
+        table_columns.filter_map(|(_, column)| table.column(column)).find(|column| {
             match table.layout.slots[*column] {
                 Slot::Tail { ordinal } => {
                     row.tail_value(ordinal as usize).is_some_and(|text| !(self.is_token)(text))
@@ -49,48 +52,48 @@ impl TokenColumns {
 #[derive(Debug, Default)]
 pub(crate) struct Guard {
     tokens: Option<Arc<TokenColumns>>,
-    home: Option<Home>,
+    local: Option<LocalPartition>,
     scope: Option<Scope>,
     only_deletes: bool,
-    /// The first write that was refused since the guard is on.
-    refused: Option<WriteError>,
+    /// The first violation since the guard was enabled.
+    first_error: Option<WriteError>,
 }
 
 #[derive(Debug)]
-struct Home {
+struct LocalPartition {
     ring: Arc<Ring>,
     partition: u16,
-    /// An integer key that belongs here: the last that was looked up.
-    known: Option<i64>,
+    /// The last integer key that was found to belong to this partition.
+    cached_key: Option<i64>,
 }
 
-impl Home {
+impl LocalPartition {
     #[inline]
-    fn has_integer(&mut self, key: i64) -> bool {
-        if self.known == Some(key) {
+    fn owns_integer(&mut self, key: i64) -> bool {
+        if self.cached_key == Some(key) {
             return true;
         }
         let belongs = self.ring.partition_of_int(key) == self.partition;
         if belongs {
-            self.known = Some(key);
+            self.cached_key = Some(key);
         }
         belongs
     }
 }
 
 impl Store {
-    /// Says which partition this is. Before that nothing is guarded.
-    pub fn set_home(&mut self, ring: Arc<Ring>, partition: u16) {
-        self.guard.home = Some(Home { ring, partition, known: None });
+    /// Sets the partition that this store holds. Partition checks are skipped until this is called.
+    pub fn set_partition(&mut self, ring: Arc<Ring>, partition: u16) {
+        self.guard.local = Some(LocalPartition { ring, partition, cached_key: None });
     }
 
-    /// A procedure begins: until [`Store::unguard`], writes that it must not make are refused.
+    /// Enables the write guard for a procedure, until [`Store::unguard`] is called.
     #[inline]
     pub fn guard(&mut self, scope: Scope) {
         self.guard.scope = Some(scope);
     }
 
-    /// Until [`Store::unguard`], rows that have anything but tokens in these columns are refused, too.
+    /// Rejects values other than tokens in `columns`, until [`Store::unguard`] is called.
     #[inline]
     pub fn guard_tokens(&mut self, columns: Option<&Arc<TokenColumns>>) {
         self.guard.tokens = columns.cloned();
@@ -105,65 +108,66 @@ impl Store {
     /// Checks that the transaction may insert or update.
     #[inline]
     pub(crate) fn guard_space(&mut self) -> Result<(), WriteError> {
-        if self.guard.only_deletes { self.refuse(WriteError::NoSpace) } else { Ok(()) }
+        if self.guard.only_deletes { self.reject(WriteError::NoSpace) } else { Ok(()) }
     }
 
-    /// A procedure of one partition runs within a transaction of all. Answers the scope to go back to.
+    /// Narrows the scope for a single-partition procedure nested in a multi-partition transaction. Returns
+    /// the previous scope.
     pub fn narrow_guard(&mut self) -> Option<Scope> {
         let scope = self.guard.scope;
         self.guard.scope = scope.map(|_| Scope::One);
         scope
     }
 
-    /// The procedure has ended. The first write that was refused: its transaction must be rolled back, even
-    /// if the procedure made nothing of the error.
+    /// Disables the write guard and returns the first violation. If there is one, the caller must roll back
+    /// the transaction, even if the procedure ignored the error.
     #[inline]
     pub fn unguard(&mut self) -> Option<WriteError> {
         (self.guard.scope, self.guard.tokens, self.guard.only_deletes) = (None, None, false);
-        self.guard.refused.take()
+        self.guard.first_error.take()
     }
 
-    /// Whether a row of these values may be written.
+    /// Checks that `row` may be written to `table`.
     #[inline]
     pub(crate) fn guard_row(&mut self, table: TableId, row: RowRef<'_>) -> Result<(), WriteError> {
         self.guard_space()?;
         if let Some(tokens) = &self.guard.tokens
-            && let Some(column) = tokens.in_clear(self.catalog.table(table), row)
+            && let Some(column) = tokens.find_plaintext(self.catalog.table(table), row)
         {
-            return self.refuse(WriteError::NoToken { table, column: column as u16 });
+            return self.reject(WriteError::NoToken { table, column: column as u16 });
         }
-        let (Some(scope), Some(home)) = (self.guard.scope, &mut self.guard.home) else { return Ok(()) };
-        let error = match &self.shapes[usize::from(table)].belonging {
-            Partitioning::Integer { offset, width } if !home.has_integer(row.integer(*offset, *width)) => {
+        let (Some(scope), Some(local)) = (self.guard.scope, &mut self.guard.local) else { return Ok(()) };
+        let error = match &self.shapes[usize::from(table)].partitioning {
+            Partitioning::Integer { offset, width } if !local.owns_integer(row.integer(*offset, *width)) => {
                 WriteError::OtherPartition { table }
             }
             Partitioning::Bytes { ordinal }
-                if row.tail_value(*ordinal).map(|key| home.ring.partition_of_bytes(key))
-                    != Some(home.partition) =>
+                if row.tail_value(*ordinal).map(|key| local.ring.partition_of_bytes(key))
+                    != Some(local.partition) =>
             {
                 WriteError::OtherPartition { table }
             }
-            Partitioning::Everywhere if scope == Scope::One => WriteError::Replicated { table },
+            Partitioning::Replicated if scope == Scope::One => WriteError::Replicated { table },
             _ => return Ok(()),
         };
-        self.refuse(error)
+        self.reject(error)
     }
 
-    /// Whether a row that is here may be written, its key staying as it is.
+    /// Checks a write that does not change the partition key of an existing row.
     #[inline]
     pub(crate) fn guard_table(&mut self, table: TableId) -> Result<(), WriteError> {
         if self.guard.scope == Some(Scope::One)
-            && self.guard.home.is_some()
-            && matches!(self.shapes[usize::from(table)].belonging, Partitioning::Everywhere)
+            && self.guard.local.is_some()
+            && matches!(self.shapes[usize::from(table)].partitioning, Partitioning::Replicated)
         {
-            return self.refuse(WriteError::Replicated { table });
+            return self.reject(WriteError::Replicated { table });
         }
         Ok(())
     }
 
     #[cold]
-    fn refuse(&mut self, error: WriteError) -> Result<(), WriteError> {
-        self.guard.refused.get_or_insert(error);
+    fn reject(&mut self, error: WriteError) -> Result<(), WriteError> {
+        self.guard.first_error.get_or_insert(error);
         Err(error)
     }
 }

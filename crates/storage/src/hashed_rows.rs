@@ -18,7 +18,7 @@ pub(crate) struct HashedRows {
     scratch: Vec<u8>,
 }
 
-/// The tag of a row that may be added: no other row has its primary key.
+/// The tag of a row whose primary key has been verified to be unused.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Vacancy(u32);
 
@@ -33,12 +33,12 @@ impl HashedRows {
 
     #[inline(always)]
     pub(crate) fn find(&self, probe: Probe<'_>) -> Option<u32> {
-        self.ids.find(probe.tag, |id| probe.is(|| self.rows.pages.row(id)))
+        self.ids.find(probe.tag, |id| probe.matches(|| self.rows.pages.row(id)))
     }
 
-    /// The row with that row's primary key; of a heap, an equal row.
+    /// Returns the ID of the row with the same primary key as `row`. For a heap, finds an equal row.
     #[inline]
-    pub(crate) fn find_like(&self, row: RowRef<'_>) -> Option<u32> {
+    pub(crate) fn find_matching(&self, row: RowRef<'_>) -> Option<u32> {
         match &self.keying {
             Some(keying) => {
                 let mut scratch = Vec::new();
@@ -48,7 +48,7 @@ impl HashedRows {
         }
     }
 
-    /// What the row's number is looked for by.
+    /// Returns the hash tag under which the row's ID is stored.
     #[inline]
     pub(crate) fn tag(&self, row: RowRef<'_>) -> u32 {
         match &self.keying {
@@ -60,7 +60,7 @@ impl HashedRows {
         }
     }
 
-    /// Whether two rows are found by the same.
+    /// Returns whether two rows have the same primary key or, for a heap, are equal.
     #[inline]
     pub(crate) fn same_key(&self, a: RowRef<'_>, b: RowRef<'_>) -> bool {
         match &self.keying {
@@ -69,16 +69,16 @@ impl HashedRows {
         }
     }
 
-    /// `None` if another row has the primary key of this one.
+    /// Checks that `row` can be inserted. Returns `None` if its primary key is already in use.
     #[inline]
     pub(crate) fn vacancy(&mut self, row: RowRef<'_>) -> Option<Vacancy> {
         let Some(keying) = &self.keying else { return Some(Vacancy(image_tag(row))) };
         let probe = keying.probe_row(row, &mut self.scratch);
-        let found = self.ids.find(probe.tag, |id| probe.is(|| self.rows.pages.row(id)));
+        let found = self.ids.find(probe.tag, |id| probe.matches(|| self.rows.pages.row(id)));
         found.is_none().then_some(Vacancy(probe.tag))
     }
 
-    /// Adds a row and says its number, `None` when there is none left.
+    /// Inserts a row and returns its ID, or `None` if row IDs are exhausted.
     #[inline]
     pub(crate) fn insert(&mut self, Vacancy(tag): Vacancy, row: RowRef<'_>) -> Option<u32> {
         let id = self.rows.insert(row)?;
@@ -91,7 +91,7 @@ impl HashedRows {
         self.rows.remove(id);
     }
 
-    /// Puts a row in the place of another; the number stays.
+    /// Replaces a row, keeping its ID.
     pub(crate) fn replace(&mut self, id: u32, row: RowRef<'_>) {
         let old = self.rows.pages.row(id);
         if !self.same_key(old, row) {
@@ -109,7 +109,7 @@ impl HashedRows {
         &self.ids
     }
 
-    /// Bytes of rows, of tails, and of the table of numbers.
+    /// Returns the bytes allocated for rows, tails and the hash table.
     pub(crate) fn allocated_bytes(&self) -> (u64, u64, u64) {
         let (rows, tails) = self.rows.allocated_bytes();
         (rows, tails, self.ids.allocated_bytes())

@@ -1,5 +1,7 @@
-//! A table whose rows lie together by key, in the order of their time: rows with equal times in the order
-//! they came. Knows nothing of indexes and views.
+//! History tables, whose rows are clustered by key and sorted by time.
+//!
+//! A hash table maps each key to its newest chunk (the *head*), and each chunk links to the next older one.
+//! Rows with equal timestamps stay in insertion order.
 
 mod searches;
 
@@ -12,10 +14,10 @@ use crate::{
 };
 use tollgate_schema::row::RowRef;
 
-/// A key with fewer rows is not worth counting its chunks for a directory.
+/// Minimum number of rows before a key is considered for a chunk directory.
 const DIRECTORY_ROWS_MIN: usize = 256;
 
-/// Each key's newest chunk, and from there the older ones.
+/// The rows of a history table, with the structures for finding them by key and time.
 #[derive(Debug)]
 pub(crate) struct HistoryRows {
     pub(crate) chunks: Chunks,
@@ -25,23 +27,23 @@ pub(crate) struct HistoryRows {
     pub(crate) time: TimeColumn,
 }
 
-/// Where a row has its time.
+/// The location of the timestamp column in a row's fixed part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TimeColumn {
     pub(crate) offset: usize,
 }
 
 impl TimeColumn {
-    /// The time of a row, stored or not.
+    /// Reads the timestamp from a row's fixed part.
     #[inline]
-    pub(crate) fn of(self, fixed: &[u8]) -> i64 {
+    pub(crate) fn read(self, fixed: &[u8]) -> i64 {
         i64::from_le_bytes(
             fixed[self.offset..self.offset + 8].try_into().expect("a timestamp is eight bytes"),
         )
     }
 }
 
-/// Where a scan by rising time ends: at a time, or behind the rows of some more times.
+/// The end of a forward scan: `until_us`, extended by `more_times` further distinct timestamps.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ScanEnd {
     pub(crate) until_us: i64,
@@ -49,7 +51,7 @@ pub(crate) struct ScanEnd {
 }
 
 impl ScanEnd {
-    /// Whether the scan goes on to the next row, which has that time.
+    /// Returns whether the scan includes the next row, whose timestamp is `time_us`.
     #[inline]
     pub(crate) fn admits(&mut self, time_us: i64) -> bool {
         if time_us > self.until_us && self.more_times > 0 {
@@ -59,25 +61,25 @@ impl ScanEnd {
     }
 }
 
-/// A place between rows: before the row `place` of the chunk, or at the chunk's end.
+/// An insertion point in a chunk: before the row at `index`, or at the end.
 #[derive(Clone, Copy, Debug)]
 struct Position {
     chunk: ChunkId,
-    place: usize,
+    index: usize,
 }
 
-/// The rows of a key in a history, newest first.
+/// An iterator over the rows of one key in a history table, newest first.
 #[derive(Clone, Copy, Debug)]
 pub struct History<'a> {
     pages: &'a ChunkPages,
-    /// The rows of the present chunk that are still to come.
+    /// The remaining rows of the current chunk.
     rows: &'a [u8],
     older: ChunkId,
     time: TimeColumn,
 }
 
 impl<'a> History<'a> {
-    /// From the newest row of that chunk on.
+    /// Creates an iterator that starts at the newest row of chunk `head`.
     #[inline]
     pub(crate) fn new(pages: &'a ChunkPages, head: ChunkId, time: TimeColumn) -> History<'a> {
         if head == NO_CHUNK {
@@ -87,25 +89,25 @@ impl<'a> History<'a> {
         History { pages, rows, older, time }
     }
 
-    /// The rows whose time in microseconds is not later than that. Passes over the others by chunks.
+    /// Skips the rows later than `time_us`, a whole chunk at a time where possible.
     #[inline]
     pub fn up_to(self, time_us: i64) -> History<'a> {
         // Most events are the newest of their key.
         match self.rows.len().checked_sub(self.pages.row_width()) {
-            Some(newest) if self.time.of(&self.rows[newest..]) <= time_us => self,
-            _ => self.without_later(time_us),
+            Some(newest) if self.time.read(&self.rows[newest..]) <= time_us => self,
+            _ => self.skip_later(time_us),
         }
     }
 
-    /// The rows for as long as they have that time.
+    /// Yields rows while their timestamp equals `time_us`.
     #[inline]
-    pub(crate) fn of_time(self, time_us: i64) -> impl Iterator<Item = RowRef<'a>> {
-        self.take_while(move |row| self.time.of(row.fixed) == time_us)
+    pub(crate) fn take_while_at(self, time_us: i64) -> impl Iterator<Item = RowRef<'a>> {
+        self.take_while(move |row| self.time.read(row.fixed) == time_us)
     }
 
-    fn without_later(mut self, time_us: i64) -> History<'a> {
+    fn skip_later(mut self, time_us: i64) -> History<'a> {
         let width = self.pages.row_width();
-        while !self.is_empty() && (self.rows.is_empty() || self.time.of(self.rows) > time_us) {
+        while !self.is_empty() && (self.rows.is_empty() || self.time.read(self.rows) > time_us) {
             self.rows = &[];
             if self.older == NO_CHUNK {
                 return self;
@@ -113,19 +115,19 @@ impl<'a> History<'a> {
             Chunk { older: self.older, rows: self.rows } = self.pages.chunk(self.older);
         }
         let rows = self.rows;
-        let place = partition_point(rows.len() / width, |i| self.time.of(&rows[i * width..]) <= time_us);
-        self.rows = &rows[..place * width];
+        let index = partition_point(rows.len() / width, |i| self.time.read(&rows[i * width..]) <= time_us);
+        self.rows = &rows[..index * width];
         self
     }
 
-    /// Shows the rows for as long as `visit` returns true. It is quicker than the iterator: a walk that turns
-    /// out to be long asks for all rows of a chunk at once.
+    /// Calls `visit` for each row until it returns `false`. This is faster than iterating, because long scans
+    /// prefetch whole chunks.
     #[inline]
     pub fn visit(self, mut visit: impl FnMut(RowRef<'a>) -> bool) {
         self.visit_stored(|stored| visit(self.pages.row(stored)));
     }
 
-    /// The same with empty tails: to find a row's strings takes longer than all else.
+    /// Like [`History::visit`], but passes empty tails. This is much faster if the strings are not needed.
     #[inline(always)]
     pub fn visit_without_strings(self, mut visit: impl FnMut(RowRef<'a>) -> bool) {
         let width = self.pages.fixed_width();
@@ -151,11 +153,12 @@ impl<'a> History<'a> {
             if older == NO_CHUNK {
                 return;
             }
-            Chunk { older, rows } = if few_bytes > 0 { pages.chunk(older) } else { pages.whole_chunk(older) };
+            Chunk { older, rows } =
+                if few_bytes > 0 { pages.chunk(older) } else { pages.prefetched_chunk(older) };
         }
     }
 
-    /// How many rows are still to come. Looks at each chunk, not at each row.
+    /// Returns the number of remaining rows, in time proportional to the number of chunks.
     pub fn len(&self) -> usize {
         let mut bytes = self.rows.len();
         let mut next = self.older;
@@ -205,88 +208,91 @@ impl HistoryRows {
     }
 
     #[inline(always)]
-    pub(crate) fn of(&self, probe: Probe<'_>) -> History<'_> {
+    pub(crate) fn rows_of(&self, probe: Probe<'_>) -> History<'_> {
         History::new(&self.chunks.pages, self.head(probe), self.time)
     }
 
-    /// As [`History::up_to`], but a long history is searched.
+    /// Like [`History::up_to`], but uses binary search if the key has a directory.
     #[inline]
     pub(crate) fn up_to(&self, probe: Probe<'_>, time_us: i64) -> History<'_> {
-        self.not_later(self.head(probe), time_us)
+        self.rows_up_to(self.head(probe), time_us)
     }
 
     #[inline]
-    fn not_later(&self, head: ChunkId, time_us: i64) -> History<'_> {
-        History::new(&self.chunks.pages, self.shortcut(head, time_us), self.time).up_to(time_us)
+    fn rows_up_to(&self, head: ChunkId, time_us: i64) -> History<'_> {
+        History::new(&self.chunks.pages, self.seek_chunk(head, time_us), self.time).up_to(time_us)
     }
 
-    /// A chunk of the key after which all rows are later than that.
+    /// Returns the chunk at which to start searching for `time_us`. All rows in newer chunks are later than
+    /// that.
     #[inline]
-    fn shortcut(&self, head: ChunkId, time_us: i64) -> ChunkId {
+    fn seek_chunk(&self, head: ChunkId, time_us: i64) -> ChunkId {
         self.directory_for(head, time_us).map_or(head, |directory| directory[self.floor(directory, time_us)])
     }
 
-    /// The key's directory, if it has one and that time lies before its newest chunk.
+    /// Returns the key's directory, if it has one and `time_us` precedes its newest chunk.
     #[inline]
     fn directory_for(&self, head: ChunkId, time_us: i64) -> Option<&Directory> {
         self.directories.get(head).filter(|_| self.oldest_time(head) > time_us)
     }
 
-    /// The place of the last chunk that begins no later than that, or else of the first.
+    /// Returns the index of the last chunk that starts at or before `time_us`, or 0 if there is none.
     fn floor(&self, directory: &Directory, time_us: i64) -> usize {
         directory.partition_point(|chunk| self.oldest_time(*chunk) <= time_us).saturating_sub(1)
     }
 
-    /// The place of a chunk in its key's directory, if there is one.
-    fn place_in_directory(&self, head: ChunkId, chunk: ChunkId) -> Option<usize> {
+    /// Returns a chunk's index in its key's directory, or `None` if the key has no directory.
+    fn directory_index(&self, head: ChunkId, chunk: ChunkId) -> Option<usize> {
         let directory = self.directories.get(head)?;
         let last = self.floor(directory, self.oldest_time(chunk));
         Some(directory.range(..=last).rposition(|other| *other == chunk).expect("all chunks are listed"))
     }
 
     fn oldest_time(&self, chunk: ChunkId) -> i64 {
-        self.time.of(self.chunks.pages.chunk(chunk).rows)
+        self.time.read(self.chunks.pages.chunk(chunk).rows)
     }
 
-    /// Shows a key's rows after a time, with their times, oldest first. Answers the time of the next row, or
-    /// `i64::MAX`. `finger` is a guess at the place in the directory, and is left for the next.
-    /// When it moves on by a chunk, a later one is prefetched.
+    /// Visits a key's rows after `after_us`, oldest first. Returns the timestamp of the first row beyond
+    /// `end`, or `i64::MAX`.
+    ///
+    /// `hint` is the likely directory index of the first chunk, and is updated for the next scan.
     pub(crate) fn scan<'a>(
         &'a self,
         probe: Probe<'_>,
         after_us: i64,
         mut end: ScanEnd,
-        finger: &mut usize,
+        hint: &mut usize,
         mut visit: impl FnMut(i64, RowRef<'a>),
     ) -> i64 {
         let (pages, head) = (&self.chunks.pages, self.head(probe));
-        let mut short = Directory::new();
+        let mut temporary = Directory::new();
         let directory = self.directories.get(head).unwrap_or_else(|| {
             let mut chunk = head;
             while chunk != NO_CHUNK && self.newest_time(chunk) > after_us {
-                short.push_front(chunk);
+                temporary.push_front(chunk);
                 chunk = pages.chunk(chunk).older;
             }
-            &short
+            &temporary
         });
-        let has_begun =
-            |place| directory.get(place).is_some_and(|chunk| self.oldest_time(*chunk) <= after_us);
-        // A scan that goes on comes to one chunk after the other, and nobody has read those for long.
-        if has_begun(*finger + 1) {
-            *finger += 1;
-            if let Some(soon) = directory.get(*finger + 2) {
-                prefetch_many_lines(pages.chunk(*soon).rows.as_ptr_range());
+        let starts_by =
+            |index| directory.get(index).is_some_and(|chunk| self.oldest_time(*chunk) <= after_us);
+        // Successive scans advance through chunks that are unlikely to be cached, so prefetch ahead.
+        if starts_by(*hint + 1) {
+            *hint += 1;
+            if let Some(upcoming) = directory.get(*hint + 2) {
+                prefetch_many_lines(pages.chunk(*upcoming).rows.as_ptr_range());
             }
         }
-        if !has_begun(*finger) || has_begun(*finger + 1) {
-            *finger = self.floor(directory, after_us);
+        if !starts_by(*hint) || starts_by(*hint + 1) {
+            *hint = self.floor(directory, after_us);
         }
         let width = pages.row_width();
-        for chunk in directory.range(*finger..) {
+        for chunk in directory.range(*hint..) {
             let rows = pages.chunk(*chunk).rows;
-            let first = partition_point(rows.len() / width, |i| self.time.of(&rows[i * width..]) <= after_us);
+            let first =
+                partition_point(rows.len() / width, |i| self.time.read(&rows[i * width..]) <= after_us);
             for stored in rows[first * width..].chunks_exact(width) {
-                match self.time.of(stored) {
+                match self.time.read(stored) {
                     time_us if end.admits(time_us) => visit(time_us, pages.row(stored)),
                     time_us => return time_us,
                 }
@@ -295,12 +301,12 @@ impl HistoryRows {
         i64::MAX
     }
 
-    /// The rows of no key.
-    pub(crate) fn none(&self) -> History<'_> {
+    /// Returns an empty iterator.
+    pub(crate) fn empty(&self) -> History<'_> {
         History::new(&self.chunks.pages, NO_CHUNK, self.time)
     }
 
-    /// Each key's rows, newest first, the keys in no promised order.
+    /// Iterates over the keys in unspecified order, yielding the rows of each, newest first.
     pub(crate) fn keys(&self) -> impl Iterator<Item = History<'_>> {
         self.heads.ids().map(|head| History::new(&self.chunks.pages, head, self.time))
     }
@@ -310,13 +316,15 @@ impl HistoryRows {
         let pages = &self.chunks.pages;
         let oldest = |head| &pages.chunk(head).rows[..pages.row_width()];
         let head = match probe.is_integer() {
-            true => self.heads.find(probe.tag, |head| probe.is(|| RowRef { fixed: oldest(head), tail: &[] })),
-            false => self.heads.find(probe.tag, |head| probe.is(|| pages.row(oldest(head)))),
+            true => {
+                self.heads.find(probe.tag, |head| probe.matches(|| RowRef { fixed: oldest(head), tail: &[] }))
+            }
+            false => self.heads.find(probe.tag, |head| probe.matches(|| pages.row(oldest(head)))),
         };
         head.unwrap_or(NO_CHUNK)
     }
 
-    /// The head of the row's key, and the key's tag.
+    /// Returns the head chunk and the tag of the row's key.
     #[inline(always)]
     fn head_of_row(&self, row: RowRef<'_>) -> (ChunkId, u32) {
         let mut scratch = Vec::new();
@@ -324,34 +332,36 @@ impl HistoryRows {
         (self.head(probe), probe.tag)
     }
 
-    /// Adds a row after those of its key whose time is not later. Whether there was room.
+    /// Inserts a row in time order, after any rows with the same timestamp. Returns `false` if the table is
+    /// full.
     #[inline]
     pub(crate) fn insert(&mut self, row: RowRef<'_>) -> bool {
         let (head, tag) = self.head_of_row(row);
         if head == NO_CHUNK {
             return self.insert_first(tag, row);
         }
-        let time = self.time.of(row.fixed);
+        let time = self.time.read(row.fixed);
         if time >= self.newest_time(head) {
             return self.chunks.push(head, row) || self.begin_chunk(tag, head, row);
         }
-        self.insert_slowly(tag, head, row, 0)
+        self.insert_out_of_order(tag, head, row, 0)
     }
 
-    /// Adds a row before so many rows of its key that have the same time.
+    /// Inserts a row before the last `equals_after` rows with the same key and timestamp. Returns `false` if
+    /// the table is full.
     pub(crate) fn insert_before(&mut self, row: RowRef<'_>, equals_after: usize) -> bool {
-        // It may be one that is put back, and in another chunk than it was in.
-        self.chunks.pages.arrangement.end();
+        // A row restored by a rollback may end up in a different chunk than before.
+        self.chunks.pages.layout_version.bump();
         match self.head_of_row(row) {
             (NO_CHUNK, tag) => self.insert_first(tag, row),
-            (head, tag) => self.insert_slowly(tag, head, row, equals_after),
+            (head, tag) => self.insert_out_of_order(tag, head, row, equals_after),
         }
     }
 
     #[inline]
     fn newest_time(&self, chunk: ChunkId) -> i64 {
         let rows = self.chunks.pages.chunk(chunk).rows;
-        self.time.of(&rows[rows.len() - self.chunks.pages.row_width()..])
+        self.time.read(&rows[rows.len() - self.chunks.pages.row_width()..])
     }
 
     fn insert_first(&mut self, tag: u32, row: RowRef<'_>) -> bool {
@@ -362,34 +372,34 @@ impl HistoryRows {
     }
 
     #[cold]
-    fn insert_slowly(&mut self, tag: u32, head: ChunkId, row: RowRef<'_>, equals_after: usize) -> bool {
-        let Position { chunk, place } = self.position(head, self.time.of(row.fixed), equals_after);
+    fn insert_out_of_order(&mut self, tag: u32, head: ChunkId, row: RowRef<'_>, equals_after: usize) -> bool {
+        let Position { chunk, index } = self.position(head, self.time.read(row.fixed), equals_after);
         let pages = &self.chunks.pages;
         let len = pages.chunk(chunk).rows.len() / pages.row_width();
         if len < pages.capacity(chunk) {
-            self.chunks.insert(chunk, place, row);
+            self.chunks.insert(chunk, index, row);
             return true;
         }
-        if chunk == head && place == len {
+        if chunk == head && index == len {
             return self.begin_chunk(tag, head, row);
         }
-        let listed = self.place_in_directory(head, chunk);
+        let directory_index = self.directory_index(head, chunk);
         let Some((older, half)) = self.chunks.split(chunk) else { return false };
-        if let Some(listed) = listed {
-            self.directories.change(head, |directory| directory.insert(listed, older));
+        if let Some(directory_index) = directory_index {
+            self.directories.change(head, |directory| directory.insert(directory_index, older));
         } else {
             self.directories.create(&self.chunks.pages, head);
         }
-        if place <= half {
-            self.chunks.insert(older, place, row);
+        if index <= half {
+            self.chunks.insert(older, index, row);
         } else {
-            self.chunks.insert(chunk, place - half, row);
+            self.chunks.insert(chunk, index - half, row);
         }
         true
     }
 
-    /// A new head, for a row after all others of its key. Its size grows with the history, so that neither
-    /// unused room nor headers weigh much.
+    /// Appends a row in a new head chunk. Chunks grow with the history, which limits both unused space and
+    /// header overhead.
     fn begin_chunk(&mut self, tag: u32, head: ChunkId, row: RowRef<'_>) -> bool {
         let rows = self.chunks.rows_before(head) + self.chunks.pages.capacity(head);
         let Some(new) = self.chunks.allocate(rows * 2 / 3, head, rows) else { return false };
@@ -402,77 +412,82 @@ impl HistoryRows {
         true
     }
 
-    /// Where a row of that time goes so that `equals_after` rows of the same time come after it.
+    /// Returns the insertion point for `time` that is followed by `equals_after` rows with the same
+    /// timestamp.
     fn position(&self, head: ChunkId, time: i64, mut equals_after: usize) -> Position {
         let pages = &self.chunks.pages;
         let width = pages.row_width();
-        let mut chunk = self.shortcut(head, time);
+        let mut chunk = self.seek_chunk(head, time);
         let mut rows = pages.chunk(chunk).rows;
-        while self.time.of(rows) > time && pages.chunk(chunk).older != NO_CHUNK {
+        while self.time.read(rows) > time && pages.chunk(chunk).older != NO_CHUNK {
             chunk = pages.chunk(chunk).older;
             rows = pages.chunk(chunk).rows;
         }
-        let mut place = partition_point(rows.len() / width, |i| self.time.of(&rows[i * width..]) <= time);
+        let mut index = partition_point(rows.len() / width, |i| self.time.read(&rows[i * width..]) <= time);
         while equals_after > 0 {
-            if place == 0 {
+            if index == 0 {
                 chunk = pages.chunk(chunk).older;
-                assert!(chunk != NO_CHUNK, "the key has {equals_after} rows of this time too few");
-                place = pages.chunk(chunk).rows.len() / width;
+                assert!(chunk != NO_CHUNK, "expected {equals_after} more rows with this key and timestamp");
+                index = pages.chunk(chunk).rows.len() / width;
             }
-            place -= 1;
+            index -= 1;
             equals_after -= 1;
         }
-        Position { chunk, place }
+        Position { chunk, index }
     }
 
-    /// The rows of the row's key that have its time, the last first.
-    pub(crate) fn like<'a>(&'a self, row: RowRef<'_>) -> impl Iterator<Item = RowRef<'a>> + use<'a> {
-        let time = self.time.of(row.fixed);
-        self.not_later(self.head_of_row(row).0, time).of_time(time)
+    /// Iterates over the rows with the same key and timestamp as `row`, last first.
+    pub(crate) fn rows_at_same_time<'a>(
+        &'a self,
+        row: RowRef<'_>,
+    ) -> impl Iterator<Item = RowRef<'a>> + use<'a> {
+        let time = self.time.read(row.fixed);
+        self.rows_up_to(self.head_of_row(row).0, time).take_while_at(time)
     }
 
-    /// Adds a row after so many of its key that have the same time; whether there was room.
+    /// Inserts a row after the first `equals_before` rows with the same key and timestamp. Returns `false` if
+    /// the table is full.
     pub(crate) fn insert_after(&mut self, row: RowRef<'_>, equals_before: usize) -> bool {
-        match self.like(row).count() - equals_before {
+        match self.rows_at_same_time(row).count() - equals_before {
             0 => self.insert(row),
             equals_after => self.insert_before(row, equals_after),
         }
     }
 
-    /// Adds a row to those of its key that have the same time and lie in the order of their bytes; whether
-    /// there was room.
+    /// Inserts a row, keeping the rows with the same key and timestamp in byte order. Returns `false` if the
+    /// table is full.
     pub(crate) fn insert_in_order(&mut self, row: RowRef<'_>) -> bool {
         let is_after = |other: &RowRef<'_>| (other.fixed, other.tail) > (row.fixed, row.tail);
-        match self.like(row).take_while(is_after).count() {
+        match self.rows_at_same_time(row).take_while(is_after).count() {
             0 => self.insert(row),
             equals_after => self.insert_before(row, equals_after),
         }
     }
 
-    /// Takes out the row that comes after so many of its key that have the same time.
+    /// Removes the row at position `equals_before` among those with the same key and timestamp as `row`.
     pub(crate) fn remove_after(&mut self, row: RowRef<'_>, equals_before: usize) {
-        let equals_after = self.like(row).count() - equals_before;
+        let equals_after = self.rows_at_same_time(row).count() - equals_before;
         let (head, tag) = self.head_of_row(row);
-        let at = self.position(head, self.time.of(row.fixed), equals_after);
+        let at = self.position(head, self.time.read(row.fixed), equals_after);
         self.remove_at(tag, head, at);
     }
 
-    /// Takes out the last row of its key that has the row's time, which is there: undoes an insert.
+    /// Undoes an insert by removing the last row with the same key and timestamp, which must exist.
     pub(crate) fn remove_last(&mut self, row: RowRef<'_>) {
         let (head, tag) = self.head_of_row(row);
-        assert!(head != NO_CHUNK, "the key has rows");
-        let at = self.position(head, self.time.of(row.fixed), 1);
+        assert!(head != NO_CHUNK, "history key not found");
+        let at = self.position(head, self.time.read(row.fixed), 1);
         self.remove_at(tag, head, at);
     }
 
-    /// Takes out the last row equal to that one. How many rows of the same time come after it; `None` when
-    /// there is no such row.
+    /// Removes the last row equal to `row`. Returns the number of following rows with the same timestamp, or
+    /// `None` if there is no such row.
     pub(crate) fn remove_equal(&mut self, row: RowRef<'_>) -> Option<usize> {
         let (head, tag) = self.head_of_row(row);
-        let time = self.time.of(row.fixed);
-        let not_later = self.not_later(head, time);
-        for (equals_after, other) in not_later.enumerate() {
-            if self.time.of(other.fixed) < time {
+        let time = self.time.read(row.fixed);
+        let rows_up_to = self.rows_up_to(head, time);
+        for (equals_after, other) in rows_up_to.enumerate() {
+            if self.time.read(other.fixed) < time {
                 return None;
             }
             if other == row {
@@ -486,17 +501,17 @@ impl HistoryRows {
 
     fn remove_at(&mut self, tag: u32, head: ChunkId, at: Position) {
         let Chunk { older, rows } = self.chunks.pages.chunk(at.chunk);
-        // A chunk is found by its rows, so before the last of them goes.
+        // The directory is searched by row timestamp, so locate the chunk before removing its last row.
         let is_last = rows.len() == self.chunks.pages.row_width();
-        let listed = is_last.then(|| self.place_in_directory(head, at.chunk)).flatten();
-        if self.chunks.remove(at.chunk, at.place) > 0 {
+        let directory_index = is_last.then(|| self.directory_index(head, at.chunk)).flatten();
+        if self.chunks.remove(at.chunk, at.index) > 0 {
             return;
         }
         let mut newer = head;
-        if let Some(listed) = listed {
+        if let Some(directory_index) = directory_index {
             self.directories.change(head, |directory| {
-                directory.remove(listed);
-                newer = directory.get(listed).copied().unwrap_or(head);
+                directory.remove(directory_index);
+                newer = directory.get(directory_index).copied().unwrap_or(head);
             });
         }
         if at.chunk != head {
@@ -512,7 +527,7 @@ impl HistoryRows {
         self.chunks.release(at.chunk);
     }
 
-    /// Adds rows of one key, in the order of time, at once. Whether there was room.
+    /// Bulk-loads the rows of one key, which must be sorted by time. Returns `false` if the table is full.
     pub(crate) fn load_key(&mut self, rows: &[RowRef<'_>]) -> bool {
         let (head, tag) = self.head_of_row(rows[0]);
         if head != NO_CHUNK {
@@ -520,10 +535,10 @@ impl HistoryRows {
         }
         let mut older = NO_CHUNK;
         let mut done = 0;
-        // Small chunks first, as if they had grown, and room for some rows more: they will come.
+        // Mimic incremental growth by starting with small chunks, and leave 25% free for future rows.
         let wanted = rows.len() + rows.len() / 4;
         while done < rows.len() {
-            let take = self.chunks.pages.first_of(wanted - done);
+            let take = self.chunks.pages.first_chunk_rows(wanted - done);
             let Some(chunk) = self.chunks.allocate(take, older, done) else { return false };
             let end = rows.len().min(done + take.min(self.chunks.pages.capacity(chunk)));
             for row in &rows[done..end] {
@@ -539,13 +554,12 @@ impl HistoryRows {
         true
     }
 
-    /// Bytes of rows, of tails, and of the table of keys.
+    /// Returns the bytes allocated for rows, tails and lookup structures.
     pub(crate) fn allocated_bytes(&self) -> (u64, u64, u64) {
         let (rows, tails) = self.chunks.allocated_bytes();
         (rows, tails, self.heads.allocated_bytes() + self.directories.allocated_bytes())
     }
 
-    /// All rows, by the pages they are on.
     pub(crate) fn chunk_pages(&self) -> &ChunkPages {
         &self.chunks.pages
     }
@@ -556,25 +570,27 @@ impl HistoryRows {
     }
 }
 
-/// How many rows of its key come before a row and have the same time.
-pub(crate) fn equals_before(pages: &ChunkPages, time: TimeColumn, chunk: ChunkId, place: usize) -> usize {
+/// Returns the number of rows with the same key and timestamp that precede a row.
+pub(crate) fn equals_before(pages: &ChunkPages, time: TimeColumn, chunk: ChunkId, index: usize) -> usize {
     let width = pages.row_width();
     let Chunk { mut older, rows } = pages.chunk(chunk);
-    let time_us = time.of(&rows[place * width..]);
-    let first_of = |rows: &[u8], len: usize| partition_point(len, |i| time.of(&rows[i * width..]) < time_us);
-    let mut first = first_of(rows, place);
-    let mut equals = place - first;
+    let time_us = time.read(&rows[index * width..]);
+    let first_equal =
+        |rows: &[u8], len: usize| partition_point(len, |i| time.read(&rows[i * width..]) < time_us);
+    let mut first = first_equal(rows, index);
+    let mut equals = index - first;
     while first == 0 && older != NO_CHUNK {
         let chunk = pages.chunk(older);
         let len = chunk.rows.len() / width;
-        first = first_of(chunk.rows, len);
+        first = first_equal(chunk.rows, len);
         equals += len - first;
         older = chunk.older;
     }
     equals
 }
 
-/// The first of `0..len` for which `is_before` says no; all after it say no too.
+/// Returns the first index in `0..len` for which `is_before` is false. It must also be false for all later
+/// indexes.
 fn partition_point(len: usize, is_before: impl Fn(usize) -> bool) -> usize {
     let (mut low, mut high) = (0, len);
     while low < high {

@@ -1,30 +1,31 @@
-//! A hash table from keys to numbers, which does not hold the keys: the row behind a number has its
-//! key. Knows nothing of rows.
+//! A hash table that maps keys to row or chunk IDs. It does not store the keys, since the rows contain them.
 //!
-//! An entry is eight bytes, the key's 32-bit *tag* (a hash) and the number, found by linear probing from the
-//! place that the tag's upper bits say. Keys of at most 32 bits have tags of their own, so that their entry
-//! is found without looking at the row. The table is cut into segments by the tag's first bits: growing
-//! copies one segment, not all. An entry omits those bits, which leaves [`ID_BITS`] for the number.
+//! An 8-byte entry holds the key's 32-bit hash (its *tag*) and the ID. Lookups probe linearly from a slot
+//! chosen by the tag's upper bits. Integer keys of up to 32 bits have collision-free tags, so their lookups
+//! never read the row.
+//!
+//! The top bits of the tag select a segment, and each segment is resized independently. Entries omit those
+//! bits, which leaves [`ID_BITS`] bits for the ID.
 
 use std::{hint::select_unpredictable, marker::PhantomData};
 
-/// A search looks at so many entries at once. Nearly all end there.
-pub(crate) const NEAR: usize = 4;
+/// Number of entries that a lookup examines without branching. Nearly all lookups end within them.
+pub(crate) const PROBE_WINDOW: usize = 4;
 
 const SEGMENT_BITS: u32 = 6;
 const SEGMENTS: usize = 1 << SEGMENT_BITS;
 
-/// The first size of a segment that holds anything.
+/// Initial capacity of a non-empty segment.
 const SEGMENT_CAPACITY_MIN: usize = 4;
 
-/// The number that no row has.
+/// The null row ID.
 pub(crate) const NO_ID: u32 = u32::MAX;
 
 pub(crate) const ID_BITS: u32 = 32 + SEGMENT_BITS;
 const ID_MASK: u64 = (1 << ID_BITS) - 1;
 const EMPTY: u64 = ID_MASK;
 
-/// A number of at most [`ID_BITS`] bits.
+/// An ID of at most [`ID_BITS`] bits.
 pub(crate) trait Id: Copy {
     fn from_bits(bits: u64) -> Self;
     fn bits(self) -> u64;
@@ -42,7 +43,7 @@ impl Id for u32 {
     }
 }
 
-/// Numbers by tag; several may have one tag.
+/// A multimap from tags to IDs.
 #[derive(Debug)]
 pub(crate) struct IdTable<I = u32> {
     segments: Box<[Segment; SEGMENTS]>,
@@ -51,26 +52,27 @@ pub(crate) struct IdTable<I = u32> {
 
 #[derive(Debug, Default)]
 struct Segment {
-    /// Tag in the upper bits, number in the lower; a power of two of them, or none.
+    /// Entries with the tag in the upper bits and the ID in the lower bits. The length is 0 or a power of
+    /// two.
     entries: Box<[u64]>,
     len: usize,
 }
 
-/// The tag of an integer: its own when the integer has 32 bits.
+/// Returns the tag of an integer key. Distinct 32-bit integers have distinct tags.
 #[inline]
 pub(crate) fn integer_tag(key: i64) -> u32 {
-    // Zero for integers of 32 bits: there the upper half repeats the lower one's sign.
+    // This is zero for 32-bit integers, whose upper half is the sign extension of the lower half.
     let upper = (key >> 32) as u32 ^ (key as i32 >> 31) as u32;
     mix(key as u32 ^ upper.wrapping_mul(0x9E37_79B9))
 }
 
-/// The tag of any bytes.
+/// Returns the tag of an encoded key.
 #[inline]
 pub(crate) fn bytes_tag(key: &[u8]) -> u32 {
     (bytes_hash(key) >> 32) as u32
 }
 
-/// A hash of any bytes, the same on every machine.
+/// Returns a platform-independent hash of `bytes`.
 #[inline]
 pub(crate) fn bytes_hash(bytes: &[u8]) -> u64 {
     let mut hash = 0xCBF2_9CE4_8422_2325u64 ^ bytes.len() as u64;
@@ -86,7 +88,7 @@ pub(crate) fn bytes_hash(bytes: &[u8]) -> u64 {
     fold(fold(hash ^ last))
 }
 
-/// A one-to-one mixing of 32 bits.
+/// Mixes 32 bits with a bijective function.
 #[inline]
 fn mix(mut x: u32) -> u32 {
     x = (x ^ x >> 16).wrapping_mul(0x7FEB_352D);
@@ -94,7 +96,7 @@ fn mix(mut x: u32) -> u32 {
     x ^ x >> 16
 }
 
-/// The two halves of a 128-bit product, folded.
+/// Multiplies by a constant and XORs the two halves of the 128-bit product.
 #[inline]
 fn fold(x: u64) -> u64 {
     let product = u128::from(x ^ 0x9E37_79B9_7F4A_7C15) * u128::from(0xD6E8_FEB8_6659_FD93u64);
@@ -108,38 +110,37 @@ impl<I> Default for IdTable<I> {
 }
 
 impl<I: Id> IdTable<I> {
-    /// The number with that tag for which `is_it` says yes.
+    /// Returns the first ID with `tag` for which `is_match` returns `true`.
     #[inline(always)]
-    pub(crate) fn find(&self, tag: u32, mut is_it: impl FnMut(I) -> bool) -> Option<I> {
+    pub(crate) fn find(&self, tag: u32, mut is_match: impl FnMut(I) -> bool) -> Option<I> {
         let segment = self.segment(tag);
         let at = segment.position(
             tag,
             #[inline(always)]
-            |id| is_it(I::from_bits(id)),
+            |id| is_match(I::from_bits(id)),
         )?;
         Some(I::from_bits(segment.entries[at] & ID_MASK))
     }
 
-    /// Adds a number.
     pub(crate) fn insert(&mut self, tag: u32, id: I) {
         self.segment_mut(tag).insert(tag, id.bits());
     }
 
-    /// Takes a number out that is there.
+    /// Removes an ID, which must exist.
     pub(crate) fn remove(&mut self, tag: u32, id: I) {
         let segment = self.segment_mut(tag);
-        let at = segment.position(tag, |other| other == id.bits()).expect("the number is there");
+        let at = segment.position(tag, |other| other == id.bits()).expect("the ID exists");
         segment.remove(at);
     }
 
-    /// Puts a number in the place of another that is there.
+    /// Replaces the ID `old`, which must exist, with `new`.
     pub(crate) fn replace(&mut self, tag: u32, old: I, new: I) {
         let segment = self.segment_mut(tag);
-        let at = segment.position(tag, |other| other == old.bits()).expect("the number is there");
+        let at = segment.position(tag, |other| other == old.bits()).expect("the ID exists");
         segment.entries[at] = entry(tag, new.bits());
     }
 
-    /// Every number, in no promised order.
+    /// Iterates over all IDs in unspecified order.
     pub(crate) fn ids(&self) -> impl Iterator<Item = I> {
         let entries = self.segments.iter().flat_map(|segment| &segment.entries);
         entries.filter(|entry| **entry != EMPTY).map(|entry| I::from_bits(entry & ID_MASK))
@@ -150,7 +151,7 @@ impl<I: Id> IdTable<I> {
         (entries * size_of::<u64>() + size_of::<[Segment; SEGMENTS]>()) as u64
     }
 
-    /// Where the search for a tag begins, for prefetching.
+    /// Returns the address of the first slot probed for `tag`, for prefetching.
     #[inline]
     pub(crate) fn address(&self, tag: u32) -> Option<*const u64> {
         let segment = self.segment(tag);
@@ -170,37 +171,37 @@ impl<I: Id> IdTable<I> {
 
 #[inline]
 fn entry(tag: u32, id: u64) -> u64 {
-    assert!(id < ID_MASK, "{id} does not fit an entry");
+    assert!(id < ID_MASK, "ID {id} does not fit in an entry");
     u64::from(tag) << ID_BITS | id
 }
 
 impl Segment {
     #[inline]
     fn home(&self, tag: u32) -> usize {
-        // The bits after the segment's, as many as there are entries.
+        // Scale the tag bits below the segment bits to the number of slots.
         (u64::from(tag << SEGMENT_BITS).wrapping_mul(self.entries.len() as u64) >> 32) as usize
     }
 
     #[inline(always)]
-    fn position(&self, tag: u32, mut is_it: impl FnMut(u64) -> bool) -> Option<usize> {
+    fn position(&self, tag: u32, mut is_match: impl FnMut(u64) -> bool) -> Option<usize> {
         if self.entries.is_empty() {
             return None;
         }
         let mask = self.entries.len() - 1;
         let mut at = self.home(tag);
         let tag = tag & (u32::MAX >> SEGMENT_BITS);
-        // The processor can't guess how far from its home an entry lies, so this look has no branch.
-        if let Some(near) = self.entries.get(at..at + NEAR) {
+        // The probe distance is unpredictable, so check the first slots without branching.
+        if let Some(near) = self.entries.get(at..at + PROBE_WINDOW) {
             let nearer =
                 |found, step: usize| select_unpredictable((near[step] >> ID_BITS) as u32 == tag, step, found);
-            at += (0..NEAR).rfold(0, nearer);
+            at += (0..PROBE_WINDOW).rfold(0, nearer);
         }
         loop {
             let entry = self.entries[at & mask];
             if entry == EMPTY {
                 return None;
             }
-            if (entry >> ID_BITS) as u32 == tag && is_it(entry & ID_MASK) {
+            if (entry >> ID_BITS) as u32 == tag && is_match(entry & ID_MASK) {
                 return Some(at & mask);
             }
             at += 1;
@@ -208,15 +209,15 @@ impl Segment {
     }
 
     fn insert(&mut self, tag: u32, id: u64) {
-        // At three quarters a search that finds looks at 2.5 entries, one that finds nothing at 8.5.
+        // At a load factor of 3/4, a hit probes 2.5 entries on average and a miss probes 8.5.
         if (self.len + 1) * 4 > self.entries.len() * 3 {
             self.grow_to((self.entries.len() * 2).max(SEGMENT_CAPACITY_MIN));
         }
-        self.place(entry(tag, id));
+        self.store_entry(entry(tag, id));
         self.len += 1;
     }
 
-    fn place(&mut self, entry: u64) {
+    fn store_entry(&mut self, entry: u64) {
         let mask = self.entries.len() - 1;
         let mut at = self.home((entry >> ID_BITS) as u32);
         while self.entries[at] != EMPTY {
@@ -233,12 +234,12 @@ impl Segment {
         let old = std::mem::replace(&mut self.entries, vec![EMPTY; capacity].into_boxed_slice());
         for entry in old {
             if entry != EMPTY {
-                self.place(entry);
+                self.store_entry(entry);
             }
         }
     }
 
-    /// Empties a place, and moves up the entries after it that would not be found any more.
+    /// Clears a slot, shifting back any following entries that would otherwise become unreachable.
     fn remove(&mut self, mut hole: usize) {
         let mask = self.entries.len() - 1;
         let mut at = hole;
@@ -249,7 +250,7 @@ impl Segment {
                 break;
             }
             let home = self.home((entry >> ID_BITS) as u32);
-            // It may move when the hole lies between its home and its place.
+            // An entry can move if the hole lies between its home slot and its current slot.
             if at.wrapping_sub(home) & mask >= at.wrapping_sub(hole) & mask {
                 self.entries[hole] = entry;
                 hole = at;
@@ -269,7 +270,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn integers_of_32_bits_have_tags_of_their_own() {
+    fn tags_of_32_bit_integers_do_not_collide() {
         let keys = (-70_000..70_000).chain(i64::from(i32::MIN)..-2_147_400_000).chain(2_147_400_000..1 << 31);
         let mut tags: Vec<u32> = keys.map(integer_tag).collect();
         let count = tags.len();
@@ -279,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn tags_of_bytes_differ_in_length_and_order() {
+    fn byte_tags_depend_on_length_and_order() {
         let tags = [&b""[..], b"\0", b"\0\0", b"ab", b"ba", b"abcdefgh", b"abcdefgh\0"].map(bytes_tag);
         for (i, tag) in tags.iter().enumerate() {
             assert!(!tags[..i].contains(tag));
@@ -287,23 +288,23 @@ mod tests {
     }
 
     #[test]
-    fn it_holds_what_a_map_holds() {
+    fn random_operations_match_model() {
         let mut random = SmallRng::seed_from_u64(11);
         let mut table = IdTable::<u32>::default();
         let mut model = BTreeMap::<u32, u32>::new();
-        // Few tags, so that runs are long and wrap around; keys are told apart by number.
+        // Use few distinct tags, so that probe sequences are long and wrap around. The ID serves as the key.
         for step in 0..60_000 {
             let id = random.random_range(0..3000u32);
             let tag = mix(id % 700) & 0x0FFF_FFFF;
-            let there = model.contains_key(&id);
-            assert_eq!(table.find(tag, |other| other == id), there.then_some(id));
+            let exists = model.contains_key(&id);
+            assert_eq!(table.find(tag, |other| other == id), exists.then_some(id));
             match random.random_range(0..4) {
-                0 if there => {
+                0 if exists => {
                     table.remove(tag, id);
                     model.remove(&id);
                 }
-                1 if there => table.replace(tag, id, id),
-                _ if !there && step % 5 != 0 => {
+                1 if exists => table.replace(tag, id, id),
+                _ if !exists && step % 5 != 0 => {
                     table.insert(tag, id);
                     model.insert(id, tag);
                 }

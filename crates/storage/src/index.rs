@@ -1,20 +1,23 @@
-//! A secondary index: entries in the order of its columns, from which the rows are found. Knows nothing of
-//! views and undo.
+//! Ordered secondary indexes.
 //!
-//! An entry is the encoding of the index's columns, then what finds the row: of a keyed table or a heap the
-//! row's number, of a history the clustering key and the time, unless they are among the columns; all rows of
-//! that key, time and columns are its rows. An index of a history that begins with the clustering key and the
-//! time is the clustering itself, and has no entries. A unique index on expressions only keeps rows apart:
-//! nobody finds rows by it.
+//! An entry consists of the key-encoded index columns followed by a row locator:
+//!
+//! - For a keyed table or heap, the locator is the row ID.
+//! - For a history table, it is the clustering key and timestamp, unless they are already index columns. Rows
+//!   that agree on all of these share one entry.
+//!
+//! A non-unique history index that starts with the clustering key and timestamp needs no entries, because the
+//! table is already clustered that way. A unique index on expressions only enforces its constraint and is not
+//! used for lookups.
 
 use crate::{
     UniqueKey,
-    entry_number::NumberLayout,
     entry_set::EntrySet,
     expression_key::ExpressionKey,
     history::{History, HistoryRows},
     key::{self, KeyColumn},
     leaves::{ENTRY_MAX, Leaves, LeavesRange, ReverseLeaves},
+    packed_entry::PackedLayout,
 };
 use std::{collections::btree_set, ops::Bound};
 use tollgate_schema::{
@@ -25,20 +28,20 @@ use tollgate_schema::{
 
 #[derive(Debug)]
 pub(crate) struct Index {
-    /// The columns by which the index is asked.
+    /// The indexed columns.
     columns: Vec<KeyColumn>,
-    /// Of a history's entries: the columns, then key and time if they are not among them.
+    /// The columns stored in an entry: `columns`, plus a history table's key and timestamp if not included.
     entry_columns: Vec<KeyColumn>,
-    finds: RowLookup,
+    lookup: RowLookup,
     pub(crate) unique: Option<UniqueKey>,
     entries: Entries,
-    /// The quick way to an entry, if there is one.
-    numbers: Option<Box<NumberLayout>>,
-    /// What stands for the columns in a unique index on expressions.
+    /// The layout for packing an entry into a `u128`, if it fits.
+    packed: Option<Box<PackedLayout>>,
+    /// The key of a unique index on expressions, used instead of `columns`.
     expressions: Option<Box<ExpressionKey>>,
 }
 
-/// What an index goes by.
+/// The definition of an index's key.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum IndexKey<'a> {
     Columns(&'a [usize]),
@@ -64,10 +67,10 @@ enum Entries {
     Batch(Box<Batch>),
 }
 
-/// How many entries of a batch before its turn a leaf is asked for.
-const AHEAD: usize = 3;
+/// Number of entries to look ahead when prefetching leaves for a batch.
+const PREFETCH_DISTANCE: usize = 3;
 
-/// Changes that are made later, in the order of the entries: neighbours share what is in the cache.
+/// Deferred changes, which are applied in sorted order for cache locality.
 #[derive(Debug)]
 struct Batch {
     entries: Entries,
@@ -75,8 +78,8 @@ struct Batch {
     inserted: Vec<Box<[u8]>>,
 }
 
-/// Bytes of a row's number in an entry.
-const ROW_ID: usize = 4;
+/// Size of the row ID in an entry.
+const ROW_ID_BYTES: usize = 4;
 
 impl Index {
     pub(crate) fn new(table: &TableDef, key: IndexKey<'_>, unique: Option<UniqueKey>) -> Index {
@@ -86,36 +89,37 @@ impl Index {
                 return Index {
                     columns: Vec::new(),
                     entry_columns: Vec::new(),
-                    finds: RowLookup::ByRowId,
+                    lookup: RowLookup::ByRowId,
                     unique,
                     entries: Entries::Variable(EntrySet::default()),
-                    numbers: None,
+                    packed: None,
                     expressions: Some(Box::new(ExpressionKey::new(table, expressions))),
                 };
             }
         };
         let column =
             |&c: &usize| KeyColumn { slot: table.layout.slots[c], column_type: table.columns[c].column_type };
-        let columns_of: Vec<KeyColumn> = columns.iter().map(column).collect();
+        let key_columns: Vec<KeyColumn> = columns.iter().map(column).collect();
         let mut all = columns.to_vec();
-        let finds = match table.kind {
+        let lookup = match table.kind {
             TableKind::Table(TableOrganization::History { key, time }) => {
                 all.extend([key, time].into_iter().filter(|c| !columns.contains(c)));
-                let position = |c| all.iter().position(|other| *other == c).expect("it is among them");
+                let position =
+                    |c| all.iter().position(|other| *other == c).expect("the column is part of the entry");
                 RowLookup::ByClustering { key: position(key), time: position(time) }
             }
             _ => RowLookup::ByRowId,
         };
         let entry_columns: Vec<KeyColumn> = all.iter().map(column).collect();
         let is_clustering = unique.is_none()
-            && matches!(finds, RowLookup::ByClustering { key: 0, time: 1 })
+            && matches!(lookup, RowLookup::ByClustering { key: 0, time: 1 })
             && columns.len() >= 2;
-        let row_id = if matches!(finds, RowLookup::ByRowId) { ROW_ID } else { 0 };
+        let row_id = if matches!(lookup, RowLookup::ByRowId) { ROW_ID_BYTES } else { 0 };
         let width = entry_columns.iter().map(KeyColumn::width).sum::<Option<usize>>().map(|w| w + row_id);
         let is_time = |column: Option<&KeyColumn>| column.is_some_and(|it| it.column_type == Type::Timestamp);
         let entries = match width {
             _ if is_clustering => Entries::Clustering,
-            // Times come in order but hardly repeat, so one finger serves them all.
+            // Timestamps arrive in order but rarely repeat, so all entries share one finger.
             Some(width) if width <= ENTRY_MAX && is_time(entry_columns.first()) => {
                 Entries::Fixed(Leaves::new(width, 0))
             }
@@ -123,84 +127,88 @@ impl Index {
                 Entries::Fixed(Leaves::new(width, entry_columns[0].width().expect("a fixed column")))
             }
             _ if table.is_internal() && row_id > 0 && is_time(entry_columns.last()) => {
-                Entries::Variable(EntrySet::with_prefixes(size_of::<i64>() + ROW_ID))
+                Entries::Variable(EntrySet::with_prefixes(size_of::<i64>() + ROW_ID_BYTES))
             }
             _ => Entries::Variable(EntrySet::default()),
         };
-        let numbers = NumberLayout::new(&entry_columns, row_id > 0).map(Box::new);
-        Index { columns: columns_of, entry_columns, finds, unique, entries, numbers, expressions: None }
+        let packed = PackedLayout::new(&entry_columns, row_id > 0).map(Box::new);
+        Index { columns: key_columns, entry_columns, lookup, unique, entries, packed, expressions: None }
     }
 
-    /// Whether there is anything to keep up to date.
+    /// Returns whether the index stores entries that writes must maintain.
     #[inline]
     pub(crate) fn has_entries(&self) -> bool {
         !matches!(self.entries, Entries::Clustering)
     }
 
-    /// Whether two rows have the same entry, their numbers apart.
+    /// Returns whether two rows have the same entry, ignoring their row IDs.
     #[inline]
-    pub(crate) fn same(&self, a: RowRef<'_>, b: RowRef<'_>) -> bool {
+    pub(crate) fn same_entry(&self, a: RowRef<'_>, b: RowRef<'_>) -> bool {
         if let Some(expressions) = &self.expressions {
-            return expressions.of(a) == expressions.of(b);
+            return expressions.key_of(a) == expressions.key_of(b);
         }
         self.entry_columns.iter().all(|column| match column.slot {
             Slot::Fixed { offset } => {
                 let at = offset as usize;
                 let width = column.width().expect("a fixed slot has a fixed type");
-                // Several forms of a FLOAT have one encoding.
+                // Different FLOAT bit patterns can have the same key encoding.
                 a.fixed[at..at + width] == b.fixed[at..at + width]
                     || column.column_type == Type::Float && {
-                        let (mut of_a, mut of_b) = ([0; 8], [0; 8]);
-                        key::encode_fixed(&a.fixed[at..], Type::Float, &mut of_a);
-                        key::encode_fixed(&b.fixed[at..], Type::Float, &mut of_b);
-                        of_a == of_b
+                        let (mut encoded_a, mut encoded_b) = ([0; 8], [0; 8]);
+                        key::encode_fixed(&a.fixed[at..], Type::Float, &mut encoded_a);
+                        key::encode_fixed(&b.fixed[at..], Type::Float, &mut encoded_b);
+                        encoded_a == encoded_b
                     }
             }
             Slot::Tail { ordinal } => a.tail_value(ordinal as usize) == b.tail_value(ordinal as usize),
         })
     }
 
-    /// Adds the row's entry. `id` is the row's number if the table's rows have one.
+    /// Adds the entry for `row`. `id` is the row ID, or 0 for a history table.
     #[inline]
     pub(crate) fn insert(&mut self, row: RowRef<'_>, id: u32) {
         match &mut self.entries {
             Entries::Clustering => {}
-            Entries::Fixed(leaves) => match &self.numbers {
-                Some(layout) => leaves.insert_number(layout.number(row, id)),
+            Entries::Fixed(leaves) => match &self.packed {
+                Some(layout) => leaves.insert_packed(layout.pack(row, id)),
                 None => {
-                    leaves.insert(fixed_entry(&self.entry_columns, self.finds, row, id, &mut [0; ENTRY_MAX]))
+                    leaves.insert(fixed_entry(&self.entry_columns, self.lookup, row, id, &mut [0; ENTRY_MAX]))
                 }
             },
             Entries::Variable(set) => {
-                let entry = any_entry(self.expressions.as_deref(), &self.entry_columns, self.finds, row, id);
+                let entry =
+                    variable_entry(self.expressions.as_deref(), &self.entry_columns, self.lookup, row, id);
                 entry.into_iter().for_each(|entry| set.insert(entry));
             }
             Entries::Batch(batch) => {
-                batch.inserted.push(entry(&self.entry_columns, self.finds, row, id).into())
+                batch.inserted.push(entry(&self.entry_columns, self.lookup, row, id).into())
             }
         }
     }
 
-    /// Takes the row's entry out, which is there. Of a history: when no other row has it.
+    /// Removes the entry for `row`, which must exist. In a history table, no other row may share the entry.
     pub(crate) fn remove(&mut self, row: RowRef<'_>, id: u32) {
         let mut fixed = [0; ENTRY_MAX];
         match &mut self.entries {
             Entries::Clustering => {}
             Entries::Fixed(leaves) => {
-                leaves.remove(fixed_entry(&self.entry_columns, self.finds, row, id, &mut fixed))
+                leaves.remove(fixed_entry(&self.entry_columns, self.lookup, row, id, &mut fixed))
             }
             Entries::Variable(set) => {
-                let entry = any_entry(self.expressions.as_deref(), &self.entry_columns, self.finds, row, id);
+                let entry =
+                    variable_entry(self.expressions.as_deref(), &self.entry_columns, self.lookup, row, id);
                 entry.into_iter().for_each(|entry| set.remove(&entry));
             }
             Entries::Batch(batch) => {
-                batch.removed.push(entry(&self.entry_columns, self.finds, row, id).into())
+                batch.removed.push(entry(&self.entry_columns, self.lookup, row, id).into())
             }
         }
     }
 
-    /// Puts changes off until [`Index::end_batch`]; nobody may ask the index until then. No entry may be
-    /// removed that was inserted since. A unique index is asked for each row, and goes on as before.
+    /// Defers changes until [`Index::end_batch`]. Until then, the index must not be queried, and entries
+    /// inserted during the batch must not be removed.
+    ///
+    /// Has no effect on a unique index, which must be checked for every row.
     pub(crate) fn begin_batch(&mut self) {
         if self.unique.is_none() && self.has_entries() {
             let entries = std::mem::replace(&mut self.entries, Entries::Clustering);
@@ -216,11 +224,19 @@ impl Index {
         match &mut batch.entries {
             Entries::Fixed(leaves) => {
                 for (at, entry) in batch.removed.iter().enumerate() {
-                    batch.removed.get(at + AHEAD).into_iter().for_each(|ahead| leaves.prefetch(ahead));
+                    batch
+                        .removed
+                        .get(at + PREFETCH_DISTANCE)
+                        .into_iter()
+                        .for_each(|ahead| leaves.prefetch(ahead));
                     leaves.remove(entry);
                 }
                 for (at, entry) in batch.inserted.iter().enumerate() {
-                    batch.inserted.get(at + AHEAD).into_iter().for_each(|ahead| leaves.prefetch(ahead));
+                    batch
+                        .inserted
+                        .get(at + PREFETCH_DISTANCE)
+                        .into_iter()
+                        .for_each(|ahead| leaves.prefetch(ahead));
                     leaves.insert(entry);
                 }
             }
@@ -228,20 +244,23 @@ impl Index {
                 batch.removed.iter().for_each(|entry| set.remove(entry));
                 batch.inserted.drain(..).for_each(|entry| set.insert(entry));
             }
-            Entries::Clustering | Entries::Batch(_) => unreachable!("a batch has entries of its own"),
+            Entries::Clustering | Entries::Batch(_) => {
+                unreachable!("a batch wraps fixed-width or variable-length entries")
+            }
         }
         self.entries = std::mem::replace(&mut batch.entries, Entries::Clustering);
     }
 
-    /// Whether some row has the columns of this one. `but`: not that row.
-    pub(crate) fn holds(&self, row: RowRef<'_>, but: Option<u32>) -> bool {
-        let key = match self.expressions.as_ref().map(|expressions| expressions.of(row)) {
+    /// Returns whether a row other than `except` has the same key as `row` in this unique index.
+    pub(crate) fn has_conflict(&self, row: RowRef<'_>, except: Option<u32>) -> bool {
+        let key = match self.expressions.as_ref().map(|expressions| expressions.key_of(row)) {
             None => key::of_row(row, &self.columns),
             Some(Some(key)) => key,
             Some(None) => return false,
         };
-        let is_other = |entry: &[u8]| entry.starts_with(&key) && but.is_none_or(|but| row_id(entry) != but);
-        // Of a unique index at most one entry has the key.
+        let is_other =
+            |entry: &[u8]| entry.starts_with(&key) && except.is_none_or(|except| row_id(entry) != except);
+        // A unique index has at most one entry per key.
         match &self.entries {
             Entries::Clustering | Entries::Batch(_) => unreachable!("a unique index has entries"),
             Entries::Fixed(leaves) => leaves.range(Bound::Included(&key)).next().is_some_and(is_other),
@@ -252,34 +271,35 @@ impl Index {
         }
     }
 
-    /// Adds the entries of all rows of a table at once.
+    /// Bulk-loads an empty index from all rows of its table.
     pub(crate) fn fill<'a>(&mut self, rows: impl Iterator<Item = (u32, RowRef<'a>)>) {
-        let (columns, finds) = (&self.entry_columns, self.finds);
+        let (columns, lookup) = (&self.entry_columns, self.lookup);
         match &mut self.entries {
             Entries::Clustering => {}
-            Entries::Batch(_) => unreachable!("only an empty index is filled"),
+            Entries::Batch(_) => unreachable!("an index is never bulk-loaded during a batch"),
             Entries::Fixed(leaves) if leaves.width() <= size_of::<u128>() => {
                 let width = leaves.width();
                 let mut entries: Vec<u128> = rows
                     .map(|(id, row)| {
-                        if let Some(layout) = &self.numbers {
-                            return layout.number(row, id);
+                        if let Some(layout) = &self.packed {
+                            return layout.pack(row, id);
                         }
                         let mut fixed = [0; ENTRY_MAX];
-                        fixed_entry(columns, finds, row, id, &mut fixed);
-                        u128::from_be_bytes(*fixed.first_chunk().expect("it is longer"))
+                        fixed_entry(columns, lookup, row, id, &mut fixed);
+                        u128::from_be_bytes(*fixed.first_chunk().expect("the buffer has at least 16 bytes"))
                     })
                     .collect();
                 entries.sort_unstable();
                 entries.dedup();
-                leaves.fill(entries.into_iter().map(|entry| Head { bytes: entry.to_be_bytes(), width }));
+                leaves
+                    .fill(entries.into_iter().map(|entry| ShortEntry { bytes: entry.to_be_bytes(), width }));
             }
             Entries::Fixed(leaves) => {
                 let width = leaves.width();
                 let mut entries = Vec::new();
                 for (id, row) in rows {
                     let mut fixed = [0; ENTRY_MAX];
-                    fixed_entry(columns, finds, row, id, &mut fixed);
+                    fixed_entry(columns, lookup, row, id, &mut fixed);
                     entries.push(fixed);
                 }
                 entries.sort_unstable();
@@ -288,11 +308,12 @@ impl Index {
             }
             Entries::Variable(set) => {
                 let expressions = self.expressions.as_deref();
-                for mut entry in rows.filter_map(|(id, row)| any_entry(expressions, columns, finds, row, id))
+                for mut entry in
+                    rows.filter_map(|(id, row)| variable_entry(expressions, columns, lookup, row, id))
                 {
-                    // A history's rows all have the number 0, and `has_duplicates` has to see both of two.
+                    // All history rows have ID 0. Alter the ID so that `has_duplicates` sees both entries.
                     if expressions.is_some() && set.contains(&entry) {
-                        *entry.last_mut().expect("it ends with a number") ^= 1;
+                        *entry.last_mut().expect("an entry ends with a row ID") ^= 1;
                     }
                     set.insert(entry);
                 }
@@ -300,14 +321,14 @@ impl Index {
         }
     }
 
-    /// Whether it is unique, and two of its entries have one key.
+    /// Returns whether this is a unique index that contains a duplicate key.
     pub(crate) fn has_duplicates(&self) -> bool {
         let mut before: Option<&[u8]> = None;
         self.unique.is_some()
             && self.range(Bound::Unbounded, Bound::Unbounded).any(|entry| {
                 let length = match self.expressions {
-                    Some(_) => entry.len() - ROW_ID,
-                    None => key::measure(&self.columns, entry).expect("an entry is well formed"),
+                    Some(_) => entry.len() - ROW_ID_BYTES,
+                    None => key::encoded_len(&self.columns, entry).expect("an entry is well formed"),
                 };
                 let key = &entry[..length];
                 before.replace(key) == Some(key)
@@ -322,18 +343,18 @@ impl Index {
         }
     }
 
-    /// As [`Store::index_may_have`](crate::Store::index_may_have).
+    /// Implements [`Store::index_may_have`](crate::Store::index_may_have).
     #[inline]
     pub(crate) fn may_have(&self, prefix: &[u8]) -> bool {
         !matches!(&self.entries, Entries::Variable(set) if !set.may_have(prefix))
     }
 
-    /// Whether the index is the clustering of its history.
+    /// Returns whether the index is served by the clustering order of its history table.
     pub(crate) fn is_clustering(&self) -> bool {
         matches!(self.entries, Entries::Clustering)
     }
 
-    /// The entries between the bounds, in order.
+    /// Iterates over the entries between the bounds, in order.
     pub(crate) fn range<'a>(&'a self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> EntryRange<'a> {
         let to = match to {
             Bound::Unbounded => Bound::Unbounded,
@@ -341,11 +362,11 @@ impl Index {
             Bound::Excluded(to) => Bound::Excluded(to.to_vec()),
         };
         let entries = match &self.entries {
-            Entries::Clustering | Entries::Batch(_) => unreachable!("there are no entries to be asked"),
+            Entries::Clustering | Entries::Batch(_) => unreachable!("the index has no entries to scan"),
             Entries::Fixed(leaves) => EntryIter::Fixed(leaves.range(from)),
             Entries::Variable(set) => EntryIter::Variable(match from {
                 Bound::Excluded(from) => {
-                    // The keys that begin with the bound are below the bound with ones after it.
+                    // Append 0xFF bytes to skip the keys that start with the bound.
                     let above = [from, &[0xFF; 8]].concat();
                     set.range::<[u8], _>((Bound::Included(above.as_slice()), Bound::Unbounded))
                 }
@@ -355,20 +376,20 @@ impl Index {
         EntryRange { entries, to }
     }
 
-    /// The entries that are not below the encoding of their first columns. `finger` spares a search when it
-    /// is what a call with a bound nearby has left.
+    /// Iterates over the entries at or above the key prefix `from`. Passing the `hint` left by a call with a
+    /// nearby bound avoids a search.
     #[inline]
-    pub(crate) fn entries_from(&self, from: &[u8], finger: &mut usize) -> EntryIter<'_> {
+    pub(crate) fn entries_from(&self, from: &[u8], hint: &mut usize) -> EntryIter<'_> {
         match &self.entries {
-            Entries::Fixed(leaves) => EntryIter::Fixed(leaves.range_near(from, finger)),
+            Entries::Fixed(leaves) => EntryIter::Fixed(leaves.range_near(from, hint)),
             _ => self.range(Bound::Included(from), Bound::Unbounded).entries,
         }
     }
 
-    /// The entries below a bound, or all, the last one first.
+    /// Iterates in reverse over the entries below `end`, or over all entries if it is `None`.
     pub(crate) fn entries_before(&self, end: Option<&[u8]>) -> ReverseEntries<'_> {
         match &self.entries {
-            Entries::Clustering | Entries::Batch(_) => unreachable!("there are no entries to be asked"),
+            Entries::Clustering | Entries::Batch(_) => unreachable!("the index has no entries to scan"),
             Entries::Fixed(leaves) => ReverseEntries::Fixed(leaves.before(end)),
             Entries::Variable(set) => {
                 let end = end.map_or(Bound::Unbounded, Bound::Excluded);
@@ -381,34 +402,34 @@ impl Index {
         &self.columns
     }
 
-    /// The number of the row that an entry finds.
+    /// Returns the row ID in an entry, or `None` for a history table.
     pub(crate) fn row_id(&self, entry: &[u8]) -> Option<u32> {
-        matches!(self.finds, RowLookup::ByRowId).then(|| row_id(entry))
+        matches!(self.lookup, RowLookup::ByRowId).then(|| row_id(entry))
     }
 
-    /// The rows of a history that an entry finds, oldest first.
+    /// Returns the history rows that an entry refers to, oldest first.
     pub(crate) fn history_rows<'a>(&self, history: &'a HistoryRows, entry: &[u8]) -> Vec<RowRef<'a>> {
-        let mut rows: Vec<_> = self.history_rows_back(history, entry).collect();
+        let mut rows: Vec<_> = self.history_rows_rev(history, entry).collect();
         rows.reverse();
         rows
     }
 
-    /// The same rows, newest first.
-    pub(crate) fn history_rows_back<'a>(
+    /// Iterates over the history rows that an entry refers to, newest first.
+    pub(crate) fn history_rows_rev<'a>(
         &self,
         history: &'a HistoryRows,
         entry: &[u8],
     ) -> impl Iterator<Item = RowRef<'a>> {
         let (key_bytes, time_us) = self.clustering_of(entry);
-        self.rows_among(
-            history.up_to(history.keying.probe_encoded(key_bytes), time_us).of_time(time_us),
+        self.filter_rows(
+            history.up_to(history.keying.probe_encoded(key_bytes), time_us).take_while_at(time_us),
             entry,
         )
     }
 
-    /// Those that an entry finds among the rows of its key and time.
+    /// Selects the rows that match `entry` from `rows`, which all have the entry's key and timestamp.
     #[inline]
-    pub(crate) fn rows_among<'a>(
+    pub(crate) fn filter_rows<'a>(
         &self,
         rows: impl Iterator<Item = RowRef<'a>>,
         entry: &[u8],
@@ -416,13 +437,13 @@ impl Index {
         rows.filter(move |row| key::equals(*row, &self.entry_columns, entry))
     }
 
-    /// The key, in its encoding, and the time by which an entry finds the rows of a history.
+    /// Extracts the encoded clustering key and the timestamp from an entry of a history index.
     #[inline]
     pub(crate) fn clustering_of<'e>(&self, mut entry: &'e [u8]) -> (&'e [u8], i64) {
-        let RowLookup::ByClustering { key, time } = self.finds else { unreachable!("the rows have numbers") };
+        let RowLookup::ByClustering { key, time } = self.lookup else { unreachable!("not a history index") };
         let (mut key_bytes, mut time_us) = (&[][..], 0);
         for (position, column) in self.entry_columns.iter().enumerate() {
-            let length = column.width().or_else(|| key::measure(&[*column], entry));
+            let length = column.width().or_else(|| key::encoded_len(&[*column], entry));
             let value;
             (value, entry) = entry.split_at(length.expect("an entry is well formed"));
             if position == key {
@@ -436,7 +457,7 @@ impl Index {
         (key_bytes, time_us)
     }
 
-    /// The rows of a history between the bounds of an index that is its clustering, in the index's order.
+    /// Returns the history rows between the bounds of a clustering index, in index order.
     pub(crate) fn clustered_rows<'a>(
         &self,
         history: &'a HistoryRows,
@@ -444,93 +465,95 @@ impl Index {
         to: Bound<&[u8]>,
     ) -> Vec<RowRef<'a>> {
         let mut rows = Vec::new();
-        let mut add = |of_key: History<'a>| {
-            for row in of_key {
+        let mut add = |key_rows: History<'a>| {
+            for row in key_rows {
                 let key = key::of_row(row, &self.columns);
                 if is_above(&key, from) && is_below(&key, to) {
                     rows.push((key, row));
                 }
             }
         };
-        match self.one_key(from, to) {
-            Some(key) => add(history.of(history.keying.probe_encoded(key))),
+        match self.common_key(from, to) {
+            Some(key) => add(history.rows_of(history.keying.probe_encoded(key))),
             None => history.keys().for_each(add),
         }
-        // The rows came newest first; those with equal columns stay in the order in which they lie.
+        // The rows were collected newest first. Reverse them so that the stable sort keeps ties in storage
+        // order.
         rows.reverse();
         rows.sort_by(|a, b| a.0.cmp(&b.0));
         rows.into_iter().map(|(_, row)| row).collect()
     }
 
-    /// The clustering key that all entries between the bounds begin with, if there is one.
-    fn one_key<'b>(&self, from: Bound<&'b [u8]>, to: Bound<&[u8]>) -> Option<&'b [u8]> {
+    /// Returns the clustering key if both bounds start with the same one.
+    fn common_key<'b>(&self, from: Bound<&'b [u8]>, to: Bound<&[u8]>) -> Option<&'b [u8]> {
         let (Bound::Included(from) | Bound::Excluded(from)) = from else { return None };
         let (Bound::Included(to) | Bound::Excluded(to)) = to else { return None };
-        let key = &from[..key::measure(&self.columns[..1], from)?];
+        let key = &from[..key::encoded_len(&self.columns[..1], from)?];
         to.starts_with(key).then_some(key)
     }
 }
 
-/// An entry that is shorter than a number.
-struct Head {
+/// An entry of at most 16 bytes, stored inline.
+struct ShortEntry {
     bytes: [u8; size_of::<u128>()],
     width: usize,
 }
 
-impl AsRef<[u8]> for Head {
+impl AsRef<[u8]> for ShortEntry {
     fn as_ref(&self) -> &[u8] {
         &self.bytes[..self.width]
     }
 }
 
 fn row_id(entry: &[u8]) -> u32 {
-    u32::from_be_bytes(*entry.last_chunk().expect("an entry ends with its row's number"))
+    u32::from_be_bytes(*entry.last_chunk().expect("an entry ends with a row ID"))
 }
 
-/// Writes an entry of fixed width.
+/// Encodes a fixed-width entry into `buffer`.
 #[inline]
 fn fixed_entry<'b>(
     columns: &[KeyColumn],
-    finds: RowLookup,
+    lookup: RowLookup,
     row: RowRef<'_>,
     id: u32,
     buffer: &'b mut [u8; ENTRY_MAX],
 ) -> &'b [u8] {
     let mut at = 0;
     for column in columns {
-        let Slot::Fixed { offset } = column.slot else { unreachable!("the entry is fixed") };
+        let Slot::Fixed { offset } = column.slot else { unreachable!("the entry has a fixed width") };
         let width = column.width().expect("a fixed slot has a fixed type");
         key::encode_fixed(&row.fixed[offset as usize..], column.column_type, &mut buffer[at..at + width]);
         at += width;
     }
-    if let RowLookup::ByRowId = finds {
-        buffer[at..at + ROW_ID].copy_from_slice(&id.to_be_bytes());
-        at += ROW_ID;
+    if let RowLookup::ByRowId = lookup {
+        buffer[at..at + ROW_ID_BYTES].copy_from_slice(&id.to_be_bytes());
+        at += ROW_ID_BYTES;
     }
     &buffer[..at]
 }
 
-fn entry(columns: &[KeyColumn], finds: RowLookup, row: RowRef<'_>, id: u32) -> Vec<u8> {
+fn entry(columns: &[KeyColumn], lookup: RowLookup, row: RowRef<'_>, id: u32) -> Vec<u8> {
     let mut entry = key::of_row(row, columns);
-    if let RowLookup::ByRowId = finds {
+    if let RowLookup::ByRowId = lookup {
         entry.extend_from_slice(&id.to_be_bytes());
     }
     entry
 }
 
-/// The same by the expressions, if there are any. `None`: their index is not of that row.
-fn any_entry(
+/// Encodes an entry from `expressions` if present, or else from `columns`. Returns `None` if the index's
+/// filter excludes the row.
+fn variable_entry(
     expressions: Option<&ExpressionKey>,
     columns: &[KeyColumn],
-    finds: RowLookup,
+    lookup: RowLookup,
     row: RowRef<'_>,
     id: u32,
 ) -> Option<Box<[u8]>> {
-    let Some(expressions) = expressions else { return Some(entry(columns, finds, row, id).into()) };
-    expressions.of(row).map(|key| [&key[..], &id.to_be_bytes()].concat().into())
+    let Some(expressions) = expressions else { return Some(entry(columns, lookup, row, id).into()) };
+    expressions.key_of(row).map(|key| [&key[..], &id.to_be_bytes()].concat().into())
 }
 
-/// Whether a key is not before a range's lower bound. An excluded bound excludes the keys that begin with it.
+/// Returns whether `key` satisfies a lower bound. An exclusive bound also excludes keys that start with it.
 pub(crate) fn is_above(key: &[u8], from: Bound<&[u8]>) -> bool {
     match from {
         Bound::Unbounded => true,
@@ -539,7 +562,7 @@ pub(crate) fn is_above(key: &[u8], from: Bound<&[u8]>) -> bool {
     }
 }
 
-/// Whether a key is not beyond a range's upper bound. An included bound includes the keys that begin with it.
+/// Returns whether `key` satisfies an upper bound. An inclusive bound also includes keys that start with it.
 pub(crate) fn is_below(key: &[u8], to: Bound<&[u8]>) -> bool {
     match to {
         Bound::Unbounded => true,
@@ -566,14 +589,14 @@ impl<'a> Iterator for ReverseEntries<'a> {
     }
 }
 
-/// Entries of an index between two bounds.
+/// An iterator over the index entries between two bounds.
 #[derive(Debug)]
 pub(crate) struct EntryRange<'a> {
     entries: EntryIter<'a>,
     to: Bound<Vec<u8>>,
 }
 
-/// Entries of an index, up to the last one.
+/// A forward iterator over index entries, without an upper bound.
 #[derive(Debug)]
 pub(crate) enum EntryIter<'a> {
     Fixed(LeavesRange<'a>),

@@ -1,12 +1,13 @@
-//! The key encoding: columns as bytes whose order is the columns' order, so that keys are compared with
-//! `memcmp`. Knows nothing of tables and indexes.
+//! Order-preserving key encoding. Comparing encoded keys with `memcmp` is equivalent to comparing their
+//! columns.
 //!
-//! - Integers and timestamps: big-endian with the sign bit flipped; NULL, the smallest value, comes first by
-//!   itself.
-//! - DECIMAL: the same over 16 bytes.
-//! - FLOAT: the bits of IEEE's total order; every NULL is eight zero bytes, -0 is 0, every NaN is one NaN,
-//!   last.
-//! - VARCHAR, VARBINARY: `0` for NULL; else `1`, the bytes with each `00` written `00 FF`, then `00 00`.
+//! - Integers and timestamps: big-endian with the sign bit flipped. NULL is the minimum value, so it sorts
+//!   first.
+//! - DECIMAL: like a 16-byte integer.
+//! - FLOAT: IEEE 754 total order. NULL is eight zero bytes, -0 is encoded as 0, and all NaNs share one
+//!   encoding that sorts last.
+//! - VARCHAR and VARBINARY: `00` for NULL. Otherwise `01`, the bytes with each `00` escaped as `00 FF`, and
+//!   the terminator `00 00`.
 
 use tollgate_schema::{
     row::{RowBuf, RowRef, Slot},
@@ -14,7 +15,7 @@ use tollgate_schema::{
     value::NULL_FLOAT,
 };
 
-/// One column of a key: where a row has it, and its type.
+/// The location and type of a key column.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct KeyColumn {
     pub slot: Slot,
@@ -22,13 +23,13 @@ pub struct KeyColumn {
 }
 
 impl KeyColumn {
-    /// Bytes in the encoding, `None` when they vary.
+    /// Returns the encoded size in bytes, or `None` for a variable-length column.
     pub fn width(&self) -> Option<usize> {
         self.column_type.fixed_width()
     }
 }
 
-/// Appends the encoding of the row's value in that column.
+/// Appends the encoding of the row's value in `column`.
 pub fn push_column(row: RowRef<'_>, column: KeyColumn, key: &mut Vec<u8>) {
     match column.slot {
         Slot::Tail { ordinal } => push_text(row.tail_value(ordinal as usize), key),
@@ -36,7 +37,7 @@ pub fn push_column(row: RowRef<'_>, column: KeyColumn, key: &mut Vec<u8>) {
     }
 }
 
-/// Appends the encoding of an integer or timestamp of that type. The value must be in the type's range.
+/// Appends the encoding of an integer or timestamp, which must be in range for `column_type`.
 pub fn push_integer(value: i64, column_type: Type, key: &mut Vec<u8>) {
     let width = column_type.fixed_width().expect("an integer type");
     let at = key.len();
@@ -58,7 +59,7 @@ pub fn push_text(value: Option<&[u8]>, key: &mut Vec<u8>) {
     }
 }
 
-/// Texts hardly ever have a zero, so the search takes a word at a time.
+/// Returns whether `bytes` contains a zero byte. Zeros are rare, so it checks a word at a time.
 #[inline]
 fn has_zero(bytes: &[u8]) -> bool {
     const ONES: u64 = u64::MAX / 0xFF;
@@ -66,8 +67,8 @@ fn has_zero(bytes: &[u8]) -> bool {
     let half = |half: &[u8; 4]| u64::from(u32::from_le_bytes(*half));
     match (bytes.last_chunk::<8>(), bytes.first_chunk().zip(bytes.last_chunk())) {
         (Some(last), _) => {
-            let has_one = |word: &[u8; 8]| zeros(u64::from_le_bytes(*word)) != 0;
-            has_one(last) || bytes.as_chunks().0.iter().any(has_one)
+            let word_has_zero = |word: &[u8; 8]| zeros(u64::from_le_bytes(*word)) != 0;
+            word_has_zero(last) || bytes.as_chunks().0.iter().any(word_has_zero)
         }
         (None, Some((first, last))) => zeros(half(first) << 32 | half(last)) != 0,
         (None, None) => bytes.iter().fold(false, |found, byte| found | (*byte == 0)),
@@ -89,10 +90,10 @@ fn push_fixed(bytes: &[u8], column_type: Type, key: &mut Vec<u8>) {
     encode_fixed(bytes, column_type, &mut key[at..]);
 }
 
-/// Writes the encoding of the fixed-width value at the front of `bytes`, over all of `encoded`.
+/// Encodes the fixed-width value at the start of `bytes`. The length of `encoded` must be the type's width.
 #[inline]
 pub fn encode_fixed(bytes: &[u8], column_type: Type, encoded: &mut [u8]) {
-    // Each is written at once: whoever reads a word that was written in pieces waits for them.
+    // Write each value with a single store, to avoid a store-forwarding stall when it is read back.
     match (encoded.len(), bytes) {
         (2, &[a, b, ..]) => encoded.copy_from_slice(&(i16::from_le_bytes([a, b]) ^ i16::MIN).to_be_bytes()),
         (4, &[a, b, c, d, ..]) => {
@@ -119,7 +120,7 @@ fn float_bits(value: f64) -> u64 {
     if bits >> 63 == 1 { !bits } else { bits | 1 << 63 }
 }
 
-/// The encoding of the row's key.
+/// Returns the encoded key formed by the row's values in `columns`.
 pub fn of_row(row: RowRef<'_>, columns: &[KeyColumn]) -> Vec<u8> {
     let mut key = Vec::with_capacity(32);
     for column in columns {
@@ -128,7 +129,7 @@ pub fn of_row(row: RowRef<'_>, columns: &[KeyColumn]) -> Vec<u8> {
     key
 }
 
-/// Whether the row's key has that encoding.
+/// Returns whether the row's values in `columns` encode to `key`.
 pub fn equals(row: RowRef<'_>, columns: &[KeyColumn], mut key: &[u8]) -> bool {
     for column in columns {
         match column.slot {
@@ -137,7 +138,7 @@ pub fn equals(row: RowRef<'_>, columns: &[KeyColumn], mut key: &[u8]) -> bool {
                 let mut encoded = [0; 16];
                 encode_fixed(&row.fixed[offset as usize..], column.column_type, &mut encoded[..width]);
                 let Some((head, rest)) = key.split_at_checked(width) else { return false };
-                // Words are compared without a call.
+                // Compare 8-byte values inline to avoid calling `memcmp`.
                 let is_equal = match <[u8; 8]>::try_from(head) {
                     Ok(word) => Some(&word) == encoded.first_chunk(),
                     Err(_) => head == &encoded[..width],
@@ -147,7 +148,7 @@ pub fn equals(row: RowRef<'_>, columns: &[KeyColumn], mut key: &[u8]) -> bool {
                 }
                 key = rest;
             }
-            Slot::Tail { ordinal } => match text_equals(row.tail_value(ordinal as usize), key) {
+            Slot::Tail { ordinal } => match strip_text(row.tail_value(ordinal as usize), key) {
                 Some(rest) => key = rest,
                 None => return false,
             },
@@ -156,8 +157,8 @@ pub fn equals(row: RowRef<'_>, columns: &[KeyColumn], mut key: &[u8]) -> bool {
     key.is_empty()
 }
 
-/// What follows the encoding of that text at the front of `key`, `None` when another is there.
-fn text_equals<'a>(value: Option<&[u8]>, key: &'a [u8]) -> Option<&'a [u8]> {
+/// Strips the encoding of `value` from the start of `key`. Returns `None` if it does not match.
+fn strip_text<'a>(value: Option<&[u8]>, key: &'a [u8]) -> Option<&'a [u8]> {
     let Some(mut value) = value else { return key.strip_prefix(&[0]) };
     let mut key = key.strip_prefix(&[1])?;
     loop {
@@ -171,13 +172,13 @@ fn text_equals<'a>(value: Option<&[u8]>, key: &'a [u8]) -> Option<&'a [u8]> {
     }
 }
 
-/// Length of the key with these columns at the front of `bytes`; `None` when the bytes are no such key.
-pub fn measure(columns: &[KeyColumn], bytes: &[u8]) -> Option<usize> {
+/// Returns the length of the key at the start of `bytes`, or `None` if it is truncated or malformed.
+pub fn encoded_len(columns: &[KeyColumn], bytes: &[u8]) -> Option<usize> {
     let mut at = 0;
     for column in columns {
         at += match column.width() {
             Some(width) => width,
-            None => measure_text(bytes.get(at..)?)?,
+            None => encoded_text_len(bytes.get(at..)?)?,
         };
         if at > bytes.len() {
             return None;
@@ -186,7 +187,7 @@ pub fn measure(columns: &[KeyColumn], bytes: &[u8]) -> Option<usize> {
     Some(at)
 }
 
-fn measure_text(bytes: &[u8]) -> Option<usize> {
+fn encoded_text_len(bytes: &[u8]) -> Option<usize> {
     match bytes.first()? {
         0 => return Some(1),
         1 => {}
@@ -203,13 +204,18 @@ fn measure_text(bytes: &[u8]) -> Option<usize> {
     }
 }
 
-/// Turns a well-formed key back into a row of its columns alone, in the key's order. The inverse of
-/// [`of_row`], but for FLOATs that have several forms (NULL, -0, NaN).
+/// Decodes a key into a row that has only the key columns, in key order.
+///
+/// This is the inverse of [`of_row`], except that the FLOAT values NULL, -0 and NaN are normalized.
+///
+/// # Panics
+///
+/// Panics if the key is malformed.
 pub fn decode(columns: &[KeyColumn], mut key: &[u8]) -> RowBuf {
     let mut row = RowBuf::default();
     for column in columns {
         let Some(width) = column.width() else {
-            let length = measure_text(key).expect("a well-formed key");
+            let length = encoded_text_len(key).expect("a well-formed key");
             row.push_tail(decode_text(&key[..length]).as_deref());
             key = &key[length..];
             continue;
@@ -256,24 +262,24 @@ mod tests {
     fn fixed(column_type: Type, bytes: &[u8]) -> Vec<u8> {
         let column = KeyColumn { slot: Slot::Fixed { offset: 0 }, column_type };
         let key = of_row(RowRef { fixed: bytes, tail: &[] }, &[column]);
-        assert_eq!(measure(&[column], &key), Some(key.len()));
+        assert_eq!(encoded_len(&[column], &key), Some(key.len()));
         key
     }
 
-    fn assert_rising(keys: &[Vec<u8>]) {
+    fn assert_ascending(keys: &[Vec<u8>]) {
         for pair in keys.windows(2) {
             assert!(pair[0] < pair[1], "{pair:?}");
         }
     }
 
     #[test]
-    fn integers_are_in_order_and_nulls_first() {
+    fn integers_preserve_order_with_nulls_first() {
         let values = [i64::MIN, -(1 << 40), -2, -1, 0, 1, 255, 256, 1 << 40, i64::MAX];
-        assert_rising(&values.map(|v| fixed(Type::BigInt, &v.to_le_bytes())));
+        assert_ascending(&values.map(|v| fixed(Type::BigInt, &v.to_le_bytes())));
         let values = [i16::MIN, -256, -1, 0, 1, 256, i16::MAX];
-        assert_rising(&values.map(|v| fixed(Type::SmallInt, &v.to_le_bytes())));
+        assert_ascending(&values.map(|v| fixed(Type::SmallInt, &v.to_le_bytes())));
         let values = [i128::MIN, -1, 0, 1, i128::MAX];
-        assert_rising(&values.map(|v| fixed(Type::Decimal, &v.to_le_bytes())));
+        assert_ascending(&values.map(|v| fixed(Type::Decimal, &v.to_le_bytes())));
         for (value, column_type) in [(-3, Type::TinyInt), (i64::MIN, Type::Timestamp), (7, Type::Integer)] {
             let mut key = Vec::new();
             push_integer(value, column_type, &mut key);
@@ -282,15 +288,15 @@ mod tests {
     }
 
     #[test]
-    fn floats_are_in_order_and_have_one_form() {
+    fn floats_preserve_order_and_are_normalized() {
         let values = [-1.75e308, -1.6e308, -1.0, -1e-300, 0.0, 1e-300, 1.0, f64::INFINITY, f64::NAN];
-        assert_rising(&values.map(|v: f64| fixed(Type::Float, &v.to_le_bytes())));
+        assert_ascending(&values.map(|v: f64| fixed(Type::Float, &v.to_le_bytes())));
         assert_eq!(fixed(Type::Float, &(-0.0f64).to_le_bytes()), fixed(Type::Float, &0.0f64.to_le_bytes()));
         assert_eq!(fixed(Type::Float, &NULL_FLOAT.to_le_bytes()), [0; 8]);
     }
 
     #[test]
-    fn texts_are_in_order_and_come_back() {
+    fn strings_preserve_order_and_round_trip() {
         let column = KeyColumn { slot: Slot::Tail { ordinal: 0 }, column_type: TEXT };
         let values: [Option<&[u8]>; 8] = [
             None,
@@ -305,30 +311,30 @@ mod tests {
         let keys = values.map(|value| {
             let mut key = Vec::new();
             push_text(value, &mut key);
-            assert_eq!(measure(&[column], &[&key[..], b"after"].concat()), Some(key.len()));
+            assert_eq!(encoded_len(&[column], &[&key[..], b"after"].concat()), Some(key.len()));
             assert_eq!(decode(&[column], &key).as_ref().tail_value(0), value);
             for cut in 0..key.len() {
-                assert_eq!(measure(&[column], &key[..cut]), None);
+                assert_eq!(encoded_len(&[column], &key[..cut]), None);
             }
             key
         });
-        assert_rising(&keys);
+        assert_ascending(&keys);
     }
 
     #[test]
-    fn a_zero_is_found_at_every_place_of_every_length() {
+    fn has_zero_detects_every_position() {
         for (length, filling) in (0..40).flat_map(|length| [1, 0x80, 0xFF].map(|byte| (length, byte))) {
             assert!(!has_zero(&vec![filling; length]));
-            for place in 0..length {
+            for position in 0..length {
                 let mut bytes = vec![filling; length];
-                bytes[place] = 0;
+                bytes[position] = 0;
                 assert!(has_zero(&bytes), "{bytes:?}");
             }
         }
     }
 
     #[test]
-    fn a_key_of_several_columns_comes_back() {
+    fn composite_key_round_trips() {
         let columns = [
             KeyColumn { slot: Slot::Fixed { offset: 2 }, column_type: Type::Float },
             KeyColumn { slot: Slot::Tail { ordinal: 0 }, column_type: TEXT },

@@ -1,20 +1,22 @@
-//! Running totals over the rows of one key in one partition. A window is the difference of the totals at its
-//! two edges. Each edge has a cursor, which passes every row once as time goes on; checkpoints bound the way
-//! of a cursor that has to jump, for a late event or at midnight. Never knows: other keys, what is summed up.
+//! Running totals (prefix sums) over the rows of one key in one partition.
+//!
+//! The total of a time window is the difference between the running totals at its two edges. Each edge has a
+//! cursor that passes each row once as time advances. When a cursor has to jump, for example for a late event
+//! or at midnight, checkpoints limit the number of rows to scan.
 
 use crate::{history::ScanEnd, local_timeline::LocalTimeline, totals::Measure};
 use smallvec::{SmallVec, smallvec};
 use std::collections::VecDeque;
 use tollgate_schema::row::RowRef;
 
-/// A cursor reads the rows of so many times before its edge comes to them. To look for many rows at once
-/// takes little longer than to look for one, since the time goes into waiting for memory.
-const AHEAD_MAX: usize = 24;
+/// Maximum number of distinct timestamps that a cursor reads ahead of its edge. Lookups are bound by memory
+/// latency, so a batch costs little more than a single row.
+const READ_AHEAD_MAX: usize = 24;
 
-/// So many totals need no allocation of their own: most rules ask for a count and a sum.
+/// Number of totals stored without a heap allocation. Most rules need only a count and a sum.
 const INLINE_WIDTH: usize = 3;
 
-/// The totals of all rows up to a time, plus an offset that is the same for all points of a key.
+/// The totals of all rows up to a timestamp, plus an offset that is common to all points of a key.
 #[derive(Clone, Debug)]
 struct Point {
     time_us: i64,
@@ -25,7 +27,7 @@ struct Point {
 impl Point {
     #[inline]
     fn zero(measure: &Measure, time_us: i64) -> Point {
-        // Whoever reads what a call of `memset` has just written waits for it.
+        // Avoid `memset`, because reading its output right away stalls the CPU.
         let totals = match measure.width {
             width @ ..=INLINE_WIDTH => SmallVec::from_buf_and_len([0; INLINE_WIDTH], width),
             width => smallvec![0; width],
@@ -46,91 +48,86 @@ impl Point {
     }
 }
 
-/// Counts a row into the totals of its time alone. Rows come by rising time.
+/// Adds a row to the step for its timestamp. Rows must arrive in ascending time order.
 fn count_by_time(steps: &mut Vec<Point>, measure: &Measure, time_us: i64, row: RowRef<'_>) {
     if steps.last().is_none_or(|step| step.time_us < time_us) {
         steps.push(Point::zero(measure, time_us));
     }
-    steps.last_mut().expect("it has one now").count(measure, row);
+    steps.last_mut().expect("a step exists for this timestamp").count(measure, row);
 }
 
-/// A point that follows an edge.
+/// A point that tracks one window edge.
 #[derive(Clone, Debug)]
 struct Cursor {
     point: Point,
-    /// What the rows of each of the next times add to the point, the nearest last.
+    /// The read-ahead steps, nearest last. A step holds the totals of the rows with one timestamp.
     ahead: Vec<Point>,
-    /// No other row lies after the point and before this time, so that an edge in between needs no scan.
+    /// The exclusive end of the range that `ahead` fully covers. Moving within this range needs no scan.
     horizon_us: i64,
-    /// See [`LocalTimeline::scan`].
-    finger: usize,
-    /// A guess at how many checkpoints are not later than the point.
+    /// The resume hint for [`LocalTimeline::scan`].
+    hint: usize,
+    /// The likely number of checkpoints at or before the point.
     checkpoints: usize,
 }
 
 impl Cursor {
     fn at(point: &Point) -> Cursor {
-        Cursor {
-            point: point.clone(),
-            ahead: Vec::new(),
-            horizon_us: point.time_us,
-            finger: 0,
-            checkpoints: 0,
-        }
+        Cursor { point: point.clone(), ahead: Vec::new(), horizon_us: point.time_us, hint: 0, checkpoints: 0 }
     }
 
-    /// Whether the point has the totals up to that time.
+    /// Returns whether the point already holds the totals for `edge_us`.
     fn is_at(&self, edge_us: i64) -> bool {
         let next_us = self.ahead.last().map_or(self.horizon_us, |step| step.time_us);
         (self.point.time_us..next_us).contains(&edge_us)
     }
 
-    /// Goes on to a later edge by what it has read ahead, but leaves so many steps.
+    /// Advances toward `edge_us` using only read-ahead steps, leaving at least `keep` of them unused.
     #[inline]
-    fn take_steps(&mut self, edge_us: i64, left: usize, mut pass: impl FnMut(&Point)) {
+    fn take_steps(&mut self, edge_us: i64, keep: usize, mut on_point: impl FnMut(&Point)) {
         while let Some(step) =
-            self.ahead.last().filter(|step| step.time_us <= edge_us && self.ahead.len() > left)
+            self.ahead.last().filter(|step| step.time_us <= edge_us && self.ahead.len() > keep)
         {
             self.point.add(step, 1);
             self.point.time_us = step.time_us;
             self.ahead.truncate(self.ahead.len() - 1);
-            pass(&self.point);
+            on_point(&self.point);
         }
     }
 
-    /// Goes on to a later edge, and reads so many times ahead. `pass` is shown each point on the way.
+    /// Advances to `end.until_us` and reads `end.more_times` timestamps ahead. Calls `on_point` for each
+    /// point passed.
     fn advance(
         &mut self,
         local: LocalTimeline<'_, '_>,
         measure: &Measure,
         end: ScanEnd,
-        mut pass: impl FnMut(&Point),
+        mut on_point: impl FnMut(&Point),
     ) {
-        self.take_steps(end.until_us, 0, &mut pass);
+        self.take_steps(end.until_us, 0, &mut on_point);
         let Cursor { point, ahead, .. } = self;
         if end.until_us >= self.horizon_us {
-            self.horizon_us = local.scan(point.time_us, end, &mut self.finger, |time_us, row| {
+            self.horizon_us = local.scan(point.time_us, end, &mut self.hint, |time_us, row| {
                 if time_us > end.until_us {
                     return count_by_time(ahead, measure, time_us, row);
                 }
-                // A point has all rows of its time, so none is passed among them.
+                // Report a point only once it includes all rows with its timestamp.
                 if time_us > point.time_us {
-                    pass(point);
+                    on_point(point);
                     point.time_us = time_us;
                 }
                 point.count(measure, row);
             });
-            pass(point);
+            on_point(point);
             ahead.reverse();
         }
     }
 
-    /// Goes back to an earlier edge. After a few rows it still knows what is ahead, for events seldom come
-    /// in the exact order of their times.
+    /// Moves back to an earlier edge. A short move preserves the read-ahead steps, because events often
+    /// arrive slightly out of order.
     fn retreat(&mut self, local: LocalTimeline<'_, '_>, measure: &Measure, edge_us: i64, ahead_max: usize) {
         let (mut steps, mut others) = (Vec::new(), Point::zero(measure, edge_us));
         let end = ScanEnd { until_us: self.point.time_us, more_times: 0 };
-        local.scan(edge_us, end, &mut self.finger, |time_us, row| {
+        local.scan(edge_us, end, &mut self.hint, |time_us, row| {
             match others.rows == 0 && steps.len() < ahead_max {
                 true => count_by_time(&mut steps, measure, time_us, row),
                 false => others.count(measure, row),
@@ -145,13 +142,13 @@ impl Cursor {
         self.point.time_us = edge_us;
     }
 
-    /// Learns of a row after the point that came (1) or went (-1), and of what it adds.
-    fn note(&mut self, summands: &Point, sign: i64) {
+    /// Updates the read-ahead state for a row after the point. `sign` is 1 for an insert and -1 for a delete.
+    fn record_change(&mut self, summands: &Point, sign: i64) {
         if summands.time_us >= self.horizon_us {
             return;
         }
         if sign > 0 && self.ahead.is_empty() {
-            // So the cursor at the event's own time never has to look for the event before.
+            // Record the row as a read-ahead step, so that the next read does not have to scan for it.
             self.ahead.reserve_exact(1);
             self.ahead.push(summands.clone());
         } else {
@@ -161,34 +158,35 @@ impl Cursor {
     }
 }
 
+/// The checkpoints and edge cursors of one key.
 #[derive(Debug)]
 pub(crate) struct KeyTotals {
-    /// By rising time. There is always one, and no cursor is before it.
+    /// Checkpoints in ascending time order. There is at least one, and no cursor precedes the first.
     checkpoints: VecDeque<Point>,
     cursors: Box<[Cursor]>,
-    /// At least so many rows are later than the first checkpoint.
+    /// A lower bound on the number of rows after the first checkpoint.
     rows: i64,
-    /// What the owner has counted for them when they were last used.
+    /// The size last recorded in the owner's memory accounting.
     pub(crate) counted_bytes: usize,
 }
 
-/// Rows from one checkpoint to the next: a checkpoint takes half a byte for each.
+/// Returns the number of rows between checkpoints, chosen so that they cost half a byte per row.
 fn spacing(measure: &Measure) -> i64 {
     2 * point_bytes(measure) as i64
 }
 
-/// How many checkpoints are not later than that time. Mostly the guess is right, and spares a search.
+/// Returns the number of checkpoints at or before `time_us`. Skips the search if `guess` is correct.
 fn count_up_to(checkpoints: &VecDeque<Point>, time_us: i64, guess: usize) -> usize {
-    let counts = |point: &Point| point.time_us <= time_us;
-    match checkpoints.get(guess.wrapping_sub(1)).is_some_and(counts)
-        && !checkpoints.get(guess).is_some_and(counts)
+    let is_included = |point: &Point| point.time_us <= time_us;
+    match checkpoints.get(guess.wrapping_sub(1)).is_some_and(is_included)
+        && !checkpoints.get(guess).is_some_and(is_included)
     {
         true => guess,
-        false => checkpoints.partition_point(counts),
+        false => checkpoints.partition_point(is_included),
     }
 }
 
-/// What a point's totals take outside of it.
+/// Returns the heap memory used by a point's totals.
 fn totals_bytes(measure: &Measure) -> usize {
     if measure.width > INLINE_WIDTH { measure.width * size_of::<i128>() } else { 0 }
 }
@@ -198,7 +196,7 @@ fn point_bytes(measure: &Measure) -> usize {
 }
 
 impl KeyTotals {
-    /// Counts the rows from the first edge to the last, each once.
+    /// Computes the totals in a single pass from the earliest edge to the latest.
     pub(crate) fn new(local: LocalTimeline<'_, '_>, measure: &Measure, edges_us: &[i64]) -> KeyTotals {
         let first = Point::zero(measure, edges_us.iter().copied().min().unwrap_or(0));
         let cursors = vec![Cursor::at(&first); edges_us.len()].into();
@@ -225,7 +223,8 @@ impl KeyTotals {
     ) {
         for (edge, edge_us) in edges_us.iter().enumerate() {
             let cursor = &mut self.cursors[edge];
-            // Nearly always the edge has moved a little. A checkpoint that is due can wait for the last step.
+            // The edge has usually moved only slightly. Leave the last step to `seek`, which adds any
+            // checkpoint that is due.
             cursor.take_steps(*edge_us, 1, |_| {});
             if !cursor.is_at(*edge_us) {
                 self.seek(local, measure, edge, *edge_us);
@@ -237,17 +236,17 @@ impl KeyTotals {
         }
     }
 
-    /// Brings the cursor of an edge to a time that it is not at.
+    /// Moves the cursor for `edge` to `edge_us`, adding checkpoints along the way.
     fn seek(&mut self, local: LocalTimeline<'_, '_>, measure: &Measure, edge: usize, edge_us: i64) {
         if edge_us < self.checkpoints[0].time_us {
             self.extend_back(local, measure, edge_us);
         }
-        // What is read ahead takes about a byte for each row.
-        let more_times = AHEAD_MAX.min(self.rows() / (measure.edges * point_bytes(measure)));
+        // Limit the read-ahead memory to about one byte per row.
+        let more_times = READ_AHEAD_MAX.min(self.rows() / (measure.edges * point_bytes(measure)));
         let (cursor, checkpoints, spacing) =
             (&mut self.cursors[edge], &mut self.checkpoints, spacing(measure));
-        let mut place = count_up_to(checkpoints, edge_us, cursor.checkpoints);
-        let (floor, from_us) = (&checkpoints[place - 1], cursor.point.time_us);
+        let mut position = count_up_to(checkpoints, edge_us, cursor.checkpoints);
+        let (floor, from_us) = (&checkpoints[position - 1], cursor.point.time_us);
         let is_nearer = from_us.abs_diff(edge_us) < edge_us.abs_diff(floor.time_us);
         if from_us > edge_us && is_nearer && cursor.point.rows - floor.rows <= 2 * spacing {
             return cursor.retreat(local, measure, edge_us, 2 * more_times);
@@ -258,15 +257,15 @@ impl KeyTotals {
         let mut due_rows = floor.rows + spacing;
         cursor.advance(local, measure, ScanEnd { until_us: edge_us, more_times }, |point| {
             if point.rows >= due_rows {
-                checkpoints.insert(place, point.clone());
-                (place, due_rows) = (place + 1, point.rows + spacing);
+                checkpoints.insert(position, point.clone());
+                (position, due_rows) = (position + 1, point.rows + spacing);
             }
         });
-        cursor.checkpoints = place;
+        cursor.checkpoints = position;
         self.rows = self.rows.max(cursor.point.rows - checkpoints[0].rows);
     }
 
-    /// Lets the checkpoints begin at an earlier time.
+    /// Adds a new first checkpoint at the earlier timestamp `time_us`.
     fn extend_back(&mut self, local: LocalTimeline<'_, '_>, measure: &Measure, time_us: i64) {
         let mut first = Cursor::at(&self.checkpoints[0]);
         first.retreat(local, measure, time_us, 0);
@@ -275,40 +274,41 @@ impl KeyTotals {
         self.thin_out(measure, 1);
     }
 
-    /// Corrects the totals for a row that came (1) or went (-1).
+    /// Updates the totals for a row. `sign` is 1 for an insert and -1 for a delete.
     pub(crate) fn change(&mut self, measure: &Measure, time_us: i64, row: RowRef<'_>, sign: i64) {
         if time_us <= self.checkpoints[0].time_us {
             return;
         }
-        let place = count_up_to(&self.checkpoints, time_us - 1, self.checkpoints.len());
+        let position = count_up_to(&self.checkpoints, time_us - 1, self.checkpoints.len());
         self.rows = (self.rows + sign).max(0);
         let mut summands = Point::zero(measure, time_us);
         summands.count(measure, row);
-        // Only differences count, so to add to the later points is to subtract from the earlier ones. New
-        // rows have few later ones, and rows that expire have few earlier ones.
-        let changes_later = 2 * place >= self.checkpoints.len();
-        let (places, factor) =
-            if changes_later { (place..self.checkpoints.len(), sign) } else { (0..place, -sign) };
-        self.checkpoints.range_mut(places).for_each(|point| point.add(&summands, factor));
+        // Only differences matter, so adding to the later points is equivalent to subtracting from the
+        // earlier ones. Update the shorter side: new rows are near the end, and expiring rows are near the
+        // start.
+        let changes_later = 2 * position >= self.checkpoints.len();
+        let (slots, factor) =
+            if changes_later { (position..self.checkpoints.len(), sign) } else { (0..position, -sign) };
+        self.checkpoints.range_mut(slots).for_each(|point| point.add(&summands, factor));
         for cursor in &mut self.cursors {
             let is_later = cursor.point.time_us >= time_us;
             if is_later == changes_later {
                 cursor.point.add(&summands, factor);
             }
             if !is_later {
-                cursor.note(&summands, sign);
+                cursor.record_change(&summands, sign);
             }
         }
         if sign < 0 {
-            self.thin_out(measure, place);
+            self.thin_out(measure, position);
         }
     }
 
-    /// Drops a checkpoint that is close behind the one before it.
-    fn thin_out(&mut self, measure: &Measure, place: usize) {
-        let rows_min = self.checkpoints[place - 1].rows + spacing(measure) / 2;
-        if self.checkpoints.get(place).is_some_and(|point| point.rows < rows_min) {
-            self.checkpoints.remove(place);
+    /// Drops the checkpoint at `position` if it is too close to the previous one.
+    fn thin_out(&mut self, measure: &Measure, position: usize) {
+        let rows_min = self.checkpoints[position - 1].rows + spacing(measure) / 2;
+        if self.checkpoints.get(position).is_some_and(|point| point.rows < rows_min) {
+            self.checkpoints.remove(position);
             if self.checkpoints.capacity() > 4 * self.checkpoints.len() {
                 self.checkpoints.shrink_to_fit();
             }
@@ -319,7 +319,7 @@ impl KeyTotals {
         self.rows as usize
     }
 
-    /// The bytes of totals with a single checkpoint.
+    /// Returns the minimum memory usage, with a single checkpoint and no read-ahead.
     #[inline]
     pub(crate) fn bytes_min(measure: &Measure) -> usize {
         let cursors = measure.edges * (size_of::<Cursor>() + totals_bytes(measure));
@@ -327,10 +327,10 @@ impl KeyTotals {
     }
 
     pub(crate) fn bytes(&self, measure: &Measure) -> usize {
-        let (mut places, mut points) = (self.checkpoints.capacity() - 1, self.checkpoints.len() - 1);
+        let (mut slots, mut points) = (self.checkpoints.capacity() - 1, self.checkpoints.len() - 1);
         for Cursor { ahead, .. } in &self.cursors {
-            (places, points) = (places + ahead.capacity(), points + ahead.len());
+            (slots, points) = (slots + ahead.capacity(), points + ahead.len());
         }
-        KeyTotals::bytes_min(measure) + places * size_of::<Point>() + points * totals_bytes(measure)
+        KeyTotals::bytes_min(measure) + slots * size_of::<Point>() + points * totals_bytes(measure)
     }
 }

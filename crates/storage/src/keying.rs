@@ -1,5 +1,4 @@
-//! How rows are found by their key: the tag and the comparison that [`crate::id_table`] needs. Knows nothing
-//! of where rows are.
+//! Key hashing and comparison for lookups in [`crate::id_table`].
 
 use crate::{
     id_table::{bytes_tag, integer_tag},
@@ -10,7 +9,7 @@ use tollgate_schema::{
     types::Type,
 };
 
-/// The key of a table: of its rows, or of a history's clustering.
+/// The columns of a primary key, or of a history table's clustering key.
 #[derive(Clone, Debug)]
 pub(crate) struct Keying {
     columns: Vec<KeyColumn>,
@@ -18,16 +17,16 @@ pub(crate) struct Keying {
     integer: Option<(usize, usize)>,
 }
 
-/// A key that is looked for.
+/// A lookup key: its tag, and the comparison that confirms a match.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Probe<'a> {
     pub(crate) tag: u32,
-    test: Test<'a>,
+    comparison: Comparison<'a>,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Test<'a> {
-    /// The tag says it all.
+enum Comparison<'a> {
+    /// No comparison is needed, because the tag is collision-free.
     Tag,
     Integer {
         offset: usize,
@@ -56,7 +55,8 @@ impl Keying {
         &self.columns
     }
 
-    /// The key that is this integer; `None` when the key is no integer, or of a type that can't hold it.
+    /// Returns a probe for `value`, or `None` if the key is not a single integer or `value` is out of its
+    /// range.
     #[inline(always)]
     pub(crate) fn probe_integer(&self, value: i64) -> Option<Probe<'static>> {
         let (offset, width) = self.integer?;
@@ -64,30 +64,31 @@ impl Keying {
         (value << unused >> unused == value).then(|| probe_integer(offset, width, value))
     }
 
-    /// The row's key when it is one integer.
+    /// Returns the row's key if it is a single integer.
     #[inline]
     pub(crate) fn integer(&self, row: RowRef<'_>) -> Option<i64> {
         self.integer.map(|(offset, width)| row.integer(offset, width))
     }
 
-    /// The key with this encoding, which is well formed.
+    /// Returns a probe for an encoded key, which must be well formed.
     #[inline]
     pub(crate) fn probe_encoded<'a>(&'a self, encoded: &'a [u8]) -> Probe<'a> {
         match self.integer {
             Some((offset, width)) => {
-                assert!(encoded.len() == width, "a key of {} bytes, not {width}", encoded.len());
+                assert!(encoded.len() == width, "key has {} bytes, expected {width}", encoded.len());
                 let mut value = [0; 8];
                 value[..width].copy_from_slice(encoded);
                 let value = (i64::from_be_bytes(value) ^ i64::MIN) >> (64 - 8 * width as u32);
                 probe_integer(offset, width, value)
             }
-            None => {
-                Probe { tag: bytes_tag(encoded), test: Test::Bytes { columns: &self.columns, key: encoded } }
-            }
+            None => Probe {
+                tag: bytes_tag(encoded),
+                comparison: Comparison::Bytes { columns: &self.columns, key: encoded },
+            },
         }
     }
 
-    /// The key of a row. `scratch` is emptied, and used if the key is no integer.
+    /// Returns a probe for the row's key. Non-integer keys are encoded into `scratch`.
     #[inline(always)]
     pub(crate) fn probe_row<'a>(&'a self, row: RowRef<'_>, scratch: &'a mut Vec<u8>) -> Probe<'a> {
         if let Some((offset, width)) = self.integer {
@@ -104,7 +105,7 @@ impl Keying {
         self.probe_encoded(scratch)
     }
 
-    /// Whether two rows have the same key.
+    /// Returns whether two rows have the same key.
     #[inline]
     pub(crate) fn same(&self, a: RowRef<'_>, b: RowRef<'_>) -> bool {
         match self.integer {
@@ -116,24 +117,24 @@ impl Keying {
 
 #[inline]
 fn probe_integer(offset: usize, width: usize, value: i64) -> Probe<'static> {
-    let test = if width <= 4 { Test::Tag } else { Test::Integer { offset, value } };
-    Probe { tag: integer_tag(value), test }
+    let test = if width <= 4 { Comparison::Tag } else { Comparison::Integer { offset, value } };
+    Probe { tag: integer_tag(value), comparison: test }
 }
 
 impl Probe<'_> {
-    /// Then it does not look at a row's strings, which take longer to find than the row.
+    /// Returns whether the key is an integer, in which case matching does not need the row's tail.
     #[inline(always)]
     pub(crate) fn is_integer(&self) -> bool {
-        !matches!(self.test, Test::Bytes { .. })
+        !matches!(self.comparison, Comparison::Bytes { .. })
     }
 
-    /// Whether the row that `row` gives, and whose key has this tag, has this key.
+    /// Returns whether a row with a matching tag has this key. Calls `row` only if the tag is not conclusive.
     #[inline(always)]
-    pub(crate) fn is<'r>(&self, row: impl FnOnce() -> RowRef<'r>) -> bool {
-        match self.test {
-            Test::Tag => true,
-            Test::Integer { offset, value } => row().integer(offset, 8) == value,
-            Test::Bytes { columns, key } => key::equals(row(), columns, key),
+    pub(crate) fn matches<'r>(&self, row: impl FnOnce() -> RowRef<'r>) -> bool {
+        match self.comparison {
+            Comparison::Tag => true,
+            Comparison::Integer { offset, value } => row().integer(offset, 8) == value,
+            Comparison::Bytes { columns, key } => key::equals(row(), columns, key),
         }
     }
 }

@@ -1,9 +1,8 @@
-//! An ordered set of entries of one fixed width: leaves of about 4 KiB under a directory of their first
-//! entries. Knows nothing of what an entry means.
+//! An ordered set of fixed-width index entries, stored in 4 KiB leaves under a directory of lower bounds.
 //!
-//! Most entries come in order behind the last one of their first column (a station's taps). So a leaf that is
-//! full begins a new one at its end, or is split where it grows, and a *finger* per first column remembers
-//! the leaf that was last used there.
+//! The set is optimized for entries that arrive in ascending order for each value of the first column, such
+//! as the taps of one station. For such inserts, a full leaf is split at the insertion point instead of in
+//! the middle. A *finger* caches the most recently used leaf for each value of the first column.
 
 use crate::cpu_cache::{LINE, prefetch_line};
 use std::{
@@ -11,31 +10,31 @@ use std::{
     ops::Bound,
 };
 
-/// The widest entry.
+/// Maximum entry size, in bytes.
 pub(crate) const ENTRY_MAX: usize = 39;
 
 const LEAF_BYTES: usize = 4096;
 const FINGERS: usize = 256;
 
-/// An entry with zeros after it, so that it compares as the entry does.
+/// A zero-padded entry. Padding preserves the sort order.
 type Padded = [u8; ENTRY_MAX + 1];
 
-/// Above every entry.
+/// A bound greater than every entry.
 const ABOVE_ALL: Padded = [0xFF; ENTRY_MAX + 1];
 
 #[derive(Debug)]
 pub(crate) struct Leaves {
     width: usize,
-    /// Entries of a leaf.
+    /// Entries per leaf.
     capacity: usize,
     leaves: Vec<Leaf>,
     free: Vec<u32>,
-    /// The leaf from that entry on. The first leaf stands at zeros, whatever its entries.
+    /// Leaf numbers by lower bound. The bound of the first leaf is always all zeros.
     directory: BTreeMap<Padded, u32>,
-    /// Bytes of the first column, which choose a finger.
+    /// The number of leading entry bytes that select a finger.
     finger_bytes: usize,
     fingers: Box<[u32; FINGERS]>,
-    /// The leaf that the directory gave last. Where the first column is a time, fingers are soon outdated.
+    /// The result of the last directory lookup, tried when a finger is stale.
     latest: u32,
 }
 
@@ -43,9 +42,9 @@ pub(crate) struct Leaves {
 struct Leaf {
     bytes: Box<[u8]>,
     len: usize,
-    /// Where the last insert was.
-    last_place: usize,
-    /// Where the next leaf begins.
+    /// The position of the last insert.
+    last_position: usize,
+    /// The exclusive upper bound, which is the next leaf's lower bound.
     high: Padded,
 }
 
@@ -55,10 +54,10 @@ fn pad(entry: &[u8]) -> Padded {
     padded
 }
 
-/// `a < b`, of two entries. Most differ in their first two words, which are quicker than a call of `memcmp`.
+/// Returns `a < b`. Most entries differ in their first 16 bytes, which are compared without calling `memcmp`.
 #[inline(always)]
 fn is_less(a: &[u8], b: &[u8]) -> bool {
-    // The words may overlap: where the first ones are equal, so is what they share with the last ones.
+    // The two words may overlap. This is harmless: if the first words are equal, so is the overlap.
     let number = |entry: &[u8]| {
         let entry = &entry[..entry.len().min(16)];
         let (first, last) =
@@ -73,24 +72,24 @@ fn is_less(a: &[u8], b: &[u8]) -> bool {
 
 impl Leaf {
     #[inline]
-    fn entry(&self, place: usize, width: usize) -> &[u8] {
-        &self.bytes[place * width..(place + 1) * width]
+    fn entry(&self, position: usize, width: usize) -> &[u8] {
+        &self.bytes[position * width..(position + 1) * width]
     }
 
-    /// Whether no leaf comes after: its bound has a byte that no padded entry has.
+    /// Returns whether this is the last leaf. Only `ABOVE_ALL` has a nonzero final byte.
     #[inline]
     fn is_last(&self) -> bool {
         self.high[ENTRY_MAX] == 0xFF
     }
 
-    /// Whether an entry surely belongs here.
+    /// Returns `true` if `entry` definitely belongs in this leaf.
     #[inline]
     fn covers(&self, entry: &[u8]) -> bool {
         let is_below = is_less(entry, &self.high[..entry.len()]) || self.is_last();
         is_below && self.len > 0 && !is_less(entry, self.entry(0, entry.len()))
     }
 
-    /// The first place whose entry is not before. The search has no branch to guess.
+    /// Returns the first position for which `is_before` is false, using a branchless binary search.
     #[inline]
     fn partition_point(&self, width: usize, is_before: impl Fn(&[u8]) -> bool) -> usize {
         let (mut low, mut size) = (0, self.len);
@@ -102,19 +101,22 @@ impl Leaf {
         low + usize::from(size == 1 && is_before(self.entry(low, width)))
     }
 
-    /// Where an entry belongs. Most come behind all others, or soon after the one that came last: the calls
-    /// of several connections take turns, and each has its own in order.
+    /// Returns the insertion position for `entry`.
+    ///
+    /// The positions just after the last insert are tried first, because entries usually come from several
+    /// interleaved connections that are each in order.
     #[inline]
-    fn place_of(&self, entry: &[u8]) -> usize {
+    fn position_of(&self, entry: &[u8]) -> usize {
         const NEAR: usize = 8;
-        let is_before = |place| place < self.len && is_less(self.entry(place, entry.len()), entry);
-        let near = || (self.last_place + 1..).take(NEAR).find(|&place| !is_before(place));
-        let near = is_before(self.last_place).then(near).flatten();
+        let is_before = |position| position < self.len && is_less(self.entry(position, entry.len()), entry);
+        let near = || (self.last_position + 1..).take(NEAR).find(|&position| !is_before(position));
+        let near = is_before(self.last_position).then(near).flatten();
         near.unwrap_or_else(|| self.partition_point(entry.len(), |other| is_less(other, entry)))
     }
 
-    /// Adds an entry if it surely belongs at the end, and all bytes of its number fit there. Whatever lies
-    /// behind the last entry only makes that one's number larger.
+    /// Appends a packed entry if it definitely belongs at the end and all 16 bytes fit.
+    ///
+    /// Stale bytes after the last entry can only make that entry look larger, so the check is conservative.
     #[inline]
     fn append(&mut self, entry: u128, width: usize) -> Option<()> {
         let number = |bytes: &[u8]| bytes.first_chunk().copied().map(u128::from_be_bytes);
@@ -124,29 +126,29 @@ impl Leaf {
         }
         *last[width..].first_chunk_mut()? = entry.to_be_bytes();
         prefetch_line(last.as_ptr().wrapping_add(LINE));
-        self.last_place = self.len;
+        self.last_position = self.len;
         self.len += 1;
         Some(())
     }
 
     #[inline]
-    fn insert(&mut self, place: usize, entry: &[u8]) {
-        let (at, end) = (place * entry.len(), self.len * entry.len());
+    fn insert(&mut self, position: usize, entry: &[u8]) {
+        let (at, end) = (position * entry.len(), self.len * entry.len());
         if at < end {
             self.bytes.copy_within(at..end, at + entry.len());
         }
         self.bytes[at..at + entry.len()].copy_from_slice(entry);
         self.len += 1;
-        self.last_place = place;
+        self.last_position = position;
     }
 }
 
 impl Leaves {
-    /// A set of entries of `width` bytes, whose first column has `finger_bytes`.
+    /// Creates a set of `width`-byte entries whose first `finger_bytes` bytes select a finger.
     pub(crate) fn new(width: usize, finger_bytes: usize) -> Leaves {
         assert!(
             width <= ENTRY_MAX && finger_bytes <= width,
-            "entries of {width} bytes, fingers of {finger_bytes}"
+            "invalid entry width {width} or finger width {finger_bytes}"
         );
         let mut leaves = Leaves {
             width,
@@ -169,7 +171,7 @@ impl Leaves {
 
     fn allocate(&mut self, high: Padded) -> u32 {
         let bytes = vec![0; self.capacity * self.width].into_boxed_slice();
-        let leaf = Leaf { bytes, len: 0, last_place: 0, high };
+        let leaf = Leaf { bytes, len: 0, last_position: 0, high };
         match self.free.pop() {
             Some(number) => {
                 self.leaves[number as usize] = leaf;
@@ -191,7 +193,7 @@ impl Leaves {
         (hash ^ hash >> 8) as usize % FINGERS
     }
 
-    /// The leaf an entry belongs into.
+    /// Returns the number of the leaf for `entry`, and updates its finger.
     #[inline]
     fn leaf_of(&mut self, entry: &[u8]) -> usize {
         let finger = self.finger(entry);
@@ -204,40 +206,40 @@ impl Leaves {
         self.fingers[finger] as usize
     }
 
-    /// The last leaf that begins at or before that entry, and where it begins.
+    /// Returns the lower bound and number of the last leaf that starts at or before `entry`.
     fn floor(&self, entry: &[u8]) -> (&Padded, u32) {
         let (low, number) =
-            self.directory.range(..=pad(entry)).next_back().expect("the first leaf stands at zeros");
+            self.directory.range(..=pad(entry)).next_back().expect("the first leaf has the minimum bound");
         (low, *number)
     }
 
-    /// Asks for the leaf an entry belongs into.
+    /// Prefetches the leaf for `entry`.
     pub(crate) fn prefetch(&self, entry: &[u8]) {
         let leaf = &self.leaves[self.floor(entry).1 as usize];
         leaf.bytes[..leaf.len * self.width].chunks(LINE).for_each(|line| prefetch_line(line.as_ptr()));
     }
 
-    /// Adds an entry, if it is not there yet.
+    /// Adds an entry unless it is already present.
     pub(crate) fn insert(&mut self, entry: &[u8]) {
-        assert!(entry.len() == self.width, "an entry of {} bytes, not {}", entry.len(), self.width);
+        assert!(entry.len() == self.width, "entry has {} bytes, expected {}", entry.len(), self.width);
         let number = self.leaf_of(entry);
         let width = self.width;
         let leaf = &mut self.leaves[number];
-        let place = leaf.place_of(entry);
-        if place < leaf.len && !is_less(entry, leaf.entry(place, width)) {
+        let position = leaf.position_of(entry);
+        if position < leaf.len && !is_less(entry, leaf.entry(position, width)) {
             return;
         }
         if leaf.len < self.capacity {
-            leaf.insert(place, entry);
+            leaf.insert(position, entry);
         } else {
-            self.split(number, place, entry);
+            self.split(number, position, entry);
         }
     }
 
-    /// The same for an entry that is the upper bytes of a number, whose others are zero. One that comes
-    /// behind the last of its finger's leaf takes two comparisons and one write.
+    /// Like `insert`, for an entry packed into the upper bytes of a `u128`. Appending to the finger's leaf
+    /// takes only two comparisons and one write.
     #[inline]
-    pub(crate) fn insert_number(&mut self, entry: u128) {
+    pub(crate) fn insert_packed(&mut self, entry: u128) {
         let (width, bytes) = (self.width, entry.to_be_bytes());
         let finger = self.finger(&bytes);
         if self.leaves[self.fingers[finger] as usize].append(entry, width).is_none() {
@@ -245,14 +247,14 @@ impl Leaves {
         }
     }
 
-    /// Inserts into a full leaf.
+    /// Splits a full leaf and inserts `entry`.
     #[cold]
-    fn split(&mut self, number: usize, place: usize, entry: &[u8]) {
+    fn split(&mut self, number: usize, position: usize, entry: &[u8]) {
         let width = self.width;
         let leaf = &mut self.leaves[number];
-        // Where entries come in order, the next one comes after this one: cut there. Else in the middle.
-        let in_order = place == leaf.len || place == leaf.last_place + 1;
-        let cut = if in_order { place } else { leaf.len / 2 };
+        // Split at the insertion point if the inserts look sequential, and otherwise in the middle.
+        let in_order = position == leaf.len || position == leaf.last_position + 1;
+        let cut = if in_order { position } else { leaf.len / 2 };
         let (high, moved) = (leaf.high, leaf.bytes[cut * width..leaf.len * width].to_vec());
         leaf.len = cut;
         let low = match moved.is_empty() {
@@ -269,37 +271,37 @@ impl Leaves {
             right.insert(0, entry);
             let finger = self.finger(entry);
             self.fingers[finger] = new;
-        } else if place <= cut {
-            self.leaves[number].insert(place, entry);
+        } else if position <= cut {
+            self.leaves[number].insert(position, entry);
         } else {
-            right.insert(place - cut, entry);
+            right.insert(position - cut, entry);
         }
     }
 
-    /// Takes an entry out that is there.
+    /// Removes an entry, which must exist.
     pub(crate) fn remove(&mut self, entry: &[u8]) {
         let number = self.leaf_of(entry);
         let width = self.width;
         let leaf = &mut self.leaves[number];
-        let place = leaf.partition_point(width, |other| is_less(other, entry));
-        assert!(place < leaf.len && leaf.entry(place, width) == entry, "the entry is there");
-        leaf.bytes.copy_within((place + 1) * width..leaf.len * width, place * width);
+        let position = leaf.partition_point(width, |other| is_less(other, entry));
+        assert!(position < leaf.len && leaf.entry(position, width) == entry, "index entry not found");
+        leaf.bytes.copy_within((position + 1) * width..leaf.len * width, position * width);
         leaf.len -= 1;
-        leaf.last_place = usize::MAX - 1;
+        leaf.last_position = usize::MAX - 1;
         if leaf.len == 0 || leaf.len == self.capacity / 4 {
             let low = *self.floor(entry).0;
             self.merge(low, number);
         }
     }
 
-    /// Takes an emptied leaf away, or takes the next leaf's entries into one that has few.
+    /// Merges an empty or underfull leaf with its successor, if their entries fit.
     fn merge(&mut self, low: Padded, number: usize) {
         let high = self.leaves[number].high;
         if self.leaves[number].is_last() {
-            // The last leaf has no next one; empty, it goes unless it is the only one.
+            // The last leaf has no successor. Remove it if it is empty, unless it is the only leaf.
             if self.leaves[number].len == 0 && self.directory.len() > 1 {
                 self.directory.remove(&low);
-                let before = *self.directory.last_key_value().expect("it was not the only one").1;
+                let before = *self.directory.last_key_value().expect("another leaf remains").1;
                 self.leaves[before as usize].high = ABOVE_ALL;
                 self.release(number);
             }
@@ -328,9 +330,9 @@ impl Leaves {
         self.free.push(number as u32);
     }
 
-    /// Fills an empty set with entries that rise.
+    /// Bulk-loads an empty set from entries in ascending order.
     pub(crate) fn fill<E: AsRef<[u8]>>(&mut self, entries: impl Iterator<Item = E>) {
-        assert!(self.directory.len() == 1 && self.leaves[0].len == 0, "only an empty set is filled");
+        assert!(self.directory.len() == 1 && self.leaves[0].len == 0, "bulk loading requires an empty set");
         let mut number = 0;
         for entry in entries {
             let entry = entry.as_ref();
@@ -345,7 +347,8 @@ impl Leaves {
         }
     }
 
-    /// The entries from a bound on, in order. An excluded bound excludes the entries that begin with it.
+    /// Iterates over the entries starting at `from`. An exclusive bound also excludes entries that start with
+    /// it.
     pub(crate) fn range(&self, from: Bound<&[u8]>) -> LeavesRange<'_> {
         let mut start = [0; ENTRY_MAX + 1];
         let is_before: &dyn Fn(&[u8]) -> bool = match from {
@@ -360,12 +363,13 @@ impl Leaves {
             let length = bound.len().min(ENTRY_MAX);
             start[..length].copy_from_slice(&bound[..length]);
         }
-        let (_, number) = self.directory.range(..=start).next_back().expect("the first leaf stands at zeros");
+        let (_, number) =
+            self.directory.range(..=start).next_back().expect("the first leaf has the minimum bound");
         self.range_in(*number as usize, is_before)
     }
 
-    /// The entries that are not below a bound, which is no longer than they are. `leaf` is a guess at the
-    /// number of their first leaf, and is left for the next call.
+    /// Iterates over the entries at or above `from`, which must not be longer than an entry. `leaf` is a hint
+    /// for the first leaf, and is updated for the next call.
     #[inline]
     pub(crate) fn range_near(&self, from: &[u8], leaf: &mut usize) -> LeavesRange<'_> {
         let from = &pad(from)[..self.width];
@@ -378,33 +382,34 @@ impl Leaves {
     #[inline]
     fn range_in(&self, leaf: usize, is_before: impl Fn(&[u8]) -> bool) -> LeavesRange<'_> {
         let leaf = &self.leaves[leaf];
-        let place = leaf.partition_point(self.width, is_before);
-        LeavesRange { leaves: self, leaf, entries: &leaf.bytes[place * self.width..leaf.len * self.width] }
+        let position = leaf.partition_point(self.width, is_before);
+        LeavesRange { leaves: self, leaf, entries: &leaf.bytes[position * self.width..leaf.len * self.width] }
     }
 
-    /// The entries below a bound, or all, the last one first.
+    /// Iterates in reverse over the entries below `end`, or over all entries if it is `None`.
     pub(crate) fn before(&self, end: Option<&[u8]>) -> ReverseLeaves<'_> {
         let mut earlier = self.directory.range(..=end.map_or(ABOVE_ALL, pad));
-        let leaf = &self.leaves[*earlier.next_back().expect("the first leaf stands at zeros").1 as usize];
-        let place = leaf.partition_point(self.width, |entry| end.is_none_or(|end| entry < end));
-        ReverseLeaves { leaves: self, earlier, entries: &leaf.bytes[..place * self.width] }
+        let leaf =
+            &self.leaves[*earlier.next_back().expect("the first leaf has the minimum bound").1 as usize];
+        let position = leaf.partition_point(self.width, |entry| end.is_none_or(|end| entry < end));
+        ReverseLeaves { leaves: self, earlier, entries: &leaf.bytes[..position * self.width] }
     }
 
     pub(crate) fn allocated_bytes(&self) -> u64 {
         let leaves =
             self.leaves.capacity() * size_of::<Leaf>() + self.directory.len() * self.capacity * self.width;
-        // A node of the directory is about two thirds full.
+        // B-tree nodes are about two-thirds full.
         let directory = self.directory.len() * (size_of::<Padded>() + size_of::<u32>()) * 3 / 2;
         (leaves + directory + FINGERS * size_of::<u32>()) as u64
     }
 }
 
-/// Entries in order.
+/// A forward iterator over the entries in the leaves.
 #[derive(Clone, Debug)]
 pub(crate) struct LeavesRange<'a> {
     leaves: &'a Leaves,
     leaf: &'a Leaf,
-    /// What is still to come of it.
+    /// The remaining entries of the current leaf.
     entries: &'a [u8],
 }
 
@@ -454,13 +459,14 @@ mod tests {
 
     use super::*;
 
-    /// Every leaf of the directory is in order, within its bounds, and no leaf but the first is empty.
+    /// Asserts that the entries match the model, each leaf is within its bounds, and only a sole leaf is
+    /// empty.
     fn check(leaves: &Leaves, model: &BTreeSet<Vec<u8>>) {
         assert!(leaves.range(Bound::Unbounded).eq(model.iter().map(Vec::as_slice)));
         let lows: Vec<_> = leaves.directory.iter().collect();
         for (i, (low, number)) in lows.iter().enumerate() {
             let leaf = &leaves.leaves[**number as usize];
-            assert!(leaf.len > 0 || lows.len() == 1, "an empty leaf");
+            assert!(leaf.len > 0 || lows.len() == 1, "unexpected empty leaf");
             assert!(leaf.len == 0 || pad(leaf.entry(0, leaves.width)) >= **low);
             assert_eq!(leaf.high, lows.get(i + 1).map_or(ABOVE_ALL, |(low, _)| **low));
             assert!(leaf.len == 0 || pad(leaf.entry(leaf.len - 1, leaves.width)) < leaf.high);
@@ -476,13 +482,13 @@ mod tests {
     }
 
     #[test]
-    fn it_holds_what_a_set_holds() {
+    fn random_operations_match_model() {
         let mut random = SmallRng::seed_from_u64(5);
         for (round, width) in [(0u32, 5), (1, 14), (2, 39), (3, 39), (6, 14), (9, 16)] {
             let mut leaves = Leaves::new(width, 1);
             let mut model = BTreeSet::new();
             for step in 0..20_000u32 {
-                // In order per first column, or at random, or falling.
+                // Insert in ascending, random or descending order.
                 let second = match round % 3 {
                     0 => step,
                     1 => random.random_range(0..30_000),
@@ -491,12 +497,12 @@ mod tests {
                 let new = entry(random.random_range(0..5) * 63 + 3, second, width);
                 for _ in 0..2 {
                     match width <= 16 && random.random() {
-                        true => leaves.insert_number(u128::from_be_bytes(*pad(&new).first_chunk().unwrap())),
+                        true => leaves.insert_packed(u128::from_be_bytes(*pad(&new).first_chunk().unwrap())),
                         false => leaves.insert(&new),
                     }
                 }
                 model.insert(new);
-                // Deleted more and more, then all.
+                // Deletes become more frequent as the test progresses.
                 if random.random_range(0..20_000) < step {
                     let from = entry(random.random(), random.random(), width);
                     let Some(old) = model.range(from..).next().cloned() else { continue };
@@ -521,7 +527,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_begins_at_its_bound() {
+    fn range_starts_at_lower_bound() {
         let mut random = SmallRng::seed_from_u64(6);
         let mut leaves = Leaves::new(5, 1);
         let mut model = BTreeSet::new();
@@ -541,7 +547,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_in_order_per_first_column_fill_their_leaves() {
+    fn interleaved_sequential_inserts_fill_leaves() {
         let mut leaves = Leaves::new(14, 1);
         for second in 0..20_000 {
             for first in 0..10 {
@@ -550,6 +556,6 @@ mod tests {
         }
         let used = leaves.leaves.len() - leaves.free.len();
         let needed = 200_000 / (LEAF_BYTES / 14);
-        assert!(used <= needed + 2 * 10 + 1, "{used} leaves for {needed}");
+        assert!(used <= needed + 2 * 10 + 1, "used {used} leaves, expected about {needed}");
     }
 }

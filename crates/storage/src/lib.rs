@@ -18,7 +18,6 @@ mod digest;
 mod directories;
 pub mod dynamic;
 mod effect;
-mod entry_number;
 mod entry_set;
 mod exact_sum;
 mod expression_key;
@@ -34,6 +33,7 @@ mod keying;
 mod leaves;
 mod load;
 mod local_timeline;
+mod packed_entry;
 mod pages;
 mod partition;
 mod prefetch;
@@ -63,7 +63,7 @@ mod write;
 mod written;
 
 pub use catalog_change::{CatalogChangeError, NextCatalog, ReplacedTables};
-pub use cpu_cache::{prefetch_behind, prefetch_bytes, prefetch_line};
+pub use cpu_cache::{prefetch_bytes, prefetch_line, prefetch_past_end};
 pub use effect::{EffectError, Malformed};
 pub use guard::{Scope, TokenColumns};
 pub use history::History;
@@ -86,7 +86,8 @@ use tollgate_schema::{
     row::{RowBuf, RowRef},
 };
 
-/// Where a row of a keyed table or a heap is, until it is deleted. Differs from replica to replica.
+/// The physical ID of a row in a keyed table or heap. It is valid until the row is deleted, and may differ
+/// between replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RowId(pub u32);
 
@@ -100,37 +101,37 @@ pub struct Savepoint {
     effects_at: u64,
 }
 
-/// A change that the store refuses; it has then changed nothing.
+/// The reason a write was rejected. A rejected write changes nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum WriteError {
-    #[error("table {table} already has a row with this {key:?} key")]
+    #[error("duplicate key in table {table} violates unique constraint {key:?}")]
     Duplicate { table: TableId, key: UniqueKey },
-    #[error("a sum of view {view} would overflow")]
+    #[error("SUM in view {view} would overflow")]
     SumOverflow { view: TableId },
-    #[error("view {view} can't count the row: {error}")]
+    #[error("cannot update view {view}: {error}")]
     Expression { view: TableId, error: ExpressionError },
-    #[error("table {table} holds as many rows as it can")]
+    #[error("table {table} is full")]
     Full { table: TableId },
-    /// Found before the row reaches the store, by typed rows.
-    #[error("column {column} of table {table} is NOT NULL")]
+    /// A NULL in a NOT NULL column, detected by the typed API before the row reaches the store.
+    #[error("column {column} of table {table} must not be NULL")]
     NotNull { table: TableId, column: u16 },
-    /// Found before the row reaches the store, by typed rows.
-    #[error("a value is too long for column {column} of table {table}")]
+    /// A value that exceeds its column's length, detected by the typed API before the row reaches the store.
+    #[error("value is too long for column {column} of table {table}")]
     TooLong { table: TableId, column: u16 },
-    /// A procedure of one partition wrote a row that belongs to another.
-    #[error("the row of table {table} belongs to another partition")]
+    /// A procedure wrote a row to a partition that does not own its key.
+    #[error("cannot write to table {table}: the row belongs to another partition")]
     OtherPartition { table: TableId },
-    /// A procedure of one partition wrote to a replicated table.
-    #[error("table {table} is replicated: only a procedure of all partitions writes it")]
+    /// A single-partition procedure wrote to a replicated table.
+    #[error("table {table} is replicated: only multi-partition procedures can write to it")]
     Replicated { table: TableId },
-    #[error("column {column} of table {table} takes only tokens")]
+    #[error("column {column} of table {table} accepts only tokens")]
     NoToken { table: TableId, column: u16 },
     /// The transaction [may only delete](Store::allow_only_deletes).
-    #[error("the node is short of memory or disk space and accepts only deletes")]
+    #[error("the node is low on memory or disk space and accepts only deletes")]
     NoSpace,
 }
 
-/// Which of a table's unique keys.
+/// The identifier of a unique constraint within a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UniqueKey {
     Primary,
@@ -143,104 +144,113 @@ pub enum UniqueKey {
 }
 
 impl WriteError {
-    /// The error in the user's names.
+    /// Formats the error with table, column and constraint names from `catalog`.
     pub fn message(&self, catalog: &Catalog) -> String {
         match *self {
             WriteError::Duplicate { table, key } => {
                 let table = catalog.table(table);
                 let key = match key {
-                    UniqueKey::Primary => table.primary_key.as_ref().map_or("the primary key", |k| &k.name),
+                    UniqueKey::Primary => table.primary_key.as_ref().map_or("PRIMARY KEY", |k| &k.name),
                     UniqueKey::Unique(i) => &table.uniques[i].name,
                     UniqueKey::Index(i) => &table.indexes[i].name,
                     UniqueKey::Expressions(i) => &table.expression_indexes[i].name,
                 };
-                format!("{} already has a row with this key: {key}", table.name)
+                format!("duplicate key in {} violates unique constraint {key}", table.name)
             }
             WriteError::SumOverflow { view } => {
-                format!("a sum of view {} would overflow", catalog.table(view).name)
+                format!("SUM in view {} would overflow", catalog.table(view).name)
             }
             WriteError::Expression { view, error } => {
-                format!("view {} can't count the row: {error}", catalog.table(view).name)
+                format!("cannot update view {}: {error}", catalog.table(view).name)
             }
             WriteError::NoSpace => self.to_string(),
             WriteError::Full { table } => {
                 let name = &catalog.table(table).name;
                 format!(
-                    "{name} has run out of row addresses in this partition: delete rows, or use more partitions"
+                    "{name} has run out of row addresses in this partition: delete rows, or use more \
+                     partitions"
                 )
             }
             WriteError::OtherPartition { table } => {
                 let table = catalog.table(table);
-                let column = &table.columns[table.partition_column.expect("it is partitioned")].name;
-                format!("{}: the row belongs to another partition, by its {column}", table.name)
+                let column = &table.columns[table.partition_column.expect("the table is partitioned")].name;
+                format!(
+                    "cannot write to {}: the row belongs to another partition (partitioning column \
+                     {column})",
+                    table.name
+                )
             }
             WriteError::Replicated { table } => {
                 let name = &catalog.table(table).name;
-                format!("{name} is replicated: only a procedure of all partitions writes it")
+                format!("{name} is replicated: only multi-partition procedures can write to it")
             }
             WriteError::NoToken { table, column } => {
                 let table = catalog.table(table);
                 let (table, column) = (&table.name, &table.columns[usize::from(column)].name);
                 format!(
-                    "{table}.{column} is kept as a token and takes nothing else: POST /api/v1/tokens makes them"
+                    "{table}.{column} is tokenized and accepts only tokens: create them with POST \
+                     /api/v1/tokens"
                 )
             }
             WriteError::NotNull { table, column } => {
                 let table = catalog.table(table);
-                format!("{}.{} is NOT NULL", table.name, table.columns[usize::from(column)].name)
+                format!("{}.{} must not be NULL", table.name, table.columns[usize::from(column)].name)
             }
             WriteError::TooLong { table, column } => {
                 let table = catalog.table(table);
                 let column = &table.columns[usize::from(column)];
-                format!("a value is too long for {}.{}, {}", table.name, column.name, column.column_type)
+                format!(
+                    "value is too long for column {}.{} of type {}",
+                    table.name, column.name, column.column_type
+                )
             }
         }
     }
 }
 
-/// Snapshot sections that can't be loaded.
+/// An error from loading snapshot sections.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum LoadError {
     #[error("section {section} of kind {kind}: {reason}")]
     Section { section: usize, kind: u32, reason: String },
-    #[error("the snapshot is not complete: {0}")]
+    #[error("incomplete snapshot: {0}")]
     Incomplete(String),
 }
 
-/// Bytes a table takes, as allocated: slack included.
+/// The memory allocated for a table, including unused capacity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TableMemory {
     pub table: TableId,
     pub rows: u64,
-    /// Pages of fixed parts, or a stream's chunks.
+    /// Bytes for fixed-width row data, or for a stream's chunks.
     pub row_bytes: u64,
-    /// Strings.
+    /// Bytes for variable-length values.
     pub tail_bytes: u64,
-    /// Hash tables, secondary indexes, multisets of views.
+    /// Bytes for hash tables, secondary indexes, running totals and the multisets of views.
     pub index_bytes: u64,
     /// The part of `row_bytes` and `tail_bytes` that deleted rows left free for new rows of this table.
     pub reusable_bytes: u64,
 }
 
 impl TableMemory {
-    /// What is copied, page by page, when it changes while somebody has a frozen view of it.
+    /// Returns the bytes that are subject to copy-on-write while a read snapshot exists.
     pub fn copied_bytes(&self) -> u64 {
         self.row_bytes + self.tail_bytes
     }
 }
 
-/// A row that is stored, or that was made up to be read (a view's that is not stored).
+/// A borrowed stored row, or a row computed on demand for a virtual view.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RowCow<'a> {
     Stored(RowRef<'a>),
-    Made(RowBuf),
+    Computed(RowBuf),
 }
 
 impl RowCow<'_> {
     pub fn row(&self) -> RowRef<'_> {
         match self {
             RowCow::Stored(row) => *row,
-            RowCow::Made(row) => row.as_ref(),
+            RowCow::Computed(row) => row.as_ref(),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Loading a partition from snapshot sections. Bytes of any kind give a store or an error.
+//! Loading of a partition from snapshot sections. Malformed input produces an error, never a panic.
 
 use crate::{
     LoadError, Store,
@@ -16,15 +16,20 @@ use tollgate_schema::{
 
 struct Loader {
     store: Store,
-    /// How many tables the header speaks of, once it was there.
+    /// The table count from the header, once the header has been read.
     tables: Option<usize>,
     is_ended: bool,
-    /// Streams whose first section was there.
+    /// Whether the first section of each stream has been read, indexed by table ID.
     begun_streams: Vec<bool>,
 }
 
 impl Store {
-    /// A store from the sections that [`crate::ReadSnapshot::write`] gave, in their order.
+    /// Builds a store from the `(kind, bytes)` sections of [`crate::ReadSnapshot::write`], in their original
+    /// order.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the sections are malformed or incomplete, or do not match `catalog`.
     pub fn load<B: AsRef<[u8]>>(
         catalog: Arc<Catalog>,
         sections: impl IntoIterator<Item = (u32, B)>,
@@ -36,9 +41,9 @@ impl Store {
             result.map_err(|reason| LoadError::Section { section, kind, reason })?;
         }
         if !loader.is_ended {
-            return Err(LoadError::Incomplete("the section that ends it is missing".into()));
+            return Err(LoadError::Incomplete("the end section is missing".into()));
         }
-        loader.store.complete().map_err(LoadError::Incomplete)?;
+        loader.store.rebuild_derived_data().map_err(LoadError::Incomplete)?;
         Ok(loader.store)
     }
 }
@@ -46,36 +51,36 @@ impl Store {
 impl Loader {
     fn section(&mut self, kind: u32, bytes: &[u8]) -> Result<(), String> {
         if self.is_ended {
-            return Err("it comes after the end".into());
+            return Err("unexpected section after the end section".into());
         }
         let Some(tables) = self.tables else { return self.begin(kind, bytes) };
         if kind == END {
             return self.end(tables, bytes);
         }
-        let (table, rest) = bytes.split_first_chunk().ok_or("the table's number is cut short")?;
+        let (table, rest) = bytes.split_first_chunk().ok_or("truncated table ID")?;
         let table = TableId::from_le_bytes(*table);
         let shapes = self.store.shapes.clone();
         let shape = shapes[..tables].get(usize::from(table));
-        let shape = shape.ok_or_else(|| format!("no table has number {table}"))?;
+        let shape = shape.ok_or_else(|| format!("unknown table ID {table}"))?;
         match (kind, shape.kind) {
             (ROWS, ShapeKind::Keyed | ShapeKind::Heap) => self.rows(table, shape, rest),
             (ROWS, ShapeKind::History) => self.history(table, shape, rest),
             (STREAM, ShapeKind::Stream) => self.stream(table, shape, rest),
             (VIEW_ROWS, ShapeKind::View) => self.view_rows(table, shape, rest),
             (VIEW_VALUES, ShapeKind::View) => self.view_values(table, rest),
-            _ => Err(format!("no section of this kind is for table {table}")),
+            _ => Err(format!("invalid section kind for table {table}")),
         }
     }
 
     fn begin(&mut self, kind: u32, bytes: &[u8]) -> Result<(), String> {
         if kind != HEADER {
-            return Err("the header does not come first".into());
+            return Err("expected a header section".into());
         }
-        let [_, _, low, high, ..] = *bytes else { return Err("it is cut short".into()) };
+        let [_, _, low, high, ..] = *bytes else { return Err("truncated header".into()) };
         let count = usize::from(u16::from_le_bytes([low, high]));
         let (catalog, shapes) = (&self.store.catalog, &self.store.shapes);
         if count > shapes.len() || bytes != header(catalog, shapes, count) {
-            return Err("it is of another version, or of other tables than the catalogue's".into());
+            return Err("the header has an unsupported version or does not match the catalog".into());
         }
         self.tables = Some(count);
         Ok(())
@@ -88,7 +93,7 @@ impl Loader {
             if is_view { 0 } else { self.store.count(id) }.to_le_bytes()
         });
         if !counts.eq(bytes.iter().copied()) {
-            return Err("it counts other rows than there were".into());
+            return Err("the recorded row counts do not match the loaded rows".into());
         }
         self.is_ended = true;
         Ok(())
@@ -98,9 +103,8 @@ impl Loader {
         let rows = self.store.table_mut(table).rows_mut();
         while !bytes.is_empty() {
             let (row, rest) = split_row(shape, bytes).map_err(|error| error.to_string())?;
-            let vacancy = rows
-                .vacancy(row)
-                .ok_or_else(|| format!("table {table} has two rows with one primary key"))?;
+            let vacancy =
+                rows.vacancy(row).ok_or_else(|| format!("duplicate primary key in table {table}"))?;
             rows.insert(vacancy, row).ok_or_else(|| format!("table {table} is full"))?;
             bytes = rest;
         }
@@ -116,9 +120,9 @@ impl Loader {
                 let (row, rest) = split_row(shape, bytes).map_err(|error| error.to_string())?;
                 bytes = rest;
                 if run.is_empty() || history.keying.same(run[0], row) {
-                    let last = run.last().map_or(i64::MIN, |last| history.time.of(last.fixed));
-                    if history.time.of(row.fixed) < last {
-                        return Err(format!("rows of table {table} are not in the order of time"));
+                    let last = run.last().map_or(i64::MIN, |last| history.time.read(last.fixed));
+                    if history.time.read(row.fixed) < last {
+                        return Err(format!("rows of table {table} are not in time order"));
                     }
                     run.push(row);
                     continue;
@@ -135,20 +139,20 @@ impl Loader {
     }
 
     fn stream(&mut self, table: TableId, shape: &Shape, bytes: &[u8]) -> Result<(), String> {
-        let (offset, mut bytes) = bytes.split_first_chunk().ok_or("the offset is cut short")?;
+        let (offset, mut bytes) = bytes.split_first_chunk().ok_or("truncated stream offset")?;
         let offset = u64::from_le_bytes(*offset);
         let begun = &mut self.begun_streams[usize::from(table)];
         let stream = self.store.tables[usize::from(table)].stream_mut();
         if !std::mem::replace(begun, true) {
             if offset > OFFSET_MAX {
-                return Err(format!("no stream has offset {offset}"));
+                return Err(format!("stream offset {offset} is out of range"));
             }
             *stream = StreamRows::new(shape.layout.fixed_width, offset);
         } else if offset != stream.bounds().1 {
-            return Err(format!("stream {table} goes on at offset {}, not at {offset}", stream.bounds().1));
+            return Err(format!("expected offset {} in stream {table}, found {offset}", stream.bounds().1));
         }
         while !bytes.is_empty() {
-            let (timestamp_us, rest) = bytes.split_first_chunk().ok_or("a timestamp is cut short")?;
+            let (timestamp_us, rest) = bytes.split_first_chunk().ok_or("truncated timestamp")?;
             let (row, rest) = split_row(shape, rest).map_err(|error| error.to_string())?;
             let appended = stream.append(row, i64::from_le_bytes(*timestamp_us));
             appended.ok_or_else(|| format!("stream {table} is full"))?;
@@ -160,16 +164,20 @@ impl Loader {
     fn view_rows(&mut self, table: TableId, shape: &Shape, mut bytes: &[u8]) -> Result<(), String> {
         let view = match &mut self.store.views[usize::from(table)] {
             Some(view) if self.store.catalog.table(view.plan.source).is_stream() => view,
-            _ => return Err(format!("view {table} is not kept in snapshots")),
+            _ => {
+                return Err(format!(
+                    "unexpected data for view {table}: snapshots store only views over streams"
+                ));
+            }
         };
-        // As the view's rows, but wider by what the view keeps for itself.
+        // Stored view rows have internal aggregate state after the visible columns.
         let layout = Layout { fixed_width: view.plan.stored_width, ..shape.layout.clone() };
         while !bytes.is_empty() {
             let (row, rest) = layout.split(bytes).map_err(|error| error.to_string())?;
             split_row(shape, &[&row.fixed[..shape.layout.fixed_width], row.tail].concat())
                 .map_err(|error| error.to_string())?;
             if !view.load(row) {
-                return Err(format!("view {table} has two rows of one group, or one that counts wrong"));
+                return Err(format!("view {table} has a duplicate group or an invalid count"));
             }
             bytes = rest;
         }
@@ -179,15 +187,19 @@ impl Loader {
     fn view_values(&mut self, table: TableId, mut bytes: &[u8]) -> Result<(), String> {
         let view = match &mut self.store.views[usize::from(table)] {
             Some(view) if self.store.catalog.table(view.plan.source).is_stream() => view,
-            _ => return Err(format!("view {table} is not kept in snapshots")),
+            _ => {
+                return Err(format!(
+                    "unexpected data for view {table}: snapshots store only views over streams"
+                ));
+            }
         };
         while !bytes.is_empty() {
-            let (count, rest) = bytes.split_first_chunk().ok_or("a count is cut short")?;
-            let (length, rest) = rest.split_first_chunk().ok_or("a value's length is cut short")?;
+            let (count, rest) = bytes.split_first_chunk().ok_or("truncated value count")?;
+            let (length, rest) = rest.split_first_chunk().ok_or("truncated value length")?;
             let length = u32::from_le_bytes(*length) as usize;
-            let (key, rest) = rest.split_at_checked(length).ok_or("a value is cut short")?;
+            let (key, rest) = rest.split_at_checked(length).ok_or("truncated value")?;
             if !view.values.load(u64::from_le_bytes(*count), key) {
-                return Err(format!("view {table} has a value twice, or counts it wrong"));
+                return Err(format!("view {table} has a duplicate value or an invalid count"));
             }
             bytes = rest;
         }
@@ -196,8 +208,8 @@ impl Loader {
 }
 
 impl Store {
-    /// Makes what snapshots do not have: secondary indexes, and views over tables.
-    fn complete(&mut self) -> Result<(), String> {
+    /// Rebuilds the data that snapshots omit: secondary indexes and views over tables.
+    fn rebuild_derived_data(&mut self) -> Result<(), String> {
         for (id, table) in self.tables.iter_mut().enumerate() {
             for index in &mut table.indexes {
                 match &table.body {
@@ -206,7 +218,7 @@ impl Store {
                     _ => unreachable!("only tables have indexes"),
                 }
                 if index.has_duplicates() {
-                    return Err(format!("table {id} has two rows with one unique key"));
+                    return Err(format!("duplicate unique key in table {id}"));
                 }
             }
         }
@@ -214,15 +226,19 @@ impl Store {
             for view_id in &table.views {
                 let view = self.views[usize::from(*view_id)].as_mut().expect("the view is stored");
                 let counted = match &table.body {
-                    Body::Rows(rows) => rows.rows.pages.iter().try_for_each(|(_, row)| view.recount(row)),
-                    Body::History(history) => history.keys().flatten().try_for_each(|row| view.recount(row)),
-                    // Those over streams came with the snapshot.
+                    Body::Rows(rows) => {
+                        rows.rows.pages.iter().try_for_each(|(_, row)| view.add_unchecked(row))
+                    }
+                    Body::History(history) => {
+                        history.keys().flatten().try_for_each(|row| view.add_unchecked(row))
+                    }
+                    // Views over streams were loaded from the snapshot.
                     _ => Ok(()),
                 };
-                counted.map_err(|error| error.of_view(*view_id).message(&self.catalog))?;
+                counted.map_err(|error| error.for_view(*view_id).message(&self.catalog))?;
                 if !view.check_sums() {
                     return Err(format!(
-                        "a sum of view {view_id} over table {id} is not what it shows, or overflows"
+                        "SUM in view {view_id} over table {id} is inconsistent or overflows"
                     ));
                 }
             }

@@ -19,7 +19,7 @@ use tollgate_schema::{
 pub(crate) struct LocalTimeline<'a, 'k> {
     pub(crate) table: &'a Table,
     pub(crate) index: Option<&'a Index>,
-    /// In the encoding of [`key`].
+    /// The key, encoded as described in [`key`].
     pub(crate) key: &'k [u8],
 }
 
@@ -30,7 +30,7 @@ impl<'a> LocalTimeline<'a, '_> {
             return TimelineColumns { key: history.keying.columns()[0], time: history.time };
         };
         let [key, KeyColumn { slot: Slot::Fixed { offset }, .. }, ..] = *index.columns() else {
-            panic!("the index does not begin with a key and a time")
+            panic!("the index must start with a key and a timestamp")
         };
         TimelineColumns { key, time: TimeColumn { offset: offset as usize } }
     }
@@ -44,22 +44,22 @@ impl<'a> LocalTimeline<'a, '_> {
         self.table.body.stored_rows()
     }
 
-    /// Visits the rows after `after_us` in ascending time order. Returns the time of the next row, or
-    /// `i64::MAX`. `finger` is a hint for the history chunk or index leaf, updated so that the next scan can
+    /// Visits the rows after `after_us` in ascending time order. Returns the timestamp of the next row, or
+    /// `i64::MAX`. `hint` identifies a history chunk or index leaf, and is updated so that the next scan can
     /// resume there.
     pub(crate) fn scan(
         &self,
         after_us: i64,
         mut end: ScanEnd,
-        finger: &mut usize,
+        hint: &mut usize,
         mut visit: impl FnMut(i64, RowRef<'a>),
     ) -> i64 {
         let Some(index) = self.index else {
             let history = self.table.history();
-            return history.scan(history.keying.probe_encoded(self.key), after_us, end, finger, visit);
+            return history.scan(history.keying.probe_encoded(self.key), after_us, end, hint, visit);
         };
         let Some(first_us) = after_us.checked_add(1) else { return i64::MAX };
-        let mut entries = index.entries_from(&with_time(self.key, first_us), finger);
+        let mut entries = index.entries_from(&with_time(self.key, first_us), hint);
         let mut next_entries = ArrayVec::<_, BATCH_KEYS>::new();
         loop {
             let mut next_us = None;
@@ -91,7 +91,7 @@ impl<'a> LocalTimeline<'a, '_> {
         for ((rows, (_, wanted_us)), (time_us, entry)) in
             history.up_to_each(&wanted).into_iter().zip(&wanted).zip(entries)
         {
-            index.rows_among(rows.of_time(*wanted_us), entry).for_each(|row| visit(*time_us, row));
+            index.filter_rows(rows.take_while_at(*wanted_us), entry).for_each(|row| visit(*time_us, row));
         }
     }
 

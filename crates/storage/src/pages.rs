@@ -1,6 +1,7 @@
-//! The rows of a table page by page, of the store or frozen, and which pages changed in between. Whoever
-//! looked for rows in a frozen view on another thread knows so in a transaction, at little cost, which of
-//! them are still there as they were, and where he has to look again.
+//! Page-level access to the rows of a table, in the live store or in a read snapshot.
+//!
+//! This lets a caller scan a snapshot on another thread and then validate the result cheaply in a
+//! transaction. Rows on unchanged pages are still current, so only changed pages need to be scanned again.
 
 use crate::{
     PageVisitor, ReadSnapshot, Store,
@@ -12,15 +13,15 @@ use crate::{
 };
 use tollgate_schema::{catalog::TableId, row::RowRef};
 
-/// A page of one table.
+/// The identifier of a page within a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PageNumber {
-    /// Of a history's chunks.
+    /// The chunk size class for a history table, otherwise 0.
     class: usize,
     page: u32,
 }
 
-/// The pages of one table's rows, borrowed from the store or from a frozen view.
+/// The row pages of one table, borrowed from a store or read snapshot.
 #[derive(Clone, Copy, Debug)]
 pub struct TablePages<'a>(pub(crate) Pages<'a>);
 
@@ -31,8 +32,11 @@ pub(crate) enum Pages<'a> {
 }
 
 impl Store {
+    /// Returns the row pages of a table.
+    ///
     /// # Panics
-    /// If it is a stream or a view.
+    ///
+    /// Panics if `table` is a stream or view.
     pub fn pages(&self, table: TableId) -> TablePages<'_> {
         self.table(table).pages()
     }
@@ -43,14 +47,17 @@ impl Table {
         match &self.body {
             Body::Rows(rows) => TablePages(Pages::Rows(&rows.rows.pages)),
             Body::History(history) => TablePages(Pages::History(history.chunk_pages(), history.time)),
-            Body::Stream(_) | Body::View | Body::Runs(_) => panic!("only tables are read by pages"),
+            Body::Stream(_) | Body::View | Body::Runs(_) => panic!("page access requires a table"),
         }
     }
 }
 
 impl ReadSnapshot {
+    /// Returns the row pages of a table.
+    ///
     /// # Panics
-    /// If it is a stream or a view.
+    ///
+    /// Panics if `table` is a stream or view, or was excluded by [`ReadSnapshot::narrow`].
     pub fn pages(&self, table: TableId) -> TablePages<'_> {
         self.tables[usize::from(table)].pages()
     }
@@ -62,18 +69,19 @@ impl Contents {
             Contents::Rows(rows) => TablePages(Pages::Rows(rows)),
             Contents::History(history) => TablePages(Pages::History(&history.pages, history.time)),
             Contents::Stream(_) | Contents::View { .. } | Contents::Runs(_) | Contents::Absent => {
-                panic!("only tables are read by pages")
+                panic!("page access requires a table")
             }
         }
     }
 }
 
 impl TablePages<'_> {
-    /// Shows every row of the pages that changed since `before` was frozen, until `visit` fails; without
-    /// `before` every row there is. A row that has been deleted since changed its page, too.
+    /// Visits all rows on the pages that changed since the snapshot `before`, stopping at the first error.
+    /// Deleting a row counts as a change to its page. If `before` is `None`, visits all rows.
     ///
     /// # Panics
-    /// If `before` is of another table.
+    ///
+    /// May panic if `before` belongs to a different table.
     pub fn visit_changed<E>(
         self,
         before: Option<TablePages<'_>>,
@@ -94,21 +102,22 @@ impl TablePages<'_> {
         Ok(())
     }
 
-    /// Whether a page still has the rows that it had when `before` was frozen.
+    /// Returns whether a page is unchanged since the snapshot `before`.
     ///
     /// # Panics
-    /// If `before` is of another table.
-    pub fn is_as_before(self, before: TablePages<'_>, PageNumber { class, page }: PageNumber) -> bool {
+    ///
+    /// May panic if `before` belongs to a different table.
+    pub fn is_unchanged_since(self, before: TablePages<'_>, PageNumber { class, page }: PageNumber) -> bool {
         match self.0 {
-            Pages::Rows(now) => now.is_as_before(before.rows(), page),
-            Pages::History(now, _) => now.is_as_before(before.history(), class, page),
+            Pages::Rows(now) => now.is_unchanged_since(before.rows(), page),
+            Pages::History(now, _) => now.is_unchanged_since(before.history(), class, page),
         }
     }
 }
 
 impl<'a> TablePages<'a> {
-    /// Shows the rows of one page after the other, until `visit` fails. For a history that is several times
-    /// quicker than key by key, which waits for memory at each chunk.
+    /// Visits the rows page by page, stopping at the first error. For a history table this is several times
+    /// faster than scanning key by key, which misses the cache on every chunk.
     pub fn visit<E>(self, visit: PageVisitor<'_, 'a, E>) -> Result<(), E> {
         match self.0 {
             Pages::Rows(pages) => pages.visit(visit),
@@ -117,12 +126,12 @@ impl<'a> TablePages<'a> {
     }
 
     fn rows(self) -> &'a RowPages {
-        let Pages::Rows(rows) = self.0 else { panic!("these are pages of a history") };
+        let Pages::Rows(rows) = self.0 else { panic!("expected the pages of a keyed table or heap") };
         rows
     }
 
     fn history(self) -> &'a ChunkPages {
-        let Pages::History(history, _) = self.0 else { panic!("these are pages of no history") };
+        let Pages::History(history, _) = self.0 else { panic!("expected the pages of a history table") };
         history
     }
 }
@@ -149,9 +158,8 @@ mod tests {
         row
     }
 
-    /// What is left of a frozen view's rows, and what is on changed pages, are together what is there.
     #[test]
-    fn rows_of_pages_as_before_and_of_changed_pages_are_all_rows() {
+    fn unchanged_and_changed_pages_cover_all_rows() {
         let mut random = SmallRng::seed_from_u64(3);
         for table in [0, 1, 2] {
             let mut store = Store::new(Arc::new(ddl::parse(DDL).unwrap()));
@@ -181,27 +189,27 @@ mod tests {
                 }
                 let (now, then) = (store.pages(table), before.pages(table));
                 let mut found = BTreeSet::new();
-                let mut looked_at = 0;
+                let mut visited = 0;
                 let mut add = |row: RowRef<'_>| {
-                    assert!(found.insert((row.fixed.to_vec(), row.tail.to_vec())), "a row is met once");
+                    assert!(found.insert((row.fixed.to_vec(), row.tail.to_vec())), "row visited twice");
                 };
                 then.visit_changed::<Infallible>(None, &mut |page, row| {
-                    if now.is_as_before(then, page) {
+                    if now.is_unchanged_since(then, page) {
                         add(row);
                     }
                     Ok(())
                 })
                 .unwrap();
                 now.visit_changed::<Infallible>(Some(then), &mut |page, row| {
-                    assert!(!now.is_as_before(then, page));
-                    looked_at += 1;
+                    assert!(!now.is_unchanged_since(then, page));
+                    visited += 1;
                     add(row);
                     Ok(())
                 })
                 .unwrap();
                 assert_eq!(found.len(), rows.len());
                 assert!(rows.iter().all(|row| found.contains(&(row.fixed.clone(), row.tail.clone()))));
-                assert!(looked_at <= changes * 1000, "{looked_at} rows for {changes} changes");
+                assert!(visited <= changes * 1000, "{visited} rows for {changes} changes");
             }
         }
     }

@@ -1,5 +1,4 @@
-//! [`Store`]: the rows of one partition, and how they are read. How they are written is in `write`,
-//! `rollback` and `apply`.
+//! The [`Store`] type and its read operations. Writes are implemented in `write`, `rollback` and `apply`.
 
 use crate::{
     History, RowCow, RowId, Savepoint,
@@ -26,36 +25,35 @@ use tollgate_schema::{
     row::{RowBuf, RowRef},
 };
 
-/// The rows of one partition.
+/// The tables, streams, indexes and materialized views of one partition.
 #[derive(Debug)]
 pub struct Store {
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) shapes: Arc<[Shape]>,
     pub(crate) tables: Vec<Table>,
-    /// The stored views, each at its own number.
+    /// The stored views, indexed by table ID.
     pub(crate) views: Vec<Option<View>>,
     pub(crate) undo: UndoLog,
-    /// Trims whose rows are still there to be shown again: undo position before it, stream, first offset
-    /// after it.
+    /// Stream trims that can still be rolled back: `(undo position, stream, new first offset)`.
     pub(crate) trims: VecDeque<(u64, TableId, u64)>,
-    /// What the catalogue was before changes that may still be undone.
+    /// The previous state for each catalog change that can still be rolled back.
     pub(crate) earlier_catalogs: VecDeque<EarlierCatalog>,
-    /// Tables that nobody can want back, to be dropped elsewhere.
+    /// Replaced tables that are waiting to be dropped on another thread.
     pub(crate) replaced: Vec<StoredTable>,
-    /// Of the catalogue, once it was asked for.
+    /// The catalog's fingerprint, computed on first use.
     pub(crate) fingerprint: OnceLock<u32>,
     pub(crate) effects: Vec<u8>,
-    /// Bytes of effects that were taken before these.
+    /// The total number of bytes already taken from `effects`.
     pub(crate) effects_base: u64,
-    /// Whether changes leave undo and effects behind: not while effects are applied and changes undone.
+    /// Whether writes record undo and effects. This is false during replay and rollback.
     pub(crate) is_recording: bool,
     pub(crate) guard: Guard,
-    /// Memory in which a new row is put together.
+    /// A reusable buffer for encoding new rows.
     pub(crate) spare_row: RowBuf,
 }
 
 impl Store {
-    /// An empty partition.
+    /// Creates an empty store with the tables of `catalog`.
     pub fn new(catalog: Arc<Catalog>) -> Store {
         let shapes: Arc<[Shape]> = shapes(&catalog).into();
         let ids = 0..catalog.tables.len() as TableId;
@@ -94,12 +92,12 @@ impl Store {
         &self.catalog
     }
 
-    /// The [`fingerprint`](tollgate_schema::fingerprint) of the catalogue.
+    /// Returns the catalog's [`fingerprint`](tollgate_schema::fingerprint).
     pub fn fingerprint(&self) -> u32 {
         *self.fingerprint.get_or_init(|| fingerprint(&self.catalog))
     }
 
-    /// Whether the table has columns that code which was compiled before does not know.
+    /// Returns whether columns were added to the table after its creation. Generated code omits such columns.
     #[inline]
     pub(crate) fn has_added_columns(&self, table: TableId) -> bool {
         self.shapes[usize::from(table)].has_added_columns
@@ -119,49 +117,49 @@ impl Store {
         self.views[usize::from(view)].as_ref().expect("the view is stored")
     }
 
-    /// The row with that primary key, in the encoding of [`crate::key`].
+    /// Looks up a row by primary key, encoded as described in [`crate::key`].
     #[inline]
     pub fn find(&self, table: TableId, key: &[u8]) -> Option<RowId> {
         let rows = self.table(table).rows();
         rows.find(rows.keying().probe_encoded(key)).map(RowId)
     }
 
-    /// The row with that primary key, in a table whose primary key is one integer column.
+    /// Looks up a row in a table whose primary key is a single integer column.
     #[inline(always)]
     pub fn find_int(&self, table: TableId, key: i64) -> Option<RowId> {
         let rows = self.table(table).rows();
         rows.find(rows.keying().probe_integer(key)?).map(RowId)
     }
 
-    /// A row that exists.
+    /// Returns a row, which must exist.
     #[inline]
     pub fn row(&self, table: TableId, id: RowId) -> RowRef<'_> {
         self.table(table).rows().rows.pages.row(id.0)
     }
 
-    /// The fixed part of a row that exists, without its strings.
+    /// Returns the fixed part of an existing row, with an empty tail.
     #[inline(always)]
     pub fn fixed_of(&self, table: TableId, id: RowId) -> RowRef<'_> {
         RowRef { fixed: self.table(table).rows().rows.pages.fixed(id.0), tail: &[] }
     }
 
-    /// The rows of an integer key in a history, newest first.
+    /// Returns the rows of a history table for an integer key, newest first.
     #[inline(always)]
     pub fn history(&self, table: TableId, key: i64) -> History<'_> {
         let history = self.table(table).history();
         match history.keying.probe_integer(key) {
-            Some(probe) => history.of(probe),
-            None => history.none(),
+            Some(probe) => history.rows_of(probe),
+            None => history.empty(),
         }
     }
 
-    /// The rows of a key in a history, newest first; the key in the encoding of [`crate::key`].
+    /// Returns the rows of a history table for an [encoded key](crate::key), newest first.
     pub fn history_bytes(&self, table: TableId, key: &[u8]) -> History<'_> {
         let history = self.table(table).history();
-        history.of(history.keying.probe_encoded(key))
+        history.rows_of(history.keying.probe_encoded(key))
     }
 
-    /// Every row of a table, stream or view, in no promised order.
+    /// Iterates over all rows of a table, stream or view, in unspecified order.
     pub fn scan(&self, table: TableId) -> Box<dyn Iterator<Item = RowCow<'_>> + '_> {
         match &self.table(table).body {
             Body::Rows(rows) => Box::new(rows.rows.pages.iter().map(|(_, row)| RowCow::Stored(row))),
@@ -173,14 +171,16 @@ impl Store {
             }
             Body::Runs(plan) => {
                 let history = self.table(plan.source).history();
-                Box::new(history.keys().flat_map(|rows| Runs::new(plan, rows)).map(RowCow::Made))
+                Box::new(history.keys().flat_map(|rows| Runs::new(plan, rows)).map(RowCow::Computed))
             }
         }
     }
 
-    /// Rows in the order of an index whose encoded keys lie between the bounds. An excluded lower bound
-    /// excludes the keys that begin with it, an included upper bound includes them. `index` counts through
-    /// `TableDef::indexes`, then `TableDef::uniques`.
+    /// Iterates over the rows whose encoded index keys lie between the bounds, in index order.
+    ///
+    /// Bounds may be key prefixes: an exclusive lower bound excludes all keys that start with it, and an
+    /// inclusive upper bound includes them. `index` is a position in the concatenation of `TableDef::indexes`
+    /// and `TableDef::uniques`.
     pub fn index_range(
         &self,
         table: TableId,
@@ -197,14 +197,16 @@ impl Store {
         IndexRange { table, entries: Some((index, index.range(from, to))), rows: Vec::new().into_iter() }
     }
 
-    /// False if no row has this encoding of an index's columns, all but its last. That is quick to tell of
-    /// the server's own indexes of texts and a time; of others it is not told.
+    /// Returns `false` if no row can match `prefix`, the encoding of all index columns except the last.
+    ///
+    /// Only system table indexes on strings and a trailing timestamp support this check. All other indexes
+    /// return `true`.
     #[inline]
     pub fn index_may_have(&self, table: TableId, index: usize, prefix: &[u8]) -> bool {
         self.table(table).indexes[index].may_have(prefix)
     }
 
-    /// Rows of a table, stream or view.
+    /// Returns the number of rows in a table, stream or view.
     #[inline]
     pub fn count(&self, table: TableId) -> u64 {
         match &self.table(table).body {
@@ -215,31 +217,35 @@ impl Store {
         }
     }
 
-    /// The row of a view with that group, in the encoding of [`crate::key`].
+    /// Looks up a view row by its [encoded](crate::key) group key.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `view` is not a view.
     pub fn view_find(&self, view: TableId, group: &[u8]) -> Option<RowCow<'_>> {
         match &self.table(view).body {
             Body::View => self.view(view).find(group).map(RowCow::Stored),
-            Body::Runs(plan) => self.find_run(plan, group).map(RowCow::Made),
-            _ => panic!("{} is no view", self.catalog.table(view).name),
+            Body::Runs(plan) => self.find_run(plan, group).map(RowCow::Computed),
+            _ => panic!("{} is not a view", self.catalog.table(view).name),
         }
     }
 
     fn find_run(&self, plan: &ViewPlan, group: &[u8]) -> Option<RowBuf> {
         let history = self.table(plan.source).history();
-        // The window's time is the last column, and eight bytes.
+        // The last group column is the window's 8-byte timestamp.
         let (key, window) = group.split_at(group.len() - 8);
         let window_of = |row: RowRef<'_>| crate::key::of_row(row, &plan.key[1..]);
         let value = u64::from_be_bytes(window.try_into().expect("eight bytes")) as i64 ^ i64::MIN;
-        let rows = history.of(history.keying.probe_encoded(key)).up_to(plan.latest_in_window(value));
+        let rows = history.rows_of(history.keying.probe_encoded(key)).up_to(plan.latest_in_window(value));
         Runs::new(plan, rows).next().filter(|run| window_of(run.as_ref()) == window)
     }
 
-    /// The first offset a stream still holds, and the offset its next row will get.
+    /// Returns a stream's first retained offset and the offset that its next row will get.
     pub fn stream_bounds(&self, stream: TableId) -> (u64, u64) {
         self.table(stream).stream().bounds()
     }
 
-    /// Rows of a stream from an offset on: offset, timestamp in microseconds, row.
+    /// Iterates over up to `max_rows` stream rows from `from_offset`, as `(offset, timestamp_us, row)`.
     pub fn stream_read(
         &self,
         stream: TableId,
@@ -249,19 +255,19 @@ impl Store {
         self.table(stream).stream().read(from_offset).take(max_rows)
     }
 
-    /// Rows of a stream from an offset on and before another one, as many as fill about so many bytes, but
-    /// one at least, to be read wherever and as long as one likes.
+    /// Returns an immutable slice of the stream rows in `from..before` that any thread can read. The slice is
+    /// limited to about `bytes` bytes, but includes at least one row if any is available.
     pub fn stream_slice(&self, stream: TableId, from: u64, before: u64, bytes: usize) -> StreamSlice {
         self.table(stream).stream().slice(from, before, bytes)
     }
 
-    /// A point between two changes, here and now.
+    /// Returns a savepoint for the current state.
     #[inline]
     pub fn mark(&self) -> Savepoint {
         Savepoint { undo_at: self.undo.end(), effects_at: self.effects_base + self.effects.len() as u64 }
     }
 
-    /// How a table's keys are looked for.
+    /// Returns the primary or clustering key of a table, if it has one.
     #[inline]
     pub(crate) fn keying_of(&self, table: TableId) -> Option<&Keying> {
         match &self.tables.get(usize::from(table))?.body {
@@ -272,12 +278,12 @@ impl Store {
     }
 }
 
-/// Rows in the order of an index.
+/// An iterator over rows in index order.
 #[derive(Debug)]
 pub struct IndexRange<'a> {
     table: &'a Table,
     entries: Option<(&'a Index, EntryRange<'a>)>,
-    /// Rows found already.
+    /// Rows that have been looked up but not yet returned.
     rows: std::vec::IntoIter<RowRef<'a>>,
 }
 

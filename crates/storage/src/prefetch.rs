@@ -19,38 +19,40 @@ pub(crate) struct GroupPrefetch {
     tag: u32,
 }
 
-/// The rows of many keys, asked for together. The way to a row leads through a hash table and a directory of
-/// pages, and each step reads what the one before found. So each step is taken for all keys before the next:
-/// the processor then waits for many addresses, and for their translations, in the time of one.
+/// A batch of keys whose rows are prefetched together.
+///
+/// Finding a row takes several dependent loads, through a hash table and a page directory. Running each step
+/// for all keys before starting the next lets the CPU overlap the cache and TLB misses.
 #[derive(Debug)]
 pub struct RowPrefetch<'a> {
-    /// With the key's tag at first, then the number of its row.
+    /// Keyed table lookups. The `u32` starts as the key's tag and is replaced by the row ID.
     rows: Vec<(&'a HashedRows, u32, Extent)>,
-    /// With the key's tag at first, then the number of a chunk; and how many more rows are wanted.
+    /// History lookups. The `u64` starts as the key's tag and is replaced by a chunk ID. The `usize` is the
+    /// number of rows left to prefetch.
     histories: Vec<(&'a HistoryRows, u64, usize)>,
 }
 
-/// How much of a key is asked for.
+/// The amount of data to prefetch for a key.
 #[derive(Clone, Copy, Debug)]
 pub struct Extent {
-    /// Of a history.
+    /// The number of recent rows to prefetch from a history table.
     pub newest_rows: usize,
-    /// Of a keyed table's row: most calls look at none.
+    /// Whether to prefetch the strings of a row in a keyed table. Most calls do not read them.
     pub has_strings: bool,
 }
 
-/// What a key is looked for by.
+/// The hash of a key.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyTag(u32);
 
 impl KeyTag {
-    /// Of a key that is one integer.
+    /// Hashes a key that is a single integer.
     #[inline]
     pub fn of_integer(key: i64) -> KeyTag {
         KeyTag(integer_tag(key))
     }
 
-    /// Of any other key, in the encoding of [`crate::key`].
+    /// Hashes any other key, encoded as described in [`crate::key`].
     #[inline]
     pub fn of_encoded(key: &[u8]) -> KeyTag {
         KeyTag(bytes_tag(key))
@@ -67,7 +69,7 @@ impl<'a> RowPrefetch<'a> {
     /// Recommended number of keys per batch.
     pub const KEYS: usize = BATCH_KEYS;
 
-    /// Adds a key of a table, if there is such a table.
+    /// Adds a key to the batch. Unknown tables, streams and views are ignored.
     #[inline]
     pub fn add(&mut self, store: &'a Store, table: TableId, KeyTag(tag): KeyTag, extent: Extent) {
         match store.tables.get(usize::from(table)).map(|table| &table.body) {
@@ -77,7 +79,7 @@ impl<'a> RowPrefetch<'a> {
         }
     }
 
-    /// Adds the key of a row that is about to be written, if it is one integer.
+    /// Adds the key of a row that is about to be written, if the key is a single integer.
     #[inline]
     pub(crate) fn add_row(&mut self, store: &'a Store, table: TableId, fixed: &[u8]) {
         let key = store.keying_of(table).and_then(|keying| keying.integer(RowRef { fixed, tail: &[] }));
@@ -86,10 +88,10 @@ impl<'a> RowPrefetch<'a> {
         }
     }
 
-    /// Asks for all that was added.
+    /// Prefetches the rows of all keys in the batch.
     pub fn run(self) {
         let RowPrefetch { mut rows, mut histories } = self;
-        // An entry with the key's tag is good enough: to compare keys would wait for the row.
+        // Match by tag only, because comparing keys would stall on the row.
         let find =
             |ids: &IdTable, number: &mut u32| ids.find(*number, |_| true).map(|id| *number = id).is_some();
         histories.iter().for_each(|(history, tag, _)| prefetch_entry(history.heads(), *tag as u32));
@@ -115,7 +117,7 @@ impl<'a> RowPrefetch<'a> {
 }
 
 impl Store {
-    /// Asks for the place where a keyed table looks for a key, or adds it.
+    /// Prefetches the hash table slot for a key of a keyed table.
     #[inline]
     pub fn prefetch_key(&self, table: TableId, KeyTag(tag): KeyTag) {
         prefetch_entry(self.table(table).rows().ids(), tag);
@@ -134,13 +136,13 @@ impl Store {
         }
     }
 
-    /// Asks for the group's row: some time after [`Store::prefetch_groups_of`].
+    /// Prefetches the group's row. Call this some time after [`Store::prefetch_groups_of`].
     #[inline]
     pub(crate) fn prefetch_group_row(&self, group: GroupPrefetch) {
         self.stored_view(group.view).iter().for_each(|view| view.prefetch_row(group.tag));
     }
 
-    /// Asks for the strings of the group's row: some time after [`Store::prefetch_group_row`].
+    /// Prefetches the strings of the group's row. Call this some time after [`Store::prefetch_group_row`].
     #[inline]
     pub(crate) fn prefetch_group_strings(&self, group: GroupPrefetch) {
         self.stored_view(group.view).iter().for_each(|view| view.prefetch_strings(group.tag));
@@ -158,7 +160,7 @@ mod tests {
     use tollgate_schema::{ddl, value::Value};
 
     #[test]
-    fn any_key_of_any_table_may_be_asked_for() {
+    fn prefetch_accepts_missing_keys_and_tables() {
         let schema = "CREATE TABLE cards (id INTEGER NOT NULL, at TIMESTAMP NOT NULL, PRIMARY KEY (id));
             CREATE TABLE taps (id INTEGER NOT NULL, at TIMESTAMP NOT NULL);
             PARTITION TABLE taps ON COLUMN id;

@@ -1,16 +1,18 @@
-//! Preparing a change of the catalogue beside the work: tables are written anew, indexes filled and views
-//! counted from frozen views, on any thread. What changes meanwhile is taken in view by view, and each time
-//! it is less. In the end the store remembers which rows are written, and takes those in itself, some at a
-//! time; what is left is small enough for the transaction, which then puts the tables in their places.
-//! Most tables that only get columns [need no view](Preparation::needs_views): all rows are taken in so.
+//! Online catalog changes: the expensive work is done in advance, while calls continue to run.
 //!
-//! The same comes of it as of [`Store::change_catalog`]. Never knows: who freezes the views, and when.
+//! 1. A background thread rewrites tables and builds indexes and views from a read snapshot.
+//! 2. It catches up with concurrent writes by comparing successive snapshots, with less work each time.
+//! 3. The store tracks the rows that are written, and they are copied in small batches between calls.
+//! 4. The catalog change transaction copies the few remaining rows and swaps in the new tables.
+//!
+//! Most changes that only add columns [need no snapshots](Preparation::needs_snapshots) and copy all rows in
+//! step 3. The result is always the same as that of [`Store::change_catalog`].
 
 use crate::{
     CatalogChangeError, NextCatalog, ReadSnapshot, Store, WriteError,
     catalog_change::{
-        RowsMigration, StoredTable, counted_view, has_new_indexes, is_partitioned_alike, is_same_view,
-        rows_fate, written_anew,
+        RowsMigration, StoredTable, build_view, has_new_indexes, has_same_partition_column, is_same_view,
+        rewrite_table, rows_migration,
     },
     conversion::{Conversion, Order},
     differences::Difference,
@@ -31,71 +33,72 @@ use tollgate_schema::{
     row::{RowBuf, RowRef},
 };
 
-/// The part of a change of the catalogue that takes long, done for one partition before the transaction.
+/// The tables and views being built for a catalog change in one partition, ahead of its transaction.
 #[derive(Debug)]
 pub struct Preparation {
     before: Arc<Catalog>,
     after: Arc<Catalog>,
     now_us: i64,
     tables: Vec<PreparedTable>,
-    /// What was prepared is of no more use then.
-    refusal: Option<CatalogChangeError>,
-    /// The tables are where they belong.
+    /// The first error. A preparation that has failed cannot be used.
+    failure: Option<CatalogChangeError>,
+    /// Whether the prepared tables have been moved into the store.
     is_used: bool,
-    follows: ChangeTracking,
+    tracking: ChangeTracking,
 }
 
-/// Which rows of a table are to be taken in.
-enum Missing<'a> {
-    /// Those that differ from the view before; without one, all.
-    SinceView,
-    /// These. `in_the_way`: as in [`PreparedTable::take_in_by_number`].
+/// The rows of a table that still have to be copied.
+enum PendingRows<'a> {
+    /// The rows that changed since the last snapshot, or all rows if there was none.
+    SinceSnapshot,
+    /// The listed rows, and the `conflicts` argument for [`PreparedTable::apply_by_id`].
     Written(&'a [WrittenRow], Option<&'a mut Vec<WrittenRow>>),
 }
 
-/// The state of the store's tracking of rows that the preparation has not yet processed.
+/// The state of write tracking in the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ChangeTracking {
-    No,
+    Off,
     /// Writes are tracked from now on. The next read snapshot covers all other rows.
-    SinceNow,
-    Yes,
+    Starting,
+    Active,
 }
 
 const _: () = {
-    const fn is_sent<T: Send + 'static>() {}
-    is_sent::<Preparation>();
+    const fn assert_send<T: Send + 'static>() {}
+    assert_send::<Preparation>();
 };
 
-/// The numbers that rows have in the prepared table, by those that they have in the present one. To look for
-/// a row by its key would take longer than all else.
+/// A map from row IDs in the live table to row IDs in the prepared table. It avoids key lookups, which would
+/// dominate the cost of copying.
 #[derive(Debug, Default)]
-struct RowNumbers(Vec<u32>);
+struct RowIdMap(Vec<u32>);
 
-/// What is prepared of one table.
+/// The preparation state of one table and the views over it.
 #[derive(Debug)]
 struct PreparedTable {
     id: TableId,
-    /// Its rows as they were taken in last.
-    seen: Option<Contents>,
-    /// `None`: the rows stay where they are, and only views are counted.
+    /// The most recent snapshot of the table that was copied.
+    last_snapshot: Option<Contents>,
+    /// The rewritten table, or `None` if the rows stay in place and only views are built.
     table: Option<Table>,
-    /// Where its rows are in `table`, if they have numbers in both.
-    numbers: Option<RowNumbers>,
+    /// The row ID mapping, if both the live and the rewritten table have row IDs.
+    id_map: Option<RowIdMap>,
     views: Vec<(TableId, View)>,
-    /// Rows were taken in that were written after the view that was `seen`.
+    /// Whether any rows newer than `last_snapshot` have been copied.
     is_ahead: bool,
 }
 
 impl Preparation {
-    /// `None`: the change is quick without. `now_us`: the time that the transaction will give, too.
+    /// Plans a catalog change, or returns `None` if it needs no preparation. `now_us` must be the timestamp
+    /// that is later passed to [`Store::change_catalog_prepared`].
     pub fn new(before: &Arc<Catalog>, after: &Arc<Catalog>, now_us: i64) -> Option<Preparation> {
         let mut tables: Vec<PreparedTable> = Vec::new();
         for (id, new) in (0..).zip(&after.tables) {
-            if let TableKind::View(of) = &new.kind {
-                prepare_view(&mut tables, before, after, id, of);
+            if let TableKind::View(view_def) = &new.kind {
+                prepare_view(&mut tables, before, after, id, view_def);
             } else if let Some(old) = before.tables.get(usize::from(id))
-                && is_written_anew(old, new)
+                && needs_rewrite(old, new)
             {
                 let table = Some(Table::new(after, id, &Shape::new(new)));
                 tables.push(PreparedTable::new(id, table));
@@ -106,41 +109,46 @@ impl Preparation {
             after: after.clone(),
             now_us,
             tables,
-            refusal: None,
+            failure: None,
             is_used: false,
-            follows: ChangeTracking::No,
+            tracking: ChangeTracking::Off,
         })
     }
 
-    /// Takes in what differs from the view before, the first time everything. How many rows that were. After
-    /// an error the change would be refused, too, as far as one knows. `pause` is called row by row: there
-    /// the thread may let others have the processor.
+    /// Copies the rows that changed since the previous snapshot, or all rows on the first call, and returns
+    /// their number. `pause` is called for each row so that the thread can yield the CPU.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the snapshot's rows are incompatible with the new catalog.
     pub fn catch_up(
         &mut self,
-        view: ReadSnapshot,
+        snapshot: ReadSnapshot,
         pause: &mut dyn FnMut(),
     ) -> Result<usize, CatalogChangeError> {
-        // Another change came in between: then this one is refused, or that one undone.
-        if !self.begins_from(view.catalog()) {
+        // Another catalog change intervened. Either it will be rolled back, or this change will be rejected.
+        if !self.is_based_on(snapshot.catalog()) {
             return Ok(0);
         }
-        let views = view.into_tables(self.tables.iter().map(|prepared| prepared.id));
+        let snapshots = snapshot.into_tables(self.tables.iter().map(|prepared| prepared.id));
         let mut count = 0;
-        for (place, view) in views.iter().enumerate() {
-            count += self.take_in_one(place, view.pages(), Missing::SinceView, pause)?;
+        for (position, contents) in snapshots.iter().enumerate() {
+            count += self.sync_table(position, contents.pages(), PendingRows::SinceSnapshot, pause)?;
         }
-        for (prepared, view) in self.tables.iter_mut().zip(views) {
-            prepared.seen = Some(view);
+        for (prepared, contents) in self.tables.iter_mut().zip(snapshots) {
+            prepared.last_snapshot = Some(contents);
         }
-        if self.follows == ChangeTracking::SinceNow {
-            self.follows = ChangeTracking::Yes;
+        if self.tracking == ChangeTracking::Starting {
+            self.tracking = ChangeTracking::Active;
         }
         Ok(count)
     }
 
-    /// Whether it has to begin with a frozen view. While there is one, calls copy each page that they write
-    /// to, so it is spared where no row can be in another's way.
-    pub fn needs_views(&self) -> bool {
+    /// Returns whether the preparation must start from a read snapshot.
+    ///
+    /// While a snapshot exists, calls must copy every page they write. Snapshots are therefore skipped when
+    /// the change cannot introduce conflicts between rows.
+    pub fn needs_snapshots(&self) -> bool {
         !self.tables.iter().all(|prepared| {
             let (old, new) = (self.before.table(prepared.id), self.after.table(prepared.id));
             matches!(prepared.table, Some(Table { body: Body::Rows(_), .. }))
@@ -152,53 +160,60 @@ impl Preparation {
         })
     }
 
-    /// From now on the store remembers which rows are written. Once the next view is taken in, those are all
-    /// that is missing, and [`Preparation::take_in_written`] needs no more views. Whether that is so of all
-    /// tables: of histories, and of those that sums are counted over, views tell it until the end. Before a
-    /// first view was taken in, this may be called only if none is [needed](Preparation::needs_views).
-    pub fn follow(&mut self, store: &mut Store) -> bool {
-        if !self.begins_from(store.catalog()) {
+    /// Starts tracking writes in the store. After one more snapshot has been copied,
+    /// [`Preparation::copy_written`] can take over from [`Preparation::catch_up`].
+    ///
+    /// Returns whether all tables support tracking. History tables and the sources of views with SUM do not,
+    /// and rely on snapshots until the end.
+    ///
+    /// If [`Preparation::needs_snapshots`] is true, call `catch_up` at least once before this method.
+    pub fn start_tracking(&mut self, store: &mut Store) -> bool {
+        if !self.is_based_on(store.catalog()) {
             return false;
         }
-        if !self.needs_views() && self.tables.iter().all(|prepared| prepared.seen.is_none()) {
-            self.follows = ChangeTracking::Yes;
+        if !self.needs_snapshots() && self.tables.iter().all(|prepared| prepared.last_snapshot.is_none()) {
+            self.tracking = ChangeTracking::Active;
             for prepared in &mut self.tables {
-                prepared.numbers = Some(RowNumbers(Vec::with_capacity(store.count(prepared.id) as usize)));
-                store.remember_all_as_written(prepared.id, WRITTEN_MAX);
+                prepared.id_map = Some(RowIdMap(Vec::with_capacity(store.count(prepared.id) as usize)));
+                store.track_all_as_written(prepared.id, WRITTEN_MAX);
             }
             return true;
         }
-        self.follows = ChangeTracking::SinceNow;
-        let by_number = self.tables.iter().filter(|prepared| prepared.can_follow());
-        by_number.for_each(|prepared| store.remember_written(prepared.id, WRITTEN_MAX));
-        self.tables.iter().all(PreparedTable::can_follow)
+        self.tracking = ChangeTracking::Starting;
+        let trackable = self.tables.iter().filter(|prepared| prepared.supports_tracking());
+        trackable.for_each(|prepared| store.track_writes(prepared.id, WRITTEN_MAX));
+        self.tables.iter().all(PreparedTable::supports_tracking)
     }
 
-    /// Takes in so many of the rows that the store remembers, while it stands still. How many are left.
-    pub fn take_in_written(
+    /// Copies up to `counts` tracked rows of each table from the live store, and returns how many remain.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a row is incompatible with the new catalog.
+    pub fn copy_written(
         &mut self,
         store: &mut Store,
         counts: RowCounts,
     ) -> Result<RowCounts, CatalogChangeError> {
         let mut left = RowCounts::default();
-        if self.follows != ChangeTracking::Yes || !self.begins_from(store.catalog()) {
+        if self.tracking != ChangeTracking::Active || !self.is_based_on(store.catalog()) {
             return Ok(left);
         }
-        for place in 0..self.tables.len() {
-            let id = self.tables[place].id;
-            if !self.tables[place].can_follow() {
+        for position in 0..self.tables.len() {
+            let id = self.tables[position].id;
+            if !self.tables[position].supports_tracking() {
                 continue;
             }
             let Some((rows, unlisted)) = store.take_some_written(id, counts) else { continue };
-            let mut in_the_way = Vec::new();
-            self.take_in_one(
-                place,
+            let mut conflicts = Vec::new();
+            self.sync_table(
+                position,
                 store.pages(id),
-                Missing::Written(&rows, Some(&mut in_the_way)),
+                PendingRows::Written(&rows, Some(&mut conflicts)),
                 &mut || (),
             )?;
             if let Some(written) = store.written_mut(id) {
-                in_the_way.into_iter().for_each(|row| _ = written.push(row));
+                conflicts.into_iter().for_each(|row| _ = written.push(row));
                 left.written += written.count();
                 left.unlisted += unlisted;
             }
@@ -206,61 +221,63 @@ impl Preparation {
         Ok(left)
     }
 
-    /// Takes in all that is missing.
-    fn take_in_rest(&mut self, store: &mut Store) -> Result<(), CatalogChangeError> {
-        for place in 0..self.tables.len() {
-            let id = self.tables[place].id;
-            let written = match self.follows {
-                ChangeTracking::Yes if self.tables[place].can_follow() => {
+    /// Copies all remaining rows from the live store.
+    fn copy_remaining(&mut self, store: &mut Store) -> Result<(), CatalogChangeError> {
+        for position in 0..self.tables.len() {
+            let id = self.tables[position].id;
+            let written = match self.tracking {
+                ChangeTracking::Active if self.tables[position].supports_tracking() => {
                     store.take_some_written(id, RowCounts::ALL).map(|(rows, _)| rows)
                 }
                 _ => None,
             };
-            let missing = match &written {
-                Some(written) => Missing::Written(written, None),
-                None => Missing::SinceView,
+            let pending = match &written {
+                Some(written) => PendingRows::Written(written, None),
+                None => PendingRows::SinceSnapshot,
             };
-            self.take_in_one(place, store.pages(id), missing, &mut || ())?;
+            self.sync_table(position, store.pages(id), pending, &mut || ())?;
         }
         Ok(())
     }
 
-    /// Takes in rows of the table at that place. How many.
-    fn take_in_one(
+    /// Copies the pending rows of the table at `position` and returns their number.
+    fn sync_table(
         &mut self,
-        place: usize,
+        position: usize,
         now: TablePages<'_>,
-        missing: Missing<'_>,
+        pending: PendingRows<'_>,
         pause: &mut dyn FnMut(),
     ) -> Result<usize, CatalogChangeError> {
-        if let Some(refusal) = self.refusal {
-            return Err(refusal);
+        if let Some(failure) = self.failure {
+            return Err(failure);
         }
-        let prepared = &mut self.tables[place];
+        let prepared = &mut self.tables[position];
         let (id, table) = (prepared.id, usize::from(prepared.id));
         let conversion =
             Conversion::new(id, &self.before.tables[table], &self.after.tables[table], self.now_us);
-        let seen = prepared.seen.take();
-        let taken_in = match (missing, &seen) {
-            (Missing::Written(rows, in_the_way), _) => {
-                prepared.take_in_written(&conversion, now, rows, in_the_way).map(|()| rows.len())
+        let last_snapshot = prepared.last_snapshot.take();
+        let copied = match (pending, &last_snapshot) {
+            (PendingRows::Written(rows, conflicts), _) => {
+                prepared.copy_written(&conversion, now, rows, conflicts).map(|()| rows.len())
             }
-            (Missing::SinceView, None) => prepared.begin(&self.after, &conversion, now, pause),
-            (Missing::SinceView, Some(seen)) => prepared.take_in(&conversion, now, seen.pages(), pause),
+            (PendingRows::SinceSnapshot, None) => prepared.copy_all(&self.after, &conversion, now, pause),
+            (PendingRows::SinceSnapshot, Some(last_snapshot)) => {
+                prepared.copy_changes(&conversion, now, last_snapshot.pages(), pause)
+            }
         };
-        // To drop it takes long, and this may be the transaction.
-        prepared.seen = seen;
-        taken_in.inspect_err(|error| self.refusal = Some(*error))
+        // Keep the snapshot, because dropping it is slow and this may run inside the transaction.
+        prepared.last_snapshot = last_snapshot;
+        copied.inspect_err(|error| self.failure = Some(*error))
     }
 
-    /// Calls wait for the answer, so whole catalogues are compared only if they are two.
-    fn begins_from(&self, catalog: &Arc<Catalog>) -> bool {
+    /// Returns whether the change starts from `catalog`. Compares pointers first, because this blocks calls.
+    fn is_based_on(&self, catalog: &Arc<Catalog>) -> bool {
         Arc::ptr_eq(&self.before, catalog) || self.before == *catalog
     }
 
-    /// Whether it is for that change, and was not used yet.
+    /// Returns whether this preparation is unused and matches the given change.
     fn is_for(&self, before: &Arc<Catalog>, after: &Catalog, now_us: i64) -> bool {
-        !self.is_used && self.begins_from(before) && *self.after == *after && self.now_us == now_us
+        !self.is_used && self.is_based_on(before) && *self.after == *after && self.now_us == now_us
     }
 
     fn take_tables(&mut self) -> BTreeMap<TableId, StoredTable> {
@@ -278,8 +295,8 @@ impl Preparation {
 }
 
 impl Store {
-    /// As [`Store::change_catalog`], with what was prepared for this change. A preparation for another one,
-    /// or one that was used, is of no use, and no harm.
+    /// Like [`Store::change_catalog`], but uses the tables built by `preparation`. The preparation is ignored
+    /// if it is for a different change or has already been used.
     pub fn change_catalog_prepared(
         &mut self,
         after: impl Into<NextCatalog>,
@@ -290,19 +307,19 @@ impl Store {
         if !preparation.is_for(&self.catalog, &after.catalog, now_us) {
             return self.change_catalog(after, now_us);
         }
-        preparation.take_in_rest(self)?;
+        preparation.copy_remaining(self)?;
         self.change_catalog_with(after, now_us, preparation.take_tables())
     }
 }
 
-/// A table that needs only an index is written anew as well: so there is one way for both, and undoing the
-/// change brings back the table as it was.
-fn is_written_anew(old: &TableDef, new: &TableDef) -> bool {
-    match rows_fate(Some(old), new) {
-        RowsMigration::Begin => false,
-        RowsMigration::Stay => !new.is_stream() && has_new_indexes(old, new),
-        // Other changes are refused, unless the table is empty.
-        RowsMigration::WrittenAnew => !old.is_stream() && !new.is_stream() && is_partitioned_alike(old, new),
+/// Returns whether the preparation rewrites a table. This includes tables that only gain an index, so that
+/// both cases share one code path and rollback can restore the old table intact.
+fn needs_rewrite(old: &TableDef, new: &TableDef) -> bool {
+    match rows_migration(Some(old), new) {
+        RowsMigration::Empty => false,
+        RowsMigration::Keep => !new.is_stream() && has_new_indexes(old, new),
+        // The excluded changes are rejected later, except for repartitioning an empty table.
+        RowsMigration::Rewrite => !old.is_stream() && !new.is_stream() && has_same_partition_column(old, new),
     }
 }
 
@@ -311,38 +328,39 @@ fn prepare_view(
     before: &Catalog,
     after: &Catalog,
     id: TableId,
-    of: &ViewDef,
+    view_def: &ViewDef,
 ) {
-    let (old, new, source) = (before.tables.get(usize::from(id)), after.table(id), after.table(of.source));
-    if source.is_stream() || ViewPlan::is_runs_of(after, of) {
+    let (old, new, source) =
+        (before.tables.get(usize::from(id)), after.table(id), after.table(view_def.source));
+    if source.is_stream() || ViewPlan::is_virtual(after, view_def) {
         return;
     }
-    let view = || (id, View::new(ViewPlan::new(after, new, of), false));
-    let prepared = tables.iter_mut().find(|prepared| prepared.id == of.source);
+    let view = || (id, View::new(ViewPlan::new(after, new, view_def), false));
+    let prepared = tables.iter_mut().find(|prepared| prepared.id == view_def.source);
     if let Some(prepared) = prepared {
         if prepared.table.is_some() || !old.is_some_and(|old| is_same_view(before, old, after, new)) {
             prepared.views.push(view());
         }
-    } else if rows_fate(before.tables.get(usize::from(of.source)), source) == RowsMigration::Stay
+    } else if rows_migration(before.tables.get(usize::from(view_def.source)), source) == RowsMigration::Keep
         && !old.is_some_and(|old| is_same_view(before, old, after, new))
     {
-        tables.push(PreparedTable { views: vec![view()], ..PreparedTable::new(of.source, None) });
+        tables.push(PreparedTable { views: vec![view()], ..PreparedTable::new(view_def.source, None) });
     }
 }
 
 impl PreparedTable {
     fn new(id: TableId, table: Option<Table>) -> PreparedTable {
-        PreparedTable { id, seen: None, table, numbers: None, views: Vec::new(), is_ahead: false }
+        PreparedTable { id, last_snapshot: None, table, id_map: None, views: Vec::new(), is_ahead: false }
     }
 
-    /// Whether it is enough to know which rows were written, and not what they were before. A sum may
-    /// overflow in between: only who knows all old and new rows can say that it does not in the end.
-    fn can_follow(&self) -> bool {
-        self.numbers.is_some() && !self.views.iter().any(|(_, view)| view.has_sums())
+    /// Returns whether the IDs of written rows are enough to catch up. They are not for views with SUM: a sum
+    /// may overflow temporarily, and checking the final result requires all old and new rows.
+    fn supports_tracking(&self) -> bool {
+        self.id_map.is_some() && !self.views.iter().any(|(_, view)| view.has_sums())
     }
 
-    /// Takes in all rows. How many there are.
-    fn begin(
+    /// Copies all rows and returns their number.
+    fn copy_all(
         &mut self,
         after: &Catalog,
         conversion: &Conversion<'_>,
@@ -350,63 +368,64 @@ impl PreparedTable {
         pause: &mut dyn FnMut(),
     ) -> Result<usize, CatalogChangeError> {
         if let Some(table) = &mut self.table {
-            *table = written_anew(after, &Shape::new(after.table(self.id)), conversion, rows, pause)?;
-            // The rows were added in the order of their numbers.
+            *table = rewrite_table(after, &Shape::new(after.table(self.id)), conversion, rows, pause)?;
+            // The rows were inserted in row ID order, so both tables iterate in the same order.
             if let (Pages::Rows(old), Pages::Rows(new)) = (rows.0, table.pages().0) {
-                let mut numbers = RowNumbers::default();
+                let mut id_map = RowIdMap::default();
                 for ((id, _), (new_id, _)) in old.iter().zip(new.iter()) {
-                    numbers.set(old, id, new_id);
+                    id_map.set(old, id, new_id);
                     pause();
                 }
-                self.numbers = Some(numbers);
+                self.id_map = Some(id_map);
             }
         }
         let images = self.table.as_ref().map_or(rows, Table::pages);
         for (id, view) in &mut self.views {
-            let TableKind::View(of) = &after.table(*id).kind else { unreachable!("it is a view") };
-            *view = counted_view(after, *id, of, images, pause)?;
+            let TableKind::View(view_def) = &after.table(*id).kind else {
+                unreachable!("the table is a view")
+            };
+            *view = build_view(after, *id, view_def, images, pause)?;
         }
         Ok(rows.count())
     }
 
-    /// Takes in what differs from the rows that were `seen`. How many rows that are. After an error it is of
-    /// no more use.
-    fn take_in(
+    /// Copies the rows that changed since `last_snapshot` and returns their number. After an error, the
+    /// prepared table is unusable.
+    fn copy_changes(
         &mut self,
         conversion: &Conversion<'_>,
         now: TablePages<'_>,
-        seen: TablePages<'_>,
+        last_snapshot: TablePages<'_>,
         pause: &mut dyn FnMut(),
     ) -> Result<usize, CatalogChangeError> {
-        let mut differences = now.differences(seen);
+        let mut differences = now.differences(last_snapshot);
         if self.is_ahead {
-            // The strings are those that were seen, and may be others than those that were taken in.
+            // A tail that matches the snapshot may still differ from the newer tail that was copied.
             differences.iter_mut().for_each(|difference| difference.has_same_tail = false);
         }
         self.indexes().for_each(Index::begin_batch);
-        match (now.0, self.numbers.take()) {
-            (Pages::Rows(now), Some(mut numbers)) => {
-                self.take_in_by_number(conversion, now, &mut numbers, &differences, pause, None)?;
-                self.numbers = Some(numbers);
+        match (now.0, self.id_map.take()) {
+            (Pages::Rows(now), Some(mut id_map)) => {
+                self.apply_by_id(conversion, now, &mut id_map, &differences, pause, None)?;
+                self.id_map = Some(id_map);
             }
-            _ => self.take_in_by_image(conversion, &differences, pause)?,
+            _ => self.apply_by_image(conversion, &differences, pause)?,
         }
         self.indexes().for_each(Index::end_batch);
         self.check_sums(conversion, &differences)?;
         Ok(differences.len())
     }
 
-    /// Takes in rows that were written, as they are `now`. `in_the_way`: as in
-    /// [`PreparedTable::take_in_by_number`].
-    fn take_in_written(
+    /// Copies the current versions of the `written` rows. See [`PreparedTable::apply_by_id`] for `conflicts`.
+    fn copy_written(
         &mut self,
         conversion: &Conversion<'_>,
         now: TablePages<'_>,
         written: &[WrittenRow],
-        in_the_way: Option<&mut Vec<WrittenRow>>,
+        conflicts: Option<&mut Vec<WrittenRow>>,
     ) -> Result<(), CatalogChangeError> {
-        let (Pages::Rows(now), Some(mut numbers)) = (now.0, self.numbers.take()) else {
-            unreachable!("only rows that have numbers are followed")
+        let (Pages::Rows(now), Some(mut id_map)) = (now.0, self.id_map.take()) else {
+            unreachable!("write tracking requires row IDs")
         };
         self.is_ahead = true;
         self.indexes().for_each(Index::begin_batch);
@@ -415,55 +434,56 @@ impl PreparedTable {
         }
         let differences = written.iter().map(|row| Difference {
             old: None,
-            new: now.has(row.id).then(|| now.row(row.id)),
+            new: now.contains(row.id).then(|| now.row(row.id)),
             equals_before: 0,
             id: row.id,
             has_same_tail: !row.has_new_tail,
         });
         let differences: Vec<_> = differences.collect();
-        self.take_in_by_number(conversion, now, &mut numbers, &differences, &mut || (), in_the_way)?;
-        self.numbers = Some(numbers);
+        self.apply_by_id(conversion, now, &mut id_map, &differences, &mut || (), conflicts)?;
+        self.id_map = Some(id_map);
         self.indexes().for_each(Index::end_batch);
         Ok(())
     }
 
-    /// Takes in rows that have numbers, in the present table `now` and in the prepared one. `in_the_way`:
-    /// gets the rows whose keys other rows still have, of which it is not known yet that they have gone;
-    /// without it this is an error.
-    fn take_in_by_number(
+    /// Applies differences when both the live table (`now`) and the prepared table have row IDs.
+    ///
+    /// A row's key may collide with a stale row whose change has not been copied yet. Such rows are added to
+    /// `conflicts` to be retried. If `conflicts` is `None`, a collision is an error.
+    fn apply_by_id(
         &mut self,
         conversion: &Conversion<'_>,
         now: &RowPages,
-        numbers: &mut RowNumbers,
+        id_map: &mut RowIdMap,
         differences: &[Difference<'_>],
         pause: &mut dyn FnMut(),
-        mut in_the_way: Option<&mut Vec<WrittenRow>>,
+        mut conflicts: Option<&mut Vec<WrittenRow>>,
     ) -> Result<(), CatalogChangeError> {
         let mut image = RowBuf::default();
-        // All rows that go are gone before others come, which may have their keys.
-        let mut coming = Vec::new();
-        for block in differences.chunks(BLOCK) {
-            let table = self.table.as_ref().expect(WRITTEN_ANEW);
-            let numbers_before = block.iter().filter_map(|difference| numbers.get(now, difference.id));
-            numbers_before.for_each(|id| table.rows().rows.pages.prefetch(id));
+        // Apply all deletes first, because inserted rows may reuse their keys.
+        let mut inserts = Vec::new();
+        for block in differences.chunks(PREFETCH_ROWS) {
+            let table = self.table.as_ref().expect(REWRITTEN);
+            let prepared_ids = block.iter().filter_map(|difference| id_map.get(now, difference.id));
+            prepared_ids.for_each(|id| table.rows().rows.pages.prefetch(id));
             for difference in block {
                 pause();
-                if let Some(id) = numbers.get(now, difference.id) {
+                if let Some(id) = id_map.get(now, difference.id) {
                     if self.replace(id, conversion, difference, &mut image)? {
                         continue;
                     }
                     self.remove_at(id);
-                    numbers.set(now, difference.id, NO_ID);
+                    id_map.set(now, difference.id, NO_ID);
                 }
-                coming.extend(difference.new.map(|new| (difference.id, new)));
+                inserts.extend(difference.new.map(|new| (difference.id, new)));
             }
         }
-        for (id, new) in coming {
+        for (id, new) in inserts {
             pause();
-            match (self.insert(conversion.row(new, &mut image)?, None, 0), &mut in_the_way) {
-                (Ok(new_id), _) => numbers.set(now, id, new_id),
-                (Err(WriteError::Duplicate { .. }), Some(in_the_way)) => {
-                    in_the_way.push(WrittenRow { id, has_new_tail: true });
+            match (self.insert(conversion.row(new, &mut image)?, None, 0), &mut conflicts) {
+                (Ok(new_id), _) => id_map.set(now, id, new_id),
+                (Err(WriteError::Duplicate { .. }), Some(conflicts)) => {
+                    conflicts.push(WrittenRow { id, has_new_tail: true });
                 }
                 (Err(error), _) => return Err(error.into()),
             }
@@ -471,8 +491,8 @@ impl PreparedTable {
         Ok(())
     }
 
-    /// Takes in rows that have no numbers on both sides, or that are only counted.
-    fn take_in_by_image(
+    /// Applies differences by row contents. Used if either table lacks row IDs, or if only views are built.
+    fn apply_by_image(
         &mut self,
         conversion: &Conversion<'_>,
         differences: &[Difference<'_>],
@@ -480,7 +500,7 @@ impl PreparedTable {
     ) -> Result<(), CatalogChangeError> {
         let is_converted = self.table.is_some();
         let mut row = RowBuf::default();
-        // All rows that go are gone before others come, which may have their keys.
+        // Apply all deletes first, because inserted rows may reuse their keys.
         for difference in differences {
             pause();
             if let Some(old) = image(conversion, is_converted, difference.old, &mut row)? {
@@ -496,7 +516,7 @@ impl PreparedTable {
         Ok(())
     }
 
-    /// In between a sum may have overflown.
+    /// Checks the sums of the affected view groups, since overflow is ignored while differences are applied.
     fn check_sums(
         &mut self,
         conversion: &Conversion<'_>,
@@ -520,8 +540,8 @@ impl PreparedTable {
         self.table.iter_mut().flat_map(|table| &mut table.indexes)
     }
 
-    /// Puts the new row in the place of the old one, if no other row can be in its way: both have the same
-    /// primary and unique keys. Whether that is so.
+    /// Updates a row in place if its primary and unique keys are unchanged, which rules out conflicts.
+    /// Returns whether the row was updated.
     fn replace(
         &mut self,
         id: u32,
@@ -530,10 +550,10 @@ impl PreparedTable {
         image: &mut RowBuf,
     ) -> Result<bool, CatalogChangeError> {
         let Some(new) = difference.new else { return Ok(false) };
-        let Table { body, indexes, .. } = self.table.as_mut().expect(WRITTEN_ANEW);
-        let Body::Rows(rows) = body else { unreachable!("its rows have numbers") };
+        let Table { body, indexes, .. } = self.table.as_mut().expect(REWRITTEN);
+        let Body::Rows(rows) = body else { unreachable!("the table has row IDs") };
         let old = rows.rows.pages.row(id);
-        // Strings are far from their rows, and seldom change.
+        // Tails rarely change, and reading them would miss the cache.
         let has_same_tail = difference.has_same_tail && conversion.fixed(new, image);
         let new = match has_same_tail {
             true => RowRef { fixed: &image.fixed, tail: old.tail },
@@ -541,17 +561,17 @@ impl PreparedTable {
         };
         let has_same_keys = rows.keying.is_some()
             && rows.same_key(old, new)
-            && indexes.iter().all(|index| index.unique.is_none() || index.same(old, new));
+            && indexes.iter().all(|index| index.unique.is_none() || index.same_entry(old, new));
         if !has_same_keys {
             return Ok(false);
         }
-        for index in indexes.iter_mut().filter(|index| !index.same(old, new)) {
+        for index in indexes.iter_mut().filter(|index| !index.same_entry(old, new)) {
             index.remove(old, id);
             index.insert(new, id);
         }
         for (view_id, view) in &mut self.views {
-            view.discount(old);
-            view.recount(new).map_err(|error| error.of_view(*view_id))?;
+            view.retract_unchecked(old);
+            view.add_unchecked(new).map_err(|error| error.for_view(*view_id))?;
         }
         match has_same_tail {
             true => rows.rows.pages.fixed_mut(id).copy_from_slice(&image.fixed),
@@ -560,27 +580,27 @@ impl PreparedTable {
         Ok(true)
     }
 
-    /// Takes out a row by its number in the prepared table.
+    /// Removes a row by its ID in the prepared table.
     fn remove_at(&mut self, id: u32) {
-        let table = self.table.as_mut().expect(WRITTEN_ANEW);
+        let table = self.table.as_mut().expect(REWRITTEN);
         let row = table.rows().rows.pages.row(id).to_buf();
         table.rows_mut().remove(id);
         table.remove_from_indexes(row.as_ref(), id);
-        self.views.iter_mut().for_each(|(_, view)| view.discount(row.as_ref()));
+        self.views.iter_mut().for_each(|(_, view)| view.retract_unchecked(row.as_ref()));
     }
 
     fn remove(&mut self, row: RowRef<'_>, order: Option<Order>, equals_before: usize) {
         if let Some(table) = &mut self.table {
             let id = match &mut table.body {
                 Body::Rows(rows) => {
-                    let id = rows.find_like(row).expect(TAKEN_IN);
+                    let id = rows.find_matching(row).expect(ALREADY_COPIED);
                     rows.remove(id);
                     id
                 }
                 Body::History(history) => {
                     match order {
-                        Some(Order::AsBefore) => history.remove_after(row, equals_before),
-                        _ => _ = history.remove_equal(row).expect(TAKEN_IN),
+                        Some(Order::Preserved) => history.remove_after(row, equals_before),
+                        _ => _ = history.remove_equal(row).expect(ALREADY_COPIED),
                     }
                     0
                 }
@@ -588,39 +608,39 @@ impl PreparedTable {
             };
             table.remove_from_indexes(row, id);
         }
-        self.views.iter_mut().for_each(|(_, view)| view.discount(row));
+        self.views.iter_mut().for_each(|(_, view)| view.retract_unchecked(row));
     }
 
-    /// Says the row's number, [`NO_ID`] if it has none.
+    /// Inserts a row and returns its ID, or [`NO_ID`] if only views are built.
     fn insert(
         &mut self,
         row: RowRef<'_>,
         order: Option<Order>,
         equals_before: usize,
     ) -> Result<u32, WriteError> {
-        let mut number = NO_ID;
+        let mut row_id = NO_ID;
         if let Some(table) = &mut self.table {
-            number = table.insert_by(self.id, row, |history| match order {
-                Some(Order::AsBefore) => history.insert_after(row, equals_before),
+            row_id = table.insert_by(self.id, row, |history| match order {
+                Some(Order::Preserved) => history.insert_after(row, equals_before),
                 _ => history.insert_in_order(row),
             })?;
-            table.add_to_indexes(row, number);
+            table.add_to_indexes(row, row_id);
         }
         for (id, view) in &mut self.views {
-            view.recount(row).map_err(|error| error.of_view(*id))?;
+            view.add_unchecked(row).map_err(|error| error.for_view(*id))?;
         }
-        Ok(number)
+        Ok(row_id)
     }
 }
 
-impl RowNumbers {
-    /// `of`: the table that `id` is a number of, as it is now. `None`: the row is not taken in.
-    fn get(&self, of: &RowPages, id: u32) -> Option<u32> {
-        self.0.get(of.place_index(id)).copied().filter(|id| *id != NO_ID)
+impl RowIdMap {
+    /// Maps `id`, a row ID in the live table `pages`. Returns `None` if the row has not been copied.
+    fn get(&self, pages: &RowPages, id: u32) -> Option<u32> {
+        self.0.get(pages.dense_index(id)).copied().filter(|id| *id != NO_ID)
     }
 
-    fn set(&mut self, of: &RowPages, id: u32, new: u32) {
-        let at = of.place_index(id);
+    fn set(&mut self, pages: &RowPages, id: u32, new: u32) {
+        let at = pages.dense_index(id);
         if at >= self.0.len() {
             self.0.resize(at + 1, NO_ID);
         }
@@ -628,17 +648,17 @@ impl RowNumbers {
     }
 }
 
-/// A preparation that nobody goes on with is forgotten after so many writes, 32 MiB of them.
+/// Maximum number of tracked writes (32 MiB). This bounds the memory used by an abandoned preparation.
 const WRITTEN_MAX: usize = 4 << 20;
 
-/// So many rows are looked for at once: memory answers for all of them in the time of one.
-const BLOCK: usize = 16;
+/// Number of rows prefetched together.
+const PREFETCH_ROWS: usize = 16;
 
-const TAKEN_IN: &str = "a row that was there before was taken in";
+const ALREADY_COPIED: &str = "the old row was copied earlier";
 
-const WRITTEN_ANEW: &str = "only a table that is written anew has numbers of both";
+const REWRITTEN: &str = "only rewritten tables have a row ID map";
 
-/// The row as it is taken in.
+/// Returns `row` in the prepared table's format, converting it into `image` if necessary.
 fn image<'r>(
     conversion: &Conversion<'_>,
     is_converted: bool,

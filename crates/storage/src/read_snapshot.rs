@@ -18,12 +18,9 @@ pub struct ReadSnapshot {
     pub(crate) tables: Vec<Contents>,
 }
 
-/// The rows of one table, without what is made from them when a snapshot is loaded.
+/// The rows of one table, stream or view, without indexes.
 #[derive(Debug)]
-#[allow(
-    clippy::large_enum_variant,
-    reason = "a catalogue has few tables, and a box is one more place to look"
-)]
+#[allow(clippy::large_enum_variant, reason = "there are few tables, and boxing would add an indirection")]
 pub(crate) enum Contents {
     Rows(RowPages),
     History(HistoryPages),
@@ -34,7 +31,7 @@ pub(crate) enum Contents {
         values: RowPages,
     },
     Runs(Arc<ViewPlan>),
-    /// [`ReadSnapshot::narrow`] has let it go.
+    /// A table excluded by [`ReadSnapshot::narrow`].
     Absent,
 }
 
@@ -45,12 +42,12 @@ pub(crate) struct HistoryPages {
 }
 
 const _: () = {
-    const fn is_shared<T: Send + Sync + 'static>() {}
-    is_shared::<ReadSnapshot>();
+    const fn assert_send_sync<T: Send + Sync + 'static>() {}
+    assert_send_sync::<ReadSnapshot>();
 };
 
 impl Store {
-    /// A copy of the partition as it stands, for other threads: clones one pointer for a megabyte of rows.
+    /// Takes a read snapshot of the partition. This clones about one pointer per megabyte of rows.
     pub fn freeze(&self) -> ReadSnapshot {
         let freeze = |(id, table): (usize, &crate::table::Table)| match &table.body {
             Body::Rows(rows) => Contents::Rows(rows.rows.pages.freeze()),
@@ -81,8 +78,8 @@ impl ReadSnapshot {
         &self.catalog
     }
 
-    /// Lets go of all but these tables, streams and views, so that writes to the others copy no pages.
-    /// Whoever reads another one afterwards panics.
+    /// Restricts the snapshot to the `wanted` tables, streams and views, so that writes to the others no
+    /// longer copy pages. Reading an excluded table afterward panics.
     pub fn narrow(&mut self, wanted: &BTreeSet<TableId>) {
         let source = |id: &TableId| match &self.tables[usize::from(*id)] {
             Contents::Runs(plan) => plan.source,
@@ -96,13 +93,14 @@ impl ReadSnapshot {
         }
     }
 
-    /// Keeps only these tables, each named once: changes of the others copy no pages any more.
+    /// Returns the contents of the given tables and releases all others. The IDs must be distinct.
     pub(crate) fn into_tables(self, ids: impl Iterator<Item = TableId>) -> Vec<Contents> {
         let mut tables: Vec<Option<Contents>> = self.tables.into_iter().map(Some).collect();
-        ids.map(|id| tables[usize::from(id)].take().expect("a table is named once")).collect()
+        ids.map(|id| tables[usize::from(id)].take().expect("table IDs are distinct")).collect()
     }
 
-    /// Every row of a table, stream or view, in no promised order; a history's key by key, newest first.
+    /// Iterates over all rows of a table, stream or view. History rows are grouped by key, newest first;
+    /// otherwise the order is unspecified.
     pub fn scan(&self, table: TableId) -> Box<dyn Iterator<Item = RowCow<'_>> + '_> {
         match &self.tables[usize::from(table)] {
             Contents::Rows(pages) => Box::new(pages.iter().map(|(_, row)| RowCow::Stored(row))),
@@ -111,20 +109,22 @@ impl ReadSnapshot {
             Contents::View { plan, rows, .. } => Box::new(visible_rows(plan, rows).map(RowCow::Stored)),
             Contents::Runs(plan) => {
                 let Contents::History(history) = &self.tables[usize::from(plan.source)] else {
-                    unreachable!("runs are of a history")
+                    unreachable!("the source of a virtual view is a history table")
                 };
-                Box::new(history.keys().flat_map(|rows| Runs::new(plan, rows)).map(RowCow::Made))
+                Box::new(history.keys().flat_map(|rows| Runs::new(plan, rows)).map(RowCow::Computed))
             }
-            Contents::Absent => panic!("{} was let go", self.catalog.table(table).name),
+            Contents::Absent => {
+                panic!("{} was excluded from the read snapshot", self.catalog.table(table).name)
+            }
         }
     }
 
-    /// As [`Store::stream_bounds`].
+    /// Returns a stream's offset range. See [`Store::stream_bounds`].
     pub fn stream_bounds(&self, stream: TableId) -> (u64, u64) {
         self.stream(stream).bounds()
     }
 
-    /// As [`Store::stream_read`].
+    /// Iterates over a stream's rows. See [`Store::stream_read`].
     pub fn stream_read(
         &self,
         stream: TableId,
@@ -137,7 +137,7 @@ impl ReadSnapshot {
     fn stream(&self, stream: TableId) -> &StreamRows {
         match &self.tables[usize::from(stream)] {
             Contents::Stream(stream) => stream,
-            _ => panic!("{} is no stream", self.catalog.table(stream).name),
+            _ => panic!("{} is not a stream", self.catalog.table(stream).name),
         }
     }
 }

@@ -44,7 +44,7 @@ mod tests {
         CREATE INDEX by_id ON history (id, at)";
 
     #[test]
-    fn deleted_rows_free_their_pages_without_affecting_snapshots_or_rollback() {
+    fn releasing_pages_preserves_snapshots_and_rollback() {
         for table in [0, 1] {
             let mut store = Store::new(Arc::new(ddl::parse(DDL).unwrap()));
             for id in 0..5000 {

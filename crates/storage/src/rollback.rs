@@ -1,23 +1,24 @@
-//! Undoing changes that were not committed, and forgetting how to undo those that were.
+//! Rollback to savepoints, release of committed undo records, and collection of effects.
 
 use crate::{Savepoint, Store, table::Body, undo::Inverse};
 use tollgate_schema::{catalog::TableId, row::RowRef};
 
 impl Store {
-    /// Undoes every change since the mark, and drops their effects (those that were taken are the caller's to
-    /// drop).
+    /// Rolls back all changes since `mark` and discards their effects. The caller must discard any of those
+    /// effects that it has already taken.
     ///
     /// # Panics
-    /// When the mark is before the last release.
+    ///
+    /// Panics if `mark` precedes the last released savepoint.
     pub fn rollback_to(&mut self, mark: Savepoint) {
-        assert!(mark.undo_at >= self.undo.start(), "what the mark says is committed");
+        assert!(mark.undo_at >= self.undo.start(), "cannot roll back committed changes");
         self.undo_to(mark.undo_at);
         self.effects.truncate(mark.effects_at.saturating_sub(self.effects_base) as usize);
     }
 
-    /// Forgets the undo of every change before the mark: they are committed.
+    /// Discards the undo records before `mark`. Call this once those changes are committed.
     pub fn release_to(&mut self, mark: Savepoint) {
-        self.undo.forget_before(mark.undo_at);
+        self.undo.discard_before(mark.undo_at);
         while let Some(&(before, stream, first_offset)) = self.trims.front()
             && before < mark.undo_at
         {
@@ -26,25 +27,25 @@ impl Store {
             if let Some(Body::Stream(rows)) =
                 self.tables.get_mut(usize::from(stream)).map(|table| &mut table.body)
             {
-                rows.forget(first_offset);
+                rows.free_before(first_offset);
             }
         }
         self.release_catalogs(mark.undo_at);
     }
 
-    /// The effects of every change since they were last taken, for a block.
+    /// Removes and returns the pending effects.
     pub fn take_effects(&mut self) -> Vec<u8> {
         self.effects_base += self.effects.len() as u64;
         std::mem::take(&mut self.effects)
     }
 
-    /// Appends the effects of every change since they were last taken to a block.
+    /// Moves the pending effects to the end of `block`.
     pub fn drain_effects_into(&mut self, block: &mut Vec<u8>) {
         self.effects_base += self.effects.len() as u64;
         block.append(&mut self.effects);
     }
 
-    /// Bytes of effects not taken yet.
+    /// Returns the size of the pending effects, in bytes.
     pub fn effect_bytes(&self) -> usize {
         self.effects.len()
     }
@@ -63,7 +64,7 @@ impl Store {
     }
 
     fn invert(&mut self, inverse: Inverse, table: TableId, payload: &[u8]) {
-        const BACK: &str = "the state before was there already";
+        const RESTORABLE: &str = "restoring a previous state cannot fail";
         if inverse == Inverse::Catalog {
             return self.undo_catalog_change();
         }
@@ -75,51 +76,52 @@ impl Store {
             let (fixed, tail) = payload[..payload.len() - end].split_at(width);
             RowRef { fixed, tail }
         };
-        let number = || u32::from_le_bytes(*payload.last_chunk().expect("a payload ends with its number"));
+        let number =
+            || u32::from_le_bytes(*payload.last_chunk().expect("the payload ends with a row ID or count"));
         match inverse {
             Inverse::Remove => {
                 let old = self.row(table, crate::RowId(number())).to_buf();
-                self.change_views(table, old.as_ref(), true).expect(BACK);
+                self.change_views(table, old.as_ref(), true).expect(RESTORABLE);
                 self.table_mut(table).rows_mut().remove(number());
                 self.table_mut(table).remove_from_indexes(old.as_ref(), number());
             }
             Inverse::Insert => {
-                let id = self.add(table, row(4)).expect(BACK);
-                assert!(id == number(), "row {} came back as {id}", number());
+                let id = self.add(table, row(4)).expect(RESTORABLE);
+                assert!(id == number(), "row {} was restored with ID {id}", number());
             }
             Inverse::Replace => {
-                let present = self.row(table, crate::RowId(number())).to_buf();
-                self.replace(table, number(), present.as_ref(), row(4)).expect(BACK);
+                let current = self.row(table, crate::RowId(number())).to_buf();
+                self.replace(table, number(), current.as_ref(), row(4)).expect(RESTORABLE);
             }
             Inverse::ReplaceFixed => self.table_mut(table).overwrite_fixed(number(), row(4).fixed),
             Inverse::HistoryRemove => {
                 self.table_mut(table).history_mut().remove_last(row(0));
-                self.change_views(table, row(0), true).expect(BACK);
+                self.change_views(table, row(0), true).expect(RESTORABLE);
                 self.table_mut(table).remove_from_indexes(row(0), 0);
             }
             Inverse::HistoryInsert => {
                 let history = self.table_mut(table).history_mut();
-                assert!(history.insert_before(row(4), number() as usize), "{BACK}");
-                self.change_views(table, row(4), false).expect(BACK);
+                assert!(history.insert_before(row(4), number() as usize), "{RESTORABLE}");
+                self.change_views(table, row(4), false).expect(RESTORABLE);
                 self.table_mut(table).add_to_indexes(row(4), 0);
             }
             Inverse::Pop => {
                 let last = self.table(table).stream().last().expect("the stream has the row").to_buf();
                 self.table_mut(table).stream_mut().pop();
-                self.change_views(table, last.as_ref(), true).expect(BACK);
+                self.change_views(table, last.as_ref(), true).expect(RESTORABLE);
             }
             Inverse::Untrim => {
                 let first = u64::from_le_bytes(payload.try_into().expect("an offset is eight bytes"));
                 self.table_mut(table).stream_mut().set_first(first);
             }
-            Inverse::Catalog => unreachable!("it was undone above"),
+            Inverse::Catalog => unreachable!("catalog changes are handled above"),
             Inverse::ViewRow => {
                 let view = self.views[usize::from(table)].as_mut().expect("the view is stored");
                 view.restore(number(), row(4));
             }
             Inverse::ViewInsert => {
                 let view = self.views[usize::from(table)].as_mut().expect("the view is stored");
-                assert!(view.load(row(0)), "{BACK}");
+                assert!(view.load(row(0)), "{RESTORABLE}");
             }
         }
     }

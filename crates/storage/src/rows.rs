@@ -1,75 +1,77 @@
-//! Rows of fixed width on copy-on-write pages, found by their number; their strings are elsewhere. A row too
-//! wide for a page is elsewhere altogether, in front of its strings. Knows nothing of columns.
+//! Row storage on copy-on-write pages, addressed by row ID.
+//!
+//! Pages hold the fixed-width part of each row. Variable-length values are stored separately, in the row's
+//! *tail*. A fixed part that is too wide for a page is stored out of line, in front of the tail.
 
 use crate::{
     PageVisitor,
     cow::{CowPages, page_bytes},
-    cpu_cache::{pages_ahead, prefetch_bytes, prefetch_line},
+    cpu_cache::{prefetch_bytes, prefetch_line, prefetched_pages},
     free_slots::FreeSlots,
     tails::Tails,
     written::{WrittenRow, WrittenRows},
 };
-use tollgate_schema::row::{RowRef, TAIL_PLACE_BYTES};
+use tollgate_schema::row::{RowRef, TAIL_REF_BYTES};
 
-/// Of a page of rows.
+/// Usable size of a row page.
 const PAGE_BYTES: usize = page_bytes(4096);
 
 pub(crate) type BytesPage = [u8; PAGE_BYTES];
 
-/// A row's place on its page is told in 8 bits.
+/// Maximum rows per page, so that a slot number fits in 8 bits.
 const PAGE_ROWS_MAX: usize = 255;
 
-/// Row numbers stay below this, so that neither they nor the end of their page directory overflow.
+/// Exclusive upper bound on row IDs, chosen so that neither IDs nor page directory bounds overflow.
 const IDS_END: u32 = u32::MAX << 16;
 
-/// The part of a table of rows that is frozen.
+/// The row data of a table, which read snapshots share.
 #[derive(Debug)]
 pub(crate) struct RowPages {
     pages: CowPages<BytesPage>,
     tails: Option<Tails>,
-    /// Of the fixed part on the page.
+    /// The size of the fixed part if it is stored on the page, otherwise 0.
     width: usize,
-    /// Of the fixed part in front of the tail. Either this or `width` is 0.
-    width_away: usize,
-    /// Of what is on the page: the fixed part and the tail's place.
+    /// The size of the fixed part if it is stored out of line, otherwise 0.
+    external_width: usize,
+    /// The size of a slot: the inline fixed part plus the tail location.
     stored_width: usize,
     rows_per_page: u32,
-    /// The low bits of a row's number, which index its page. Using no more than needed gives a table over
-    /// two billion numbers, however wide its rows are.
-    place_bits: u32,
+    /// The number of low row ID bits that select a slot. Using as few as possible gives every table more than
+    /// two billion row IDs, regardless of row width.
+    slot_bits: u32,
     count: u64,
-    /// What was written to, if somebody wants to know; nobody does of frozen pages.
+    /// The written rows, if write tracking is enabled. Always `None` in a snapshot.
     pub(crate) written: Option<Box<WrittenRows>>,
 }
 
-/// A table of rows.
+/// The row pages of a table and their slot allocator.
 #[derive(Debug)]
 pub(crate) struct Rows {
     pub(crate) pages: RowPages,
-    /// Numbers of deleted rows; the last one is used first, so that an undone delete finds its number again.
+    /// The IDs of deleted rows. They are reused in LIFO order, so rolling back a delete restores the same ID.
     free: FreeSlots<u32>,
-    /// The number after the highest ever used.
+    /// One past the highest ID ever used.
     next: u32,
 }
 
 impl RowPages {
     fn new(width: usize, has_tails: bool) -> RowPages {
-        // A row takes its width and a bit.
+        // Each row needs a slot and one bit in the live bitmap.
         let rows_per_page = |stored_width: usize| PAGE_BYTES * 8 / (stored_width * 8 + 1);
-        let stored_width = width + if has_tails { TAIL_PLACE_BYTES } else { 0 };
-        let (width, width_away, stored_width) = match rows_per_page(stored_width) {
-            0 => (0, width, TAIL_PLACE_BYTES),
+        let stored_width = width + if has_tails { TAIL_REF_BYTES } else { 0 };
+        let (width, external_width, stored_width) = match rows_per_page(stored_width) {
+            0 => (0, width, TAIL_REF_BYTES),
             _ => (width, 0, stored_width),
         };
         let rows_per_page = rows_per_page(stored_width).min(PAGE_ROWS_MAX) as u32;
         RowPages {
             pages: CowPages::default(),
-            tails: (has_tails || width_away > 0).then(Tails::default),
+            tails: (has_tails || external_width > 0).then(Tails::default),
             width,
-            width_away,
+            external_width,
             stored_width,
             rows_per_page,
-            place_bits: rows_per_page.next_power_of_two().ilog2(),
+            slot_bits: rows_per_page.next_power_of_two().ilog2(),
             count: 0,
             written: None,
         }
@@ -84,146 +86,147 @@ impl RowPages {
         self.count
     }
 
-    /// Everything that writes to a row says so. `has_new_tail`: its strings may be others.
+    /// Records a write if tracking is enabled. Every method that modifies a row must call this, setting
+    /// `has_new_tail` if the tail may have changed.
     #[inline]
-    fn wrote(&mut self, id: u32, has_new_tail: bool) {
+    fn track_write(&mut self, id: u32, has_new_tail: bool) {
         if self.written.is_some() {
-            self.remember(WrittenRow { id, has_new_tail });
+            self.record_write(WrittenRow { id, has_new_tail });
         }
     }
 
     #[cold]
-    fn remember(&mut self, row: WrittenRow) {
+    fn record_write(&mut self, row: WrittenRow) {
         let page = self.page_of(row.id);
-        self.written.take_if(|written| written.lists(page) && !written.push(row));
+        self.written.take_if(|written| written.tracks_page(page) && !written.push(row));
     }
 
     #[inline(always)]
     fn page_of(&self, id: u32) -> u32 {
-        id.wrapping_shr(self.place_bits)
+        id.wrapping_shr(self.slot_bits)
     }
 
     #[inline(always)]
-    fn place_of(&self, id: u32) -> u32 {
-        id & !u32::MAX.wrapping_shl(self.place_bits)
+    fn slot_of(&self, id: u32) -> u32 {
+        id & !u32::MAX.wrapping_shl(self.slot_bits)
     }
 
-    /// Whether there is a row of that number, which was one before.
-    pub(crate) fn has(&self, id: u32) -> bool {
-        is_live(self.pages.page(self.page_of(id)), self.place_of(id))
+    /// Returns whether the row exists. `id` must have been allocated at some point.
+    pub(crate) fn contains(&self, id: u32) -> bool {
+        is_live(self.pages.page(self.page_of(id)), self.slot_of(id))
     }
 
-    /// A row that is there. Its fixed part is as wide as the pages' rows are.
+    /// Returns a row, which must exist.
     #[inline]
     pub(crate) fn row(&self, id: u32) -> RowRef<'_> {
-        let (number, place) = (self.page_of(id), self.place_of(id));
+        let (number, slot) = (self.page_of(id), self.slot_of(id));
         let page = self.pages.page(number);
-        debug_assert!(is_live(page, place), "row {id} is not there");
-        self.row_at(page, place)
+        debug_assert!(is_live(page, slot), "row {id} does not exist");
+        self.row_at(page, slot)
     }
 
     #[inline]
-    fn row_at<'a>(&'a self, page: &'a BytesPage, place: u32) -> RowRef<'a> {
-        let at = place as usize * self.stored_width;
-        let (fixed, place) = page[at..at + self.stored_width].split_at(self.width);
-        let tail = match (&self.tails, place.first_chunk()) {
-            (Some(tails), Some(place)) => tails.get(*place),
+    fn row_at<'a>(&'a self, page: &'a BytesPage, slot: u32) -> RowRef<'a> {
+        let at = slot as usize * self.stored_width;
+        let (fixed, location) = page[at..at + self.stored_width].split_at(self.width);
+        let tail = match (&self.tails, location.first_chunk()) {
+            (Some(tails), Some(location)) => tails.get(*location),
             _ => &[],
         };
-        if self.width_away > 0 { self.row_away(tail) } else { RowRef { fixed, tail } }
+        if self.external_width > 0 { self.external_row(tail) } else { RowRef { fixed, tail } }
     }
 
-    /// A row that is too wide for a page, from what is in the place of its tail.
+    /// Splits an out-of-line row into its fixed part and tail.
     #[cold]
-    fn row_away<'a>(&self, stored: &'a [u8]) -> RowRef<'a> {
-        let (fixed, tail) = stored.split_at(self.width_away);
+    fn external_row<'a>(&self, stored: &'a [u8]) -> RowRef<'a> {
+        let (fixed, tail) = stored.split_at(self.external_width);
         RowRef { fixed, tail }
     }
 
-    /// The fixed part of a row that is there.
+    /// Returns the fixed part of an existing row.
     #[inline(always)]
     pub(crate) fn fixed(&self, id: u32) -> &[u8] {
         if self.width == 0 {
-            return self.fixed_away(id);
+            return self.external_fixed(id);
         }
         let page = self.pages.page(self.page_of(id));
-        debug_assert!(is_live(page, self.place_of(id)), "row {id} is not there");
-        let at = self.place_of(id) as usize * self.stored_width;
+        debug_assert!(is_live(page, self.slot_of(id)), "row {id} does not exist");
+        let at = self.slot_of(id) as usize * self.stored_width;
         &page[at..at + self.width]
     }
 
-    /// The fixed part of a row that is there, to be changed.
+    /// Returns the fixed part of an existing row for writing.
     #[inline]
     pub(crate) fn fixed_mut(&mut self, id: u32) -> &mut [u8] {
-        self.wrote(id, false);
+        self.track_write(id, false);
         if self.width == 0 {
-            return self.fixed_away_mut(id);
+            return self.external_fixed_mut(id);
         }
-        let place = self.place_of(id);
+        let slot = self.slot_of(id);
         let page = self.pages.page_mut(self.page_of(id));
-        debug_assert!(is_live(page, place), "row {id} is not there");
-        let at = place as usize * self.stored_width;
+        debug_assert!(is_live(page, slot), "row {id} does not exist");
+        let at = slot as usize * self.stored_width;
         &mut page[at..at + self.width]
     }
 
     #[cold]
-    fn fixed_away(&self, id: u32) -> &[u8] {
+    fn external_fixed(&self, id: u32) -> &[u8] {
         self.row(id).fixed
     }
 
     #[cold]
-    fn fixed_away_mut(&mut self, id: u32) -> &mut [u8] {
-        let place = self.tail_place(id);
-        // Whoever looks for changes looks at the page with the row's place.
+    fn external_fixed_mut(&mut self, id: u32) -> &mut [u8] {
+        let location = self.tail_location(id);
+        // Mark the row's page as written, because change detection examines only row pages.
         self.pages.page_mut(self.page_of(id));
         match &mut self.tails {
-            Some(tails) if self.width_away > 0 => &mut tails.get_mut(place)[..self.width_away],
+            Some(tails) if self.external_width > 0 => &mut tails.get_mut(location)[..self.external_width],
             _ => &mut [],
         }
     }
 
-    /// Where the tail of a row that is there is, in a table that has tails.
-    fn tail_place(&self, id: u32) -> [u8; TAIL_PLACE_BYTES] {
-        let at = self.place_of(id) as usize * self.stored_width + self.width;
-        *self.pages.page(self.page_of(id))[at..].first_chunk().expect("a row ends with its tail's place")
+    /// Returns the tail location of an existing row. The table must have tails.
+    fn tail_location(&self, id: u32) -> [u8; TAIL_REF_BYTES] {
+        let at = self.slot_of(id) as usize * self.stored_width + self.width;
+        *self.pages.page(self.page_of(id))[at..].first_chunk().expect("a row ends with its tail location")
     }
 
-    /// Replaces the strings of a row that is there.
+    /// Replaces the tail of an existing row.
     pub(crate) fn set_tail(&mut self, id: u32, tail: &[u8]) {
-        self.wrote(id, true);
+        self.track_write(id, true);
         let whole;
-        let tail = match self.width_away {
+        let tail = match self.external_width {
             0 => tail,
             _ => {
                 whole = [self.fixed(id), tail].concat();
                 &whole
             }
         };
-        let (number, place) = (self.page_of(id), self.place_of(id));
+        let (number, slot) = (self.page_of(id), self.slot_of(id));
         if let Some(tails) = &mut self.tails {
             let page = self.pages.page_mut(number);
-            let at = place as usize * self.stored_width + self.width;
-            let place = page[at..].first_chunk_mut().expect("a row ends with its tail's place");
-            *place = tails.replace(*place, tail);
+            let at = slot as usize * self.stored_width + self.width;
+            let location = page[at..].first_chunk_mut().expect("a row ends with its tail location");
+            *location = tails.replace(*location, tail);
         }
     }
 
-    /// The rows with their numbers, in the numbers' order.
+    /// Iterates over the rows and their IDs, in ID order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u32, RowRef<'_>)> {
         self.pages.iter().flat_map(move |(number, page)| self.on_page(number, page))
     }
 
-    /// As [`TablePages::visit`](crate::TablePages::visit).
+    /// Implements [`TablePages::visit`](crate::TablePages::visit) for keyed tables and heaps.
     pub(crate) fn visit<'a, E>(&'a self, visit: PageVisitor<'_, 'a, E>) -> Result<(), E> {
         let mut rows = Vec::new();
-        pages_ahead(self.pages.iter()).try_for_each(|page| {
+        prefetched_pages(self.pages.iter()).try_for_each(|page| {
             rows.clear();
             rows.extend(self.on_page(0, page).map(|(_, row)| row));
             visit(&mut rows)
         })
     }
 
-    /// The rows page by page, from a page on.
+    /// Iterates over the pages and their rows, starting at page `number`.
     pub(crate) fn pages_from(
         &self,
         number: u32,
@@ -231,8 +234,7 @@ impl RowPages {
         self.pages.iter_from(number).map(|(number, page)| (number, self.on_page(number, page)))
     }
 
-    /// The rows of each page that is not as it was in `before`, frozen pages of the same table; without it of
-    /// all pages.
+    /// Iterates over the pages that changed since the snapshot `before`, or over all pages if it is `None`.
     pub(crate) fn changed_since<'a>(
         &'a self,
         before: Option<&'a RowPages>,
@@ -241,8 +243,8 @@ impl RowPages {
         changed.map(|(number, page)| (number, self.on_page(number, page)))
     }
 
-    /// Shows each place that is not as it was in `before`, frozen pages of the same table: its number, the
-    /// row that was there and the one that is, and whether these have the same strings, at the same place.
+    /// Calls `visit` for each slot that changed since the snapshot `before`. The arguments are the row ID,
+    /// the old and new rows, and whether the tail is unchanged.
     pub(crate) fn visit_differences<'a>(
         &'a self,
         before: &'a RowPages,
@@ -256,81 +258,81 @@ impl RowPages {
             }
             let page_before = before.pages.get(number);
             let changed = match page_before {
-                Some(page_before) if self.pages_tell_all() => self.changed_places(page, page_before),
+                Some(page_before) if self.is_page_comparison_exact() => self.changed_slots(page, page_before),
                 _ => SlotSet::ALL,
             };
-            for place in changed.iter(self.rows_per_page) {
-                let old = page_before.filter(|page| is_live(page, place));
-                let new = Some(page).filter(|page| is_live(page, place));
+            for slot in changed.iter(self.rows_per_page) {
+                let old = page_before.filter(|page| is_live(page, slot));
+                let new = Some(page).filter(|page| is_live(page, slot));
                 let (is_same_fixed, is_same_tail) = match (old, new) {
-                    (Some(old), Some(new)) => self.is_same_row(new, before, old, place),
+                    (Some(old), Some(new)) => self.is_same_row(new, before, old, slot),
                     (None, None) => continue,
                     _ => (false, false),
                 };
                 if !(is_same_fixed && is_same_tail) {
-                    let old = old.map(|page| before.row_at(page, place));
-                    let new = new.map(|page| self.row_at(page, place));
-                    visit(number << self.place_bits | place, [old, new], is_same_tail);
+                    let old = old.map(|page| before.row_at(page, slot));
+                    let new = new.map(|page| self.row_at(page, slot));
+                    visit(number << self.slot_bits | slot, [old, new], is_same_tail);
                 }
             }
         }
     }
 
-    /// Whether rows whose bytes on the page are as before are as before.
-    fn pages_tell_all(&self) -> bool {
-        self.width_away == 0 && self.tails.as_ref().is_none_or(Tails::places_tell_all)
+    /// Returns whether unchanged slot bytes imply an unchanged row.
+    fn is_page_comparison_exact(&self) -> bool {
+        self.external_width == 0 && self.tails.as_ref().is_none_or(Tails::has_exact_versions)
     }
 
-    /// Places whose bytes may differ, and some beside them: bytes are compared many at a time, for mostly one
-    /// row of a page has changed.
-    fn changed_places(&self, page: &BytesPage, page_before: &BytesPage) -> SlotSet {
+    /// Returns a superset of the slots that changed. Pages are compared in 64-byte blocks, because typically
+    /// only one row differs.
+    fn changed_slots(&self, page: &BytesPage, page_before: &BytesPage) -> SlotSet {
         const STEP: usize = 64;
-        let mut places = SlotSet::default();
+        let mut slots = SlotSet::default();
         let (live, live_before) = (live_bits(page), live_bits(page_before));
         let bits = live.iter().zip(live_before).rev().map(|(now, before)| now ^ before);
-        bits.zip(&mut places.0).for_each(|(changed, places)| *places = changed);
+        bits.zip(&mut slots.0).for_each(|(changed, slots)| *slots = changed);
         let rows = self.rows_per_page as usize * self.stored_width;
         let steps = page[..rows].chunks(STEP).zip(page_before[..rows].chunks(STEP));
         for (step, (now, before)) in steps.enumerate() {
             if now != before {
                 let last = (step * STEP + now.len() - 1) / self.stored_width;
-                (step * STEP / self.stored_width..=last).for_each(|place| places.add(place));
+                (step * STEP / self.stored_width..=last).for_each(|slot| slots.add(slot));
             }
         }
-        places
+        slots
     }
 
-    /// Whether a row's fixed part on the page is the same on both, and whether its strings are. A row that is
-    /// away from the page is all strings here.
+    /// Compares a slot on two versions of a page and returns `(same fixed part, same tail)`. An out-of-line
+    /// fixed part counts as part of the tail.
     fn is_same_row(
         &self,
         page: &BytesPage,
         before: &RowPages,
         page_before: &BytesPage,
-        place: u32,
+        slot: u32,
     ) -> (bool, bool) {
-        let at = place as usize * self.stored_width;
+        let at = slot as usize * self.stored_width;
         let [now, then] =
             [page, page_before].map(|page| page[at..at + self.stored_width].split_at(self.width));
         let is_same_tail = now.1 == then.1
             && match (&self.tails, &before.tails, now.1.first_chunk()) {
-                (Some(now), Some(before), Some(place)) if self.width_away > 0 => {
-                    now.get(*place) == before.get(*place)
+                (Some(now), Some(before), Some(location)) if self.external_width > 0 => {
+                    now.get(*location) == before.get(*location)
                 }
-                (Some(now), Some(before), Some(place)) => now.is_as_before(before, *place),
+                (Some(now), Some(before), Some(location)) => now.is_unchanged_since(before, *location),
                 _ => true,
             };
         (now.0 == then.0, is_same_tail)
     }
 
-    /// Where a row's number is among those of all places, without those that no row can have.
-    pub(crate) fn place_index(&self, id: u32) -> usize {
-        self.page_of(id) as usize * self.rows_per_page as usize + self.place_of(id) as usize
+    /// Maps a row ID to a dense index, removing the unused IDs at the end of each page.
+    pub(crate) fn dense_index(&self, id: u32) -> usize {
+        self.page_of(id) as usize * self.rows_per_page as usize + self.slot_of(id) as usize
     }
 
-    /// Whether a page is as it was in `before`.
-    pub(crate) fn is_as_before(&self, before: &RowPages, number: u32) -> bool {
-        self.pages.is_as_before(&before.pages, number)
+    /// Returns whether a page is unchanged since the snapshot `before`.
+    pub(crate) fn is_unchanged_since(&self, before: &RowPages, number: u32) -> bool {
+        self.pages.is_unchanged_since(&before.pages, number)
     }
 
     fn on_page<'a>(
@@ -338,16 +340,16 @@ impl RowPages {
         number: u32,
         page: &'a BytesPage,
     ) -> impl Iterator<Item = (u32, RowRef<'a>)> + use<'a> {
-        let live = (0..self.rows_per_page).filter(move |place| is_live(page, *place));
-        live.map(move |place| (number << self.place_bits | place, self.row_at(page, place)))
+        let live = (0..self.rows_per_page).filter(move |slot| is_live(page, *slot));
+        live.map(move |slot| (number << self.slot_bits | slot, self.row_at(page, slot)))
     }
 
-    /// Asks for the fixed part of a row, which may be gone.
+    /// Prefetches the fixed part of a row, which may have been deleted.
     #[inline]
     pub(crate) fn prefetch(&self, id: u32) {
-        let at = self.place_of(id) as usize * self.stored_width;
+        let at = self.slot_of(id) as usize * self.stored_width;
         let Some(page) = self.pages.get(self.page_of(id)) else { return };
-        // A row may begin on one line and end on the next.
+        // A row can straddle two cache lines.
         prefetch_line(page.as_ptr().wrapping_add(at));
         prefetch_line(page.as_ptr().wrapping_add(at + self.stored_width).wrapping_sub(1));
     }
@@ -355,36 +357,36 @@ impl RowPages {
 
 /// A bit set of the slots in a page.
 #[derive(Clone, Copy, Default)]
-struct SlotSet([u8; PLACE_BYTES]);
+struct SlotSet([u8; BITMAP_BYTES]);
 
-const PLACE_BYTES: usize = PAGE_ROWS_MAX.div_ceil(8);
+const BITMAP_BYTES: usize = PAGE_ROWS_MAX.div_ceil(8);
 
 impl SlotSet {
-    const ALL: SlotSet = SlotSet([0xFF; PLACE_BYTES]);
+    const ALL: SlotSet = SlotSet([0xFF; BITMAP_BYTES]);
 
-    fn add(&mut self, place: usize) {
-        self.0[place / 8] |= 1 << (place % 8);
+    fn add(&mut self, slot: usize) {
+        self.0[slot / 8] |= 1 << (slot % 8);
     }
 
-    /// Those below `end`.
+    /// Iterates over the slots in the set that are below `end`.
     fn iter(self, end: u32) -> impl Iterator<Item = u32> {
         let bytes = (0..).step_by(8).zip(self.0).filter(|(_, byte)| *byte != 0);
-        let places = bytes.flat_map(|(first, byte)| {
+        let slots = bytes.flat_map(|(first, byte)| {
             (0..8).filter(move |bit| byte >> bit & 1 == 1).map(move |bit| first + bit)
         });
-        places.take_while(move |place| *place < end)
+        slots.take_while(move |slot| *slot < end)
     }
 }
 
-/// The bits of rows that are there, the first rows' last.
-fn live_bits(page: &BytesPage) -> &[u8; PLACE_BYTES] {
-    page.last_chunk().expect("a page is longer")
+/// Returns the bitmap of occupied slots. Its last byte covers the first slots.
+fn live_bits(page: &BytesPage) -> &[u8; BITMAP_BYTES] {
+    page.last_chunk().expect("a page is larger than its bitmap")
 }
 
-/// The bitmap of rows that are there is at the page's end.
+/// Returns whether a slot is occupied, according to the bitmap at the end of the page.
 #[inline]
-fn is_live(page: &BytesPage, place: u32) -> bool {
-    page[PAGE_BYTES - 1 - place as usize / 8] >> (place % 8) & 1 == 1
+fn is_live(page: &BytesPage, slot: u32) -> bool {
+    page[PAGE_BYTES - 1 - slot as usize / 8] >> (slot % 8) & 1 == 1
 }
 
 impl Rows {
@@ -392,65 +394,63 @@ impl Rows {
         Rows { pages: RowPages::new(width, has_tails), free: FreeSlots::default(), next: 0 }
     }
 
-    /// Adds a row and says its number, `None` when there is none left.
+    /// Inserts a row and returns its ID, or `None` if row IDs are exhausted.
     pub(crate) fn insert(&mut self, row: RowRef<'_>) -> Option<u32> {
         let id = match self.free.pop(|id| self.pages.page_of(id)) {
             Some(id) => id,
             None => self.extend()?,
         };
         let pages = &mut self.pages;
-        pages.wrote(id, true);
-        let (number, place) = (pages.page_of(id), pages.place_of(id));
+        pages.track_write(id, true);
+        let (number, slot) = (pages.page_of(id), pages.slot_of(id));
         let page = pages.pages.page_mut(number);
-        debug_assert!(!is_live(page, place), "row {id} is there already");
-        page[PAGE_BYTES - 1 - place as usize / 8] |= 1 << (place % 8);
-        let at = place as usize * pages.stored_width;
+        debug_assert!(!is_live(page, slot), "row {id} already exists");
+        page[PAGE_BYTES - 1 - slot as usize / 8] |= 1 << (slot % 8);
+        let at = slot as usize * pages.stored_width;
         if let Some(tails) = &mut pages.tails {
-            let tail = match pages.width_away {
+            let tail = match pages.external_width {
                 0 => tails.insert(row.tail),
                 _ => tails.insert(&[row.fixed, row.tail].concat()),
             };
-            page[at + pages.width..][..TAIL_PLACE_BYTES].copy_from_slice(&tail);
+            page[at + pages.width..][..TAIL_REF_BYTES].copy_from_slice(&tail);
         }
-        if pages.width_away == 0 {
+        if pages.external_width == 0 {
             page[at..at + pages.width].copy_from_slice(row.fixed);
         }
         pages.count += 1;
         Some(id)
     }
 
-    /// How many rows there are at most from that page on.
-    pub(crate) fn places_from(&self, page: u32) -> usize {
-        self.pages
-            .place_index(self.next)
-            .saturating_sub(self.pages.place_index(page << self.pages.place_bits))
+    /// Returns an upper bound on the number of rows on `page` and all later pages.
+    pub(crate) fn slots_from(&self, page: u32) -> usize {
+        self.pages.dense_index(self.next).saturating_sub(self.pages.dense_index(page << self.pages.slot_bits))
     }
 
-    /// A number never used before.
+    /// Allocates the next never-used row ID.
     fn extend(&mut self) -> Option<u32> {
         let pages = &mut self.pages;
-        if pages.place_of(self.next) == pages.rows_per_page {
-            self.next = (pages.page_of(self.next) + 1) << pages.place_bits;
+        if pages.slot_of(self.next) == pages.rows_per_page {
+            self.next = (pages.page_of(self.next) + 1) << pages.slot_bits;
         }
         let number = pages.page_of(self.next);
         if number == pages.page_of(IDS_END) {
             return None;
         }
-        if pages.place_of(self.next) == 0 {
+        if pages.slot_of(self.next) == 0 {
             pages.pages.set(number, [0; PAGE_BYTES]);
         }
         self.next += 1;
         Some(self.next - 1)
     }
 
-    /// Takes out a row that is there.
+    /// Removes a row, which must exist.
     pub(crate) fn remove(&mut self, id: u32) {
-        self.pages.wrote(id, true);
-        let (number, place) = (self.pages.page_of(id), self.pages.place_of(id));
+        self.pages.track_write(id, true);
+        let (number, slot) = (self.pages.page_of(id), self.pages.slot_of(id));
         let page = self.pages.pages.page_mut(number);
-        assert!(is_live(page, place), "row {id} is not there");
-        page[PAGE_BYTES - 1 - place as usize / 8] &= !(1 << (place % 8));
-        let tail = self.pages.tails.is_some().then(|| self.pages.tail_place(id));
+        assert!(is_live(page, slot), "row {id} does not exist");
+        page[PAGE_BYTES - 1 - slot as usize / 8] &= !(1 << (slot % 8));
+        let tail = self.pages.tails.is_some().then(|| self.pages.tail_location(id));
         if let (Some(tails), Some(tail)) = (&mut self.pages.tails, tail) {
             tails.remove(tail);
         }
@@ -458,7 +458,7 @@ impl Rows {
         self.free.push(id, number);
     }
 
-    /// Bytes of fixed parts and of tails, as allocated.
+    /// Returns the bytes allocated for fixed parts and for tails.
     pub(crate) fn allocated_bytes(&self) -> (u64, u64) {
         (
             self.free.allocated_bytes(&self.pages.pages),
@@ -482,9 +482,9 @@ mod tests {
     use super::*;
     use tollgate_schema::row::RowBuf;
 
-    /// On a page, in front of their tails, and by themselves.
+    /// Covers inline rows, and out-of-line rows with and without tails.
     #[test]
-    fn rows_of_any_width_come_back_as_they_are_changed() {
+    fn rows_of_any_width_round_trip_after_updates() {
         for (width, has_tails) in
             [(0, true), (4071, true), (4072, true), (4079, false), (4080, false), (300_000, true)]
         {
@@ -493,7 +493,7 @@ mod tests {
             let mut model: Vec<(u32, RowBuf)> = Vec::new();
             for byte in 0..9u8 {
                 let row = RowBuf { fixed: vec![byte; width], tail: tail(byte, usize::from(byte)) };
-                model.push((rows.insert(row.as_ref()).expect("there is room"), row));
+                model.push((rows.insert(row.as_ref()).expect("the table is not full"), row));
             }
             let frozen = rows.pages.freeze();
             let before = model.clone();
@@ -519,14 +519,14 @@ mod tests {
     }
 
     #[test]
-    fn rows_of_any_width_have_two_billion_numbers() {
+    fn rows_of_any_width_have_two_billion_ids() {
         for width in [4, 31, 1300, 4000] {
             let (mut rows, fixed) = (Rows::new(width, false), vec![7; width]);
             rows.next = IDS_END - 512;
             rows.pages.pages.start_at(rows.pages.page_of(rows.next));
             let ids: Vec<u32> =
                 std::iter::from_fn(|| rows.insert(RowRef { fixed: &fixed, tail: &[] })).collect();
-            assert!(rows.pages.place_index(ids[0]) > 2_000_000_000, "{width}");
+            assert!(rows.pages.dense_index(ids[0]) > 2_000_000_000, "{width}");
             assert!(rows.pages.iter().map(|(id, _)| id).eq(ids));
         }
     }

@@ -1,25 +1,27 @@
-//! Views that are not stored: their groups are runs of a history's clustering, and are computed when they are
-//! read. Knows nothing of chunks.
+//! Materialized views that are computed on read instead of being stored.
+//!
+//! This is possible if each group is a *run* of consecutive rows in a history table. This crate calls such
+//! views *virtual*. They are unrelated to `CREATE VIRTUAL VIEW`, which the query engine implements.
 
 use crate::{
     key,
     values::TransientValues,
     view_plan::ViewPlan,
-    view_row::{Extremes, count, count_values},
+    view_row::{Extremes, accumulate, accumulate_values},
 };
 use tollgate_schema::row::{RowBuf, RowRef};
 
-/// The groups of one key, whose rows come newest first; so do the groups.
+/// An iterator that aggregates the rows of one key into view rows. Input and output are newest first.
 pub(crate) struct Runs<'p, I> {
     plan: &'p ViewPlan,
     rows: I,
-    /// The group whose rows are being counted, and its key.
-    present: Option<(RowBuf, Vec<u8>, TransientValues)>,
+    /// The group being aggregated: its row, encoded key and value multiset.
+    current: Option<(RowBuf, Vec<u8>, TransientValues)>,
 }
 
 impl<'p, 'a, I: Iterator<Item = RowRef<'a>>> Runs<'p, I> {
     pub(crate) fn new(plan: &'p ViewPlan, rows: I) -> Runs<'p, I> {
-        Runs { plan, rows, present: None }
+        Runs { plan, rows, current: None }
     }
 }
 
@@ -34,18 +36,18 @@ impl<'a, I: Iterator<Item = RowRef<'a>>> Iterator for Runs<'_, I> {
         };
         loop {
             let Some(row) = self.rows.by_ref().find(|row| plan.admits(*row)) else {
-                return self.present.take().map(finish);
+                return self.current.take().map(finish);
             };
             let mut image = RowBuf::default();
-            plan.begin(row, &mut image);
+            plan.init_group(row, &mut image);
             let group = key::of_row(image.as_ref(), &plan.key);
-            let done = match &self.present {
-                Some((_, present, _)) if *present == group => None,
-                _ => self.present.replace((image, group, TransientValues::default())),
+            let done = match &self.current {
+                Some((_, current, _)) if *current == group => None,
+                _ => self.current.replace((image, group, TransientValues::default())),
             };
-            let (image, _, values) = self.present.as_mut().expect("a group is being counted");
-            count(plan, image, row, false, false).expect("a view whose sums may overflow is stored");
-            count_values(plan, image, row, false, Extremes::Exact, values);
+            let (image, _, values) = self.current.as_mut().expect("a group is being aggregated");
+            accumulate(plan, image, row, false, false).expect("the sums of a virtual view cannot overflow");
+            accumulate_values(plan, image, row, false, Extremes::Exact, values);
             if let Some(done) = done {
                 return Some(finish(done));
             }

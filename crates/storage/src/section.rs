@@ -1,5 +1,7 @@
-//! Snapshot sections: what a partition is as a sequence of byte strings, each of a kind. The form is
-//! `docs/internals/storage-format.md`, "Snapshot sections". Knows nothing of files and checksums.
+//! Serialization of a partition as a sequence of typed snapshot sections.
+//!
+//! The format is specified under "Snapshot sections" in `docs/internals/storage-format.md`. The caller
+//! handles files and checksums.
 
 use crate::{
     read_snapshot::{Contents, ReadSnapshot},
@@ -10,7 +12,7 @@ use tollgate_schema::{
     row::RowRef,
 };
 
-/// Of the sections' form; the first thing in the first of them.
+/// The format version, stored at the start of the header section.
 pub(crate) const VERSION: u16 = 1;
 
 pub(crate) const HEADER: u32 = 1;
@@ -20,11 +22,11 @@ pub(crate) const VIEW_ROWS: u32 = 4;
 pub(crate) const VIEW_VALUES: u32 = 5;
 pub(crate) const END: u32 = 6;
 
-/// A section is closed once it is as long as this.
+/// The size at which a section is closed.
 const SECTION_BYTES: usize = 256 << 10;
 
-/// What the header says of the first `count` tables: whoever loads the snapshot must have the same, and may
-/// have more.
+/// Encodes the header section for the first `count` tables. The catalog used for loading must start with the
+/// same tables, but may have more.
 pub(crate) fn header(catalog: &Catalog, shapes: &[Shape], count: usize) -> Vec<u8> {
     let mut header = VERSION.to_le_bytes().to_vec();
     header.extend_from_slice(&(count as u16).to_le_bytes());
@@ -51,7 +53,7 @@ struct Section<'s, E> {
     sink: Sink<'s, E>,
     kind: u32,
     bytes: Vec<u8>,
-    /// Bytes before the first entry.
+    /// The length of the prefix that starts each section.
     head: usize,
 }
 
@@ -71,7 +73,7 @@ impl<'s, E> Section<'s, E> {
         self.bytes.len() >= SECTION_BYTES
     }
 
-    /// Gives the section away and begins the next one with the same head.
+    /// Writes the section to the sink and starts a new one with the same prefix.
     fn close(&mut self) -> Result<(), E> {
         (self.sink)(self.kind, &self.bytes)?;
         self.bytes.truncate(self.head);
@@ -82,14 +84,23 @@ impl<'s, E> Section<'s, E> {
         if self.is_full() { self.close() } else { Ok(()) }
     }
 
-    fn close_if_filled(&mut self) -> Result<(), E> {
+    fn close_if_nonempty(&mut self) -> Result<(), E> {
         if self.bytes.len() > self.head { self.close() } else { Ok(()) }
     }
 }
 
 impl ReadSnapshot {
-    /// Gives the snapshot's sections to `sink`, one after another: a kind and bytes, about 256 KiB of them.
-    #[allow(clippy::type_complexity, reason = "a sink is a closure over two plain arguments")]
+    /// Serializes the snapshot, calling `sink` with the kind and bytes of each section. Sections are about
+    /// 256 KiB.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first error from `sink`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if [`ReadSnapshot::narrow`] has excluded any table.
+    #[allow(clippy::type_complexity, reason = "the sink is a simple two-argument closure")]
     pub fn write<E>(&self, sink: &mut dyn FnMut(u32, &[u8]) -> Result<(), E>) -> Result<(), E> {
         sink(HEADER, &header(&self.catalog, &self.shapes, self.tables.len()))?;
         let mut end = Vec::new();
@@ -102,13 +113,13 @@ impl ReadSnapshot {
                         section.push_row(row);
                         section.close_if_full()?;
                     }
-                    section.close_if_filled()?;
+                    section.close_if_nonempty()?;
                     pages.count()
                 }
                 Contents::History(history) => {
                     let mut section = Section::new(sink, ROWS, &head);
-                    // The rows of a key follow each other in the order of time, and are cut only when they
-                    // fill a section.
+                    // Each key's rows are written in time order. A key is split only if the section reaches
+                    // twice its normal size.
                     for key in history.pages.keys_oldest_first() {
                         for row in key {
                             section.push_row(row);
@@ -118,7 +129,7 @@ impl ReadSnapshot {
                         }
                         section.close_if_full()?;
                     }
-                    section.close_if_filled()?;
+                    section.close_if_nonempty()?;
                     history.count()
                 }
                 Contents::Stream(_) => self.write_stream(id as TableId, sink)?,
@@ -127,7 +138,7 @@ impl ReadSnapshot {
                     0
                 }
                 Contents::Runs(_) => 0,
-                Contents::Absent => panic!("a snapshot is made of a whole view"),
+                Contents::Absent => panic!("cannot serialize a narrowed read snapshot"),
             };
             end.extend_from_slice(&rows.to_le_bytes());
         }
@@ -152,13 +163,13 @@ impl ReadSnapshot {
             bytes.extend_from_slice(row.fixed);
             bytes.extend_from_slice(row.tail);
         }
-        // A stream without rows has its offset too.
+        // Write a section even for an empty stream, to record its offset.
         sink(STREAM, &bytes)?;
         Ok(next - first)
     }
 
-    /// Views over tables are computed afresh when a snapshot is loaded; those over streams are all that is
-    /// left of trimmed rows.
+    /// Writes a view over a stream, which cannot be recomputed once rows are trimmed. Views over tables are
+    /// skipped and rebuilt on load.
     fn write_view<E>(&self, id: TableId, sink: Sink<'_, E>) -> Result<(), E> {
         let Contents::View { plan, rows, values } = &self.tables[usize::from(id)] else { return Ok(()) };
         if !self.catalog.table(plan.source).is_stream() {
@@ -169,7 +180,7 @@ impl ReadSnapshot {
             section.push_row(row);
             section.close_if_full()?;
         }
-        section.close_if_filled()?;
+        section.close_if_nonempty()?;
         let mut section = Section::new(sink, VIEW_VALUES, &id.to_le_bytes());
         for (_, row) in values.iter() {
             section.bytes.extend_from_slice(row.fixed);
@@ -177,6 +188,6 @@ impl ReadSnapshot {
             section.bytes.extend_from_slice(row.tail);
             section.close_if_full()?;
         }
-        section.close_if_filled()
+        section.close_if_nonempty()
     }
 }

@@ -1,4 +1,4 @@
-//! What the store works out once from a table's definition. Knows nothing of rows' contents.
+//! Storage metadata that is precomputed from table definitions.
 
 use crate::key::KeyColumn;
 use tollgate_schema::{
@@ -7,19 +7,19 @@ use tollgate_schema::{
     types::Type,
 };
 
-/// One table, stream or view, as the store sees it.
+/// The storage metadata of one table, stream or view.
 #[derive(Clone, Debug)]
 pub(crate) struct Shape {
     pub(crate) layout: Layout,
     pub(crate) kind: ShapeKind,
-    /// The primary key's columns; the group columns of a view; else empty.
+    /// The primary key columns of a table or the group columns of a view. Empty if there are none.
     pub(crate) key: Vec<KeyColumn>,
     /// Whether every column of the key is in the fixed part.
     pub(crate) key_is_fixed: bool,
     /// For each tail column, whether it must be UTF-8.
     pub(crate) tail_is_text: Vec<bool>,
-    pub(crate) belonging: Partitioning,
-    /// Whether columns were added since the table was made.
+    pub(crate) partitioning: Partitioning,
+    /// Whether columns were added after the table was created.
     pub(crate) has_added_columns: bool,
 }
 
@@ -31,21 +31,21 @@ pub(crate) enum Partitioning {
     /// A VARCHAR or VARBINARY column, at this position in the row's tail.
     Bytes { ordinal: usize },
     /// A replicated table: every partition has the row.
-    Everywhere,
+    Replicated,
     /// No constraint. This applies to views, streams without a partitioning column, and system tables.
-    Anywhere,
+    Unconstrained,
 }
 
 impl Partitioning {
     fn of(table: &TableDef) -> Partitioning {
         let Some(column) = table.partition_column.filter(|_| !table.is_view()) else {
             let is_replicated = matches!(table.kind, TableKind::Table(_)) && !table.is_internal();
-            return if is_replicated { Partitioning::Everywhere } else { Partitioning::Anywhere };
+            return if is_replicated { Partitioning::Replicated } else { Partitioning::Unconstrained };
         };
         match (table.layout.slots[column], table.columns[column].column_type.fixed_width()) {
             (Slot::Fixed { offset }, Some(width)) => Partitioning::Integer { offset: offset as usize, width },
             (Slot::Tail { ordinal }, _) => Partitioning::Bytes { ordinal: ordinal as usize },
-            (Slot::Fixed { .. }, None) => unreachable!("a value of the fixed part has a width"),
+            (Slot::Fixed { .. }, None) => unreachable!("a fixed slot has a fixed type"),
         }
     }
 }
@@ -79,10 +79,10 @@ impl Shape {
             .map(|c| matches!(c.column_type, Type::Varchar { .. }))
             .collect();
         let key_is_fixed = key.iter().all(|column| column.width().is_some());
-        let belonging = Partitioning::of(table);
+        let partitioning = Partitioning::of(table);
         let has_added_columns = table.columns.iter().any(|column| column.added > 0);
         let layout = table.layout.clone();
-        Shape { layout, kind, key, key_is_fixed, tail_is_text, belonging, has_added_columns }
+        Shape { layout, kind, key, key_is_fixed, tail_is_text, partitioning, has_added_columns }
     }
 }
 
@@ -94,8 +94,8 @@ pub(crate) fn key_columns(table: &TableDef, columns: &[usize]) -> Vec<KeyColumn>
     columns.iter().map(|&column| key_column(table, column)).collect()
 }
 
-/// One shape for each of the catalogue's tables.
+/// Returns the shapes of all tables, indexed by table ID.
 pub(crate) fn shapes(catalog: &Catalog) -> Vec<Shape> {
-    assert!(catalog.tables.len() <= usize::from(TableId::MAX), "{} tables", catalog.tables.len());
+    assert!(catalog.tables.len() <= usize::from(TableId::MAX), "too many tables: {}", catalog.tables.len());
     catalog.tables.iter().map(Shape::new).collect()
 }

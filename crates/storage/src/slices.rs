@@ -1,8 +1,9 @@
-//! A walk over a long history on another thread, which freezes a slice of its pages at a time. Only writes
-//! to that slice copy pages then, where a view of the whole has nearly every write copy one.
+//! Sliced scans, which read a large history table on another thread, one partial snapshot at a time.
 //!
-//! The walk sees each row once that was there when it began and has not expired, and some of those that were
-//! added since. It can't go on once a row was deleted or has moved. It never knows what is done with rows.
+//! Only writes to the current slice copy pages. With a snapshot of the whole table, nearly every write would.
+//!
+//! A scan visits every row that existed at its start exactly once, unless the row expires. It may also visit
+//! newer rows. It cannot continue after a row has been deleted or moved.
 
 use crate::{
     PageVisitor, ReadSnapshot, Store, TablePages,
@@ -22,43 +23,45 @@ pub struct SliceCursor {
     rows: u64,
     from: DirectoryNumber,
     /// The layout version at the start of the scan.
-    arrangement: LayoutVersion,
+    layout_version: LayoutVersion,
 }
 
-/// Some rows of a history as they stood at one moment, in no promised order.
+/// A snapshot of part of a history table, with the rows in unspecified order.
 #[derive(Debug)]
 pub struct HistorySlice {
     pages: ChunkPages,
     time: TimeColumn,
-    /// `None`: this is the last one.
+    /// The start of the next slice, or `None` if this is the last.
     pub next: Option<SliceCursor>,
 }
 
 impl HistorySlice {
-    /// As [`TablePages::visit`].
+    /// Visits the rows page by page. See [`TablePages::visit`].
     pub fn visit<'a, E>(&'a self, visit: PageVisitor<'_, 'a, E>) -> Result<(), E> {
         TablePages(Pages::History(&self.pages, self.time)).visit(visit)
     }
 }
 
 impl ReadSnapshot {
-    /// Begins a walk at the moment of this view, in slices of about so many rows. `None`: the table is no
-    /// history, or has no more rows than that.
+    /// Starts a sliced scan as of this snapshot, with about `rows` rows per slice. Returns `None` if the
+    /// table is not a history table or fits in one slice.
     pub fn first_slice(&self, table: TableId, rows: u64) -> Option<SliceCursor> {
         let Contents::History(history) = &self.tables[usize::from(table)] else { return None };
-        let (from, arrangement) = (DirectoryNumber::default(), history.pages.arrangement.clone());
-        (history.count() > rows).then_some(SliceCursor { history: table, rows, from, arrangement })
+        let (from, layout_version) = (DirectoryNumber::default(), history.pages.layout_version.clone());
+        (history.count() > rows).then_some(SliceCursor { history: table, rows, from, layout_version })
     }
 }
 
 impl Store {
-    /// The next slice of a walk. `None`: the walk could miss rows or meet them twice, for some were deleted
-    /// or have moved since it began; or the table is another one by now.
-    pub fn freeze_slice(&self, place: &SliceCursor) -> Option<HistorySlice> {
-        let Body::History(history) = &self.tables.get(usize::from(place.history))?.body else { return None };
-        (history.chunk_pages().arrangement == place.arrangement).then(|| {
-            let (pages, next) = history.chunks.freeze_part(place.from, place.rows);
-            let next = next.map(|from| SliceCursor { from, ..place.clone() });
+    /// Takes a snapshot of the slice at `cursor`.
+    ///
+    /// Returns `None` if rows were deleted or moved since the scan started, or if the table was replaced.
+    /// Continuing could then skip or repeat rows.
+    pub fn freeze_slice(&self, cursor: &SliceCursor) -> Option<HistorySlice> {
+        let Body::History(history) = &self.tables.get(usize::from(cursor.history))?.body else { return None };
+        (history.chunk_pages().layout_version == cursor.layout_version).then(|| {
+            let (pages, next) = history.chunks.freeze_part(cursor.from, cursor.rows);
+            let next = next.map(|from| SliceCursor { from, ..cursor.clone() });
             HistorySlice { pages, time: history.time, next }
         })
     }
@@ -72,7 +75,7 @@ mod tests {
     use std::{collections::BTreeSet, convert::Infallible, sync::Arc};
     use tollgate_schema::{ddl, record, row::RowBuf, value::Value};
 
-    /// A history of wide rows, so that a few thousand of them fill several directories.
+    /// A history table with rows so wide that a few thousand fill several page directories.
     struct Events {
         store: Store,
         random: SmallRng,
@@ -92,7 +95,7 @@ mod tests {
             events
         }
 
-        /// Each row has a number of its own.
+        /// Inserts a row with a unique `id`.
         fn add(&mut self, lateness: i64) {
             let key = Value::Integer(self.random.random_range(0..500));
             let time = Value::Timestamp(self.count - lateness);
@@ -108,31 +111,33 @@ mod tests {
 
         fn id(&self, row: tollgate_schema::row::RowRef<'_>) -> i64 {
             let values = record::decode_row(self.store.catalog().table(0), row);
-            assert_eq!(values[2].to_string(), values[3].to_string(), "a row has its own strings");
+            assert_eq!(values[2].to_string(), values[3].to_string(), "the tail belongs to a different row");
             values[2].as_integer().unwrap()
         }
 
-        /// The rows that a walk meets with `between` after each slice; `None` if it can't go on.
-        fn walk(&mut self, mut between: impl FnMut(&mut Events)) -> Option<BTreeSet<i64>> {
-            let (mut next, mut met, mut slices) = (self.store.freeze().first_slice(0, 1), BTreeSet::new(), 0);
-            while let Some(place) = next {
-                let slice = self.store.freeze_slice(&place)?;
+        /// Scans the table, calling `between` after taking each slice. Returns the visited IDs, or `None` if
+        /// the scan was invalidated.
+        fn scan(&mut self, mut between: impl FnMut(&mut Events)) -> Option<BTreeSet<i64>> {
+            let (mut next, mut visited, mut slices) =
+                (self.store.freeze().first_slice(0, 1), BTreeSet::new(), 0);
+            while let Some(cursor) = next {
+                let slice = self.store.freeze_slice(&cursor)?;
                 between(self);
                 let Ok(()) = slice.visit::<Infallible>(&mut |rows| {
-                    rows.iter().for_each(|row| assert!(met.insert(self.id(*row)), "a row is met once"));
+                    rows.iter().for_each(|row| assert!(visited.insert(self.id(*row)), "row visited twice"));
                     Ok(())
                 });
                 (next, slices) = (slice.next, slices + 1);
             }
             assert!(slices > 3, "{slices} slices");
-            Some(met)
+            Some(visited)
         }
     }
 
     #[test]
-    fn a_walk_meets_each_row_once_while_others_come_and_expire() {
+    fn scan_visits_each_row_once_despite_inserts_and_expiry() {
         let (mut events, mut expired) = (Events::new(1), BTreeSet::new());
-        let met = events.walk(|events| {
+        let visited = events.scan(|events| {
             (0..300).for_each(|_| events.add(0));
             for _ in 0..20 {
                 let row = events.any_row();
@@ -140,28 +145,28 @@ mod tests {
                 assert!(events.store.expire(0, row.as_ref()).unwrap());
             }
         });
-        let met = met.expect("nothing has moved");
-        assert!((0..6000).all(|id| met.contains(&id) || expired.contains(&id)));
+        let visited = visited.expect("no row has moved");
+        assert!((0..6000).all(|id| visited.contains(&id) || expired.contains(&id)));
     }
 
     #[test]
-    fn a_walk_ends_when_rows_may_have_moved() {
+    fn scan_is_invalidated_when_rows_may_have_moved() {
         let late = |events: &mut Events| (0..50).for_each(|_| events.add(3000));
         let deleted = |events: &mut Events| {
             let row = events.any_row();
             assert!(events.store.delete_equal(0, row.as_ref()).unwrap());
         };
-        let put_back = |events: &mut Events| {
+        let restored = |events: &mut Events| {
             let (row, mark) = (events.any_row(), events.store.mark());
             assert!(events.store.expire(0, row.as_ref()).unwrap());
             events.store.rollback_to(mark);
         };
         let replaced = |events: &mut Events| events.store = Store::new(events.store.catalog().clone());
         let mut events = Events::new(2);
-        for change in [late, deleted, put_back, replaced] as [fn(&mut Events); 4] {
-            assert!(events.walk(|_| {}).is_some());
-            assert_eq!(events.walk(change), None);
+        for change in [late, deleted, restored, replaced] as [fn(&mut Events); 4] {
+            assert!(events.scan(|_| {}).is_some());
+            assert_eq!(events.scan(change), None);
         }
-        assert!(events.store.freeze().first_slice(0, 1).is_none(), "a short history is not sliced");
+        assert!(events.store.freeze().first_slice(0, 1).is_none(), "a small table should not be sliced");
     }
 }

@@ -1,47 +1,49 @@
-//! A stream: rows numbered by a gapless offset, added at the end and trimmed from the front, in chunks on
-//! copy-on-write pages. Knows nothing of views and undo.
+//! Stream storage. Rows have consecutive offsets, are appended at the end, and are trimmed from the front.
+//! They are stored in copy-on-write chunks.
 
 use crate::cow::{CowPages, Page};
 use tollgate_schema::row::RowRef;
 
-/// Rows of a chunk: an offset's chunk is its quotient by this number.
+/// Rows per chunk.
 const CHUNK_ROWS: u64 = 64;
 
-/// The last offset a stream may give: clients use signed 64-bit offsets.
+/// The upper limit on offsets. Clients use signed 64-bit offsets.
 pub(crate) const OFFSET_MAX: u64 = i64::MAX as u64;
 
 const TIMESTAMP_BYTES: usize = 8;
 
 #[derive(Clone, Debug)]
 struct Chunk {
-    /// For each row its timestamp and its image.
+    /// The timestamp and image of each row, concatenated.
     bytes: Vec<u8>,
-    /// Where each row ends.
+    /// The end position of each row in `bytes`.
     ends: Vec<u32>,
-    /// Rows that would come before the first one, in a stream that began in the middle of a chunk.
+    /// The number of unused leading positions, if the stream starts in the middle of this chunk.
     skipped: u32,
 }
 
 impl Chunk {
-    /// The bytes of the row with that place among the chunk's offsets.
-    fn entry(&self, place: u64) -> &[u8] {
-        let at = place as usize - self.skipped as usize;
+    /// Returns the bytes of the row at `position`, which is its offset modulo `CHUNK_ROWS`.
+    fn entry(&self, position: u64) -> &[u8] {
+        let at = position as usize - self.skipped as usize;
         let start = if at == 0 { 0 } else { self.ends[at - 1] };
         &self.bytes[start as usize..self.ends[at] as usize]
     }
 
-    /// The same, taken apart: its timestamp in microseconds, and the row.
+    /// Returns the timestamp in microseconds and the row at `position`.
     #[inline]
-    fn row(&self, place: u64, fixed_width: usize) -> (i64, RowRef<'_>) {
+    fn row(&self, position: u64, fixed_width: usize) -> (i64, RowRef<'_>) {
         let (timestamp_us, image) =
-            self.entry(place).split_first_chunk::<TIMESTAMP_BYTES>().expect("a row has a timestamp");
+            self.entry(position).split_first_chunk::<TIMESTAMP_BYTES>().expect("a row has a timestamp");
         let (fixed, tail) = image.split_at(fixed_width);
         (i64::from_le_bytes(*timestamp_us), RowRef { fixed, tail })
     }
 }
 
-/// Rows of a stream, one behind the other, that stay as they are while the stream changes. To take them costs
-/// a pointer for each 64 of them, so whoever turns them into something else does so where nobody waits.
+/// An immutable snapshot of consecutive stream rows.
+///
+/// Taking a slice clones one pointer per 64 rows. The rows can then be processed on another thread without
+/// blocking the partition.
 #[derive(Debug)]
 pub struct StreamSlice {
     chunks: Vec<Page<Chunk>>,
@@ -52,12 +54,12 @@ pub struct StreamSlice {
 }
 
 impl StreamSlice {
-    /// The first offset that the stream had, and the one before which rows were taken.
+    /// Returns the stream's first offset and the requested end offset, clamped to the stream's range.
     pub fn bounds(&self) -> (u64, u64) {
         self.bounds
     }
 
-    /// Offset, timestamp in microseconds, row.
+    /// Iterates over the rows as `(offset, timestamp_us, row)`.
     pub fn rows(&self) -> impl ExactSizeIterator<Item = (u64, i64, RowRef<'_>)> {
         let first_chunk = self.from / CHUNK_ROWS;
         let count = (self.to - self.from) as usize;
@@ -70,7 +72,7 @@ impl StreamSlice {
     }
 }
 
-/// All of a stream; frozen, a copy of it.
+/// The rows of a stream, or a snapshot of them.
 #[derive(Debug)]
 pub(crate) struct StreamRows {
     chunks: CowPages<Chunk>,
@@ -79,15 +81,15 @@ pub(crate) struct StreamRows {
     fixed_width: usize,
     /// The first offset that readers see.
     first: u64,
-    /// Rows before this one are gone.
-    kept_from: u64,
+    /// The first offset that has not been freed.
+    retained_from: u64,
     next: u64,
 }
 
 impl StreamRows {
     pub(crate) fn new(fixed_width: usize, first: u64) -> StreamRows {
         let (chunks, base_chunk) = (CowPages::default(), first / CHUNK_ROWS);
-        StreamRows { chunks, base_chunk, fixed_width, first, kept_from: first, next: first }
+        StreamRows { chunks, base_chunk, fixed_width, first, retained_from: first, next: first }
     }
 
     #[inline]
@@ -103,7 +105,7 @@ impl StreamRows {
         (self.first, self.next)
     }
 
-    /// Adds a row and says its offset, `None` when there is none left.
+    /// Appends a row and returns its offset, or `None` if offsets are exhausted.
     pub(crate) fn append(&mut self, row: RowRef<'_>, timestamp_us: i64) -> Option<u64> {
         let offset = self.next;
         if offset == OFFSET_MAX {
@@ -127,9 +129,9 @@ impl StreamRows {
         Some(offset)
     }
 
-    /// Takes the last row away again.
+    /// Removes the last row, undoing an append.
     pub(crate) fn pop(&mut self) {
-        assert!(self.next > self.first, "the stream has rows");
+        assert!(self.next > self.first, "the stream is empty");
         self.next -= 1;
         let number = self.page_of(self.next);
         let chunk = self.chunks.page_mut(number);
@@ -140,7 +142,7 @@ impl StreamRows {
         }
     }
 
-    /// Rows from an offset on and before another one, as many as fill about so many bytes, but one at least.
+    /// Returns about `bytes` bytes of the rows in `from..before`, and at least one row if any is available.
     pub(crate) fn slice(&self, from: u64, before: u64, bytes: usize) -> StreamSlice {
         let from = from.max(self.first);
         let before = before.clamp(self.first, self.next);
@@ -148,7 +150,7 @@ impl StreamRows {
         while to < before && (taken < bytes || to == from) {
             let chunk = self.chunks.share(self.page_of(to));
             let end = before.min((to / CHUNK_ROWS + 1) * CHUNK_ROWS);
-            // Usually all of it, which need not be looked at.
+            // Usually the whole chunk fits, so its rows need not be measured individually.
             if to.is_multiple_of(CHUNK_ROWS) && taken + chunk.bytes.len() < bytes {
                 (taken, to) = (taken + chunk.bytes.len(), end);
             }
@@ -161,12 +163,12 @@ impl StreamRows {
         StreamSlice { chunks, fixed_width: self.fixed_width, bounds: (self.first, before), from, to }
     }
 
-    /// The row with that offset, which is there: its timestamp in microseconds, and the row.
+    /// Returns the timestamp in microseconds and the row at `offset`, which must exist.
     fn get(&self, offset: u64) -> (i64, RowRef<'_>) {
         self.chunks.page(self.page_of(offset)).row(offset % CHUNK_ROWS, self.fixed_width)
     }
 
-    /// The rows from an offset on.
+    /// Iterates over the rows starting at offset `from`.
     pub(crate) fn read(&self, from: u64) -> impl Iterator<Item = (u64, i64, RowRef<'_>)> {
         (from.max(self.first)..self.next).map(|offset| {
             let (timestamp_us, row) = self.get(offset);
@@ -174,29 +176,31 @@ impl StreamRows {
         })
     }
 
-    /// The last row.
     pub(crate) fn last(&self) -> Option<RowRef<'_>> {
         (self.next > self.first).then(|| self.get(self.next - 1).1)
     }
 
-    /// Hides the rows before that offset, or shows them again. They are there until [`StreamRows::forget`].
+    /// Sets the first visible offset. Hidden rows can be restored until [`StreamRows::free_before`] frees
+    /// them.
     pub(crate) fn set_first(&mut self, first: u64) {
-        assert!((self.kept_from..=self.next).contains(&first), "offset {first} is not one of the stream's");
+        assert!(
+            (self.retained_from..=self.next).contains(&first),
+            "offset {first} is outside the retained range"
+        );
         self.first = first;
     }
 
-    /// Gives up the chunks whose rows are all before that offset.
-    pub(crate) fn forget(&mut self, before: u64) {
-        assert!(before <= self.first, "rows from {before} on are seen");
-        let before = before.max(self.kept_from);
-        for number in self.page_of(self.kept_from)..self.page_of(before) {
+    /// Frees the chunks that lie entirely below offset `before`.
+    pub(crate) fn free_before(&mut self, before: u64) {
+        assert!(before <= self.first, "cannot free up to offset {before}: earlier rows are still visible");
+        let before = before.max(self.retained_from);
+        for number in self.page_of(self.retained_from)..self.page_of(before) {
             self.chunks.clear(number);
         }
         self.base_chunk += self.chunks.drop_front(self.page_of(before));
-        self.kept_from = before;
+        self.retained_from = before;
     }
 
-    /// Bytes of rows, as allocated.
     pub(crate) fn allocated_bytes(&self) -> u64 {
         let chunk = |chunk: &Chunk| chunk.bytes.capacity() + chunk.ends.capacity() * size_of::<u32>();
         self.chunks.allocated_bytes() + self.chunks.iter().map(|(_, page)| chunk(page) as u64).sum::<u64>()
@@ -208,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slice_stays_as_it_is() {
+    fn slice_is_isolated_from_later_changes() {
         let row = |byte: u8| [byte; 4];
         let mut stream = StreamRows::new(4, 3);
         let append = |stream: &mut StreamRows, byte: u8| {
@@ -216,11 +220,11 @@ mod tests {
         };
         let end = (0..200).map(|byte| append(&mut stream, byte)).last().expect("rows") + 1;
         let slice = stream.slice(0, end - 1, usize::MAX);
-        // The last row goes and comes again as another one, the first ones go, more come.
+        // Replace the last row, trim the front and append more rows.
         stream.pop();
         append(&mut stream, 250);
         stream.set_first(150);
-        stream.forget(150);
+        stream.free_before(150);
         (0..100).for_each(|byte| _ = append(&mut stream, byte));
         assert_eq!(slice.bounds(), (3, end - 1));
         assert_eq!(slice.rows().len(), 199);
@@ -241,7 +245,7 @@ mod tests {
             assert_eq!(stream.append(RowRef { fixed: &offset.to_le_bytes(), tail: &[] }, 0), Some(offset));
             let oldest = first.max(offset - 100);
             stream.set_first(oldest);
-            stream.forget(oldest);
+            stream.free_before(oldest);
             assert_eq!(stream.get(oldest).1.fixed, oldest.to_le_bytes());
         }
         assert_eq!(stream.chunks.directories(), 1);

@@ -1,11 +1,12 @@
-//! A walk over all rows of a table, done in pieces while the table changes between them: what expiry looks
-//! through when no index leads to the expired. Whole pages, so that a piece costs what it looks at and
-//! nothing is remembered but a place.
+//! Incremental table scans that tolerate writes between steps. Expiry uses them when no index can find the
+//! expired rows.
+//!
+//! Each step covers whole pages, so its cost is bounded and the only state is a page cursor.
 
 use crate::{Store, chunks::PAGE_BYTES, table::Body};
 use tollgate_schema::{catalog::TableId, row::RowRef};
 
-/// How many pages of 4 KiB a page of a history counts for.
+/// The size of a history page in units of 4 KiB.
 const HISTORY_PAGE_WEIGHT: usize = PAGE_BYTES.div_ceil(4096);
 
 /// The position at which a sweep resumes. A row that does not move is visited once per sweep. A row that
@@ -18,12 +19,15 @@ pub struct SweepCursor {
 }
 
 impl Store {
-    /// Shows the rows of the next `pages_max` pages (of 4 KiB; at least one, of whatever size) of a table to
-    /// `visit`, until it returns false. Where to go on; `None` at the end. A page that `visit` stopped on is
-    /// shown again, as it then is.
+    /// Visits the rows on the next `pages_max` pages until `visit` returns `false`. Pages are counted in
+    /// units of 4 KiB, rounded up to whole pages.
+    ///
+    /// Returns the cursor for the next call, or `None` at the end of the table. If `visit` stops early, the
+    /// next call starts again at the beginning of that page.
     ///
     /// # Panics
-    /// If it is a stream or a view.
+    ///
+    /// Panics if `table` is a stream or view.
     pub fn sweep(
         &self,
         table: TableId,
@@ -48,7 +52,7 @@ impl Store {
                     }
                 }
             }
-            Body::Stream(_) | Body::View | Body::Runs(_) => panic!("only the rows of tables are swept"),
+            Body::Stream(_) | Body::View | Body::Runs(_) => panic!("cannot sweep a stream or view"),
         }
         None
     }
@@ -81,51 +85,51 @@ mod tests {
         store
     }
 
-    /// How often each row was met in one walk.
-    fn walk(store: &Store, table: TableId, pages_max: usize) -> BTreeMap<String, u32> {
-        let (mut met, mut place, mut pieces) = (BTreeMap::new(), SweepCursor::default(), 0);
+    /// Sweeps the whole table and returns how often each row was visited.
+    fn full_sweep(store: &Store, table: TableId, pages_max: usize) -> BTreeMap<String, u32> {
+        let (mut visits, mut cursor, mut steps) = (BTreeMap::new(), SweepCursor::default(), 0);
         loop {
-            let next = store.sweep(table, place, pages_max, &mut |row| {
+            let next = store.sweep(table, cursor, pages_max, &mut |row| {
                 let name = record::decode_row(store.catalog().table(table), row).pop().unwrap();
-                *met.entry(name.to_string()).or_insert(0) += 1;
+                *visits.entry(name.to_string()).or_insert(0) += 1;
                 true
             });
-            pieces += 1;
+            steps += 1;
             match next {
                 Some(next) => {
-                    assert_ne!(next, place, "a piece gets on");
-                    place = next;
+                    assert_ne!(next, cursor, "the sweep made no progress");
+                    cursor = next;
                 }
                 None => break,
             }
         }
-        assert!(pieces > 1 || met.is_empty(), "{pieces} pieces");
-        met
+        assert!(steps > 1 || visits.is_empty(), "{steps} steps");
+        visits
     }
 
     #[test]
-    fn every_row_is_met_once() {
+    fn sweep_visits_each_row_once() {
         let store = filled(5000);
         for table in 0..3 {
             for pages_max in [1, 7] {
-                let met = walk(&store, table, pages_max);
-                assert_eq!(met.len(), 5000, "table {table}");
-                assert!(met.values().all(|times| *times == 1), "table {table}");
+                let visits = full_sweep(&store, table, pages_max);
+                assert_eq!(visits.len(), 5000, "table {table}");
+                assert!(visits.values().all(|times| *times == 1), "table {table}");
             }
         }
-        assert_eq!(walk(&filled(0), 0, 1).len(), 0);
+        assert_eq!(full_sweep(&filled(0), 0, 1).len(), 0);
     }
 
     #[test]
-    fn what_is_deleted_on_the_way_is_found_entirely() {
+    fn repeated_sweeps_find_all_rows_while_deleting() {
         for table in [0, 1, 2] {
             let mut store = filled(3000);
             let def = store.catalog().table(table).clone();
             let id_column = def.column("ID").unwrap();
-            let (mut place, mut walks) = (SweepCursor::default(), 0);
-            while walks < 3 {
+            let (mut cursor, mut sweeps) = (SweepCursor::default(), 0);
+            while sweeps < 3 {
                 let mut found = Vec::new();
-                let next = store.sweep(table, place, 4, &mut |row| {
+                let next = store.sweep(table, cursor, 4, &mut |row| {
                     let id = record::column_value(&def, row, id_column).as_integer().unwrap();
                     if id % 3 != 0 {
                         found.push(row.to_buf());
@@ -141,8 +145,8 @@ mod tests {
                         _ => assert!(store.delete_equal(table, row.as_ref()).unwrap()),
                     }
                 }
-                walks += u32::from(next.is_none());
-                place = next.unwrap_or_default();
+                sweeps += u32::from(next.is_none());
+                cursor = next.unwrap_or_default();
             }
             assert_eq!(store.count(table), 1000, "table {table}");
         }

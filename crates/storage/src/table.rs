@@ -1,5 +1,4 @@
-//! One table, stream or view of a partition, as it is stored, with its secondary indexes. Knows nothing of
-//! undo and effects.
+//! The storage of one table, stream or view, with its secondary indexes. `Store` handles undo and effects.
 
 use crate::{
     UniqueKey, WriteError,
@@ -22,21 +21,18 @@ use tollgate_schema::{
 #[derive(Debug)]
 pub(crate) struct Table {
     pub(crate) body: Body,
-    /// In the order of [`index_definitions`].
+    /// The secondary indexes, in the order of [`index_definitions`].
     pub(crate) indexes: Vec<Index>,
-    /// Whether some index has entries to keep up to date.
+    /// Whether any index has entries to maintain.
     pub(crate) is_indexed: bool,
     /// The stored views over this table or stream.
     pub(crate) views: Vec<TableId>,
-    /// Running totals of large keys, which follow the rows as indexes do.
+    /// Cached running totals for keys with many rows. Like indexes, they are updated on every write.
     pub(crate) totals: TableTotals,
 }
 
 #[derive(Debug)]
-#[allow(
-    clippy::large_enum_variant,
-    reason = "a catalogue has few tables, and a box is one more place to look"
-)]
+#[allow(clippy::large_enum_variant, reason = "there are few tables, and boxing would add an indirection")]
 pub(crate) enum Body {
     /// A keyed table or a heap.
     Rows(HashedRows),
@@ -44,12 +40,12 @@ pub(crate) enum Body {
     Stream(StreamRows),
     /// A view whose rows are in `Store::views`.
     View,
-    /// A view that is read off its source's clustering.
+    /// A virtual view, computed on read from runs of rows in a history table.
     Runs(Arc<ViewPlan>),
 }
 
-/// What each index that is kept goes by, and whether it is unique: of `TableDef::indexes`, then of
-/// `TableDef::uniques`, then the unique ones of `TableDef::expression_indexes`.
+/// Iterates over the key and unique constraint of each maintained index: first `TableDef::indexes`, then
+/// `TableDef::uniques`, then the unique indexes in `TableDef::expression_indexes`.
 pub(crate) fn index_definitions(table: &TableDef) -> impl Iterator<Item = (IndexKey<'_>, Option<UniqueKey>)> {
     let indexes = table.indexes.iter().enumerate();
     let indexes = indexes
@@ -64,7 +60,7 @@ pub(crate) fn index_definitions(table: &TableDef) -> impl Iterator<Item = (Index
 }
 
 impl Body {
-    /// The rows of a keyed table, a heap or a history; 0 for any other.
+    /// Returns the row count of a table, or 0 for a stream or view.
     pub(crate) fn stored_rows(&self) -> usize {
         match self {
             Body::Rows(rows) => rows.rows.pages.count() as usize,
@@ -92,7 +88,7 @@ impl Table {
                 Body::History(HistoryRows::new(width, has_tails, keying, time))
             }
             TableKind::Stream { .. } => Body::Stream(StreamRows::new(width, 0)),
-            TableKind::View(view) if ViewPlan::is_runs_of(catalog, view) => {
+            TableKind::View(view) if ViewPlan::is_virtual(catalog, view) => {
                 Body::Runs(Arc::new(ViewPlan::new(catalog, definition, view)))
             }
             TableKind::View(_) => Body::View,
@@ -104,59 +100,60 @@ impl Table {
         Table { body, indexes, is_indexed, views: Vec::new(), totals: TableTotals::default() }
     }
 
-    /// The rows of a keyed table or a heap.
+    /// Returns the rows of a keyed table or heap.
     #[inline]
     pub(crate) fn rows(&self) -> &HashedRows {
-        let Body::Rows(rows) = &self.body else { panic!("the rows of this table have no numbers") };
+        let Body::Rows(rows) = &self.body else { panic!("expected a keyed table or heap") };
         rows
     }
 
     #[inline]
     pub(crate) fn rows_mut(&mut self) -> &mut HashedRows {
-        let Body::Rows(rows) = &mut self.body else { panic!("the rows of this table have no numbers") };
+        let Body::Rows(rows) = &mut self.body else { panic!("expected a keyed table or heap") };
         rows
     }
 
     #[inline]
     pub(crate) fn history(&self) -> &HistoryRows {
-        let Body::History(history) = &self.body else { panic!("this table is no history") };
+        let Body::History(history) = &self.body else { panic!("expected a history table") };
         history
     }
 
     #[inline]
     pub(crate) fn history_mut(&mut self) -> &mut HistoryRows {
-        let Body::History(history) = &mut self.body else { panic!("this table is no history") };
+        let Body::History(history) = &mut self.body else { panic!("expected a history table") };
         history
     }
 
     pub(crate) fn stream(&self) -> &StreamRows {
-        let Body::Stream(stream) = &self.body else { panic!("this is no stream") };
+        let Body::Stream(stream) = &self.body else { panic!("expected a stream") };
         stream
     }
 
     pub(crate) fn stream_mut(&mut self) -> &mut StreamRows {
-        let Body::Stream(stream) = &mut self.body else { panic!("this is no stream") };
+        let Body::Stream(stream) = &mut self.body else { panic!("expected a stream") };
         stream
     }
 
-    /// Adds a row, but not to indexes and views. Answers its number; a history's rows all have 0.
+    /// Inserts a row without updating indexes or views. Returns its row ID, or 0 for a history table.
     #[inline]
     pub(crate) fn insert(&mut self, id: TableId, row: RowRef<'_>) -> Result<u32, WriteError> {
         self.insert_by(id, row, |history| history.insert(row))
     }
 
-    /// The same for one who knows where a history's row belongs. `place` says whether there was room.
+    /// Like `insert`, but history rows are inserted by `insert_history`, which returns `false` if the table
+    /// is full.
     #[inline]
     pub(crate) fn insert_by(
         &mut self,
         id: TableId,
         row: RowRef<'_>,
-        place: impl FnOnce(&mut HistoryRows) -> bool,
+        insert_history: impl FnOnce(&mut HistoryRows) -> bool,
     ) -> Result<u32, WriteError> {
-        let number = match &mut self.body {
+        let row_id = match &mut self.body {
             Body::History(history) => {
                 check_indexes(&self.indexes, id, row, None)?;
-                place(history).then_some(0)
+                insert_history(history).then_some(0)
             }
             Body::Rows(rows) => {
                 let vacancy = rows.vacancy(row);
@@ -164,15 +161,15 @@ impl Table {
                 check_indexes(&self.indexes, id, row, None)?;
                 rows.insert(vacancy, row)
             }
-            _ => panic!("rows are inserted into tables only, not into {id}"),
+            _ => panic!("cannot insert into stream or view {id}"),
         };
-        number.ok_or(WriteError::Full { table: id })
+        row_id.ok_or(WriteError::Full { table: id })
     }
 
-    /// Whether a row may take the place of the one with that number.
+    /// Checks that replacing row `old` with `row` violates no unique constraint.
     #[inline]
     pub(crate) fn check_replacement(&self, id: TableId, row: RowRef<'_>, old: u32) -> Result<(), WriteError> {
-        if self.rows().keying.is_some() && self.rows().find_like(row).is_some_and(|other| other != old) {
+        if self.rows().keying.is_some() && self.rows().find_matching(row).is_some_and(|other| other != old) {
             return Err(WriteError::Duplicate { table: id, key: UniqueKey::Primary });
         }
         check_indexes(&self.indexes, id, row, Some(old))
@@ -197,7 +194,7 @@ impl Table {
         self.rows_mut().rows.pages.fixed_mut(id).copy_from_slice(fixed);
     }
 
-    /// Takes a row's entries out, after the row itself.
+    /// Removes a row's index entries. The row itself must already have been removed.
     pub(crate) fn remove_from_indexes(&mut self, row: RowRef<'_>, id: u32) {
         self.totals.remove(row, &self.body);
         if !self.is_indexed {
@@ -208,26 +205,26 @@ impl Table {
             return;
         };
         let mut scratch = Vec::new();
-        let time_us = history.time.of(row.fixed);
+        let time_us = history.time.read(row.fixed);
         let others = history.up_to(history.keying.probe_row(row, &mut scratch), time_us);
-        let others = others.take_while(|other| history.time.of(other.fixed) == time_us);
+        let others = others.take_while(|other| history.time.read(other.fixed) == time_us);
         for index in &mut self.indexes {
-            // Rows of one key, time and columns share an entry.
-            if !others.clone().any(|other| index.same(other, row)) {
+            // Rows with the same key, timestamp and index columns share an entry.
+            if !others.clone().any(|other| index.same_entry(other, row)) {
                 index.remove(row, id);
             }
         }
     }
 }
 
-/// Whether unique indexes let a row be there beside the others; `but` is the row it replaces.
+/// Checks `row` against all unique indexes. `except` is the ID of the row that it replaces, if any.
 #[inline]
 fn check_indexes(
     indexes: &[Index],
     table: TableId,
     row: RowRef<'_>,
-    but: Option<u32>,
+    except: Option<u32>,
 ) -> Result<(), WriteError> {
-    let violated = indexes.iter().find_map(|index| index.unique.filter(|_| index.holds(row, but)));
+    let violated = indexes.iter().find_map(|index| index.unique.filter(|_| index.has_conflict(row, except)));
     violated.map_or(Ok(()), |key| Err(WriteError::Duplicate { table, key }))
 }

@@ -1,10 +1,10 @@
-//! The strings of rows, away from their fixed parts: slots of a few sizes on copy-on-write pages of their
-//! own. Knows nothing of what is in a tail.
+//! Storage for *tails*, the variable-length values of rows, in size-classed slots on copy-on-write pages.
 //!
-//! A stored row ends with its tail's *place*, eight bytes: where it is and how long. So reading a row finds
-//! its strings' address without touching them, and an update of the fixed part copies none. A place also
-//! tells between which frozen views the tail was put there: a slot is often used again at once, and whoever
-//! compares two views need not look at the strings.
+//! A stored row ends with an 8-byte *location* that holds the tail's address and length. Reading or updating
+//! the fixed part therefore never touches the tail.
+//!
+//! Slots are often reused immediately, so a location also includes a version, which advances with each
+//! snapshot. This allows two snapshots to be compared without reading their tails.
 
 use crate::{
     cow::{CowPages, page_bytes},
@@ -14,12 +14,12 @@ use std::sync::{
     Arc,
     atomic::{AtomicU64, Ordering},
 };
-use tollgate_schema::row::TAIL_PLACE_BYTES;
+use tollgate_schema::row::TAIL_REF_BYTES;
 
-/// Of a page of slots: wider than a page of rows, as a slot may be.
+/// Usable size of a tail page. It is larger than a row page because slots can exceed 4 KiB.
 const PAGE_BYTES: usize = page_bytes(16 << 10);
 
-/// Sizes of slots: steps of 16 bytes, then of an eighth to a quarter.
+/// The slot size of each class, in steps of 16 bytes at first and then growing geometrically.
 const SIZES: [usize; 26] = [
     16, 32, 48, 64, 80, 96, 112, 128, 160, 192, 224, 256, 320, 384, 448, 512, 640, 768, 896, 1024, 1280,
     1536, 1792, 2048, 3264, 5440,
@@ -28,7 +28,7 @@ const SIZES: [usize; 26] = [
 /// Every size is a multiple of this.
 const SIZE_STEP: usize = 16;
 
-/// The smallest class with room for so many steps.
+/// The smallest class that fits a length, indexed by the length in units of `SIZE_STEP`.
 const CLASS_OF_STEPS: [u8; SIZES[SIZES.len() - 1] / SIZE_STEP + 1] = {
     let (mut classes, mut steps, mut class) = ([0; _], 0, 0);
     while steps < classes.len() {
@@ -43,15 +43,15 @@ const CLASS_OF_STEPS: [u8; SIZES[SIZES.len() - 1] / SIZE_STEP + 1] = {
 const LARGE: usize = 31;
 const _: () = assert!(SIZES.len() <= LARGE && SIZES[SIZES.len() - 1] * 3 <= PAGE_BYTES);
 
-/// A place holds, from its lowest bits: the length, the slot on the page, the page, and the last 16 bits of
-/// the version. The length determines the class. Tails beyond the 512 GiB of a class are stored as large.
+/// The bit fields of a location, from the lowest: length, slot, page, and the low 16 bits of the version. The
+/// length determines the class. Once a class has used its 512 GiB, further tails are stored as large tails.
 const LEN_BITS: u32 = 13;
 const SLOT_BITS: u32 = 10;
 const PAGE_BITS: u32 = 25;
 const PAGES_MAX: u32 = 1 << PAGE_BITS;
 const _: () = assert!(PAGE_BYTES / SIZES[0] < 1 << SLOT_BITS);
 
-/// The length in the place of a large tail.
+/// The length value that marks a large tail.
 const LARGE_LEN: usize = (1 << LEN_BITS) - 1;
 const _: () = assert!(SIZES[SIZES.len() - 1] < LARGE_LEN);
 
@@ -60,7 +60,7 @@ fn class_of(len: usize) -> usize {
     CLASS_OF_STEPS.get(len.div_ceil(SIZE_STEP)).map_or(LARGE, |class| usize::from(*class))
 }
 
-/// Large tails of a page.
+/// Large tails per page.
 const LARGE_PER_PAGE: usize = 255;
 
 type LargePage = [Option<Arc<[u8]>>; LARGE_PER_PAGE];
@@ -79,26 +79,26 @@ struct TailLocation {
 pub(crate) struct Tails {
     classes: [Class; SIZES.len()],
     large: CowPages<LargePage>,
-    /// Pages and slots of large tails that were taken out, and the number of those ever used.
+    /// The free list of large slots. `large_used` counts the slots ever allocated.
     large_free: Vec<u32>,
     large_used: u32,
-    /// Each frozen view ends one. Atomic so that a frozen copy may be read on several threads.
+    /// A counter that each snapshot increments. It is atomic so that several threads can read a snapshot.
     version: AtomicU64,
 }
 
 #[derive(Debug, Default)]
 struct Class {
     pages: CowPages<[u8; PAGE_BYTES]>,
-    /// Page and slot.
+    /// The free `(page, slot)` pairs.
     free: FreeSlots<(u32, u16)>,
-    /// Of the slot after the last one ever used.
+    /// With `next_slot`, the position of the first never-used slot.
     next_page: u32,
     next_slot: usize,
 }
 
 impl TailLocation {
     #[inline]
-    fn read(bytes: [u8; TAIL_PLACE_BYTES]) -> TailLocation {
+    fn read(bytes: [u8; TAIL_REF_BYTES]) -> TailLocation {
         let bits = u64::from_le_bytes(bytes);
         let len = bits as usize & LARGE_LEN;
         TailLocation {
@@ -110,14 +110,14 @@ impl TailLocation {
         }
     }
 
-    fn bytes(self) -> [u8; TAIL_PLACE_BYTES] {
+    fn bytes(self) -> [u8; TAIL_REF_BYTES] {
         let page = u64::from(self.version) << PAGE_BITS | u64::from(self.page);
         ((page << SLOT_BITS | self.slot as u64) << LEN_BITS | self.len as u64).to_le_bytes()
     }
 }
 
 impl Class {
-    /// A slot that is not in use; `None` when there is none left.
+    /// Allocates a slot, or returns `None` if the class has run out of addresses.
     #[inline]
     fn allocate(&mut self, size: usize) -> Option<(u32, usize)> {
         if let Some((page, slot)) = self.free.pop(|(page, _)| page) {
@@ -143,7 +143,7 @@ impl Class {
 }
 
 impl Tails {
-    /// A copy to be read.
+    /// Returns a read-only snapshot and starts a new version.
     pub(crate) fn freeze(&self) -> Tails {
         let class = |class: &Class| Class { pages: class.pages.freeze(), ..Class::default() };
         Tails {
@@ -154,53 +154,54 @@ impl Tails {
         }
     }
 
-    /// The tail at that place. Does not look at the tail itself, unless it is large.
+    /// Returns the tail at `location`, without touching its memory unless it is large.
     #[inline]
-    pub(crate) fn get(&self, place: [u8; TAIL_PLACE_BYTES]) -> &[u8] {
-        let TailLocation { class, page, slot, len, .. } = TailLocation::read(place);
+    pub(crate) fn get(&self, location: [u8; TAIL_REF_BYTES]) -> &[u8] {
+        let TailLocation { class, page, slot, len, .. } = TailLocation::read(location);
         if class == LARGE {
-            return self.large.page(page)[slot].as_deref().expect("the tail is there");
+            return self.large.page(page)[slot].as_deref().expect("the tail exists");
         }
         let at = slot * SIZES[class];
         &self.classes[class].pages.page(page)[at..at + len]
     }
 
-    /// Whether the tail at that place is what it was in `before`, a frozen view that has one at the same
-    /// place. Not for those that [`Tails::get_mut`] changes.
+    /// Returns whether the tail at `location` is the same in the snapshot `before`, which must also use that
+    /// location. Changes made through [`Tails::get_mut`] may go undetected.
     #[inline]
-    pub(crate) fn is_as_before(&self, before: &Tails, place: [u8; TAIL_PLACE_BYTES]) -> bool {
+    pub(crate) fn is_unchanged_since(&self, before: &Tails, location: [u8; TAIL_REF_BYTES]) -> bool {
         let version = self.version.load(Ordering::Relaxed);
         let versions_since = version.saturating_sub(before.version.load(Ordering::Relaxed));
-        // A place tells only the last bits. Those of a tail put there since may be those of one long before.
-        let versions_ago = (version as u16).wrapping_sub(TailLocation::read(place).version);
-        u64::from(versions_ago) >= versions_since || self.get(place) == before.get(place)
+        // A location stores only 16 version bits, so compare the contents if the version may have wrapped
+        // around.
+        let versions_ago = (version as u16).wrapping_sub(TailLocation::read(location).version);
+        u64::from(versions_ago) >= versions_since || self.get(location) == before.get(location)
     }
 
-    /// Whether the same place means the same tail here and in any frozen view: as long as places tell whole
-    /// versions. Not for tails that [`Tails::get_mut`] changes.
-    pub(crate) fn places_tell_all(&self) -> bool {
+    /// Returns whether versions still fit in 16 bits. If so, equal locations imply equal tails across
+    /// snapshots, except for changes made through [`Tails::get_mut`].
+    pub(crate) fn has_exact_versions(&self) -> bool {
         self.version.load(Ordering::Relaxed) <= u64::from(u16::MAX)
     }
 
-    /// The tail at that place, to be changed.
-    pub(crate) fn get_mut(&mut self, place: [u8; TAIL_PLACE_BYTES]) -> &mut [u8] {
-        let TailLocation { class, page, slot, len, .. } = TailLocation::read(place);
+    /// Returns the tail at `location` for modification in place.
+    pub(crate) fn get_mut(&mut self, location: [u8; TAIL_REF_BYTES]) -> &mut [u8] {
+        let TailLocation { class, page, slot, len, .. } = TailLocation::read(location);
         if class == LARGE {
-            return Arc::make_mut(self.large.page_mut(page)[slot].as_mut().expect("the tail is there"));
+            return Arc::make_mut(self.large.page_mut(page)[slot].as_mut().expect("the tail exists"));
         }
         let at = slot * SIZES[class];
         &mut self.classes[class].pages.page_mut(page)[at..at + len]
     }
 
-    /// Adds a tail and says its place.
-    pub(crate) fn insert(&mut self, tail: &[u8]) -> [u8; TAIL_PLACE_BYTES] {
+    /// Stores a tail and returns its location.
+    pub(crate) fn insert(&mut self, tail: &[u8]) -> [u8; TAIL_REF_BYTES] {
         let (len, version) = (tail.len(), *self.version.get_mut() as u16);
         let class = class_of(len);
         if let Some(&size) = SIZES.get(class) {
-            let of = &mut self.classes[class];
-            if let Some((page, slot)) = of.allocate(size) {
+            let size_class = &mut self.classes[class];
+            if let Some((page, slot)) = size_class.allocate(size) {
                 let at = slot * size;
-                of.pages.page_mut(page)[at..at + len].copy_from_slice(tail);
+                size_class.pages.page_mut(page)[at..at + len].copy_from_slice(tail);
                 return TailLocation { class, page, slot, len, version }.bytes();
             }
         }
@@ -208,7 +209,7 @@ impl Tails {
     }
 
     #[cold]
-    fn insert_large(&mut self, tail: &[u8]) -> [u8; TAIL_PLACE_BYTES] {
+    fn insert_large(&mut self, tail: &[u8]) -> [u8; TAIL_REF_BYTES] {
         let number = self.large_free.pop().unwrap_or_else(|| {
             self.large_used += 1;
             self.large_used - 1
@@ -222,9 +223,9 @@ impl Tails {
         TailLocation { class: LARGE, page, slot, len: LARGE_LEN, version }.bytes()
     }
 
-    /// Takes out the tail at that place.
-    pub(crate) fn remove(&mut self, place: [u8; TAIL_PLACE_BYTES]) {
-        let TailLocation { class, page, slot, .. } = TailLocation::read(place);
+    /// Frees the tail at `location`.
+    pub(crate) fn remove(&mut self, location: [u8; TAIL_REF_BYTES]) {
+        let TailLocation { class, page, slot, .. } = TailLocation::read(location);
         if class == LARGE {
             self.large.page_mut(page)[slot] = None;
             self.large_free.push(page * LARGE_PER_PAGE as u32 + slot as u32);
@@ -233,12 +234,12 @@ impl Tails {
         }
     }
 
-    /// Puts a tail in the place of another, and says its place.
-    pub(crate) fn replace(&mut self, place: [u8; TAIL_PLACE_BYTES], tail: &[u8]) -> [u8; TAIL_PLACE_BYTES] {
-        if self.get(place) == tail {
-            return place;
+    /// Replaces the tail at `location` and returns the new location.
+    pub(crate) fn replace(&mut self, location: [u8; TAIL_REF_BYTES], tail: &[u8]) -> [u8; TAIL_REF_BYTES] {
+        if self.get(location) == tail {
+            return location;
         }
-        self.remove(place);
+        self.remove(location);
         self.insert(tail)
     }
 
@@ -256,7 +257,7 @@ impl Tails {
         }
     }
 
-    /// What pages and large tails take.
+    /// Returns the bytes allocated for pages and large tails.
     pub(crate) fn allocated_bytes(&self) -> u64 {
         let class = |class: &Class| class.free.allocated_bytes(&class.pages);
         let large = self.large.iter().flat_map(|(_, page)| page).flatten();
@@ -274,23 +275,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tail_takes_the_smallest_slot_that_it_fits() {
+    fn tail_uses_smallest_fitting_slot() {
         let mut tails = Tails::default();
         for len in 0..SIZES[SIZES.len() - 1] + 2 {
-            let place = tails.insert(&vec![7; len]);
+            let location = tails.insert(&vec![7; len]);
             assert_eq!(
-                TailLocation::read(place).class,
+                TailLocation::read(location).class,
                 SIZES.iter().position(|size| len <= *size).unwrap_or(LARGE)
             );
-            tails.remove(place);
+            tails.remove(location);
         }
     }
 
     #[test]
-    fn tails_are_where_they_were_put() {
+    fn random_operations_match_model() {
         let mut random = SmallRng::seed_from_u64(9);
         let mut tails = Tails::default();
-        let mut model: BTreeMap<[u8; TAIL_PLACE_BYTES], Vec<u8>> = BTreeMap::new();
+        let mut model: BTreeMap<[u8; TAIL_REF_BYTES], Vec<u8>> = BTreeMap::new();
         let mut frozen = Vec::new();
         for step in 0..6000u32 {
             let length = match random.random_range(0..10) {
@@ -299,19 +300,19 @@ mod tests {
                 _ => random.random_range(0..300),
             };
             let tail = vec![step as u8; length];
-            let any = model.range([random.random(); TAIL_PLACE_BYTES]..).next().map(|(place, _)| *place);
+            let any = model.range([random.random(); TAIL_REF_BYTES]..).next().map(|(location, _)| *location);
             match (random.random_range(0..6), any) {
-                (0 | 1, Some(place)) => {
-                    tails.remove(place);
-                    model.remove(&place);
+                (0 | 1, Some(location)) => {
+                    tails.remove(location);
+                    model.remove(&location);
                 }
-                (3, Some(place)) => {
-                    tails.get_mut(place).fill(step as u8);
-                    model.insert(place, vec![step as u8; model[&place].len()]);
+                (3, Some(location)) => {
+                    tails.get_mut(location).fill(step as u8);
+                    model.insert(location, vec![step as u8; model[&location].len()]);
                 }
-                (2, Some(place)) => {
-                    model.remove(&place);
-                    model.insert(tails.replace(place, &tail), tail);
+                (2, Some(location)) => {
+                    model.remove(&location);
+                    model.insert(tails.replace(location, &tail), tail);
                 }
                 _ => assert_eq!(model.insert(tails.insert(&tail), tail), None),
             }
@@ -321,23 +322,23 @@ mod tests {
         }
         frozen.push((tails, model));
         for (tails, model) in &frozen {
-            for (place, tail) in model {
-                assert_eq!(tails.get(*place), tail);
+            for (location, tail) in model {
+                assert_eq!(tails.get(*location), tail);
             }
         }
     }
 
     #[test]
-    fn an_exhausted_class_overflows_into_large_tails() {
+    fn exhausted_class_falls_back_to_large_tails() {
         let mut tails = Tails::default();
         let class = &mut tails.classes[class_of(5000)];
         class.next_page = PAGES_MAX - 1;
         class.pages.start_at(class.next_page);
-        let places = [0, 1, 2, 3, 4].map(|byte| tails.insert(&[byte; 5000]));
+        let locations = [0, 1, 2, 3, 4].map(|byte| tails.insert(&[byte; 5000]));
         assert_eq!(
-            places.map(|place| TailLocation::read(place).class == LARGE),
+            locations.map(|location| TailLocation::read(location).class == LARGE),
             [false, false, false, true, true]
         );
-        assert!((0..).zip(places).all(|(byte, place)| tails.get(place) == [byte; 5000]));
+        assert!((0..).zip(locations).all(|(byte, location)| tails.get(location) == [byte; 5000]));
     }
 }

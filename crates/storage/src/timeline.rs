@@ -1,5 +1,6 @@
-//! The rows of one key in the order of their time, whether they lie together or an index leads to them, in
-//! one partition or in all. Knows nothing of what is computed of them.
+//! Time-ordered access to the rows of one key, across one or more partitions.
+//!
+//! The rows are found either through the clustering of a history table or through a secondary index.
 
 use crate::{
     History, Store,
@@ -11,32 +12,32 @@ use crate::{
 use smallvec::{SmallVec, smallvec};
 use tollgate_schema::{catalog::TableId, row::RowRef, value::Value};
 
-/// The rows of a key in some partitions, all of one catalogue.
+/// The rows of one key in a set of partitions, which must all have the same catalog.
 #[derive(Clone, Copy, Debug)]
 pub struct Timeline<'a> {
     pub stores: &'a [&'a Store],
     pub table: TableId,
-    /// An index whose columns begin with the key and a time; `None`: the table is a history by that key.
+    /// An index that starts with the key and a timestamp, or `None` for a history table clustered by the key.
     pub index: Option<usize>,
-    /// An integer or a text.
+    /// An integer or string key.
     pub key: &'a Value,
 }
 
-/// To find more rows through an index takes longer than to read their totals, in one partition.
-const WALK_ROWS_MAX: usize = 16;
+/// Number of rows in one partition above which reading running totals is faster than an index scan.
+const SCAN_ROWS_MAX: usize = 16;
 
-/// The totals at each edge. So many need no allocation: a count and a sum over a dozen windows.
+/// The totals at each window edge. The inline capacity covers a count and a sum over a dozen windows.
 pub type EdgeTotals = SmallVec<[i128; 40]>;
 
 impl<'a> Timeline<'a> {
-    /// Shows the rows that are not later than that, newest first, for as long as `visit` returns true. Among
-    /// rows of one time, those of the last partition come first.
+    /// Visits the rows at or before `until_us`, newest first, until `visit` returns `false`. For equal
+    /// timestamps, rows from later partitions come first.
     pub fn visit(&self, until_us: i64, mut visit: impl FnMut(RowRef<'a>) -> bool) {
         let Some(key) = self.encoded_key() else { return };
         let end = successor(with_time(&key, until_us));
         let mut readers = Vec::with_capacity(self.stores.len());
         readers.extend(self.locals(&key).filter_map(|local| Reader::new(local, until_us, end.as_deref())));
-        while let Some(newest) = (0..readers.len()).max_by_key(|place| readers[*place].time_us) {
+        while let Some(newest) = (0..readers.len()).max_by_key(|reader| readers[*reader].time_us) {
             if !readers[newest].visit(&mut visit) {
                 return;
             }
@@ -46,7 +47,7 @@ impl<'a> Timeline<'a> {
         }
     }
 
-    /// Whether some partition keeps running totals of this key, so that [`Timeline::totals`] is cheap.
+    /// Returns whether any partition has cached totals for this key, which makes [`Timeline::totals`] cheap.
     #[inline]
     pub fn has_totals(&self, measure: &Measure) -> bool {
         self.stores.iter().any(|store| store.table(self.table).totals.is_used())
@@ -55,26 +56,28 @@ impl<'a> Timeline<'a> {
                 .is_some_and(|key| self.locals(&key).any(|local| local.table.totals.contains(local, measure)))
     }
 
-    /// With so many rows between the first and the last edge, some partition keeps their totals. `None`: it
-    /// takes more than `rows_max`.
+    /// Returns how many rows must lie between the first and last edge for some partition to cache their
+    /// totals, or `None` if that exceeds `rows_max`.
     #[inline]
     pub fn rows_for_totals(&self, measure: &Measure, rows_max: usize) -> Option<usize> {
-        let on_credit = WALK_ROWS_MAX + self.stores.len();
-        let has_credit = |local: LocalTimeline<'_, '_>| local.table.totals.has_credit(local, measure);
-        if self.index.is_some() && rows_max >= on_credit && self.locals(&[]).all(has_credit) {
-            return Some(on_credit);
+        let temporary_rows_min = SCAN_ROWS_MAX + self.stores.len();
+        let has_budget = |local: LocalTimeline<'_, '_>| local.table.totals.has_budget(local, measure);
+        if self.index.is_some() && rows_max >= temporary_rows_min && self.locals(&[]).all(has_budget) {
+            return Some(temporary_rows_min);
         }
         let key_bytes = if let Value::Varchar(text) = self.key { 2 * text.len() + 3 } else { 8 };
         Some(self.stores.len() * measure.rows_min(key_bytes)).filter(|rows| *rows <= rows_max)
     }
 
-    /// For each edge, [`Measure::width`] totals of the rows up to that time. Only the wrapping difference
-    /// between two edges has a meaning. Partitions with enough rows keep them for the next call.
+    /// Returns [`Measure::width`] running totals for each timestamp in `edges_us`. Only the wrapping
+    /// difference between two edges is meaningful. Partitions with enough rows cache the totals for later
+    /// calls.
     ///
     /// # Panics
-    /// If the measure has another number of edges.
+    ///
+    /// Panics if the length of `edges_us` differs from `measure.edges`.
     pub fn totals(&self, measure: &Measure, edges_us: &[i64]) -> EdgeTotals {
-        assert_eq!(edges_us.len(), measure.edges, "each edge has its cursor");
+        assert_eq!(edges_us.len(), measure.edges, "wrong number of edges for the measure");
         let mut totals = smallvec![0; measure.edges * measure.width];
         if let Some(key) = self.encoded_key() {
             self.locals(&key)
@@ -91,14 +94,14 @@ impl<'a> Timeline<'a> {
         })
     }
 
-    /// `None` if no row can have this key.
+    /// Encodes the key, or returns `None` if it is not a valid value of the key column.
     fn encoded_key(&self) -> Option<Vec<u8>> {
         let column_type = self.locals(&[]).next()?.columns().key.column_type;
         let mut encoded = Vec::new();
         match (self.key, column_type.fixed_width()) {
             (Value::Varchar(text), None) => key::push_text(Some(text.as_bytes()), &mut encoded),
             (value, Some(_)) if column_type.is_integer() => {
-                let number = value.as_integer().filter(|number| column_type.holds(*number))?;
+                let number = value.as_integer().filter(|number| column_type.can_hold(*number))?;
                 key::push_integer(number, column_type, &mut encoded);
             }
             _ => return None,
@@ -107,7 +110,8 @@ impl<'a> Timeline<'a> {
     }
 }
 
-/// Reads a partition backwards. An entry tells its time, so a row is only looked for when its turn has come.
+/// A reverse reader for one partition. Index entries contain the timestamp, so rows are looked up only when
+/// they are visited.
 struct Reader<'a, 'k> {
     local: LocalTimeline<'a, 'k>,
     time_us: i64,
@@ -120,7 +124,8 @@ enum Position<'a> {
 }
 
 impl<'a, 'k> Reader<'a, 'k> {
-    /// `end`: what the entries up to that time are below. `None` without any row.
+    /// Creates a reader at the newest row at or before `until_us`, if there is one. `end` is the
+    /// corresponding exclusive index bound.
     fn new(local: LocalTimeline<'a, 'k>, until_us: i64, end: Option<&[u8]>) -> Option<Reader<'a, 'k>> {
         let position = match local.index {
             Some(index) => Position::Entry(index, &[], index.entries_before(end)),
@@ -138,7 +143,7 @@ impl<'a, 'k> Reader<'a, 'k> {
         self.time_us = match &mut self.position {
             Position::Row(row, older) => {
                 *row = older.next()?;
-                self.local.table.history().time.of(row.fixed)
+                self.local.table.history().time.read(row.fixed)
             }
             Position::Entry(_, entry, older) => {
                 *entry = older.next()?;
@@ -153,13 +158,13 @@ impl<'a, 'k> Reader<'a, 'k> {
             Position::Row(row, _) => visit(row),
             Position::Entry(index, entry, _) => match index.row_id(entry) {
                 Some(id) => visit(self.local.table.rows().rows.pages.row(id)),
-                None => index.history_rows_back(self.local.table.history(), entry).all(visit),
+                None => index.history_rows_rev(self.local.table.history(), entry).all(visit),
             },
         }
     }
 }
 
-/// The least bytes above all that begin with these, if there are any.
+/// Returns the smallest byte string greater than all strings that start with `prefix`, if one exists.
 fn successor(mut prefix: Vec<u8>) -> Option<Vec<u8>> {
     let last = prefix.iter().rposition(|byte| *byte != 0xFF)?;
     prefix.truncate(last + 1);

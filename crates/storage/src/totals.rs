@@ -1,10 +1,12 @@
-//! Which keys of a table have running totals, and of what. Readers make them and every change of a row
-//! corrects them. They are neither logged nor in snapshots, and to lose them costs time only. Never knows:
-//! what is summed up.
+//! A per-table cache of running totals, by measure and key.
 //!
-//! A key *pays* for its totals if they take fewer than [`ROW_BYTES_MAX`] for each of its rows. A key with too
-//! few rows for that is still slow to walk if they are scattered, so it gets totals *on credit* from the rest
-//! of the table, for a while. Keys that are asked for often are the first to get credit again.
+//! Reads populate the cache and writes keep it up to date. It is neither logged nor stored in snapshots, and
+//! losing it affects only performance.
+//!
+//! A key stays cached while its totals use less than [`ROW_BYTES_MAX`] bytes per row. A key with too few rows
+//! for that can still be slow to scan through an index, so it may be cached *temporarily*, within a
+//! table-wide budget. Temporary keys are evicted periodically, and frequently read keys are the first to be
+//! cached again.
 
 use crate::{
     history::TimeColumn,
@@ -20,56 +22,60 @@ use std::{
 };
 use tollgate_schema::row::RowRef;
 
-/// Totals are dropped when they take so many bytes for each row that they cover.
+/// The memory per covered row at which a key's totals are evicted.
 const ROW_BYTES_MAX: usize = 8;
-/// A table has totals of so many measures. One more replaces the one that was idle longest.
+/// Maximum number of cached measures per table. The least recently used measure is evicted first.
 const MEASURES_MAX: usize = 32;
-/// A measure is dropped when nobody asked for it during so many changes, and one more for each of its bytes:
-/// by then its upkeep has cost about as much as to count anew.
+/// A measure is evicted after this many writes without a read, plus one write per cached byte. By then,
+/// maintaining it has cost about as much as recomputing it.
 const IDLE_CHANGES: usize = 4096;
-/// So many keys of a measure may have credit. It ends for all at once, while calls wait.
-const DEBTORS_MAX: usize = 1024;
-/// Credit ends after so many changes for each key that has it, so that little time goes into counting anew.
-const CREDIT_CHANGES: usize = 2048;
+/// Maximum number of temporary keys per measure. They are all evicted at once, which blocks calls.
+const TEMPORARY_KEYS_MAX: usize = 1024;
+/// Number of writes per temporary key between evictions. This amortizes the cost of recomputing totals.
+const TEMPORARY_KEY_CHANGES: usize = 2048;
 
-/// What a row adds to totals: a pure function of the row.
+/// A pure function that computes a row's contribution to a set of totals.
 pub trait Summands: Debug + Send + Sync {
-    /// Adds to each total, wrapping around.
+    /// Adds the row's contribution to each total, with wrapping arithmetic.
     fn add(&self, row: RowRef<'_>, totals: &mut [i128]);
 }
 
-/// Some totals that are always asked for together, at several times: the edges of windows.
+/// A set of totals that are always read together, at the edges of one or more time windows.
 #[derive(Clone, Debug)]
 pub struct Measure {
-    /// Measures with the same signature are equal, and share what the store keeps.
+    /// The cache key. Measures with the same signature must be equivalent.
     pub signature: u128,
-    /// How many totals there are.
+    /// The number of totals.
     pub width: usize,
+    /// The number of window edges.
     pub edges: usize,
     pub summands: Arc<dyn Summands>,
 }
 
 impl Measure {
-    /// With so many rows a key's totals are kept. The margin is for checkpoints, and for rows that expire.
+    /// Returns the row count at which a key's totals are cached, with a margin for checkpoints and expiring
+    /// rows.
     #[inline]
     pub(crate) fn rows_min(&self, key_bytes: usize) -> usize {
         (slot_bytes(key_bytes) + KeyTotals::bytes_min(self)) / (ROW_BYTES_MAX - 2)
     }
 }
 
-/// What a key takes in a hash table that is half full.
+/// Returns the memory used by a key in a half-full hash table.
 fn slot_bytes(key_bytes: usize) -> usize {
     2 * size_of::<(Box<[u8]>, Box<KeyTotals>)>() + key_bytes
 }
 
-/// Where rows have their key and their time. Unlike the number of an index, this lasts as long as the rows.
+/// The key and timestamp columns of a timeline. Unlike an index position, they stay valid until the table is
+/// rewritten.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct TimelineColumns {
     pub(crate) key: KeyColumn,
     pub(crate) time: TimeColumn,
 }
 
-/// Readers only borrow the store, hence the lock; nobody waits for it, as a partition has one thread.
+/// The cached totals of one table. The mutex lets reads update the cache through a shared reference. It is
+/// never contended, because a partition runs on one thread.
 #[derive(Debug, Default)]
 pub(crate) struct TableTotals(OnceLock<Mutex<Vec<MeasureTotals>>>);
 
@@ -79,12 +85,12 @@ struct MeasureTotals {
     columns: TimelineColumns,
     keys: FxHashMap<Box<[u8]>, Box<KeyTotals>>,
     bytes: usize,
-    /// Changes of the table since anybody asked.
+    /// The number of writes to the table since the last read of this measure.
     idle_changes: usize,
-    /// The keys that have credit.
-    debtors: FxHashSet<Box<[u8]>>,
-    /// Changes of the table since credit last ended.
-    credit_changes: usize,
+    /// The keys that are cached even though they exceed the per-row memory limit.
+    temporary_keys: FxHashSet<Box<[u8]>>,
+    /// The number of writes to the table since temporary keys were last evicted.
+    changes_since_eviction: usize,
 }
 
 impl TableTotals {
@@ -95,14 +101,15 @@ impl TableTotals {
 
     pub(crate) fn contains(&self, local: LocalTimeline<'_, '_>, measure: &Measure) -> bool {
         self.is_used()
-            && find(&mut self.lock(), local, measure).is_some_and(|of| of.keys.contains_key(local.key))
+            && find(&mut self.lock(), local, measure)
+                .is_some_and(|cached| cached.keys.contains_key(local.key))
     }
 
-    /// Whether one more key may have totals that it does not pay for.
-    pub(crate) fn has_credit(&self, local: LocalTimeline<'_, '_>, measure: &Measure) -> bool {
+    /// Returns whether the budget allows another temporary key.
+    pub(crate) fn has_budget(&self, local: LocalTimeline<'_, '_>, measure: &Measure) -> bool {
         match self.is_used() {
-            true => has_credit(&mut self.lock(), local, measure),
-            false => has_credit(&mut [], local, measure),
+            true => has_budget(&mut self.lock(), local, measure),
+            false => has_budget(&mut [], local, measure),
         }
     }
 
@@ -117,26 +124,26 @@ impl TableTotals {
         let mut measures = self.lock();
         let mut read =
             |totals: &mut KeyTotals, measure: &Measure| totals.read(local, measure, edges_us, sums);
-        if find(&mut measures, local, measure).is_some_and(|of| of.update(local.key, &mut read)) {
+        if find(&mut measures, local, measure).is_some_and(|cached| cached.update(local.key, &mut read)) {
             return;
         }
         let mut totals = KeyTotals::new(local, measure, edges_us);
         read(&mut totals, measure);
         let bytes = slot_bytes(local.key.len()) + totals.bytes(measure);
-        let pays = bytes < ROW_BYTES_MAX * totals.rows();
-        if !pays && !has_credit(&mut measures, local, measure) {
+        let is_compact = bytes < ROW_BYTES_MAX * totals.rows();
+        if !is_compact && !has_budget(&mut measures, local, measure) {
             return;
         }
         if find(&mut measures, local, measure).is_none() {
-            measures.sort_by_key(|of| of.idle_changes);
+            measures.sort_by_key(|cached| cached.idle_changes);
             measures.truncate(MEASURES_MAX - 1);
             measures.insert(0, MeasureTotals::new(measure.clone(), local.columns()));
         }
-        let of = find(&mut measures, local, measure).expect("it was just added");
+        let cached = find(&mut measures, local, measure).expect("the measure was just added");
         totals.counted_bytes = bytes;
-        of.bytes += bytes;
-        of.keys.insert(local.key.into(), Box::new(totals));
-        of.debtors.extend((!pays).then(|| local.key.into()));
+        cached.bytes += bytes;
+        cached.keys.insert(local.key.into(), Box::new(totals));
+        cached.temporary_keys.extend((!is_compact).then(|| local.key.into()));
     }
 
     #[inline]
@@ -156,11 +163,12 @@ impl TableTotals {
     #[inline(never)]
     fn change(&mut self, row: RowRef<'_>, sign: i64, table_rows: usize) {
         if let Some(Ok(measures)) = self.0.get_mut().map(Mutex::get_mut) {
-            measures.retain_mut(|of| {
-                let (key, time_us) = (key::of_row(row, &[of.columns.key]), of.columns.time.of(row.fixed));
-                of.update(&key, |totals, measure| totals.change(measure, time_us, row, sign));
-                of.count_change(table_rows);
-                !of.keys.is_empty() && of.idle_changes < IDLE_CHANGES + of.bytes
+            measures.retain_mut(|cached| {
+                let (key, time_us) =
+                    (key::of_row(row, &[cached.columns.key]), cached.columns.time.read(row.fixed));
+                cached.update(&key, |totals, measure| totals.change(measure, time_us, row, sign));
+                cached.count_change(table_rows);
+                !cached.keys.is_empty() && cached.idle_changes < IDLE_CHANGES + cached.bytes
             });
             if !measures.is_empty() {
                 return;
@@ -170,10 +178,10 @@ impl TableTotals {
     }
 
     pub(crate) fn allocated_bytes(&self) -> u64 {
-        if self.is_used() { self.lock().iter().map(|of| of.bytes as u64).sum() } else { 0 }
+        if self.is_used() { self.lock().iter().map(|cached| cached.bytes as u64).sum() } else { 0 }
     }
 
-    /// A reader that panicked may have left totals half moved, so all are forgotten then.
+    /// Locks the cache. If a reader panicked, the totals may be inconsistent, so the cache is cleared.
     fn lock(&self) -> MutexGuard<'_, Vec<MeasureTotals>> {
         let mutex = self.0.get_or_init(Mutex::default);
         mutex.lock().unwrap_or_else(|poison| {
@@ -185,54 +193,66 @@ impl TableTotals {
     }
 }
 
-/// Finds the totals of a measure, and notes that they were asked for.
+/// Finds the totals of a measure and marks them as recently used.
 fn find<'t>(
     measures: &'t mut [MeasureTotals],
     local: LocalTimeline<'_, '_>,
     measure: &Measure,
 ) -> Option<&'t mut MeasureTotals> {
     let columns = local.columns();
-    let found =
-        measures.iter_mut().find(|of| of.measure.signature == measure.signature && of.columns == columns)?;
+    let found = measures
+        .iter_mut()
+        .find(|cached| cached.measure.signature == measure.signature && cached.columns == columns)?;
     found.idle_changes = 0;
     Some(found)
 }
 
-/// Credit is given up to half of what the table's rows would pay for.
-fn has_credit(measures: &mut [MeasureTotals], local: LocalTimeline<'_, '_>, measure: &Measure) -> bool {
-    let bytes = measures.iter().map(|of| of.bytes).sum::<usize>() + KeyTotals::bytes_min(measure);
+/// Returns whether another temporary key fits in the budget of `ROW_BYTES_MAX / 2` bytes per table row.
+fn has_budget(measures: &mut [MeasureTotals], local: LocalTimeline<'_, '_>, measure: &Measure) -> bool {
+    let bytes = measures.iter().map(|cached| cached.bytes).sum::<usize>() + KeyTotals::bytes_min(measure);
     local.is_scattered()
         && bytes < ROW_BYTES_MAX / 2 * local.table_rows()
-        && find(measures, local, measure).is_none_or(|of| of.debtors.len() < DEBTORS_MAX)
+        && find(measures, local, measure)
+            .is_none_or(|cached| cached.temporary_keys.len() < TEMPORARY_KEYS_MAX)
 }
 
 impl MeasureTotals {
     fn new(measure: Measure, columns: TimelineColumns) -> MeasureTotals {
-        let (keys, debtors) = Default::default();
-        MeasureTotals { measure, columns, keys, bytes: 0, idle_changes: 0, debtors, credit_changes: 0 }
+        let (keys, temporary_keys) = Default::default();
+        MeasureTotals {
+            measure,
+            columns,
+            keys,
+            bytes: 0,
+            idle_changes: 0,
+            temporary_keys,
+            changes_since_eviction: 0,
+        }
     }
 
-    /// Ends all credit when its time is over, or when the table has lost the rows that gave it.
+    /// Counts a write. Evicts the temporary keys if they are due, or if the table has become too small for
+    /// them.
     fn count_change(&mut self, table_rows: usize) {
         self.idle_changes += 1;
-        self.credit_changes += 1;
-        if self.credit_changes > CREDIT_CHANGES * self.debtors.len()
+        self.changes_since_eviction += 1;
+        if self.changes_since_eviction > TEMPORARY_KEY_CHANGES * self.temporary_keys.len()
             || self.bytes >= ROW_BYTES_MAX * table_rows
         {
-            self.credit_changes = 0;
-            for key in std::mem::take(&mut self.debtors) {
+            self.changes_since_eviction = 0;
+            for key in std::mem::take(&mut self.temporary_keys) {
                 self.update(&key, |_, _| {});
             }
         }
     }
 
-    /// Works on a key's totals, and drops them if they are too large for their rows then. Whether it had any.
+    /// Applies `update` to a key's totals, then evicts them if they exceed the memory limit. Returns whether
+    /// the key was cached.
     fn update(&mut self, key: &[u8], update: impl FnOnce(&mut KeyTotals, &Measure)) -> bool {
         let Some(totals) = self.keys.get_mut(key) else { return false };
         update(totals, &self.measure);
         self.bytes -= totals.counted_bytes;
         totals.counted_bytes = slot_bytes(key.len()) + totals.bytes(&self.measure);
-        if totals.counted_bytes < ROW_BYTES_MAX * totals.rows() || self.debtors.contains(key) {
+        if totals.counted_bytes < ROW_BYTES_MAX * totals.rows() || self.temporary_keys.contains(key) {
             self.bytes += totals.counted_bytes;
         } else {
             self.keys.remove(key);

@@ -1,7 +1,7 @@
-//! The log of inverse changes, in one arena: added at the end, taken from the end by a rollback, forgotten
-//! from the front when a block is committed. Knows nothing of how a change is undone.
+//! The undo log, stored in a single buffer. Writes append records, rollback pops them from the end, and
+//! committing a block discards them from the front.
 
-use crate::cpu_cache::prefetch_behind;
+use crate::cpu_cache::prefetch_past_end;
 use tollgate_schema::catalog::TableId;
 
 /// Capacity that the undo and effect buffers keep after a large transaction.
@@ -11,31 +11,31 @@ pub(crate) fn shrink(buffer: &mut Vec<u8>) {
     buffer.shrink_to(BUFFER_BYTES_RETAINED.max(2 * buffer.len()));
 }
 
-/// What undoes a change; the payload of each in brackets.
+/// The operation of an undo record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Inverse {
-    /// Remove the row with that number. \[number]
+    /// Removes a row. Payload: row ID.
     Remove,
-    /// Insert a row that had that number, and will have it again. \[row image, number]
+    /// Reinserts a row under its former ID. Payload: row image, row ID.
     Insert,
-    /// Put the old row in the place of the present one. \[row image, number]
+    /// Restores a row. Payload: row image, row ID.
     Replace,
-    /// Put the old fixed part in the place of the present one. \[fixed part, number]
+    /// Restores a row's fixed part. Payload: fixed part, row ID.
     ReplaceFixed,
-    /// Of a history: remove the last row with that key and time. \[row image]
+    /// Removes the last history row with the given key and timestamp. Payload: row image.
     HistoryRemove,
-    /// Of a history: insert a row before so many of the same time. \[row image, count]
+    /// Reinserts a history row. Payload: row image, number of following rows with the same timestamp.
     HistoryInsert,
-    /// Of a stream: take the last row away. \[]
+    /// Removes the last row of a stream. No payload.
     Pop,
-    /// Of a stream: show the rows from that offset on again. \[first offset]
+    /// Makes trimmed stream rows visible again. Payload: former first offset.
     Untrim,
-    /// Of a view over a stream: put the old stored row back. \[stored row, number]
+    /// Restores a row of a view over a stream. Payload: stored row, row ID.
     ViewRow,
-    /// Of a view over a stream: bring a deleted group back. \[stored row]
+    /// Reinserts a deleted group of a view over a stream. Payload: stored row.
     ViewInsert,
-    /// Go back to the catalogue before. \[]
+    /// Restores the previous catalog. No payload.
     Catalog,
 }
 
@@ -53,37 +53,37 @@ const ALL: [Inverse; 11] = [
     Inverse::Catalog,
 ];
 
-/// After each payload: its length, the table, the inverse, and a byte of nothing.
+/// Size of the trailer after each payload: length (4 bytes), table ID (2), operation (1) and padding (1).
 const TRAILER: usize = 8;
 
-/// Forgotten bytes are kept until they are this many and half of all.
+/// The buffer is compacted once the discarded bytes exceed both this size and half of the buffer.
 const SLACK_BYTES: usize = 1 << 16;
 
 #[derive(Debug, Default)]
 pub(crate) struct UndoLog {
     bytes: Vec<u8>,
     /// The number of discarded bytes at the front of `bytes`.
-    forgotten: usize,
+    discarded: usize,
     /// The logical offset of the start of `bytes`.
     base: u64,
 }
 
 impl UndoLog {
-    /// The position after the last change.
+    /// Returns the position after the last record.
     pub(crate) fn end(&self) -> u64 {
         self.base + self.bytes.len() as u64
     }
 
-    /// The position before the first change that is not forgotten.
+    /// Returns the position of the first retained record.
     pub(crate) fn start(&self) -> u64 {
-        self.base + self.forgotten as u64
+        self.base + self.discarded as u64
     }
 
-    /// Adds an inverse; the payload is the parts, one after another.
+    /// Appends a record whose payload is the concatenation of `parts`.
     #[inline(always)]
     pub(crate) fn push(&mut self, inverse: Inverse, table: TableId, parts: &[&[u8]]) {
         let length: usize = parts.iter().map(|part| part.len()).sum();
-        prefetch_behind(&self.bytes);
+        prefetch_past_end(&self.bytes);
         for part in parts {
             if !part.is_empty() {
                 self.bytes.extend_from_slice(part);
@@ -94,13 +94,13 @@ impl UndoLog {
         self.bytes.extend_from_slice(&[a, b, c, d, low, high, inverse as u8, 0]);
     }
 
-    /// Takes the last inverse away, into `payload`.
+    /// Removes the last record and copies its payload into `payload`.
     pub(crate) fn pop(&mut self, payload: &mut Vec<u8>) -> (Inverse, TableId) {
         let end = self.bytes.len() - TRAILER;
         let &[a, b, c, d, low, high, inverse, _] =
-            self.bytes[end..].first_chunk().expect("a trailer's length");
+            self.bytes[end..].first_chunk().expect("a record ends with a trailer");
         let start = end - u32::from_le_bytes([a, b, c, d]) as usize;
-        assert!(start >= self.forgotten, "the change is forgotten");
+        assert!(start >= self.discarded, "the undo record was already discarded");
         payload.clear();
         payload.extend_from_slice(&self.bytes[start..end]);
         self.bytes.truncate(start);
@@ -111,18 +111,18 @@ impl UndoLog {
         shrink(&mut self.bytes);
     }
 
-    /// Forgets the changes before that position.
-    pub(crate) fn forget_before(&mut self, position: u64) {
-        assert!(position <= self.end(), "position {position} is not reached yet");
-        self.forgotten = self.forgotten.max(position.saturating_sub(self.base) as usize);
-        if self.forgotten == self.bytes.len() {
+    /// Discards the records before `position`.
+    pub(crate) fn discard_before(&mut self, position: u64) {
+        assert!(position <= self.end(), "position {position} is past the end of the undo log");
+        self.discarded = self.discarded.max(position.saturating_sub(self.base) as usize);
+        if self.discarded == self.bytes.len() {
             self.base += self.bytes.len() as u64;
             self.bytes.clear();
-            self.forgotten = 0;
-        } else if self.forgotten > SLACK_BYTES && self.forgotten * 2 > self.bytes.len() {
-            self.base += self.forgotten as u64;
-            self.bytes.drain(..self.forgotten);
-            self.forgotten = 0;
+            self.discarded = 0;
+        } else if self.discarded > SLACK_BYTES && self.discarded * 2 > self.bytes.len() {
+            self.base += self.discarded as u64;
+            self.bytes.drain(..self.discarded);
+            self.discarded = 0;
         }
     }
 }
@@ -132,15 +132,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn inverses_come_back_from_the_end_and_are_forgotten_from_the_front() {
+    fn pops_from_end_and_discards_from_front() {
         let mut undo = UndoLog::default();
         let mut marks = vec![undo.end()];
         for n in 0..20_000u32 {
             undo.push(ALL[n as usize % ALL.len()], n as u16, &[&n.to_le_bytes(), &[7]]);
             marks.push(undo.end());
         }
-        undo.forget_before(marks[9_000]);
-        undo.forget_before(marks[5_000]);
+        undo.discard_before(marks[9_000]);
+        undo.discard_before(marks[5_000]);
         assert_eq!(undo.start(), marks[9_000]);
         let mut payload = Vec::new();
         for n in (9_000..20_000u32).rev() {
@@ -149,18 +149,18 @@ mod tests {
             assert_eq!(undo.end(), marks[n as usize]);
         }
         undo.push(Inverse::Pop, 3, &[]);
-        undo.forget_before(undo.end());
+        undo.discard_before(undo.end());
         assert_eq!(undo.start(), undo.end());
     }
 
     #[test]
-    #[should_panic(expected = "forgotten")]
-    fn a_forgotten_change_is_not_undone() {
+    #[should_panic(expected = "already discarded")]
+    fn popping_discarded_record_panics() {
         let mut undo = UndoLog::default();
         undo.push(Inverse::Pop, 0, &[]);
         let mark = undo.end();
         undo.push(Inverse::Pop, 0, &[]);
-        undo.forget_before(mark);
+        undo.discard_before(mark);
         let mut payload = Vec::new();
         undo.pop(&mut payload);
         undo.pop(&mut payload);

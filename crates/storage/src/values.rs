@@ -1,19 +1,21 @@
-//! Multisets of values for MIN, MAX and COUNT(DISTINCT): how often each value of each group is there, in
-//! order. Knows nothing of views; a value's key begins with what tells its group and aggregate.
+//! Ordered multisets of column values, which views use to maintain MIN, MAX and COUNT(DISTINCT).
+//!
+//! Each key is an encoded value with a prefix that identifies its group and aggregate.
 
 use crate::rows::Rows;
 use std::{borrow::Borrow, collections::BTreeMap, ops::Bound};
 use tollgate_schema::row::RowRef;
 
-/// What a view asks of its values.
+/// An ordered multiset of encoded values.
 pub(crate) trait Values {
-    /// Adds a value once, or takes it back once. Whether it was not there before, or is not any more.
-    fn change(&mut self, key: &[u8], take_back: bool) -> bool;
+    /// Adds one occurrence of `key`, or removes one if `retract` is set. Returns whether the set of distinct
+    /// keys changed.
+    fn change(&mut self, key: &[u8], retract: bool) -> bool;
 
-    /// The first key that begins with the prefix.
+    /// Returns the smallest key that starts with `prefix`.
     fn first(&self, prefix: &[u8]) -> Option<&[u8]>;
 
-    /// The last key that begins with the prefix. The prefix ends with a byte below 255.
+    /// Returns the largest key that starts with `prefix`. The last byte of `prefix` must be below 255.
     fn last(&self, prefix: &[u8]) -> Option<&[u8]>;
 }
 
@@ -21,7 +23,7 @@ pub(crate) trait Values {
 #[derive(Debug, Default)]
 pub(crate) struct TransientValues(BTreeMap<Box<[u8]>, u64>);
 
-/// Values on copy-on-write pages: a row's fixed part is the count, its tail the key.
+/// A multiset on copy-on-write pages. Each row has the count in its fixed part and the key in its tail.
 #[derive(Debug)]
 pub(crate) struct StoredValues {
     pub(crate) rows: Rows,
@@ -30,7 +32,7 @@ pub(crate) struct StoredValues {
 
 const COUNT_BYTES: usize = 8;
 
-/// No count is ever larger: more rows than any stream numbers.
+/// The largest count accepted when loading a snapshot.
 pub(crate) const COUNT_MAX: u64 = 1 << 40;
 
 fn first<'a, V>(keys: &'a BTreeMap<Box<[u8]>, V>, prefix: &[u8]) -> Option<&'a [u8]> {
@@ -43,14 +45,14 @@ fn first<'a, V>(keys: &'a BTreeMap<Box<[u8]>, V>, prefix: &[u8]) -> Option<&'a [
 
 fn last<'a, V>(keys: &'a BTreeMap<Box<[u8]>, V>, prefix: &[u8]) -> Option<&'a [u8]> {
     let mut above = prefix.to_vec();
-    *above.last_mut().expect("a prefix tells the aggregate") += 1;
+    *above.last_mut().expect("a prefix ends with the aggregate number") += 1;
     let below = (Bound::Included(prefix), Bound::Excluded(above.as_slice()));
     keys.range::<[u8], _>(below).next_back().map(|(key, _)| key.borrow())
 }
 
 impl Values for TransientValues {
-    fn change(&mut self, key: &[u8], take_back: bool) -> bool {
-        assert!(!take_back, "passing values are only added");
+    fn change(&mut self, key: &[u8], retract: bool) -> bool {
+        assert!(!retract, "transient values cannot be retracted");
         match self.0.get_mut(key) {
             Some(count) => *count += 1,
             None => {
@@ -77,8 +79,7 @@ impl Default for StoredValues {
 }
 
 impl StoredValues {
-    /// Puts a value back that a snapshot has so often. Whether that can be: it is not there yet, and the
-    /// count is one.
+    /// Loads a value from a snapshot. Returns `false` if the key is a duplicate or the count is out of range.
     pub(crate) fn load(&mut self, count: u64, key: &[u8]) -> bool {
         if count == 0 || count > COUNT_MAX || self.ids.contains_key(key) {
             return false;
@@ -89,26 +90,26 @@ impl StoredValues {
 
     fn add(&mut self, count: u64, key: &[u8]) {
         let row = RowRef { fixed: &count.to_le_bytes(), tail: key };
-        let id = self.rows.insert(row).expect("there are as many numbers as the source has rows");
+        let id = self.rows.insert(row).expect("the multiset has enough row IDs for its source's rows");
         self.ids.insert(key.into(), id);
     }
 
-    /// What the keys and their order take, the pages apart.
+    /// Returns the estimated size of the key index, excluding the row pages.
     pub(crate) fn allocated_bytes(&self) -> u64 {
         self.ids.keys().map(|key| 32 + (key.len() as u64).next_multiple_of(16)).sum()
     }
 }
 
 impl Values for StoredValues {
-    fn change(&mut self, key: &[u8], take_back: bool) -> bool {
+    fn change(&mut self, key: &[u8], retract: bool) -> bool {
         let Some(&id) = self.ids.get(key) else {
-            assert!(!take_back, "a value is taken back that was never added");
+            assert!(!retract, "cannot retract a value that was never added");
             self.add(1, key);
             return true;
         };
         let count = self.rows.pages.fixed_mut(id);
         let old = u64::from_le_bytes((&*count).try_into().expect("eight bytes"));
-        let new = if take_back { old - 1 } else { old + 1 };
+        let new = if retract { old - 1 } else { old + 1 };
         count.copy_from_slice(&new.to_le_bytes());
         if new == 0 {
             self.rows.remove(id);

@@ -1,6 +1,7 @@
-//! A view that is stored: its rows by group, kept up to date row by row. Knows nothing of its source's
-//! storage. Every change is exactly undone by its opposite, but for MIN and MAX over a stream: see
-//! [`Extremes::Present`].
+//! Incrementally maintained materialized views, with one stored row per group.
+//!
+//! Retracting a source row exactly reverses adding it, except for MIN and MAX over a stream (see
+//! [`Extremes::CurrentOnly`]).
 
 use crate::{
     WriteError,
@@ -11,7 +12,7 @@ use crate::{
     rows::{RowPages, Rows},
     values::StoredValues,
     view_plan::{AggregateKind, ViewPlan},
-    view_row::{Extremes, count, count_values, counts_are_sane, sums_are_shown},
+    view_row::{Extremes, accumulate, accumulate_values, counts_are_valid, sums_are_valid},
 };
 use std::sync::Arc;
 use tollgate_schema::{
@@ -28,11 +29,11 @@ pub(crate) struct View {
     keying: Keying,
     pub(crate) values: StoredValues,
     extremes: Extremes,
-    /// Scratch.
+    /// A scratch buffer for the view row being updated.
     image: RowBuf,
-    /// A row with what is computed of it.
+    /// A scratch buffer for a source row extended with computed values.
     computed: RowBuf,
-    /// The encoding of a group, while it is looked for.
+    /// A scratch buffer for an encoded group key.
     scratch: Vec<u8>,
 }
 
@@ -50,7 +51,7 @@ impl From<Overflow> for ViewUpdateError {
 }
 
 impl ViewUpdateError {
-    pub(crate) fn of_view(self, view: TableId) -> WriteError {
+    pub(crate) fn for_view(self, view: TableId) -> WriteError {
         match self {
             ViewUpdateError::SumOverflow => WriteError::SumOverflow { view },
             ViewUpdateError::Expression(error) => WriteError::Expression { view, error },
@@ -66,15 +67,15 @@ impl View {
             ids: IdTable::default(),
             keying: Keying::new(plan.key.clone()),
             values: StoredValues::default(),
-            extremes: if over_stream { Extremes::Present } else { Extremes::Exact },
+            extremes: if over_stream { Extremes::CurrentOnly } else { Extremes::Exact },
             image: RowBuf::default(),
             computed: RowBuf::default(),
             scratch: Vec::new(),
             plan,
         };
         if view.plan.key.is_empty() {
-            // Without groups there is one row, even of no rows.
-            view.plan.begin(RowRef { fixed: &[], tail: &[] }, &mut view.image);
+            // A view without GROUP BY always has one row, even if its source is empty.
+            view.plan.init_group(RowRef { fixed: &[], tail: &[] }, &mut view.image);
             let (tag, _) = view.locate_image();
             let image = std::mem::take(&mut view.image);
             view.insert(tag, image.as_ref());
@@ -82,37 +83,37 @@ impl View {
         view
     }
 
-    /// Whether undoing an append needs the group's old row.
-    pub(crate) fn keeps_extremes(&self) -> bool {
+    /// Returns whether rolling back an append requires a copy of the group's old row.
+    pub(crate) fn needs_undo_row(&self) -> bool {
         let is_extreme = |kind| matches!(kind, AggregateKind::Min | AggregateKind::Max);
-        self.extremes == Extremes::Present && self.plan.aggregates.iter().any(|a| is_extreme(a.kind))
+        self.extremes == Extremes::CurrentOnly && self.plan.aggregates.iter().any(|a| is_extreme(a.kind))
     }
 
-    /// The stored row of the source row's group, and its number.
-    pub(crate) fn stored_of(&mut self, row: RowRef<'_>) -> Option<(u32, RowRef<'_>)> {
+    /// Returns the ID and stored row of the group that a source row belongs to.
+    pub(crate) fn find_group_of(&mut self, row: RowRef<'_>) -> Option<(u32, RowRef<'_>)> {
         let row = self.plan.admit(row, &mut self.computed).ok().flatten()?;
-        self.plan.begin(row, &mut self.image);
+        self.plan.init_group(row, &mut self.image);
         let id = self.locate_image().1?;
         Some((id, self.rows.pages.row(id)))
     }
 
-    /// Puts an old row back in the place of the present one.
+    /// Overwrites a stored row with an earlier version.
     pub(crate) fn restore(&mut self, id: u32, row: RowRef<'_>) {
         self.rows.pages.fixed_mut(id).copy_from_slice(row.fixed);
         self.rows.pages.set_tail(id, row.tail);
     }
 
-    /// The row of a group, by its encoding.
+    /// Looks up a visible row by its encoded group key.
     pub(crate) fn find(&self, group: &[u8]) -> Option<RowRef<'_>> {
         let probe = self.keying.probe_encoded(group);
-        let id = self.ids.find(probe.tag, |id| probe.is(|| self.rows.pages.row(id)))?;
+        let id = self.ids.find(probe.tag, |id| probe.matches(|| self.rows.pages.row(id)))?;
         Some(visible(&self.plan, self.rows.pages.row(id)))
     }
 
-    /// Takes a group away, by its encoding, and answers its stored row.
+    /// Removes a group by its encoded key and returns its stored row.
     pub(crate) fn remove(&mut self, group: &[u8]) -> Option<RowBuf> {
         let probe = self.keying.probe_encoded(group);
-        let id = self.ids.find(probe.tag, |id| probe.is(|| self.rows.pages.row(id)))?;
+        let id = self.ids.find(probe.tag, |id| probe.matches(|| self.rows.pages.row(id)))?;
         let stored = self.rows.pages.row(id).to_buf();
         self.ids.remove(probe.tag, id);
         self.rows.remove(id);
@@ -122,19 +123,19 @@ impl View {
     /// Prefetches the hash entry of the row's group, and returns its tag.
     pub(crate) fn prefetch_for(&mut self, row: RowRef<'_>) -> Option<u32> {
         let row = self.plan.admit(row, &mut self.computed).ok().flatten()?;
-        self.plan.begin(row, &mut self.image);
+        self.plan.init_group(row, &mut self.image);
         let tag = self.keying.probe_row(self.image.as_ref(), &mut self.scratch).tag;
         prefetch_entry(&self.ids, tag);
         Some(tag)
     }
 
-    /// Asks for the first row with that tag, most likely the group's.
+    /// Prefetches the first row with `tag`, which is most likely the group's row.
     #[inline]
     pub(crate) fn prefetch_row(&self, tag: u32) {
         self.ids.find(tag, |_| true).into_iter().for_each(|id| self.rows.pages.prefetch(id));
     }
 
-    /// Asks for the strings of that row.
+    /// Prefetches the strings of the first row with `tag`.
     #[inline]
     pub(crate) fn prefetch_strings(&self, tag: u32) {
         if let Some(id) = self.ids.find(tag, |_| true) {
@@ -142,48 +143,52 @@ impl View {
         }
     }
 
-    /// The tag of the image's group, and the number of its row, if there is one.
+    /// Returns the tag of the group in `self.image`, and its row ID if the group exists.
     fn locate_image(&mut self) -> (u32, Option<u32>) {
         let probe = self.keying.probe_row(self.image.as_ref(), &mut self.scratch);
-        (probe.tag, self.ids.find(probe.tag, |id| probe.is(|| self.rows.pages.row(id))))
+        (probe.tag, self.ids.find(probe.tag, |id| probe.matches(|| self.rows.pages.row(id))))
     }
 
-    /// Counts a row of the source in, or takes it back. After an error nothing has changed.
-    pub(crate) fn change(&mut self, row: RowRef<'_>, take_back: bool) -> Result<(), ViewUpdateError> {
-        self.change_as(row, take_back, false)
+    /// Adds a source row to the view, or retracts it. On error, the view is unchanged.
+    pub(crate) fn change(&mut self, row: RowRef<'_>, retract: bool) -> Result<(), ViewUpdateError> {
+        self.apply_row(row, retract, false)
     }
 
-    /// Takes a row back and counts another in. After an error nothing has changed. That the view shows
-    /// sums in between which overflow does not count.
+    /// Retracts `old` and adds `new`, ignoring any overflow in between. On error, the view is unchanged.
     pub(crate) fn replace(&mut self, old: RowRef<'_>, new: RowRef<'_>) -> Result<(), ViewUpdateError> {
-        const BACK: &str = "the state before did not overflow";
-        const COUNTED: &str = "overflows are let pass, and the row was counted in before";
-        self.change_as(old, true, true).expect(COUNTED);
-        if let Err(error) = self.change_as(new, false, false) {
-            self.change_as(old, false, false).expect(BACK);
+        const RESTORABLE: &str = "the previous state did not overflow";
+        const RETRACTABLE: &str = "the row was added earlier and overflow is ignored";
+        self.apply_row(old, true, true).expect(RETRACTABLE);
+        if let Err(error) = self.apply_row(new, false, false) {
+            self.apply_row(old, false, false).expect(RESTORABLE);
             return Err(error);
         }
-        // The two may be of different groups.
+        // The old row may belong to a different group, whose sums have not been checked yet.
         let plan = self.plan.clone();
-        if self.stored_of(old).is_none_or(|(_, stored)| sums_are_shown(&plan, stored)) {
+        if self.find_group_of(old).is_none_or(|(_, stored)| sums_are_valid(&plan, stored)) {
             return Ok(());
         }
-        self.change_as(new, true, true).expect(COUNTED);
-        self.change_as(old, false, false).expect(BACK);
+        self.apply_row(new, true, true).expect(RETRACTABLE);
+        self.apply_row(old, false, false).expect(RESTORABLE);
         Err(ViewUpdateError::SumOverflow)
     }
 
-    /// Counts a row in while the view is computed afresh, when sums of a part of the rows may overflow.
-    /// [`View::check_sums`] has to follow.
-    pub(crate) fn recount(&mut self, row: RowRef<'_>) -> Result<(), ViewUpdateError> {
-        // Overflowing, a sum shows anything; the group's last row shows it right.
-        self.change_as(row, false, true)
+    /// Adds a source row during a rebuild, ignoring overflow of partial sums. The caller must call
+    /// [`View::check_sums`] afterward.
+    pub(crate) fn add_unchecked(&mut self, row: RowRef<'_>) -> Result<(), ViewUpdateError> {
+        // The visible sum is stale while it is out of range, and is corrected once it is back in range.
+        self.apply_row(row, false, true)
     }
 
-    fn change_as(&mut self, row: RowRef<'_>, take_back: bool, lax: bool) -> Result<(), ViewUpdateError> {
+    fn apply_row(
+        &mut self,
+        row: RowRef<'_>,
+        retract: bool,
+        ignore_overflow: bool,
+    ) -> Result<(), ViewUpdateError> {
         let mut computed = std::mem::take(&mut self.computed);
         let result = match self.plan.admit(row, &mut computed) {
-            Ok(Some(row)) => self.count(row, take_back, lax).map_err(ViewUpdateError::from),
+            Ok(Some(row)) => self.accumulate(row, retract, ignore_overflow).map_err(ViewUpdateError::from),
             Ok(None) => Ok(()),
             Err(error) => Err(ViewUpdateError::Expression(error)),
         };
@@ -191,10 +196,10 @@ impl View {
         result
     }
 
-    /// The row belongs to the view, and has what is computed of it.
-    fn count(&mut self, row: RowRef<'_>, take_back: bool, lax: bool) -> Result<(), Overflow> {
+    /// Updates the group of a row that has passed the filter and includes its computed values.
+    fn accumulate(&mut self, row: RowRef<'_>, retract: bool, ignore_overflow: bool) -> Result<(), Overflow> {
         let mut image = std::mem::take(&mut self.image);
-        self.plan.begin(row, &mut image);
+        self.plan.init_group(row, &mut image);
         self.image = image;
         let (tag, id) = self.locate_image();
         let mut image = std::mem::take(&mut self.image);
@@ -204,9 +209,9 @@ impl View {
             image.tail.clear();
             image.tail.extend_from_slice(stored.tail);
         }
-        let result = count(&self.plan, &mut image, row, take_back, lax);
+        let result = accumulate(&self.plan, &mut image, row, retract, ignore_overflow);
         if let Ok(rows) = result {
-            count_values(&self.plan, &mut image, row, take_back, self.extremes, &mut self.values);
+            accumulate_values(&self.plan, &mut image, row, retract, self.extremes, &mut self.values);
             self.store(tag, id, image.as_ref(), rows);
         }
         self.image = image;
@@ -230,20 +235,20 @@ impl View {
     }
 
     fn insert(&mut self, tag: u32, image: RowRef<'_>) {
-        let id = self.rows.insert(image).expect("a source has no more groups than rows, and fewer numbers");
+        let id = self.rows.insert(image).expect("a view has no more groups than its source has rows");
         self.ids.insert(tag, id);
     }
 
-    /// Puts a stored row back that a snapshot has, or that was removed. Whether that can be: its group is not
-    /// there yet, and its counts are counts.
+    /// Inserts a stored row from a snapshot or undo record. Returns `false` if the group already exists or a
+    /// count is out of range.
     pub(crate) fn load(&mut self, row: RowRef<'_>) -> bool {
-        if !counts_are_sane(&self.plan, row) {
+        if !counts_are_valid(&self.plan, row) {
             return false;
         }
         let mut scratch = Vec::new();
         let probe = self.keying.probe_row(row, &mut scratch);
-        match self.ids.find(probe.tag, |id| probe.is(|| self.rows.pages.row(id))) {
-            // The one row without groups is there from the beginning.
+        match self.ids.find(probe.tag, |id| probe.matches(|| self.rows.pages.row(id))) {
+            // The single row of a view without GROUP BY already exists.
             Some(id) if self.plan.key.is_empty() => self.restore(id, row),
             Some(_) => return false,
             None => {
@@ -254,28 +259,29 @@ impl View {
         true
     }
 
-    /// Takes a row back that was counted in, when others come and go with it and sums may overflow in
-    /// between. [`View::check_sum`] has to follow for each group.
-    pub(crate) fn discount(&mut self, row: RowRef<'_>) {
-        self.change_as(row, true, true).expect("overflows are let pass, and the row was counted in before");
+    /// Retracts a source row as part of a batch, ignoring temporary overflow. The caller must call
+    /// [`View::check_sum`] for each affected group afterward.
+    pub(crate) fn retract_unchecked(&mut self, row: RowRef<'_>) {
+        self.apply_row(row, true, true).expect("the row was added earlier and overflow is ignored");
     }
 
     pub(crate) fn has_sums(&self) -> bool {
         self.plan.aggregates.iter().any(|aggregate| matches!(aggregate.kind, AggregateKind::Sum { .. }))
     }
 
-    /// Whether the group of the source's row, if it is there, shows its sums as they are.
+    /// Returns whether the visible sums of a source row's group are correct. Returns `true` if the group does
+    /// not exist.
     pub(crate) fn check_sum(&mut self, row: RowRef<'_>) -> bool {
         let plan = self.plan.clone();
-        self.stored_of(row).is_none_or(|(_, stored)| sums_are_shown(&plan, stored))
+        self.find_group_of(row).is_none_or(|(_, stored)| sums_are_valid(&plan, stored))
     }
 
-    /// Whether every group shows its sums as they are.
+    /// Returns whether the visible sums of all groups are correct.
     pub(crate) fn check_sums(&self) -> bool {
-        self.rows.pages.iter().all(|(_, row)| sums_are_shown(&self.plan, row))
+        self.rows.pages.iter().all(|(_, row)| sums_are_valid(&self.plan, row))
     }
 
-    /// Bytes of rows, of tails, and of the rest.
+    /// Returns the bytes allocated for rows, tails and auxiliary structures.
     pub(crate) fn allocated_bytes(&self) -> (u64, u64, u64) {
         let (rows, tails) = self.rows.allocated_bytes();
         let (counts, keys) = self.values.rows.allocated_bytes();
@@ -283,12 +289,12 @@ impl View {
     }
 }
 
-/// What readers see of a stored row.
+/// Strips the internal aggregate state from a stored row.
 pub(crate) fn visible<'a>(plan: &ViewPlan, stored: RowRef<'a>) -> RowRef<'a> {
     RowRef { fixed: &stored.fixed[..plan.visible_width], tail: stored.tail }
 }
 
-/// The rows that readers see.
+/// Iterates over a view's rows without their internal state.
 pub(crate) fn visible_rows<'a>(plan: &'a ViewPlan, pages: &'a RowPages) -> impl Iterator<Item = RowRef<'a>> {
     pages.iter().map(|(_, stored)| visible(plan, stored))
 }

@@ -1,8 +1,7 @@
-//! What a view computes, worked out once from its definition: the group a row belongs to, and what it adds to
-//! it. Knows nothing of where a view's rows are.
+//! The compiled form of a view definition: its filter, group columns and aggregates.
 //!
-//! Where a view computes expressions, their values are put behind the source's row first, as if they were
-//! columns of it; from there on the row is like any other.
+//! The values of computed expressions are appended to the source row as extra columns, so later steps treat
+//! them like any other column.
 
 use crate::{
     exact_sum::sum_bytes,
@@ -25,7 +24,7 @@ use tollgate_schema::{
 #[derive(Clone, Debug)]
 pub(crate) struct ViewPlan {
     pub(crate) source: TableId,
-    /// The source's own columns.
+    /// The source columns, excluding computed values.
     columns: Vec<KeyColumn>,
     computed: Vec<Computed>,
     /// `Legacy` for a view over a stream. Its groups are stored in snapshots and deleted by key in the log,
@@ -34,13 +33,12 @@ pub(crate) struct ViewPlan {
     filter: Vec<Condition>,
     groups: Vec<Group>,
     pub(crate) aggregates: Vec<AggregatePlan>,
-    /// Of the view's rows: what a reader sees.
+    /// The size of the visible columns in a view row's fixed part.
     pub(crate) visible_width: usize,
-    /// The same, then what the view keeps for itself: the count of rows, and for each sum the count of terms
-    /// and the sum.
+    /// `visible_width` plus the internal state: the row count, and a term count and accumulator for each sum.
     pub(crate) stored_width: usize,
     pub(crate) has_tails: bool,
-    /// Of the view's rows: the groups.
+    /// The group columns within a view row.
     pub(crate) key: Vec<KeyColumn>,
 }
 
@@ -53,19 +51,20 @@ struct Group {
 #[derive(Clone, Debug)]
 struct Condition {
     column: KeyColumn,
-    /// How many values have to be computed first.
-    needs: usize,
+    /// The number of computed values that must be evaluated before this condition.
+    computed_count: usize,
     op: CompareOp,
-    /// The literal's encoding, `None` when no value compares with it.
+    /// The encoded literal, or `None` if it is NULL or cannot be converted, in which case no comparison
+    /// matches.
     literal: Option<Vec<u8>>,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct AggregatePlan {
     pub(crate) kind: AggregateKind,
-    /// The source's; `None` for COUNT(*).
+    /// The input column in the source row, or `None` for `COUNT(*)`.
     pub(crate) column: Option<KeyColumn>,
-    /// Where the view's row has it.
+    /// The output column in the view row.
     pub(crate) target: KeyColumn,
 }
 
@@ -73,7 +72,7 @@ pub(crate) struct AggregatePlan {
 pub(crate) enum AggregateKind {
     Count,
     CountDistinct,
-    /// Where the stored row has the count of terms, followed by the sum.
+    /// A sum. `state` is the offset in the stored row of the term count, which precedes the accumulator.
     Sum {
         state: usize,
     },
@@ -81,22 +80,22 @@ pub(crate) enum AggregateKind {
     Max,
 }
 
-/// Bytes of each count a view keeps for itself.
+/// Size of each internal counter.
 pub(crate) const COUNT_BYTES: usize = 8;
 
 impl ViewPlan {
     pub(crate) fn new(catalog: &Catalog, table: &TableDef, view: &ViewDef) -> ViewPlan {
         let source = catalog.table(view.source);
         let types = source.columns.iter().map(|column| column.column_type);
-        let types: Vec<Type> = types.chain(view.computed.iter().map(|of| of.column_type)).collect();
-        let computed = view.computed.iter().map(|of| of.column_type);
+        let types: Vec<Type> = types.chain(view.computed.iter().map(|value| value.column_type)).collect();
+        let computed = view.computed.iter().map(|value| value.column_type);
         let slots = source.layout.clone().followed_by(computed).slots;
         let column = |c: usize| KeyColumn { slot: slots[c], column_type: types[c] };
         let visible_width = table.layout.fixed_width;
         let mut stored_width = visible_width + COUNT_BYTES;
         let aggregates = view.aggregates.iter().enumerate().map(|(position, aggregate)| {
             let target = key_column(table, view.groups.len() + position);
-            let (kind, of) = match *aggregate {
+            let (kind, input) = match *aggregate {
                 Aggregate::CountAll => (AggregateKind::Count, None),
                 Aggregate::Count(column) => (AggregateKind::Count, Some(column)),
                 Aggregate::CountDistinct(column) => (AggregateKind::CountDistinct, Some(column)),
@@ -108,11 +107,11 @@ impl ViewPlan {
                     (AggregateKind::Sum { state }, Some(column))
                 }
             };
-            AggregatePlan { kind, column: of.map(column), target }
+            AggregatePlan { kind, column: input.map(column), target }
         });
         let condition = |comparison: &Comparison| {
-            let needs = (comparison.column + 1).saturating_sub(source.columns.len());
-            Condition::new(column(comparison.column), needs, comparison)
+            let computed_count = (comparison.column + 1).saturating_sub(source.columns.len());
+            Condition::new(column(comparison.column), computed_count, comparison)
         };
         ViewPlan {
             source: view.source,
@@ -129,57 +128,58 @@ impl ViewPlan {
         }
     }
 
-    /// Whether the source's row belongs to the view, which computes no expression.
+    /// Returns whether a source row passes the filter. The view must have no computed expressions.
     pub(crate) fn admits(&self, row: RowRef<'_>) -> bool {
         self.filter.iter().all(|condition| condition.holds(row))
     }
 
-    /// The source's row, with what is computed of it behind it; `None` if it does not belong to the view.
-    /// `room` is for the longer row. Nothing is computed of a row that an earlier condition keeps out.
+    /// Returns the source row extended with its computed values, or `None` if the filter excludes it.
+    ///
+    /// The extended row is built in `buffer`. Evaluation stops at the first condition that does not hold.
     pub(crate) fn admit<'r>(
         &self,
         row: RowRef<'r>,
-        room: &'r mut RowBuf,
+        buffer: &'r mut RowBuf,
     ) -> Result<Option<RowRef<'r>>, ExpressionError> {
         if self.computed.is_empty() {
             return Ok(self.admits(row).then_some(row));
         }
         // An earlier version may have stored a row that fails only under the current rules.
         let is_admitted = self
-            .evaluate(row, room, self.semantics)
-            .or_else(|error| self.evaluate(row, room, Semantics::Legacy).map_err(|_| error))?;
-        Ok(is_admitted.then_some(room.as_ref()))
+            .evaluate(row, buffer, self.semantics)
+            .or_else(|error| self.evaluate(row, buffer, Semantics::Legacy).map_err(|_| error))?;
+        Ok(is_admitted.then_some(buffer.as_ref()))
     }
 
-    /// Writes the row and its computed values to `room`, and returns whether it passes the filter.
+    /// Writes the row and its computed values to `buffer`, and returns whether it passes the filter.
     fn evaluate(
         &self,
         row: RowRef<'_>,
-        room: &mut RowBuf,
+        buffer: &mut RowBuf,
         semantics: Semantics,
     ) -> Result<bool, ExpressionError> {
-        room.fixed.clear();
-        room.fixed.extend_from_slice(row.fixed);
-        room.tail.clear();
-        room.tail.extend_from_slice(row.tail);
+        buffer.fixed.clear();
+        buffer.fixed.extend_from_slice(row.fixed);
+        buffer.tail.clear();
+        buffer.tail.extend_from_slice(row.tail);
         let mut done = 0;
         for condition in &self.filter {
-            self.compute(done..condition.needs, row, room, semantics)?;
-            done = done.max(condition.needs);
-            if !condition.holds(room.as_ref()) {
+            self.compute(done..condition.computed_count, row, buffer, semantics)?;
+            done = done.max(condition.computed_count);
+            if !condition.holds(buffer.as_ref()) {
                 return Ok(false);
             }
         }
-        self.compute(done..self.computed.len(), row, room, semantics)?;
+        self.compute(done..self.computed.len(), row, buffer, semantics)?;
         Ok(true)
     }
 
-    /// Puts those of the computed values behind the row in `room`.
+    /// Evaluates the computed values in `range` and appends them to `buffer`.
     fn compute(
         &self,
-        which: Range<usize>,
+        range: Range<usize>,
         row: RowRef<'_>,
-        room: &mut RowBuf,
+        buffer: &mut RowBuf,
         semantics: Semantics,
     ) -> Result<(), ExpressionError> {
         let column = |column: usize| {
@@ -187,16 +187,15 @@ impl ViewPlan {
             record::value_at(row, slot, column_type)
         };
         let context = RowContext { column: &column, semantics };
-        for Computed { expression, column_type, .. } in self.computed.get(which).unwrap_or_default() {
+        for Computed { expression, column_type, .. } in self.computed.get(range).unwrap_or_default() {
             let value = semantics.cast(&expression.value(&context)?, *column_type)?;
-            record::write(&value, *column_type, &mut room.fixed, &mut room.tail);
+            record::write(&value, *column_type, &mut buffer.fixed, &mut buffer.tail);
         }
         Ok(())
     }
 
-    /// Makes a stored row of the view for the source row's group, without any row counted: `image` is emptied
-    /// first.
-    pub(crate) fn begin(&self, row: RowRef<'_>, image: &mut RowBuf) {
+    /// Overwrites `image` with the initial stored row for the group of `row`, with no rows aggregated yet.
+    pub(crate) fn init_group(&self, row: RowRef<'_>, image: &mut RowBuf) {
         image.fixed.clear();
         image.tail.clear();
         for group in &self.groups {
@@ -212,9 +211,10 @@ impl ViewPlan {
         image.fixed.resize(self.stored_width, 0);
     }
 
-    /// The latest time that the last group, a window, puts into the group with that value.
+    /// Returns the latest timestamp in the time window identified by `value_us`. The window must be the last
+    /// group column.
     pub(crate) fn latest_in_window(&self, value_us: i64) -> i64 {
-        match self.groups.last().expect("a view of runs has a window").window {
+        match self.groups.last().expect("a virtual view is grouped by time").window {
             None => value_us,
             _ if value_us == NULL_BIGINT => value_us,
             Some((_, _, true)) if value_us == i64::MAX => value_us,
@@ -226,9 +226,9 @@ impl ViewPlan {
         }
     }
 
-    /// Whether the view can be read off the runs of its source's clustering: its groups are the clustering
-    /// key and a window of the time, in this order, and its sums can't overflow.
-    pub(crate) fn is_runs_of(catalog: &Catalog, view: &ViewDef) -> bool {
+    /// Returns whether the view can be computed on read from a history table. It must group by the clustering
+    /// key and then by a time window, and its sums must be unable to overflow.
+    pub(crate) fn is_virtual(catalog: &Catalog, view: &ViewDef) -> bool {
         let source = catalog.table(view.source);
         let TableKind::Table(TableOrganization::History { key, time }) = source.kind else { return false };
         let is_time = match view.groups[..] {
@@ -245,7 +245,7 @@ impl ViewPlan {
             }
             _ => true,
         };
-        // An expression may have no value, which has to be found when the row is written.
+        // Expressions can fail, and such errors must be reported when the row is written.
         view.computed.is_empty() && is_time && view.aggregates.iter().all(is_small)
     }
 }
@@ -275,14 +275,13 @@ impl Group {
     }
 }
 
-/// A row of one NULL of that type.
+/// Returns a row that consists of a single NULL of type `column_type`.
 pub(crate) fn null(column_type: Type) -> RowBuf {
     let mut row = RowBuf::default();
     push_null(column_type, &mut row);
     row
 }
 
-/// Appends a NULL of that type.
 fn push_null(column_type: Type, image: &mut RowBuf) {
     match column_type.fixed_width() {
         None => image.push_tail(None),
@@ -294,7 +293,7 @@ fn push_null(column_type: Type, image: &mut RowBuf) {
     }
 }
 
-/// Whether the row's value in that column is NULL.
+/// Returns whether the row's value in `column` is NULL.
 pub(crate) fn is_null(row: RowRef<'_>, column: KeyColumn) -> bool {
     match column.slot {
         Slot::Tail { ordinal } => row.tail_value(ordinal as usize).is_none(),
@@ -312,12 +311,12 @@ pub(crate) fn is_null(row: RowRef<'_>, column: KeyColumn) -> bool {
 }
 
 impl Condition {
-    fn new(column: KeyColumn, needs: usize, comparison: &Comparison) -> Condition {
+    fn new(column: KeyColumn, computed_count: usize, comparison: &Comparison) -> Condition {
         let literal = match convert(&comparison.value, column.column_type) {
             Err(_) | Ok(Value::Null) => None,
             Ok(value) => Some(encode_literal(&value, column.column_type)),
         };
-        Condition { column, needs, op: comparison.op, literal }
+        Condition { column, computed_count, op: comparison.op, literal }
     }
 
     fn holds(&self, row: RowRef<'_>) -> bool {
@@ -332,7 +331,7 @@ impl Condition {
     }
 }
 
-/// The key encoding of a value of that type.
+/// Returns the key encoding of a non-NULL value of type `column_type`.
 fn encode_literal(value: &Value, column_type: Type) -> Vec<u8> {
     let mut encoded = Vec::new();
     let mut fixed = |bytes: &[u8]| {
@@ -340,7 +339,7 @@ fn encode_literal(value: &Value, column_type: Type) -> Vec<u8> {
         key::encode_fixed(bytes, column_type, &mut encoded);
     };
     match value {
-        Value::Null => unreachable!("NULL has no comparison"),
+        Value::Null => unreachable!("NULL literals are not encoded"),
         Value::TinyInt(value) => fixed(&value.to_le_bytes()),
         Value::SmallInt(value) => fixed(&value.to_le_bytes()),
         Value::Integer(value) => fixed(&value.to_le_bytes()),
@@ -359,7 +358,7 @@ mod tests {
     use tollgate_schema::ddl;
 
     #[test]
-    fn a_window_ends_where_the_next_begins() {
+    fn latest_in_window_precedes_next_window() {
         let text = "CREATE TABLE taps (card INTEGER NOT NULL, at TIMESTAMP);
             PARTITION TABLE taps ON COLUMN card; CREATE INDEX by_card ON taps (card, at);";
         for group in ["at", "TRUNCATE(MONTH, at)", "TIME_WINDOW(WEEK, 3, at)", "TIME_WINDOW(DAY, 2, at, END)"]
@@ -368,20 +367,20 @@ mod tests {
                 format!("CREATE VIEW w (card, w) AS SELECT card, {group} FROM taps GROUP BY card, {group};");
             let catalog = ddl::parse(&format!("{text}{view}")).unwrap();
             let table = catalog.table(1);
-            let TableKind::View(view) = &table.kind else { panic!("a view") };
-            assert!(ViewPlan::is_runs_of(&catalog, view));
+            let TableKind::View(view) = &table.kind else { panic!("expected a view") };
+            assert!(ViewPlan::is_virtual(&catalog, view));
             let plan = ViewPlan::new(&catalog, table, view);
             let window_of = |time_us: i64| {
                 let fixed = [&[0; 4][..], &time_us.to_le_bytes()].concat();
                 let mut image = RowBuf::default();
-                plan.begin(RowRef { fixed: &fixed, tail: &[] }, &mut image);
+                plan.init_group(RowRef { fixed: &fixed, tail: &[] }, &mut image);
                 image.as_ref().integer(4, 8)
             };
             for time_us in [i64::MIN, i64::MIN + 1, -86_400_000_001, -1, 0, 1_700_000_000_123_456, i64::MAX] {
                 let latest = plan.latest_in_window(window_of(time_us));
                 assert!(latest >= time_us, "{group} of {time_us}");
                 assert_eq!(window_of(latest), window_of(time_us), "{group} of {time_us}");
-                // The ends of time are one window with what is clamped to them.
+                // Windows are clamped at both ends of the timestamp range.
                 if latest < i64::MAX && time_us > i64::MIN + 1 {
                     assert!(window_of(latest + 1) > window_of(time_us), "{group} of {time_us}");
                 }

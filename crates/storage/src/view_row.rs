@@ -1,5 +1,4 @@
-//! Counting a source's row into a stored row of a view, or taking it back. Knows nothing of where views' rows
-//! are.
+//! Aggregate maintenance: adds a source row to a stored view row, or retracts it.
 
 use crate::{
     exact_sum::{self, Overflow},
@@ -9,24 +8,25 @@ use crate::{
 };
 use tollgate_schema::row::{RowBuf, RowRef, Slot, TAIL_NULL};
 
-/// How MIN and MAX are kept.
+/// The strategy for maintaining MIN and MAX.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Extremes {
-    /// By multisets, so that rows can be taken back.
+    /// Stores all values in a multiset, so that rows can be retracted.
     Exact,
-    /// By the present extreme alone: who takes rows back puts the old row of the view back too.
-    Present,
+    /// Stores only the current extreme. To retract a row, the caller must also restore the old view row.
+    CurrentOnly,
 }
 
-/// Counts a row in or out: the counts and the sums. On an overflow the image is of no use, unless overflows
-/// are let pass (`lax`): then the sum itself is right and what readers see of it is not. Says how many rows
-/// are counted.
-pub(crate) fn count(
+/// Adds a row to the COUNT and SUM aggregates in `image`, or retracts it. Returns the group's new row count.
+///
+/// After an overflow error, `image` must be discarded. With `ignore_overflow`, the accumulator stays exact
+/// and only the visible sum is stale.
+pub(crate) fn accumulate(
     plan: &ViewPlan,
     image: &mut RowBuf,
     row: RowRef<'_>,
-    take_back: bool,
-    lax: bool,
+    retract: bool,
+    ignore_overflow: bool,
 ) -> Result<u64, Overflow> {
     for aggregate in &plan.aggregates {
         if aggregate.column.is_some_and(|column| is_null(row, column)) {
@@ -34,31 +34,33 @@ pub(crate) fn count(
         }
         match aggregate.kind {
             AggregateKind::Count => {
-                step(target(aggregate, image), take_back);
+                step_count(target(aggregate, image), retract);
             }
             AggregateKind::Sum { state } => {
-                let result = sum(aggregate, state, image, row, take_back);
-                if !lax {
+                let result = sum(aggregate, state, image, row, retract);
+                if !ignore_overflow {
                     result?;
                 }
             }
             AggregateKind::CountDistinct | AggregateKind::Min | AggregateKind::Max => {}
         }
     }
-    Ok(step(&mut image.fixed[plan.visible_width..][..COUNT_BYTES], take_back))
+    Ok(step_count(&mut image.fixed[plan.visible_width..][..COUNT_BYTES], retract))
 }
 
-/// Adds one to a count or takes one away, and says what it is then.
-fn step(count: &mut [u8], take_back: bool) -> u64 {
+/// Increments or decrements a counter and returns its new value.
+fn step_count(count: &mut [u8], retract: bool) -> u64 {
     let old = u64::from_le_bytes((&*count).try_into().expect("eight bytes"));
-    let new = if take_back { old - 1 } else { old + 1 };
+    let new = if retract { old - 1 } else { old + 1 };
     count.copy_from_slice(&new.to_le_bytes());
     new
 }
 
-/// The aggregate's value in the view's row.
+/// Returns the bytes of the aggregate's output column.
 fn target<'a>(aggregate: &AggregatePlan, image: &'a mut RowBuf) -> &'a mut [u8] {
-    let Slot::Fixed { offset } = aggregate.target.slot else { unreachable!("counts and sums are fixed") };
+    let Slot::Fixed { offset } = aggregate.target.slot else {
+        unreachable!("counts and sums have a fixed width")
+    };
     let width = aggregate.target.width().expect("a fixed slot has a fixed type");
     &mut image.fixed[offset as usize..][..width]
 }
@@ -68,69 +70,69 @@ fn sum(
     state: usize,
     image: &mut RowBuf,
     row: RowRef<'_>,
-    take_back: bool,
+    retract: bool,
 ) -> Result<(), Overflow> {
     let column = aggregate.column.expect("a sum has a column");
-    let Slot::Fixed { offset } = column.slot else { unreachable!("only numbers are summed up") };
+    let Slot::Fixed { offset } = column.slot else { unreachable!("only numeric columns are summed") };
     let bytes = exact_sum::sum_bytes(column.column_type);
-    let terms = step(&mut image.fixed[state..][..COUNT_BYTES], take_back);
+    let terms = step_count(&mut image.fixed[state..][..COUNT_BYTES], retract);
     let sum = &mut image.fixed[state + COUNT_BYTES..][..bytes];
-    exact_sum::add(sum, column.column_type, &row.fixed[offset as usize..], take_back)?;
+    exact_sum::add(sum, column.column_type, &row.fixed[offset as usize..], retract)?;
     if terms == 0 {
         write_value(image, aggregate.target, None);
         return Ok(());
     }
-    show_sum(aggregate, state, image)
+    write_visible_sum(aggregate, state, image)
 }
 
-/// Writes a sum where readers see it.
-fn show_sum(aggregate: &AggregatePlan, state: usize, image: &mut RowBuf) -> Result<(), Overflow> {
+/// Converts a sum's accumulator and writes it to the output column.
+fn write_visible_sum(aggregate: &AggregatePlan, state: usize, image: &mut RowBuf) -> Result<(), Overflow> {
     let column_type = aggregate.column.expect("a sum has a column").column_type;
-    let mut shown = [0; 16];
-    let shown = &mut shown[..aggregate.target.width().expect("sums are fixed")];
+    let mut visible = [0; 16];
+    let visible = &mut visible[..aggregate.target.width().expect("sums have a fixed width")];
     exact_sum::read(
         &image.fixed[state + COUNT_BYTES..][..exact_sum::sum_bytes(column_type)],
         column_type,
-        shown,
+        visible,
     )?;
-    target(aggregate, image).copy_from_slice(shown);
+    target(aggregate, image).copy_from_slice(visible);
     Ok(())
 }
 
-/// Whether every sum of a stored row can be shown, and is what is shown.
-pub(crate) fn sums_are_shown(plan: &ViewPlan, row: RowRef<'_>) -> bool {
+/// Returns whether every accumulator in a stored row is in range and matches its output column.
+pub(crate) fn sums_are_valid(plan: &ViewPlan, row: RowRef<'_>) -> bool {
     let mut image = row.to_buf();
     plan.aggregates.iter().all(|aggregate| match aggregate.kind {
         AggregateKind::Sum { state } if image.fixed[state..][..COUNT_BYTES] != [0; COUNT_BYTES] => {
-            show_sum(aggregate, state, &mut image).is_ok() && image.fixed == row.fixed
+            write_visible_sum(aggregate, state, &mut image).is_ok() && image.fixed == row.fixed
         }
         AggregateKind::Sum { .. } => is_null(row, aggregate.target),
         _ => true,
     })
 }
 
-/// Whether the counts of a stored row can be counted on.
-pub(crate) fn counts_are_sane(plan: &ViewPlan, row: RowRef<'_>) -> bool {
-    let is_sane = |at: usize| {
+/// Returns whether no counter in a stored row exceeds `COUNT_MAX`.
+pub(crate) fn counts_are_valid(plan: &ViewPlan, row: RowRef<'_>) -> bool {
+    let is_valid = |at: usize| {
         let count = row.fixed[at..][..COUNT_BYTES].try_into().expect("eight bytes");
         u64::from_le_bytes(count) <= COUNT_MAX
     };
-    let of_aggregate = |aggregate: &AggregatePlan| match (aggregate.kind, aggregate.target.slot) {
+    let is_aggregate_valid = |aggregate: &AggregatePlan| match (aggregate.kind, aggregate.target.slot) {
         (AggregateKind::Count | AggregateKind::CountDistinct, Slot::Fixed { offset }) => {
-            is_sane(offset as usize)
+            is_valid(offset as usize)
         }
-        (AggregateKind::Sum { state }, _) => is_sane(state),
+        (AggregateKind::Sum { state }, _) => is_valid(state),
         _ => true,
     };
-    is_sane(plan.visible_width) && plan.aggregates.iter().all(of_aggregate)
+    is_valid(plan.visible_width) && plan.aggregates.iter().all(is_aggregate_valid)
 }
 
-/// Counts a row's values in or out of MIN, MAX and COUNT(DISTINCT).
-pub(crate) fn count_values(
+/// Adds a row to the MIN, MAX and COUNT(DISTINCT) aggregates in `image`, or retracts it.
+pub(crate) fn accumulate_values(
     plan: &ViewPlan,
     image: &mut RowBuf,
     row: RowRef<'_>,
-    take_back: bool,
+    retract: bool,
     extremes: Extremes,
     values: &mut dyn Values,
 ) {
@@ -139,18 +141,18 @@ pub(crate) fn count_values(
         let Some(column) = aggregate.column.filter(|column| !is_null(row, *column)) else { continue };
         match (aggregate.kind, extremes) {
             (AggregateKind::Count | AggregateKind::Sum { .. }, _) => {}
-            (AggregateKind::Min | AggregateKind::Max, Extremes::Present) => {
-                if !take_back {
-                    take_extreme(aggregate, column, image, row);
+            (AggregateKind::Min | AggregateKind::Max, Extremes::CurrentOnly) => {
+                if !retract {
+                    update_extreme(aggregate, column, image, row);
                 }
             }
             (kind, _) => {
                 let prefix = values_prefix(plan, image, position, &mut key);
                 key::push_column(row, column, &mut key);
-                let changed = values.change(&key, take_back);
+                let changed = values.change(&key, retract);
                 match kind {
                     AggregateKind::CountDistinct if changed => {
-                        step(target(aggregate, image), take_back);
+                        step_count(target(aggregate, image), retract);
                     }
                     AggregateKind::CountDistinct => {}
                     AggregateKind::Min => {
@@ -171,25 +173,25 @@ pub(crate) fn count_values(
     }
 }
 
-/// Makes `key` the prefix of an aggregate's values in the image's group: the group, then the aggregate's
-/// number. Says its length.
+/// Overwrites `key` with an aggregate's multiset prefix (the group key and aggregate number) and returns its
+/// length.
 fn values_prefix(plan: &ViewPlan, image: &RowBuf, aggregate: usize, key: &mut Vec<u8>) -> usize {
     key.clear();
     for column in &plan.key {
         key::push_column(image.as_ref(), *column, key);
     }
-    // Below 255 in the last byte, as `Values::last` wants it.
+    // The shift keeps the last byte below 255, as `Values::last` requires.
     let number = (aggregate as u16) << 1;
     key.extend_from_slice(&number.to_be_bytes());
     key.len()
 }
 
-/// Writes the row's value if it is beyond the present one.
-fn take_extreme(aggregate: &AggregatePlan, column: KeyColumn, image: &mut RowBuf, row: RowRef<'_>) {
+/// Stores the row's value if it is a new minimum or maximum.
+fn update_extreme(aggregate: &AggregatePlan, column: KeyColumn, image: &mut RowBuf, row: RowRef<'_>) {
     let new = key::of_row(row, &[column]);
     if !is_null(image.as_ref(), aggregate.target) {
-        let present = key::of_row(image.as_ref(), &[aggregate.target]);
-        let is_beyond = if aggregate.kind == AggregateKind::Min { new < present } else { new > present };
+        let current = key::of_row(image.as_ref(), &[aggregate.target]);
+        let is_beyond = if aggregate.kind == AggregateKind::Min { new < current } else { new > current };
         if !is_beyond {
             return;
         }
@@ -197,7 +199,7 @@ fn take_extreme(aggregate: &AggregatePlan, column: KeyColumn, image: &mut RowBuf
     write_value(image, aggregate.target, Some(&new));
 }
 
-/// Writes the value with that encoding, or NULL, into a column of the image.
+/// Writes a key-encoded value, or NULL for `None`, to a column of `image`.
 fn write_value(image: &mut RowBuf, column: KeyColumn, encoded: Option<&[u8]>) {
     let value = encoded.map(|encoded| key::decode(&[column], encoded));
     match column.slot {
@@ -227,7 +229,7 @@ fn write_value(image: &mut RowBuf, column: KeyColumn, encoded: Option<&[u8]>) {
     }
 }
 
-/// How many values a well-formed tail has.
+/// Returns the number of values in a well-formed tail.
 fn tail_values(mut tail: &[u8]) -> usize {
     let mut count = 0;
     while let Some((length, rest)) = tail.split_first_chunk() {

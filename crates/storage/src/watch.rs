@@ -1,4 +1,4 @@
-//! Change tracking: starts recording the written rows of a table, and drains the record.
+//! Write tracking: records which rows of a table are written, and returns them on request.
 
 use crate::{
     RowId, Store,
@@ -10,21 +10,24 @@ use tollgate_schema::catalog::TableId;
 impl Store {
     /// Starts recording which rows of a keyed table or heap are written.
     pub fn watch(&mut self, table: TableId) {
-        self.remember_written(table, usize::MAX);
+        self.track_writes(table, usize::MAX);
     }
 
-    pub(crate) fn remember_written(&mut self, table: TableId, count_max: usize) {
+    pub(crate) fn track_writes(&mut self, table: TableId, count_max: usize) {
         self.table_mut(table).rows_mut().rows.pages.written = Some(Box::new(WrittenRows::new(count_max)));
     }
 
     /// Starts recording writes, and treats every existing row as written.
-    pub(crate) fn remember_all_as_written(&mut self, table: TableId, count_max: usize) {
-        self.remember_written(table, count_max);
-        self.written_mut(table).expect("it was just made").unlisted_page = Some(0);
+    pub(crate) fn track_all_as_written(&mut self, table: TableId, count_max: usize) {
+        self.track_writes(table, count_max);
+        self.written_mut(table).expect("tracking was just enabled").unlisted_page = Some(0);
     }
 
-    /// Drains up to `counts` distinct written rows and whole pages of unlisted rows. Also returns an upper
-    /// bound on the remaining unlisted rows. Returns `None` if writes are not being recorded.
+    /// Returns up to `counts.written` distinct written rows, followed by about `counts.unlisted` rows from
+    /// pages that have not been copied yet.
+    ///
+    /// Also returns an upper bound on the number of rows on the remaining pages. Returns `None` if writes are
+    /// not being recorded.
     pub(crate) fn take_some_written(
         &mut self,
         table: TableId,
@@ -35,14 +38,14 @@ impl Store {
         let count = rows.len().saturating_add(counts.unlisted);
         let (listed, mut unlisted_page) = (written.count(), written.unlisted_page);
         let all = &self.table(table).rows().rows;
-        // Listed rows go first, or their list would grow for as long as there are others.
+        // Drain the listed rows first. Otherwise the list would keep growing until all pages are processed.
         while let Some(page) = unlisted_page.filter(|_| listed == 0 && rows.len() < count) {
             unlisted_page = all.pages.pages_from(page).next().map(|(page, on_page)| {
                 rows.extend(on_page.map(|(id, _)| WrittenRow { id, has_new_tail: true }));
                 page + 1
             });
         }
-        let unlisted = unlisted_page.map_or(0, |page| all.places_from(page));
+        let unlisted = unlisted_page.map_or(0, |page| all.slots_from(page));
         self.written_mut(table)?.unlisted_page = unlisted_page;
         Some((rows, unlisted))
     }
@@ -55,7 +58,7 @@ impl Store {
         };
         let written = written.take(usize::MAX);
         let pages = &self.table(table).rows().rows.pages;
-        written.iter().filter(|row| pages.has(row.id)).map(|row| RowId(row.id)).collect()
+        written.iter().filter(|row| pages.contains(row.id)).map(|row| RowId(row.id)).collect()
     }
 
     pub(crate) fn written_mut(&mut self, table: TableId) -> Option<&mut WrittenRows> {
@@ -76,7 +79,7 @@ mod tests {
     const DDL: &str = "CREATE TABLE a (k INTEGER NOT NULL, n INTEGER, PRIMARY KEY (k)); \
                        CREATE TABLE b (k INTEGER NOT NULL, PRIMARY KEY (k));";
 
-    fn watching() -> Store {
+    fn watched_store() -> Store {
         let mut store = Store::new(Arc::new(ddl::parse(DDL).expect("a schema")));
         store.watch(0);
         store
@@ -96,8 +99,8 @@ mod tests {
     }
 
     #[test]
-    fn rows_that_were_written_are_told_once_if_they_are_there() {
-        let (mut store, mut replica) = (watching(), watching());
+    fn take_written_returns_existing_rows_once() {
+        let (mut store, mut replica) = (watched_store(), watched_store());
         for n in 1..=3 {
             dynamic::insert(&mut store, 0, &row(n, 0), 0).expect("a new key");
         }
@@ -107,13 +110,13 @@ mod tests {
         assert_eq!(written(&mut store), [Value::Integer(1), Value::Integer(3)]);
         assert_eq!(written(&mut store), []);
         assert!(store.take_written(1).is_empty());
-        replica.apply(&store.take_effects()).expect("our own effects");
+        replica.apply(&store.take_effects()).expect("the effects are valid");
         assert_eq!(written(&mut replica), [Value::Integer(1), Value::Integer(3)]);
 
         let mark = store.mark();
         dynamic::insert(&mut store, 0, &row(9, 0), 0).expect("a new key");
         store.rollback_to(mark);
-        let id = store.find_int(0, 3).expect("it is there");
+        let id = store.find_int(0, 3).expect("the row exists");
         let fixed = store.row(0, id).fixed.to_vec();
         store.update_fixed(0, id, &fixed).expect("a row");
         assert_eq!(written(&mut store), [Value::Integer(3)]);

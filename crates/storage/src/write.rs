@@ -1,5 +1,5 @@
-//! Changes to a partition: rows, then indexes and views, with their undo and effects. A change that is
-//! refused changes nothing.
+//! Write operations. Each one updates the rows, indexes and views, and records undo and effects. A rejected
+//! write changes nothing.
 
 use crate::{
     RowId, Store, WriteError,
@@ -12,10 +12,16 @@ use crate::{
 use tollgate_schema::{catalog::TableId, row::RowRef};
 
 impl Store {
-    /// Adds a row to a table.
+    /// Inserts a row into a table.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the row violates a unique constraint or the write guard, a view cannot be updated, or the
+    /// table is full.
     ///
     /// # Panics
-    /// When it is no table, or the row is none of it: that is the caller's mistake.
+    ///
+    /// Panics if `table` is a stream or view, or if `row` does not match its layout.
     #[inline]
     pub fn insert(&mut self, table: TableId, row: RowRef<'_>) -> Result<(), WriteError> {
         self.assert_image(table, row);
@@ -47,32 +53,32 @@ impl Store {
         Ok(())
     }
 
-    /// Replaces the fixed part of a row of a keyed table or a heap; the strings stay.
+    /// Replaces the fixed part of a row in a keyed table or heap, keeping its tail.
     #[inline]
     pub fn update_fixed(&mut self, table: TableId, id: RowId, fixed: &[u8]) -> Result<(), WriteError> {
         self.guard_space()?;
         self.guard_table(table)?;
-        let of = &mut self.tables[usize::from(table)];
-        let Body::Rows(rows) = &mut of.body else { panic!("the rows of table {table} have no numbers") };
-        // To find the strings may miss the cache, and only keys and indexes could look at them.
+        let target = &mut self.tables[usize::from(table)];
+        let Body::Rows(rows) = &mut target.body else { panic!("table {table} is not a keyed table or heap") };
+        // Resolving the tail may miss the cache, so skip it unless a key or index could need it.
         let key_is_fixed = self.shapes[usize::from(table)].key_is_fixed;
-        let old = match key_is_fixed && !of.is_indexed {
+        let old = match key_is_fixed && !target.is_indexed {
             true => RowRef { fixed: rows.rows.pages.fixed(id.0), tail: &[] },
             false => rows.rows.pages.row(id.0),
         };
         assert!(
             fixed.len() == old.fixed.len(),
-            "{} bytes for a fixed part of {}",
+            "fixed part has {} bytes, expected {}",
             fixed.len(),
             old.fixed.len()
         );
         let new = RowRef { fixed, tail: old.tail };
-        let touches_more = rows.keying.is_none()
-            || !of.views.is_empty()
+        let needs_full_update = rows.keying.is_none()
+            || !target.views.is_empty()
             || !rows.same_key(old, new)
-            || of.is_indexed && of.indexes.iter().any(|index| !index.same(old, new))
+            || target.is_indexed && target.indexes.iter().any(|index| !index.same_entry(old, new))
             || !key_is_fixed;
-        if touches_more {
+        if needs_full_update {
             let tail = rows.rows.pages.row(id.0).tail.to_vec();
             return self.update(table, id, RowRef { fixed, tail: &tail });
         }
@@ -80,7 +86,7 @@ impl Store {
             self.undo.push(Inverse::ReplaceFixed, table, &[old.fixed, &id.0.to_le_bytes()]);
             Effect::PutFixed { table, fixed }.push(&mut self.effects);
         }
-        of.overwrite_fixed(id.0, fixed);
+        target.overwrite_fixed(id.0, fixed);
         Ok(())
     }
 
@@ -89,9 +95,9 @@ impl Store {
         self.guard_table(table)?;
         let old = self.row(table, id).to_buf();
         self.change_views(table, old.as_ref(), true)?;
-        let of = self.table_mut(table);
-        of.rows_mut().remove(id.0);
-        of.remove_from_indexes(old.as_ref(), id.0);
+        let target = self.table_mut(table);
+        target.rows_mut().remove(id.0);
+        target.remove_from_indexes(old.as_ref(), id.0);
         if self.is_recording {
             self.undo.push(Inverse::Insert, table, &[&old.fixed, &old.tail, &id.0.to_le_bytes()]);
             self.push_delete(table, old.as_ref(), true);
@@ -99,35 +105,35 @@ impl Store {
         Ok(())
     }
 
-    /// Deletes one row equal to that one from a history or a heap: of a history the last of them. Whether
-    /// there was one.
+    /// Deletes one row equal to `row` from a history table or heap, and returns whether one was found. In a
+    /// history table, the last equal row is deleted.
     pub fn delete_equal(&mut self, table: TableId, row: RowRef<'_>) -> Result<bool, WriteError> {
         self.assert_image(table, row);
         self.guard_table(table)?;
         match self.table(table).body {
             Body::History(_) => {
-                // An update is a deletion and an insertion, perhaps into another chunk.
-                self.table_mut(table).history_mut().chunks.pages.arrangement.end();
+                // The delete may be part of an update that moves the row to another chunk.
+                self.table_mut(table).history_mut().chunks.pages.layout_version.bump();
                 self.delete_from_history(table, row)
             }
-            _ => match self.table(table).rows().find_like(row) {
+            _ => match self.table(table).rows().find_matching(row) {
                 Some(id) => self.delete(table, RowId(id)).map(|()| true),
                 None => Ok(false),
             },
         }
     }
 
-    /// The rows of a history that have the key and the time of that one, the last first.
-    pub(crate) fn rows_of_moment<'a>(
+    /// Iterates over the history rows with the same key and timestamp as `row`, last first.
+    pub(crate) fn rows_at_same_time<'a>(
         &'a self,
         history: TableId,
         row: RowRef<'_>,
     ) -> impl Iterator<Item = RowRef<'a>> + use<'a> {
-        self.table(history).history().like(row)
+        self.table(history).history().rows_at_same_time(row)
     }
 
-    /// As [`Store::delete_equal`], for a row of a history that is too old: a walk in
-    /// [slices](Store::freeze_slice) goes on over that.
+    /// Deletes an expired history row. Unlike [`Store::delete_equal`], this does not invalidate [sliced
+    /// scans](Store::freeze_slice).
     pub fn expire(&mut self, history: TableId, row: RowRef<'_>) -> Result<bool, WriteError> {
         self.assert_image(history, row);
         self.guard_table(history)?;
@@ -151,15 +157,17 @@ impl Store {
         Ok(true)
     }
 
-    /// Deletes a group of a view, by its encoding: the next row of the stream begins it anew. Whether it was
-    /// there.
+    /// Deletes a group from a view over a stream by its encoded key, and returns whether it existed. The next
+    /// matching stream row starts the group from scratch.
     ///
     /// # Panics
-    /// Unless the view [has such groups](tollgate_schema::catalog::Catalog::has_deletable_groups).
+    ///
+    /// Panics unless the view [has deletable
+    /// groups](tollgate_schema::catalog::Catalog::has_deletable_groups).
     pub fn delete_group(&mut self, view: TableId, group: &[u8]) -> bool {
-        assert!(self.catalog.has_deletable_groups(view), "the rows of {view} follow from others");
-        let of = self.views[usize::from(view)].as_mut().expect("a view over a stream is stored");
-        let Some(stored) = of.remove(group) else { return false };
+        assert!(self.catalog.has_deletable_groups(view), "view {view} does not support deleting groups");
+        let target = self.views[usize::from(view)].as_mut().expect("a view over a stream is stored");
+        let Some(stored) = target.remove(group) else { return false };
         if self.is_recording {
             self.undo.push(Inverse::ViewInsert, view, &[&stored.fixed, &stored.tail]);
             Effect::Delete { table: view, key: group }.push(&mut self.effects);
@@ -167,7 +175,7 @@ impl Store {
         true
     }
 
-    /// Adds a row to the end of a stream, and says its offset.
+    /// Appends a row to a stream and returns its offset.
     pub fn append(&mut self, stream: TableId, row: RowRef<'_>, timestamp_us: i64) -> Result<u64, WriteError> {
         self.assert_image(stream, row);
         self.guard_row(stream, row)?;
@@ -178,7 +186,7 @@ impl Store {
         let result = self.change_views(stream, row, false).and_then(|()| {
             let offset = self.table_mut(stream).stream_mut().append(row, timestamp_us);
             offset.ok_or_else(|| {
-                self.change_views(stream, row, true).expect("what was just counted in is taken back");
+                self.change_views(stream, row, true).expect("a row that was just added can be retracted");
                 WriteError::Full { table: stream }
             })
         });
@@ -193,19 +201,20 @@ impl Store {
         result
     }
 
-    /// Keeps the old rows of those views whose MIN and MAX taking the row back would not bring back.
+    /// Saves the affected rows of views with MIN or MAX to the undo log, because retracting `row` would not
+    /// restore them.
     fn push_view_rows(&mut self, stream: TableId, row: RowRef<'_>) {
         for &id in &self.tables[usize::from(stream)].views {
             let view = self.views[usize::from(id)].as_mut().expect("the view is stored");
-            if view.keeps_extremes()
-                && let Some((number, stored)) = view.stored_of(row)
+            if view.needs_undo_row()
+                && let Some((row_id, stored)) = view.find_group_of(row)
             {
-                self.undo.push(Inverse::ViewRow, id, &[stored.fixed, stored.tail, &number.to_le_bytes()]);
+                self.undo.push(Inverse::ViewRow, id, &[stored.fixed, stored.tail, &row_id.to_le_bytes()]);
             }
         }
     }
 
-    /// Forgets a stream's rows before that offset; beyond the next offset, up to that.
+    /// Discards the rows of a stream before `first_offset`, which is clamped to the stream's bounds.
     pub fn trim_stream(&mut self, stream: TableId, first_offset: u64) {
         let before = self.undo.end();
         let is_recording = self.is_recording;
@@ -217,7 +226,7 @@ impl Store {
         }
         rows.set_first(first_offset);
         if !is_recording {
-            rows.forget(first_offset);
+            rows.free_before(first_offset);
             return;
         }
         self.undo.push(Inverse::Untrim, stream, &[&old.to_le_bytes()]);
@@ -225,18 +234,19 @@ impl Store {
         Effect::Trim { table: stream, first_offset }.push(&mut self.effects);
     }
 
-    /// A wrong image would be found by whoever reads the row, long after.
+    /// Asserts that `row` matches the table's layout. Otherwise the error would surface much later, on a
+    /// read.
     #[inline]
     fn assert_image(&self, table: TableId, row: RowRef<'_>) {
         let layout = &self.shapes[usize::from(table)].layout;
         let is_image = row.fixed.len() == layout.fixed_width
             && (layout.tail_columns == 0 && row.tail.is_empty()
                 || layout.tail_columns > 0 && layout.tail_length(row.tail) == Ok(row.tail.len()));
-        assert!(is_image, "the bytes are no row of table {table}");
+        assert!(is_image, "row image does not match the layout of table {table}");
     }
 
-    /// The effect that deletes a row of a keyed table or a heap: needed before a put that does not replace
-    /// it, too.
+    /// Records the effect that deletes `row`. For a keyed table, it is skipped unless `is_needed`, since a
+    /// put with the same key replaces the row.
     fn push_delete(&mut self, table: TableId, row: RowRef<'_>, is_needed: bool) {
         match self.shapes[usize::from(table)].kind {
             ShapeKind::Heap => Effect::DeleteEqual { table, row }.push(&mut self.effects),
@@ -248,12 +258,12 @@ impl Store {
         }
     }
 
-    /// Adds a row with all that follows from it, and says its number if the table's rows have one.
+    /// Inserts a row and updates indexes and views. Returns the row ID, or 0 for a history table.
     #[inline]
     pub(crate) fn add(&mut self, table: TableId, row: RowRef<'_>) -> Result<u32, WriteError> {
-        let of = &mut self.tables[usize::from(table)];
-        let id = of.insert(table, row)?;
-        if !of.views.is_empty()
+        let target = &mut self.tables[usize::from(table)];
+        let id = target.insert(table, row)?;
+        if !target.views.is_empty()
             && let Err(error) = self.change_views(table, row, false)
         {
             match &mut self.table_mut(table).body {
@@ -266,7 +276,7 @@ impl Store {
         Ok(id)
     }
 
-    /// Replaces a row with all that follows from it.
+    /// Replaces a row and updates indexes and views.
     pub(crate) fn replace(
         &mut self,
         table: TableId,
@@ -278,29 +288,29 @@ impl Store {
         if !self.table(table).views.is_empty() {
             self.each_view(table, |view| view.replace(old, new), |view| view.replace(new, old))?;
         }
-        let of = self.table_mut(table);
-        of.rows_mut().replace(id, new);
-        of.remove_from_indexes(old, id);
-        of.add_to_indexes(new, id);
+        let target = self.table_mut(table);
+        target.rows_mut().replace(id, new);
+        target.remove_from_indexes(old, id);
+        target.add_to_indexes(new, id);
         Ok(())
     }
 
-    /// Counts a row into all views over the table, or out of them: into all or none.
+    /// Adds a row to all views over the table, or retracts it. On error, no view is changed.
     pub(crate) fn change_views(
         &mut self,
         table: TableId,
         row: RowRef<'_>,
-        take_back: bool,
+        retract: bool,
     ) -> Result<(), WriteError> {
-        self.each_view(table, |view| view.change(row, take_back), |view| view.change(row, !take_back))
+        self.each_view(table, |view| view.change(row, retract), |view| view.change(row, !retract))
     }
 
-    /// Changes all views over the table. When one can't be changed, those before it are changed back.
+    /// Applies `change` to all views over the table. If one fails, applies `revert` to those already changed.
     fn each_view(
         &mut self,
         table: TableId,
         change: impl Fn(&mut View) -> Result<(), ViewUpdateError>,
-        change_back: impl Fn(&mut View) -> Result<(), ViewUpdateError>,
+        revert: impl Fn(&mut View) -> Result<(), ViewUpdateError>,
     ) -> Result<(), WriteError> {
         let ids = &self.tables[usize::from(table)].views;
         let views = &mut self.views;
@@ -310,9 +320,9 @@ impl Store {
         for (done, &id) in ids.iter().enumerate() {
             if let Err(error) = view(id, &change) {
                 for &id in &ids[..done] {
-                    view(id, &change_back).expect("what was just changed is changed back");
+                    view(id, &revert).expect("a change that was just made can be reverted");
                 }
-                return Err(error.of_view(id));
+                return Err(error.for_view(id));
             }
         }
         Ok(())

@@ -1,5 +1,4 @@
-//! Which rows of a table were written, for whoever tells others of them or keeps a copy of the table. Never
-//! knows who that is.
+//! The queue of written rows behind write tracking, used for change notifications and online table copies.
 
 use std::collections::VecDeque;
 
@@ -7,16 +6,16 @@ use std::collections::VecDeque;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct WrittenRow {
     pub(crate) id: u32,
-    /// Its strings may be others than before.
+    /// Whether the tail may have changed.
     pub(crate) has_new_tail: bool,
 }
 
-/// How many rows of a table a copy lacks, or is to take in.
+/// Row counts for an incremental table copy, used both as a batch limit and to report the remaining work.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RowCounts {
-    /// Those that were written since the copy began.
+    /// Rows written since the copy started.
     pub written: usize,
-    /// Those on pages that it has not come to yet.
+    /// Rows on pages that the copy has not reached yet.
     pub unlisted: usize,
 }
 
@@ -24,10 +23,10 @@ impl RowCounts {
     pub const ALL: RowCounts = RowCounts { written: usize::MAX, unlisted: usize::MAX };
 }
 
-/// Rows in the order in which they were written; some of them more than once.
+/// A queue of rows in write order. A row may appear more than once.
 #[derive(Debug, Default)]
 pub(crate) struct WrittenRows {
-    /// In parts, for one long list would be copied while calls wait, whenever it grows.
+    /// Fixed-size segments. Growing a single large vector would copy it while calls are blocked.
     parts: VecDeque<Vec<WrittenRow>>,
     count: usize,
     count_max: usize,
@@ -38,17 +37,18 @@ pub(crate) struct WrittenRows {
 const PART_ROWS: usize = 4096;
 
 impl WrittenRows {
-    /// `count_max`: how many it remembers before it gives up, in case nobody asks any more.
+    /// Creates a queue of at most `count_max` rows. The limit bounds memory if the queue is never drained.
     pub(crate) fn new(count_max: usize) -> WrittenRows {
         WrittenRows { count_max, ..WrittenRows::default() }
     }
 
-    /// Returns whether writes to that page have to be pushed.
-    pub(crate) fn lists(&self, page: u32) -> bool {
+    /// Returns whether writes to `page` must be queued.
+    pub(crate) fn tracks_page(&self, page: u32) -> bool {
         self.unlisted_page.is_none_or(|unlisted| page < unlisted)
     }
 
-    /// Whether it has the row now; otherwise it is full, and of no more use.
+    /// Queues a row. Returns `false` if the queue is full, in which case it is incomplete and must be
+    /// discarded.
     pub(crate) fn push(&mut self, row: WrittenRow) -> bool {
         if let Some(last) = self.parts.back_mut().and_then(|part| part.last_mut())
             && last.id == row.id
@@ -75,22 +75,21 @@ impl WrittenRows {
         self.count
     }
 
-    /// Takes out the first so many, or all if there are fewer. Each row is among them once, in the order of
-    /// the numbers.
+    /// Removes up to `count` of the oldest entries and returns them deduplicated and sorted by row ID.
     pub(crate) fn take(&mut self, count: usize) -> Vec<WrittenRow> {
         let mut rows = Vec::new();
         while let Some(part) = self.parts.front_mut().filter(|_| rows.len() < count) {
-            let some = part.len().min(count - rows.len());
-            rows.extend(part.drain(..some));
+            let taken = part.len().min(count - rows.len());
+            rows.extend(part.drain(..taken));
             if part.is_empty() {
                 self.parts.pop_front();
             }
         }
         self.count -= rows.len();
         rows.sort_unstable_by_key(|row| row.id);
-        rows.dedup_by(|row, kept| {
-            kept.has_new_tail |= row.has_new_tail && row.id == kept.id;
-            row.id == kept.id
+        rows.dedup_by(|row, retained| {
+            retained.has_new_tail |= row.has_new_tail && row.id == retained.id;
+            row.id == retained.id
         });
         rows
     }
@@ -101,19 +100,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_rows_are_taken_first_until_there_are_too_many() {
+    fn queue_is_fifo_and_bounded() {
         let row = |id: usize, has_new_tail| WrittenRow { id: id as u32, has_new_tail };
         let mut written = WrittenRows::new(3 * PART_ROWS);
         for number in 0..3 * PART_ROWS {
             assert!(written.push(row(number % 5000, false)));
-            assert!(written.push(row(number % 5000, number == 5001)), "the same row once more");
+            assert!(written.push(row(number % 5000, number == 5001)), "a repeated row should be merged");
         }
         assert!(!written.push(row(9, false)));
         let first = written.take(PART_ROWS + 9);
         assert!(first.iter().copied().eq((0..PART_ROWS + 9).map(|id| row(id, id == 5001))));
         assert_eq!(written.count(), 2 * PART_ROWS - 9);
         let rest = written.take(usize::MAX);
-        assert!(rest.iter().copied().eq((0..5000).map(|id| row(id, id == 1))), "each once");
+        assert!(rest.iter().copied().eq((0..5000).map(|id| row(id, id == 1))), "rows should be deduplicated");
         assert_eq!((written.count(), written.take(9)), (0, Vec::new()));
     }
 }

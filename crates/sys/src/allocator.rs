@@ -1,7 +1,8 @@
 //! The global allocator: mimalloc, plus an estimate of the live heap size.
 //!
-//! A full node needs that estimate to accept writes again after rows are deleted. Resident memory does not
-//! shrink while pages are partly used, and mimalloc's release builds do not count live blocks.
+//! A node at its memory limit needs the estimate to accept writes again after rows are deleted. Resident
+//! memory does not shrink while pages are partly used, and mimalloc's release builds do not count live
+//! blocks.
 
 #![allow(unsafe_code, reason = "`GlobalAlloc` and mimalloc's options have no safe interface")]
 
@@ -18,15 +19,18 @@ pub struct Allocator(mimalloc::MiMalloc);
 const NATURAL_ALIGN: usize = align_of::<usize>();
 
 impl Allocator {
-    #[allow(clippy::new_without_default, reason = "it is made in a static")]
+    #[allow(clippy::new_without_default, reason = "only constructed in a static")]
     pub const fn new() -> Allocator {
         Allocator(mimalloc::MiMalloc)
     }
 }
 
-/// The heap is measured by sampling: every address that is a multiple of this stands for as many bytes while
-/// it is allocated. Small blocks rarely contain one, so they rarely touch the shared counter, and freeing a
-/// block subtracts exactly what allocating it added. A prime avoids the allocator's own alignments.
+/// Sampling interval for the heap size. A block counts as `SAMPLE_BYTES` for each address in it that is a
+/// multiple of this value.
+///
+/// Small blocks rarely contain such an address, so they rarely touch the shared counter. Freeing a block
+/// subtracts exactly what allocating it added. The value is prime to avoid correlation with the allocator's
+/// alignments.
 const SAMPLE_BYTES: usize = 40_507;
 
 /// Estimated heap size, aligned to avoid false sharing.
@@ -145,7 +149,8 @@ mod tests {
         let allocator = Allocator::new();
         for (bytes, align) in [(48, 8), (320, 8), (3, 8), (8, 16), (48, 64)] {
             let layout = Layout::from_size_align(bytes, align).unwrap();
-            // SAFETY: no size is 0, and each block is asked about and freed once, with its layout.
+            // SAFETY: all sizes are nonzero, and each block is queried while live and freed once with its
+            // layout.
             unsafe {
                 for block in [(); 64].map(|()| allocator.alloc(layout)) {
                     assert!(!block.is_null() && block.addr().is_multiple_of(align), "{layout:?}");

@@ -1,6 +1,6 @@
-//! A process that this one starts, signals, and never leaves behind.
+//! Child processes that can be paused and do not outlive their parent.
 
-#![allow(unsafe_code, reason = "the standard library sends no signal but SIGKILL")]
+#![allow(unsafe_code, reason = "the standard library can only send SIGKILL")]
 
 use std::{
     io,
@@ -8,7 +8,7 @@ use std::{
     process::{Child, Command},
 };
 
-/// It is killed when this is dropped. Ctrl-C at the terminal does not reach it.
+/// A child process that is killed on drop. It has its own process group, so Ctrl-C does not reach it.
 pub struct ChildProcess(Child);
 
 impl ChildProcess {
@@ -28,10 +28,11 @@ impl ChildProcess {
         !matches!(self.0.try_wait(), Ok(None))
     }
 
-    /// Stops all of its threads, or lets them go on.
+    /// Suspends or resumes the process.
     pub fn set_paused(&mut self, is_paused: bool) {
         if !self.has_ended() {
-            // SAFETY: kill takes two numbers. The child was not reaped, so the id is still its own.
+            // SAFETY: `kill` takes no pointers. The child has not been reaped, so its PID has not been
+            // reused.
             unsafe {
                 libc::kill(self.0.id() as libc::pid_t, if is_paused { libc::SIGSTOP } else { libc::SIGCONT })
             };
@@ -41,7 +42,7 @@ impl ChildProcess {
 
 impl Drop for ChildProcess {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

@@ -1,6 +1,7 @@
-//! The only file that reads clocks and entropy. Everything that decides gets time as an argument.
+//! Clocks and entropy. No other module reads them directly, and the deterministic core receives the time as
+//! an argument.
 
-#![allow(clippy::disallowed_methods, reason = "this is the one place")]
+#![allow(clippy::disallowed_methods, reason = "this module wraps the system clocks")]
 
 use crate::clock_guard::Reading;
 use std::{
@@ -33,7 +34,7 @@ pub fn node_us() -> i64 {
     }
 }
 
-/// Returns whether the system clock agrees with node time. Nothing may be deleted for its age otherwise.
+/// Returns whether the system clock agrees with node time. Data must not be expired while it does not.
 pub fn is_trusted() -> bool {
     let offset_us = GUARD_OFFSET_US.load(Relaxed);
     offset_us == NO_LIMIT || reading().trusted_us(offset_us).is_some()
@@ -48,7 +49,7 @@ fn reading() -> Reading {
     Reading { system_us: system_us(), monotonic_us: read(libc::CLOCK_BOOTTIME).as_micros() as i64 }
 }
 
-/// Returns a reading during which the thread was not descheduled, which would look like a jump.
+/// Reads both clocks. Retries if the thread was descheduled in between, which would look like a clock jump.
 pub fn exact_reading() -> Reading {
     loop {
         let (before, now) = (reading(), reading());
@@ -58,44 +59,44 @@ pub fn exact_reading() -> Reading {
     }
 }
 
-/// From now on [`wall_us`] is at most so far ahead of [`stopwatch_us`].
+/// Caps [`wall_us`] at [`stopwatch_us`] plus `offset_max_us`. `None` removes the cap.
 pub fn limit_offset(offset_max_us: Option<i64>) {
     let offset_max_us = offset_max_us.unwrap_or(NO_LIMIT);
-    // All threads read it, and a store would take it from their caches.
+    // Skip redundant stores, which would invalidate a cache line that all threads read.
     if OFFSET_MAX_US.load(Relaxed) != offset_max_us {
         OFFSET_MAX_US.store(offset_max_us, Relaxed);
     }
 }
 
-/// Microseconds since 1970-01-01 UTC, whatever the system says: for what is compared with the
-/// clocks of other machines.
+/// Returns the raw system time in microseconds since the Unix epoch. Use it for comparisons with external
+/// clocks.
 pub fn system_us() -> i64 {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
     i64::try_from(since_epoch.as_micros()).unwrap_or(i64::MAX)
 }
 
-/// A point on the monotonic clock, for durations.
+/// Returns the current monotonic time.
 pub fn now() -> Instant {
     Instant::now()
 }
 
-/// Since some point in this process's life.
+/// Returns the monotonic time since the first call.
 fn stopwatch() -> Duration {
     static ZERO: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();
     ZERO.get_or_init(Instant::now).elapsed()
 }
 
-/// The stopwatch in nanoseconds, for durations.
+/// Returns monotonic nanoseconds since an arbitrary point in this process's lifetime.
 pub fn stopwatch_ns() -> u64 {
     stopwatch().as_nanos() as u64
 }
 
-/// The same in microseconds: the clock that calls arrive by.
+/// Like [`stopwatch_ns`], but in microseconds. Call arrival times use this clock.
 pub fn stopwatch_us() -> u64 {
     stopwatch().as_micros() as u64
 }
 
-/// A seed that differs from run to run.
+/// Returns a random seed that is not suitable for cryptography.
 pub fn entropy() -> u64 {
     use std::hash::{BuildHasher, Hasher};
     let mut hasher = std::hash::RandomState::new().build_hasher();
@@ -103,23 +104,23 @@ pub fn entropy() -> u64 {
     hasher.finish()
 }
 
-/// Bytes that nobody can guess, from the system's generator.
+/// Returns cryptographically secure random bytes from the operating system.
 pub fn secret() -> [u8; 32] {
     let random = ring::rand::generate(&ring::rand::SystemRandom::new());
-    random.expect("the system has random bytes").expose()
+    random.expect("the OS random number generator is available").expose()
 }
 
-/// How long the calling thread has had a processor.
+/// Returns the CPU time of the calling thread.
 pub(crate) fn thread_time() -> Duration {
     read(libc::CLOCK_THREAD_CPUTIME_ID)
 }
 
-/// The same of all threads together.
+/// Returns the CPU time of the process.
 pub(crate) fn process_time() -> Duration {
     read(libc::CLOCK_PROCESS_CPUTIME_ID)
 }
 
-#[allow(unsafe_code, reason = "the standard library has no call for it")]
+#[allow(unsafe_code, reason = "the standard library does not expose these clocks")]
 fn read(clock: libc::clockid_t) -> Duration {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: clock_gettime writes one timespec.

@@ -5,20 +5,21 @@
 use serde::{Deserialize, Serialize};
 
 const SECOND_US: i64 = 1_000_000;
-/// Node time follows a smaller step immediately.
+/// Largest clock step that node time follows immediately.
 const TOLERANCE_US: i64 = SECOND_US;
 /// A step of up to this size, such as an NTP correction, is accepted once it has lasted [`SETTLE_US`].
 const CORRECTION_MAX_US: i64 = 300 * SECOND_US;
 const SETTLE_US: i64 = 60 * SECOND_US;
-/// No monotonic clock spans a reboot, so a longer gap is treated as a jump rather than as downtime.
+/// Longest gap across a reboot that counts as downtime. A longer one is treated as a clock jump, because no
+/// monotonic clock spans a reboot.
 const DOWNTIME_MAX_US: i64 = 14 * 86_400 * SECOND_US;
 
 /// Both clocks at one instant, in microseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct Reading {
-    /// Since the machine booted.
+    /// Time since the machine booted.
     pub monotonic_us: i64,
-    /// Since 1970.
+    /// Time since the Unix epoch.
     pub system_us: i64,
 }
 
@@ -49,7 +50,8 @@ pub struct ClockGuard {
     pub observed_us: i64,
     /// Monotonic time at which the jump got its current size.
     jumped_at_us: i64,
-    /// Node time resumed from the last known time, so it is behind by the unknown downtime.
+    /// Whether node time resumed from the last known time after a reboot, and so lags by the unknown
+    /// downtime.
     is_lower_bound: bool,
 }
 
@@ -64,7 +66,7 @@ impl ClockGuard {
     pub fn after_boot(previous: Option<ClockGuard>, data_us: i64, now: Reading) -> ClockGuard {
         let last_us = previous.map_or(now.system_us, |guard| guard.observed_us).max(data_us);
         let jump_us = previous.map_or(0, |guard| guard.jump_us);
-        // A reboot must not legitimize a jump that the clock may still have.
+        // A jump detected before the reboot may still be present, and must not become trusted.
         let corrected_us = now.system_us.saturating_sub(jump_us);
         let is_still_ahead = jump_us > 0 && corrected_us >= last_us;
         let system_us = if is_still_ahead { corrected_us } else { last_us };
@@ -108,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn large_jumps_are_never_followed_and_small_ones_after_a_minute() {
+    fn large_jumps_are_ignored_and_small_ones_accepted_after_delay() {
         for jump in [100 * DAY, -100 * DAY, 3600, 30, -30] {
             let guard = &mut ClockGuard::trusting(at(0, 0));
             assert_eq!(observe(guard, at(100, 100 + jump)), (100, jump));
@@ -121,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reboot_with_an_implausible_clock_resumes_from_the_last_known_time() {
+    fn reboot_with_implausible_clock_resumes_from_last_known_time() {
         let previous = Some(ClockGuard::trusting(at(500, 0)));
         assert_eq!(ClockGuard::after_boot(previous, 0, at(9, 3 * DAY)).jump_us, 0);
         for wrong in [100 * DAY, -100 * DAY] {
@@ -134,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_known_jump_survives_a_reboot() {
+    fn detected_jump_survives_reboot() {
         let mut previous = ClockGuard::trusting(at(500, 0));
         previous.observe(at(500, DAY));
         for jump in [DAY, 0] {

@@ -15,7 +15,7 @@ use std::{
 /// Maximum number of registered sockets.
 pub const SOCKETS_MAX: usize = 256;
 
-/// No TLS record starts with this byte.
+/// The byte that signals a crash. No TLS record starts with it.
 const NOTICE: u8 = b'!';
 const UNUSED: c_int = -1;
 const SIGNALS: [c_int; 6] =

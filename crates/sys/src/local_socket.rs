@@ -3,21 +3,22 @@
 use socket2::SockAddr;
 use std::{fs, net::SocketAddr, os::fd::RawFd};
 
-type NameOf = unsafe extern "C" fn(RawFd, *mut libc::sockaddr, *mut libc::socklen_t) -> libc::c_int;
+type AddressFn = unsafe extern "C" fn(RawFd, *mut libc::sockaddr, *mut libc::socklen_t) -> libc::c_int;
 
-/// No two connections have the same pair of addresses, so no other process can pass for this one.
-pub fn connects(from: SocketAddr, to: SocketAddr) -> bool {
+/// Returns whether this process has a socket connected from `from` to `to`. An address pair identifies a
+/// single connection, so another process cannot spoof it.
+pub fn is_own_connection(from: SocketAddr, to: SocketAddr) -> bool {
     let files = fs::read_dir("/dev/fd").into_iter().flatten().flatten();
-    let mut numbers = files.filter_map(|file| file.file_name().to_str()?.parse::<RawFd>().ok());
-    numbers.any(|number| {
-        address(number, libc::getsockname) == Some(from) && address(number, libc::getpeername) == Some(to)
-    })
+    let mut fds = files.filter_map(|file| file.file_name().to_str()?.parse::<RawFd>().ok());
+    fds.any(|fd| address(fd, libc::getsockname) == Some(from) && address(fd, libc::getpeername) == Some(to))
 }
 
-/// `None`: the file is closed by now, or is no such socket.
-fn address(file: RawFd, name_of: NameOf) -> Option<SocketAddr> {
-    #[allow(unsafe_code, reason = "the standard library asks only sockets that it owns")]
-    // SAFETY: both functions take any number, write at most `length` bytes, and then say how many are valid.
-    let found = unsafe { SockAddr::try_init(|storage, length| Ok(name_of(file, storage.cast(), length))) };
+/// Returns an address of `file`, or `None` if it is closed or is not an IP socket.
+fn address(file: RawFd, get_address: AddressFn) -> Option<SocketAddr> {
+    #[allow(unsafe_code, reason = "the standard library can only query sockets that it owns")]
+    // SAFETY: `getsockname` and `getpeername` accept any descriptor, write at most `length` bytes, and set
+    // `length` to the valid size.
+    let found =
+        unsafe { SockAddr::try_init(|storage, length| Ok(get_address(file, storage.cast(), length))) };
     found.ok().filter(|(status, _)| *status == 0)?.1.as_socket()
 }

@@ -13,10 +13,10 @@ use std::{
     time::Duration,
 };
 
-/// Diagnostic output that waits for a slow reader of stderr. Further lines are dropped and counted.
+/// Maximum output buffered for a slow reader of stderr. Further lines are dropped and counted.
 pub const LOG_OUTPUT_BYTES_MAX: usize = 4 << 20;
 
-/// The longest that an exiting process waits for queued lines to be written.
+/// Maximum time that an exiting process waits for queued lines to be written.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 static QUEUE: Queue = Queue::new();
@@ -116,7 +116,7 @@ pub fn dropped_lines() -> u64 {
     QUEUE.state.lock().dropped
 }
 
-/// Waits until the queued lines are written, for at most [`FLUSH_TIMEOUT`].
+/// Waits up to one second for the queued lines to be written.
 pub fn flush() {
     QUEUE.changed.wait_while_for(&mut QUEUE.state.lock(), |state| state.bytes > 0, FLUSH_TIMEOUT);
 }

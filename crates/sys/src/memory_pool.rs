@@ -2,12 +2,12 @@
 //! buffered results and encoded responses, across all ports and connections.
 //!
 //! Code reserves memory before it allocates, and keeps the [`Reservation`] next to the data. The capacity is
-//! half of what stored data leaves of `limits.memory_bytes`, so requests cannot push a node to the point
-//! where it rejects writes. Three rules keep a node usable when memory is short:
+//! half the difference between `limits.memory_bytes` and the size of the stored data, so requests cannot push
+//! a node to the point where it rejects writes. Three rules keep a node usable when memory is low:
 //!
 //! - The capacity has a lower bound, so a full node still runs the statements that free space.
 //! - Large reservations cannot use the part set aside for small ones, and the smallest always succeed.
-//! - Unauthenticated clients share a separate allowance, so they take nothing from authenticated ones.
+//! - Unauthenticated clients share a separate allowance, so they cannot starve authenticated ones.
 
 use bytes::Bytes;
 use std::{
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_waiting_request_gets_released_memory() {
+    async fn waiting_request_gets_released_memory() {
         let pool = MemoryPool::new(1);
         let slice = pool.try_reserve(pool.capacity()).unwrap().attach(Bytes::from_static(b"ab")).slice(1..);
         assert!(pool.is_exhausted());

@@ -17,7 +17,7 @@ use tokio::sync::{Notify, Semaphore};
 /// Largest input that the network thread decodes or encodes in one step; about a millisecond of work.
 pub const NETWORK_THREAD_BYTES_MAX: usize = 128 << 10;
 
-/// Threads that decode and encode larger inputs. They share the processors with the executors.
+/// Number of threads that decode and encode larger inputs. They share CPUs with the executors.
 pub const REQUEST_WORKERS: usize = 2;
 
 static WORKERS: Semaphore = Semaphore::const_new(REQUEST_WORKERS);

@@ -1,9 +1,9 @@
-//! What the process may do with files. Many systems start a process with 1,024 open files, fewer than the
-//! connections that the configuration lets in; and let everybody read what it writes.
+//! The process's open file limit and umask. Common defaults are unsuitable: 1,024 descriptors are too few for
+//! the connection limits, and new files are world-readable.
 
 use std::io;
 
-/// The ports that connections come in by.
+/// Number of client ports.
 const PORTS: u64 = 4;
 
 /// File descriptors reserved for the log, snapshots and the server's own sockets.
@@ -11,21 +11,21 @@ const RESERVED: u64 = 256;
 
 /// Raises the soft limit to the hard limit. Warns if it does not allow `requested` client connections and
 /// `extra` other connections on each port.
-pub fn allow_all(requested: usize, extra: usize) {
+pub fn raise_for_connections(requested: usize, extra: usize) {
     match raise_limit() {
         Ok(limit) => {
-            let most = connections_max(extra);
-            if most < requested {
-                let wanted = PORTS * (requested + extra) as u64 + RESERVED;
+            let allowed = connections_max(extra);
+            if allowed < requested {
+                let needed = PORTS * (requested + extra) as u64 + RESERVED;
                 tracing::warn!(
                     limit,
-                    "each port takes {most} connections, not {requested} (limits.connections), for which {wanted} \
-                     files may have to be open. Raise the hard limit of open files (LimitNOFILE, ulimit -Hn), or lower \
-                     limits.connections"
+                    "each port is limited to {allowed} connections instead of {requested} \
+                     (limits.connections), which would need {needed} open files; raise the hard limit on \
+                     open files (LimitNOFILE, ulimit -Hn) or lower limits.connections"
                 );
             }
         }
-        Err(error) => tracing::warn!(%error, "the limit of open files stays as it is"),
+        Err(error) => tracing::warn!(%error, "cannot raise the open file limit"),
     }
 }
 
@@ -44,7 +44,7 @@ fn read_limit() -> io::Result<libc::rlimit> {
     if read == 0 { Ok(limit) } else { Err(io::Error::last_os_error()) }
 }
 
-/// The limit there is then.
+/// Raises the soft limit to the hard limit and returns it.
 fn raise_limit() -> io::Result<u64> {
     let mut limit = read_limit()?;
     if limit.rlim_cur < limit.rlim_max {
@@ -59,8 +59,8 @@ fn raise_limit() -> io::Result<u64> {
     Ok(limit.rlim_cur)
 }
 
-/// From now on what the process writes is for its owner only: the data, and what may have passwords in it.
-pub fn keep_private() {
+/// Sets the umask so that new files, which may contain data or passwords, are accessible only to their owner.
+pub fn restrict_umask() {
     #[allow(unsafe_code, reason = "the standard library has no file mode creation mask")]
     // SAFETY: umask takes a number and changes nothing but the process's mask.
     unsafe {
@@ -71,8 +71,8 @@ pub fn keep_private() {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn as_many_files_as_the_system_allows() {
+    fn raising_limit_is_idempotent() {
         let limit = super::raise_limit().expect("a process may raise its own soft limit");
-        assert_eq!(super::raise_limit().expect("it may do so again"), limit);
+        assert_eq!(super::raise_limit().expect("raising it again succeeds"), limit);
     }
 }

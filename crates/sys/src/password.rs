@@ -11,8 +11,7 @@ pub struct Password(String);
 impl Password {
     /// Reads a password file, ignoring trailing line breaks. Returns `None` if the path is empty.
     pub fn read(file: &Path) -> Result<Option<Password>> {
-        let read =
-            || fs::read_to_string(file).with_context(|| format!("{} could not be read", file.display()));
+        let read = || fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()));
         let text = (!file.as_os_str().is_empty()).then(read).transpose()?;
         Ok(text.map(|text| Password(text.trim_end_matches(['\r', '\n']).to_string())))
     }
@@ -33,6 +32,6 @@ impl<'de> Deserialize<'de> for Password {
         // The default error message would include the value.
         String::deserialize(deserializer)
             .map(Password)
-            .map_err(|_| de::Error::custom("a string in quotes is expected"))
+            .map_err(|_| de::Error::custom("expected a quoted string"))
     }
 }

@@ -1,4 +1,4 @@
-//! Asking threads to stop, and waiting for a moment unless asked.
+//! Stop signals for threads, with interruptible waits and handling of SIGINT and SIGTERM.
 
 use crate::clock;
 use parking_lot::{Condvar, Mutex};
@@ -9,42 +9,43 @@ use tokio::signal::unix::{SignalKind, signal};
 #[derive(Debug, Default)]
 pub struct StopSignal {
     stopped: Mutex<bool>,
-    told: Condvar,
+    changed: Condvar,
 }
 
 impl StopSignal {
     pub fn stop(&self) {
         *self.stopped.lock() = true;
-        self.told.notify_all();
+        self.changed.notify_all();
     }
 
     pub fn is_stopped(&self) -> bool {
         *self.stopped.lock()
     }
 
-    /// Waits until then, or until told to stop. True: told to.
+    /// Blocks until `deadline` or until the signal is set. Returns whether it is set.
     pub fn wait_until(&self, deadline: Instant) -> bool {
         let mut stopped = self.stopped.lock();
         while !*stopped {
-            if self.told.wait_until(&mut stopped, deadline).timed_out() {
+            if self.changed.wait_until(&mut stopped, deadline).timed_out() {
                 break;
             }
         }
         *stopped
     }
 
-    /// Waits until told to stop.
+    /// Blocks until the signal is set.
     pub fn wait(&self) {
         let mut stopped = self.stopped.lock();
         while !*stopped {
-            self.told.wait(&mut stopped);
+            self.changed.wait(&mut stopped);
         }
     }
 
-    /// A stop that is told by SIGINT and SIGTERM. A second signal ends the process at once.
+    /// Returns a stop signal that is set by SIGINT or SIGTERM. A second SIGINT or SIGTERM exits the process
+    /// immediately.
     pub fn on_signals() -> io::Result<Arc<StopSignal>> {
         let stop = Arc::new(StopSignal::default());
-        let told = stop.clone();
+        let shared = stop.clone();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
         let (mut interrupt, mut terminate) = {
             let _guard = runtime.enter();
@@ -58,7 +59,7 @@ impl StopSignal {
                         _ = terminate.recv() => {}
                     }
                     if first {
-                        told.stop();
+                        shared.stop();
                     }
                 }
             });
@@ -69,55 +70,55 @@ impl StopSignal {
     }
 }
 
-/// Lets SIGINT end what a process is doing instead of the process.
+/// A SIGINT handler that cancels the current operation instead of exiting the process.
 pub struct Interrupts(Arc<Mutex<Interruption>>);
 
 #[derive(Default)]
 struct Interruption {
-    has_come: bool,
+    is_pending: bool,
     stop: Arc<StopSignal>,
 }
 
 impl Interrupts {
     pub fn catch() -> io::Result<Interrupts> {
-        let present: Arc<Mutex<Interruption>> = Arc::default();
-        let told = present.clone();
+        let state: Arc<Mutex<Interruption>> = Arc::default();
+        let shared = state.clone();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
         let mut interrupt = runtime.block_on(async { signal(SignalKind::interrupt()) })?;
         let watch = move || {
             while runtime.block_on(interrupt.recv()).is_some() {
-                let mut interruption = told.lock();
-                interruption.has_come = true;
+                let mut interruption = shared.lock();
+                interruption.is_pending = true;
                 interruption.stop.stop();
             }
         };
         std::thread::Builder::new().name("signals".to_string()).spawn(watch)?;
-        Ok(Interrupts(present))
+        Ok(Interrupts(state))
     }
 
-    /// A stop that is told by SIGINT, until the next one is asked for. `None`: a SIGINT has come, perhaps
-    /// between two things that are done, and nothing more is to be begun.
+    /// Returns the stop signal for the next operation, replacing the previous one. Returns `None` if a SIGINT
+    /// has arrived since the last `reset`, in which case the operation must not start.
     pub fn next_stop(&self) -> Option<Arc<StopSignal>> {
         let mut interruption = self.0.lock();
         interruption.stop = Arc::default();
-        (!interruption.has_come).then(|| interruption.stop.clone())
+        (!interruption.is_pending).then(|| interruption.stop.clone())
     }
 
-    /// What was interrupted has ended.
-    pub fn forget(&self) {
-        self.0.lock().has_come = false;
+    /// Clears a pending interrupt once it has been handled.
+    pub fn reset(&self) {
+        self.0.lock().is_pending = false;
     }
 }
 
-/// What a shell reports for a process that SIGINT ended.
+/// The conventional exit code after SIGINT.
 const EXIT_INTERRUPTED: i32 = 130;
 
-/// The earlier of a moment and the end, if there is one.
-pub fn earlier(moment: Instant, end: Option<Instant>) -> Instant {
-    end.map_or(moment, |end| end.min(moment))
+/// Returns `instant`, capped at the optional deadline `end`.
+pub fn earlier(instant: Instant, end: Option<Instant>) -> Instant {
+    end.map_or(instant, |end| end.min(instant))
 }
 
-/// Whether there is an end and it has passed.
+/// Returns whether the optional deadline `end` has passed.
 pub fn has_passed(end: Option<Instant>) -> bool {
     end.is_some_and(|end| end <= clock::now())
 }
@@ -128,7 +129,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn a_wait_ends_at_its_deadline_or_when_told() {
+    fn wait_ends_at_deadline_or_on_stop() {
         let stop = Arc::new(StopSignal::default());
         assert!(!stop.wait_until(clock::now() + Duration::from_millis(1)));
         let waiter = {
@@ -142,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn ends() {
+    fn optional_deadlines_cap_and_expire() {
         let now = clock::now();
         let later = now + Duration::from_secs(600);
         assert_eq!(

@@ -3,65 +3,64 @@
 
 use std::sync::OnceLock;
 
-/// How many processors the process may use, whichever of them the calling thread keeps to.
-pub fn processors() -> u32 {
+/// Returns the number of CPUs available to the process, regardless of the calling thread's affinity.
+pub fn cpu_count() -> u32 {
     static COUNT: OnceLock<u32> = OnceLock::new();
     *COUNT.get_or_init(|| std::thread::available_parallelism().map_or(1, |count| count.get() as u32))
 }
 
-/// Replies come before what the calling thread does.
-#[allow(unsafe_code, reason = "the standard library has no call for a thread's priority")]
+/// Lowers the calling thread's scheduling priority, so that client calls take precedence.
+#[allow(unsafe_code, reason = "the standard library has no API for thread priority")]
 pub fn lower_priority() {
-    // SAFETY: setpriority reads three integers and touches no memory of ours. On Linux `who` 0 is the calling
-    // thread.
+    // SAFETY: `setpriority` takes no pointers. On Linux, a `who` of 0 means the calling thread.
     let outcome = unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, 10) };
     if outcome != 0 {
-        tracing::warn!("a thread that can wait keeps its priority");
+        tracing::warn!("cannot lower the priority of a background thread");
     }
 }
 
 /// Moves the calling thread off the first CPU if it inherited the network thread's `net_core` affinity.
-pub fn leave_inherited_processor() {
-    if let [inherited] = processors_of(CALLER)[..]
-        && allowed_processors().first() == Some(&inherited)
+pub fn leave_inherited_cpu() {
+    if let [inherited] = affinity_of(CURRENT_THREAD)[..]
+        && allowed_cpus().first() == Some(&inherited)
     {
-        keep_to(Processors::Others);
+        pin_to(CpuSet::Others);
     }
 }
 
-/// Where a thread runs, of the processors that the process may use.
+/// A subset of the CPUs available to the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Processors {
-    /// The first one.
+pub enum CpuSet {
+    /// The first CPU.
     First,
-    /// All but the first one.
+    /// All CPUs except the first.
     Others,
 }
 
-/// The calling thread keeps to these processors. With a single one there is nothing to choose.
+/// Pins the calling thread to `cpus`. Does nothing if only one CPU is available.
 ///
-/// A thread that is woken is mostly put where whoever wakes it runs, and waits there for it, while another
-/// processor idles.
-pub fn keep_to(processors: Processors) {
-    if let [first, others @ ..] = &allowed_processors()[..]
+/// Without pinning, the scheduler tends to put a woken thread on its waker's CPU, where it waits while
+/// another CPU is idle.
+pub fn pin_to(cpus: CpuSet) {
+    if let [first, others @ ..] = &allowed_cpus()[..]
         && !others.is_empty()
     {
-        set_processors(if processors == Processors::First { std::slice::from_ref(first) } else { others });
+        set_affinity(if cpus == CpuSet::First { std::slice::from_ref(first) } else { others });
     }
 }
 
-/// As the id of a thread: the calling one.
-const CALLER: i32 = 0;
+/// The thread ID that refers to the calling thread.
+const CURRENT_THREAD: i32 = 0;
 
-/// The numbers of the processors of the process's first thread, which never keeps to fewer than it was given.
-fn allowed_processors() -> Vec<usize> {
-    processors_of(std::process::id().cast_signed())
+/// Returns the CPUs available to the process. Uses the affinity of the main thread, which is never pinned.
+fn allowed_cpus() -> Vec<usize> {
+    affinity_of(std::process::id().cast_signed())
 }
 
-/// The numbers of the processors that a thread may use; none if it has ended.
-#[allow(unsafe_code, reason = "the standard library has no call for a thread's processors")]
-fn processors_of(thread: i32) -> Vec<usize> {
-    // SAFETY: a cpu_set_t is an array of integers: all zero is one, the empty set.
+/// Returns the CPUs that `thread` may run on, or none if it has exited.
+#[allow(unsafe_code, reason = "the standard library has no API for CPU affinity")]
+fn affinity_of(thread: i32) -> Vec<usize> {
+    // SAFETY: `cpu_set_t` is an array of integers, so all zeros is valid and means the empty set.
     let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
     // SAFETY: sched_getaffinity writes no more into `set` than the size it is given.
     unsafe { libc::sched_getaffinity(thread, size_of::<libc::cpu_set_t>(), &raw mut set) };
@@ -69,19 +68,19 @@ fn processors_of(thread: i32) -> Vec<usize> {
     (0..libc::CPU_SETSIZE as usize).filter(|&number| unsafe { libc::CPU_ISSET(number, &set) }).collect()
 }
 
-#[allow(unsafe_code, reason = "the standard library has no call for a thread's processors")]
-fn set_processors(numbers: &[usize]) {
-    // They are counted before any thread keeps to fewer.
-    processors();
-    // SAFETY: a cpu_set_t is an array of integers: all zero is one, the empty set.
+#[allow(unsafe_code, reason = "the standard library has no API for CPU affinity")]
+fn set_affinity(numbers: &[usize]) {
+    // Cache the CPU count before any thread is pinned.
+    cpu_count();
+    // SAFETY: `cpu_set_t` is an array of integers, so all zeros is valid and means the empty set.
     let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
     for &number in numbers.iter().filter(|number| **number < libc::CPU_SETSIZE as usize) {
         // SAFETY: `number` is below CPU_SETSIZE, the number of bits in the set.
         unsafe { libc::CPU_SET(number, &mut set) };
     }
-    // SAFETY: sched_setaffinity reads as many bytes of `set` as it has.
-    if unsafe { libc::sched_setaffinity(CALLER, size_of::<libc::cpu_set_t>(), &raw const set) } != 0 {
-        tracing::debug!("a thread keeps the processors that it had");
+    // SAFETY: `sched_setaffinity` reads only the given number of bytes, which is the size of `set`.
+    if unsafe { libc::sched_setaffinity(CURRENT_THREAD, size_of::<libc::cpu_set_t>(), &raw const set) } != 0 {
+        tracing::debug!("cannot set the thread's CPU affinity");
     }
 }
 
@@ -89,31 +88,31 @@ fn set_processors(numbers: &[usize]) {
 mod tests {
     use super::*;
 
-    /// How many processors the calling thread may use.
+    /// Returns the number of CPUs that the calling thread may use.
     fn available() -> usize {
         std::thread::available_parallelism().map_or(1, usize::from)
     }
 
     #[test]
-    fn the_first_processor_and_the_others_are_all_there_are() {
+    fn pinning_splits_first_cpu_from_others() {
         let before = available();
-        let on = |processors| {
-            let keep_to_them = move || {
-                keep_to(processors);
-                let kept = available();
-                assert_eq!(super::processors() as usize, before);
-                // A thread begins with the processors of the one that starts it.
+        let on = |cpus| {
+            let pin_and_count = move || {
+                pin_to(cpus);
+                let pinned = available();
+                assert_eq!(super::cpu_count() as usize, before);
+                // A new thread inherits its parent's affinity.
                 let started = std::thread::spawn(|| {
-                    leave_inherited_processor();
+                    leave_inherited_cpu();
                     available()
                 });
-                (kept, started.join().expect("no panic"))
+                (pinned, started.join().expect("no panic"))
             };
-            std::thread::spawn(keep_to_them).join().expect("no panic")
+            std::thread::spawn(pin_and_count).join().expect("no panic")
         };
         let others = (before - 1).max(1);
-        assert_eq!(on(Processors::First), (1, others));
-        assert_eq!(on(Processors::Others), (others, others));
-        assert_eq!(available(), before, "other threads run where they did");
+        assert_eq!(on(CpuSet::First), (1, others));
+        assert_eq!(on(CpuSet::Others), (others, others));
+        assert_eq!(available(), before, "other threads are unaffected");
     }
 }

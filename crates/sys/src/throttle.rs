@@ -4,7 +4,7 @@
 use crate::{clock, threads};
 use std::time::{Duration, Instant};
 
-/// Short steps between two readings of the clock.
+/// Number of steps between clock reads.
 const STEPS_PER_CHECK: u32 = 16;
 /// Minimum time between two pauses.
 const WORK_INTERVAL: Duration = Duration::from_micros(500);
@@ -53,7 +53,7 @@ impl Throttle {
         }
         if now - self.sample.at >= LOAD_INTERVAL {
             let previous = std::mem::replace(&mut self.sample, LoadSample::take((self.commits)()));
-            self.is_busy = self.sample.is_busy_since(&previous, threads::processors());
+            self.is_busy = self.sample.is_busy_since(&previous, threads::cpu_count());
         }
         let previous = std::mem::replace(&mut self.cpu_time, clock::thread_time());
         let mut pause = Duration::ZERO;
@@ -80,8 +80,8 @@ impl LoadSample {
     }
 
     /// Returns whether transactions committed and the other threads used over 75% of the remaining CPUs.
-    fn is_busy_since(&self, previous: &LoadSample, processors: u32) -> bool {
-        let capacity = (self.at - previous.at) * (processors - 1);
+    fn is_busy_since(&self, previous: &LoadSample, cpus: u32) -> bool {
+        let capacity = (self.at - previous.at) * (cpus - 1);
         self.commits != previous.commits
             && self.other_cpu_time.saturating_sub(previous.other_cpu_time) > capacity * 3 / 4
     }
@@ -92,12 +92,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_is_busy_only_with_commits_and_high_cpu_load() {
+    fn busy_requires_commits_and_high_cpu_load() {
         let ms = Duration::from_millis;
         let start = LoadSample { at: clock::now(), commits: 0, other_cpu_time: Duration::ZERO };
-        let is_busy = |commits, cpu_ms, processors| {
+        let is_busy = |commits, cpu_ms, cpus| {
             let end = LoadSample { at: start.at + ms(10), commits, other_cpu_time: ms(cpu_ms) };
-            end.is_busy_since(&start, processors)
+            end.is_busy_since(&start, cpus)
         };
         assert!(is_busy(1, 8, 2) && is_busy(1, 60, 8));
         assert!(!is_busy(1, 7, 2) && !is_busy(1, 40, 8));

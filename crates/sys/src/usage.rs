@@ -1,4 +1,4 @@
-//! What the process uses of memory and disk, and when that is too much to take more writes.
+//! Memory and disk usage, and the thresholds at which a node rejects writes.
 
 use crate::{allocator::HEAP, process};
 use std::{
@@ -8,28 +8,29 @@ use std::{
     sync::{LazyLock, atomic::Ordering::Relaxed},
 };
 
-/// What the process and the disk say.
+/// A sample of memory and disk usage.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Usage {
-    /// Memory of the process that is no mapped file: the system can take back the pages of a file at any
-    /// time, as of the log that was read at the start.
-    pub own_bytes: u64,
+    /// Resident memory that is not backed by a file. Mapped files, such as the WAL read at startup, are
+    /// excluded because the kernel can reclaim their pages.
+    pub anonymous_bytes: u64,
     pub machine_bytes: u64,
     pub disk_free_bytes: u64,
-    /// Heap memory that holds data, and the most that was ever allocated.
+    /// Currently allocated heap memory.
     pub live_bytes: u64,
+    /// The highest value of `live_bytes` so far.
     pub peak_bytes: u64,
     /// The size at which the kernel kills the process: the machine's memory, or its cgroup's limit.
     pub fatal_bytes: u64,
 }
 
 impl Usage {
-    /// Returns the memory that counts against the limit: resident memory, less what was freed but is still
-    /// resident. New data may not fit those gaps, so the deduction is capped to keep the process safe.
+    /// Returns the memory that counts against the limit: resident memory minus freed memory that is still
+    /// resident. The deduction is capped, because fragmentation may prevent new data from reusing it.
     pub fn used_bytes(self, configured: u64) -> u64 {
         let limit = memory_max(self, configured);
-        let freed = self.own_bytes.min(self.peak_bytes).saturating_sub(self.live_bytes);
-        self.own_bytes - freed.min(limit).min(self.fatal_bytes.saturating_sub(limit) / 2)
+        let freed = self.anonymous_bytes.min(self.peak_bytes).saturating_sub(self.live_bytes);
+        self.anonymous_bytes - freed.min(limit).min(self.fatal_bytes.saturating_sub(limit) / 2)
     }
 }
 
@@ -38,14 +39,14 @@ pub fn disk_resume_bytes(disk_free_min: u64) -> u64 {
     disk_free_min.saturating_add(disk_free_min / 20)
 }
 
-/// What cannot be read is 0.
+/// Samples the current usage. Memory values that cannot be read are 0.
 pub fn usage(data_dir: &Path) -> Usage {
     static CGROUP_BYTES: LazyLock<Option<u64>> = LazyLock::new(process::cgroup_memory_bytes);
-    let own_bytes = process::memory().own_bytes;
+    let anonymous_bytes = process::memory().anonymous_bytes;
     let (machine_bytes, disk_free_bytes) = (process::machine_bytes(), disk_free_bytes(data_dir));
     let (live_bytes, peak_bytes) = (HEAP.live.load(Relaxed) as u64, HEAP.peak.load(Relaxed) as u64);
     let fatal_bytes = machine_bytes.min(CGROUP_BYTES.unwrap_or(u64::MAX));
-    Usage { own_bytes, machine_bytes, disk_free_bytes, live_bytes, peak_bytes, fatal_bytes }
+    Usage { anonymous_bytes, machine_bytes, disk_free_bytes, live_bytes, peak_bytes, fatal_bytes }
 }
 
 /// Returns the free space in the file system that contains `path`, or `u64::MAX` if it is unknown.
@@ -59,18 +60,20 @@ pub fn disk_free_bytes(path: &Path) -> u64 {
     if result == 0 { stats.f_bavail.saturating_mul(stats.f_frsize) } else { u64::MAX }
 }
 
-/// The most that the process may have of its own: as configured, or four fifths of the machine's.
+/// Returns the memory limit: `configured`, or 80% of the machine's memory if that is 0.
 pub fn memory_max(usage: Usage, configured: u64) -> u64 {
     if configured == 0 { usage.machine_bytes / 5 * 4 } else { configured }
 }
 
 /// Returns how much memory may be prefaulted without exceeding three quarters of the limit.
 pub fn prefault_bytes_max(usage: Usage, configured: u64) -> u64 {
-    (memory_max(usage, configured) / 4 * 3).saturating_sub(usage.own_bytes)
+    (memory_max(usage, configured) / 4 * 3).saturating_sub(usage.anonymous_bytes)
 }
 
-/// Keeps a full node from flapping. Rejecting writes frees their buffers, which would lift the rejection
-/// until the next write allocates them again. So for a while they count as used, unless the tables shrink.
+/// Hysteresis for a node at its memory limit.
+///
+/// Rejecting writes frees their buffers, so the node would accept writes again and immediately exceed the
+/// limit. The buffers therefore count as used for a while, unless the tables shrink.
 #[derive(Default)]
 pub struct WriteBuffers {
     checks: u32,
@@ -79,7 +82,7 @@ pub struct WriteBuffers {
 
 impl WriteBuffers {
     const BYTES_MAX: u64 = 32 << 20;
-    /// Ten seconds.
+    /// Number of checks for which the buffers count as used, which is ten seconds.
     const CHECKS_MAX: u32 = 20;
 
     /// Returns whether a memory shortage continues although usage is below the limit. Call it at each check.
@@ -96,22 +99,27 @@ impl WriteBuffers {
     }
 }
 
-/// Why writes must be refused, if they must. `refusing`: they are now; they are admitted again only with some
-/// room (a twentieth), so that it does not flap.
-pub fn verdict(usage: Usage, memory_max: u64, disk_free_min: u64, refusing: bool) -> Option<String> {
+/// Returns the reason to reject writes, if memory or disk space is low. While `is_rejecting` is set, writes
+/// resume only with 5% headroom, to avoid flapping.
+pub fn write_rejection_reason(
+    usage: Usage,
+    memory_max: u64,
+    disk_free_min: u64,
+    is_rejecting: bool,
+) -> Option<String> {
     let memory_max = self::memory_max(usage, memory_max);
-    let (memory_limit, disk_limit) = if refusing {
+    let (memory_limit, disk_limit) = if is_rejecting {
         (memory_max - memory_max / 20, disk_resume_bytes(disk_free_min))
     } else {
         (memory_max, disk_free_min)
     };
     if memory_max > 0 && usage.used_bytes(memory_max) > memory_limit {
         let used = usage.used_bytes(memory_max) >> 20;
-        return Some(format!("memory: {used} MiB are used, the limit is {} MiB", memory_max >> 20));
+        return Some(format!("memory: {used} MiB used, the limit is {} MiB", memory_max >> 20));
     }
     if usage.disk_free_bytes < disk_limit {
         let free = usage.disk_free_bytes >> 20;
-        return Some(format!("disk: {free} MiB are free, {} MiB are left alone", disk_free_min >> 20));
+        return Some(format!("disk: {free} MiB free, the minimum is {} MiB", disk_free_min >> 20));
     }
     None
 }
@@ -123,49 +131,61 @@ mod tests {
     const GIB: u64 = 1 << 30;
 
     #[test]
-    fn writes_are_refused_before_memory_or_disk_run_out() {
-        let usage = |own, free| Usage {
-            own_bytes: own,
+    fn writes_are_rejected_before_memory_or_disk_runs_out() {
+        let usage = |anonymous, free| Usage {
+            anonymous_bytes: anonymous,
             machine_bytes: 10 * GIB,
             disk_free_bytes: free,
             ..Usage::default()
         };
-        assert_eq!(verdict(usage(7 * GIB, 9 * GIB), 0, GIB, false), None);
+        assert_eq!(write_rejection_reason(usage(7 * GIB, 9 * GIB), 0, GIB, false), None);
         assert!(
-            verdict(usage(9 * GIB, 9 * GIB), 0, GIB, false)
+            write_rejection_reason(usage(9 * GIB, 9 * GIB), 0, GIB, false)
                 .is_some_and(|r| r.starts_with("memory: 9216 MiB"))
         );
-        assert!(verdict(usage(GIB, GIB / 2), 0, GIB, false).is_some_and(|r| r.starts_with("disk: 512 MiB")));
-        assert!(verdict(usage(2 * GIB, 9 * GIB), GIB, GIB, false).is_some());
+        assert!(
+            write_rejection_reason(usage(GIB, GIB / 2), 0, GIB, false)
+                .is_some_and(|r| r.starts_with("disk: 512 MiB"))
+        );
+        assert!(write_rejection_reason(usage(2 * GIB, 9 * GIB), GIB, GIB, false).is_some());
     }
 
     #[test]
-    fn they_are_admitted_again_only_with_some_room() {
-        let usage = Usage { own_bytes: 99, disk_free_bytes: GIB, ..Usage::default() };
-        assert_eq!(verdict(usage, 100, 0, false), None);
-        assert!(verdict(usage, 100, 0, true).is_some());
-        assert_eq!(verdict(Usage { own_bytes: 90, ..usage }, 100, 0, true), None);
+    fn writes_resume_only_with_headroom() {
+        let usage = Usage { anonymous_bytes: 99, disk_free_bytes: GIB, ..Usage::default() };
+        assert_eq!(write_rejection_reason(usage, 100, 0, false), None);
+        assert!(write_rejection_reason(usage, 100, 0, true).is_some());
+        assert_eq!(write_rejection_reason(Usage { anonymous_bytes: 90, ..usage }, 100, 0, true), None);
     }
 
     #[test]
-    fn the_operating_system_answers() {
+    fn sampled_usage_is_plausible() {
         let usage = usage(Path::new("/"));
-        assert!(usage.own_bytes > 0 && usage.machine_bytes > usage.own_bytes && usage.disk_free_bytes > 0);
+        assert!(
+            usage.anonymous_bytes > 0
+                && usage.machine_bytes > usage.anonymous_bytes
+                && usage.disk_free_bytes > 0
+        );
         assert!(usage.disk_free_bytes < u64::MAX);
     }
 
     #[test]
-    fn freed_memory_counts_as_free_as_long_as_the_process_is_safe() {
-        let full =
-            Usage { own_bytes: 104, live_bytes: 90, peak_bytes: 90, fatal_bytes: 900, ..Usage::default() };
+    fn freed_memory_deduction_is_capped() {
+        let full = Usage {
+            anonymous_bytes: 104,
+            live_bytes: 90,
+            peak_bytes: 90,
+            fatal_bytes: 900,
+            ..Usage::default()
+        };
         assert_eq!(full.used_bytes(100), 104);
         assert_eq!(Usage { live_bytes: 40, ..full }.used_bytes(100), 54);
-        assert_eq!(Usage { live_bytes: 40, own_bytes: 45, ..full }.used_bytes(100), 40);
+        assert_eq!(Usage { live_bytes: 40, anonymous_bytes: 45, ..full }.used_bytes(100), 40);
         assert_eq!(Usage { live_bytes: 40, fatal_bytes: 124, ..full }.used_bytes(100), 92);
     }
 
     #[test]
-    fn freed_write_buffers_end_a_shortage_only_after_a_while() {
+    fn freed_write_buffers_end_shortage_after_delay() {
         let mut buffers = WriteBuffers::default();
         assert_eq!((0..99).filter(|_| buffers.would_refill(true, 90, 100, 50)).count(), 20);
         assert!(!buffers.would_refill(false, 90, 100, 50) && buffers.would_refill(true, 90, 100, 50));

@@ -13,9 +13,10 @@ use std::{
 
 pub const HOST: &str = "127.0.0.2";
 
-/// Nothing passes from the one node to the other; both by their numbers.
+/// A blocked direction, as `(from, to)` node indexes.
 pub type Cut = (usize, usize);
 
+/// The proxies of a cluster, one per node.
 #[derive(Default)]
 pub struct Cables {
     cuts: Mutex<Vec<Cut>>,
@@ -24,8 +25,8 @@ pub struct Cables {
 }
 
 impl Cables {
-    /// `ports`: where the nodes listen for each other. The cables last as long as the process.
-    pub fn to(ports: &[SocketAddr]) -> Arc<Cables> {
+    /// Starts a proxy for each node's cluster port. The proxies run until the process exits.
+    pub fn start(ports: &[SocketAddr]) -> Arc<Cables> {
         let cables = Arc::new(Cables::default());
         for (node, port) in ports.iter().copied().enumerate() {
             let (listener, cables) =
@@ -40,7 +41,7 @@ impl Cables {
         cables
     }
 
-    /// Cuts these, and mends all others.
+    /// Cuts the given links and restores all others.
     pub fn cut(&self, cuts: &[Cut]) {
         *self.cuts.lock() = cuts.to_vec();
         self.changed.notify_all();
@@ -51,17 +52,18 @@ impl Cables {
         *self.reply_drops.lock() += 1;
     }
 
-    /// A node sends its frames on connections that it has opened, so all of a connection goes with the
-    /// direction in which it was opened.
+    /// Proxies one connection. A node sends frames only on connections that it opened, so cutting that
+    /// direction blocks the whole connection.
     fn connect(&self, mut caller: &TcpStream, to: usize, port: SocketAddr) -> io::Result<()> {
         let mut callee = &TcpStream::connect(port)?;
         [caller, callee].iter().try_for_each(|socket| socket.set_nodelay(true))?;
         let (from, greeting) = read_greeting(&mut caller)?;
-        // A connection for clients does not say whose it is. It goes by any cable that is whole when it
-        // opens.
-        let avoided = self.cuts.lock().clone();
+        // A forwarding connection does not identify its source node, so any new cut toward the destination
+        // blocks it. Cuts that existed when it was opened do not.
+        let initial_cuts = self.cuts.lock().clone();
         let wait = || {
-            let is_cut = |cut: &Cut| cut.1 == to && from.map_or(!avoided.contains(cut), |from| from == cut.0);
+            let is_cut =
+                |cut: &Cut| cut.1 == to && from.map_or(!initial_cuts.contains(cut), |from| from == cut.0);
             self.changed.wait_while(&mut self.cuts.lock(), |cuts| cuts.iter().any(is_cut));
         };
         wait();
@@ -69,14 +71,15 @@ impl Cables {
         let drops = *self.reply_drops.lock();
         let is_broken = || from.is_none() && *self.reply_drops.lock() != drops;
         std::thread::scope(|scope| {
-            scope.spawn(|| pass_on(callee, caller, wait, is_broken));
-            pass_on(caller, callee, wait, || false);
+            scope.spawn(|| forward(callee, caller, wait, is_broken));
+            forward(caller, callee, wait, || false);
         });
         Ok(())
     }
 }
 
-/// The node that calls, if it says so, and what was read (docs/internals/storage-format.md, "Between nodes").
+/// Reads the handshake and returns the sender's node index, if present, and the bytes consumed. The format is
+/// described in `docs/internals/storage-format.md`.
 fn read_greeting(caller: &mut impl Read) -> io::Result<(Option<usize>, Vec<u8>)> {
     let mut length = [0; 4];
     caller.read_exact(&mut length)?;
@@ -88,7 +91,7 @@ fn read_greeting(caller: &mut impl Read) -> io::Result<(Option<usize>, Vec<u8>)>
     Ok((greeting["sender"]["profile"]["name"].as_str().and_then(|name| name.parse().ok()), read))
 }
 
-fn pass_on(mut from: &TcpStream, mut to: &TcpStream, wait: impl Fn(), is_broken: impl Fn() -> bool) {
+fn forward(mut from: &TcpStream, mut to: &TcpStream, wait: impl Fn(), is_broken: impl Fn() -> bool) {
     let mut bytes = [0; 16 << 10];
     loop {
         let count = from.read(&mut bytes).unwrap_or(0);

@@ -14,57 +14,60 @@ use tollgate_registry::Registry;
 use tollgate_schema::ring::Ring;
 use tollgate_storage::Store;
 
-/// Empty partitions that lead in term 1.
+/// Returns an engine with empty partitions that is the leader in term 1.
 pub fn leading(registry: &Arc<Registry>, partitions: u16) -> Engine {
-    leading_over(registry, (0..partitions).map(|_| Store::new(registry.catalog().clone())).collect())
+    leading_with_stores(registry, (0..partitions).map(|_| Store::new(registry.catalog().clone())).collect())
 }
 
-/// The same with rows from the start, a store for each partition.
-pub fn leading_over(registry: &Arc<Registry>, stores: Vec<Store>) -> Engine {
-    let partitions = u16::try_from(stores.len()).expect("partitions are few");
-    let place = |(store, id)| Some(Partition::new(id, PartitionState::empty(store), Arc::default()));
-    let places = stores.into_iter().zip(0..).map(place).collect();
-    let mut engine = Engine::new(Arc::new(registry.clone().into()), Arc::new(Ring::new(partitions)), places);
-    engine.hear(&LogEvent::TenureStart(LeaderEpoch(1))).expect("a tenure brings no entry");
+/// Returns a leader engine with one partition for each of `stores`.
+pub fn leading_with_stores(registry: &Arc<Registry>, stores: Vec<Store>) -> Engine {
+    let partitions = u16::try_from(stores.len()).expect("the partition count fits in u16");
+    let new_slot = |(store, id)| Some(Partition::new(id, PartitionState::empty(store), Arc::default()));
+    let slots = stores.into_iter().zip(0..).map(new_slot).collect();
+    let mut engine = Engine::new(Arc::new(registry.clone().into()), Arc::new(Ring::new(partitions)), slots);
+    engine.handle_event(&LogEvent::EpochStart(LeaderEpoch(1))).expect("starting an epoch cannot fail");
     engine
 }
 
-/// Commits and proves when it is told to.
+/// A log that delivers commits and leadership confirmations only on request.
 #[derive(Default)]
 pub struct ManualLog {
     pub has_peers: bool,
-    /// What the engine has asked for and not heard of.
+    /// The events that have not been delivered to the engine yet.
     pub due: Vec<LogEvent>,
     requests: u64,
 }
 
 impl ManualLog {
-    pub fn answer(&mut self, engine: &mut Engine) {
-        self.due.drain(..).for_each(|event| engine.hear(&event).expect("the entries are its own"));
+    /// Delivers all pending events to the engine.
+    pub fn deliver(&mut self, engine: &mut Engine) {
+        self.due
+            .drain(..)
+            .for_each(|event| engine.handle_event(&event).expect("the engine accepts its own entries"));
     }
 
-    /// Everything that is under way is done.
+    /// Completes all in-flight transactions.
     pub fn settle(&mut self, engine: &mut Engine) {
         engine.flush(self, true);
-        self.answer(engine);
+        self.deliver(engine);
         engine.flush(self, true);
     }
 }
 
 impl ReplicatedLog for ManualLog {
-    fn propose(&mut self, tenure: LeaderEpoch, data: Bytes) -> Option<Position> {
+    fn propose(&mut self, leader_epoch: LeaderEpoch, data: Bytes) -> Option<Position> {
         self.requests += 1;
-        let position = Position { term: tenure.0, index: self.requests };
+        let position = Position { term: leader_epoch.0, index: self.requests };
         self.due.push(LogEvent::Commit(CommittedEntry { position, data, kind: EntryKind::Block }));
         Some(position)
     }
 
-    fn prove(&mut self, _tenure: LeaderEpoch) -> Option<ReadIndexTicket> {
+    fn request_read_index(&mut self, _leader_epoch: LeaderEpoch) -> Option<ReadIndexTicket> {
         if !self.has_peers {
-            return Some(ReadIndexTicket::Needless);
+            return Some(ReadIndexTicket::NotNeeded);
         }
         self.requests += 1;
-        self.due.push(LogEvent::Proof(self.requests));
+        self.due.push(LogEvent::ReadIndexConfirmed(self.requests));
         Some(ReadIndexTicket::Number(self.requests))
     }
 }

@@ -41,8 +41,8 @@ when = "user.heat >= 50"
 action = "BLOCK"
 "#;
 
-/// Beside the three rules of [`POLICY`], each asks for a column, a window's count and a window's sum, as
-/// those of `bench risk` do.
+/// Returns a pack with `rules` rules. After three fixed rules, each tests a column, a window count and a
+/// window sum, like the rules of `bench risk`.
 pub fn pack(rules: usize) -> PackDef {
     const WINDOWS: [&str; 8] = ["1m", "10m", "1h", "6h", "12h", "1d", "3d", "7d"];
     let mut policy = POLICY.to_string();

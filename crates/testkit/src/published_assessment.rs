@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-/// Whom the service has on its blacklist, and which countries are of high risk.
+/// The user on the service's blocklist.
 pub const BLOCKED_USER: &str = "thief";
 pub const BLOCKED_MERCHANT: &str = "fence";
 pub const RISKY_COUNTRIES: [&str; 2] = ["XX", "YY"];
@@ -18,13 +18,13 @@ pub struct Request {
     pub merchant_id: String,
     pub payment_method: &'static str,
     pub cents: i64,
-    /// None: the member is missing, which means the same as an empty object.
+    /// The device details. `None` omits the field, which is equivalent to an empty object.
     pub device: Option<Device>,
     pub location: Location,
     pub additional_data: Option<&'static str>,
 }
 
-/// Members that are None are missing.
+/// The `device_info` object. Fields that are `None` are omitted.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Device {
     pub id: Option<&'static str>,
@@ -32,17 +32,19 @@ pub struct Device {
     pub is_rooted: Option<bool>,
 }
 
+/// The possible forms of the `location_info` field.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Location {
     Missing,
     Null,
     Empty,
-    /// An object that names no country.
+    /// An object without a country.
     City,
     Country(&'static str),
 }
 
 impl Request {
+    /// Returns the request as JSON.
     pub fn body(&self) -> String {
         let Request { user_id, merchant_id, payment_method, cents, .. } = self;
         let mut members = vec![
@@ -74,17 +76,17 @@ impl Device {
     }
 }
 
-/// The members of the answer that follow from the request and from what came before.
+/// The response fields that are determined by the request and the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Assessment {
     pub risk_score: u32,
     pub risk_level: &'static str,
     pub decision: &'static str,
-    /// How many reasons it gives; their texts are each server's own.
+    /// The number of reasons. Their wording differs between servers.
     pub reasons: usize,
 }
 
-/// What a user has paid in each day and in each hour of UTC: the service's Redis.
+/// Per-user totals for each UTC day and hour, which the service stores in Redis.
 #[derive(Default)]
 pub struct Counters {
     days: BTreeMap<(String, i64), Payments>,
@@ -104,8 +106,10 @@ impl Payments {
     }
 }
 
-/// The service's answer to a payment at a time, which counts from then on. Its amounts are floating-point
-/// numbers; Redis adds them up precisely enough that no sum is on another side of a limit than here.
+/// Returns the service's assessment of a payment and adds the payment to `counters`.
+///
+/// The service uses floating-point amounts, but its sums are precise enough that threshold comparisons agree
+/// with this integer model.
 pub fn published_assessment(request: &Request, counters: &mut Counters, at_ms: i64) -> Assessment {
     let key = |period_ms| (request.user_id.clone(), at_ms.div_euclid(period_ms));
     let today = counters.days.entry(key(DAY_MS)).or_default();
@@ -120,7 +124,7 @@ pub fn published_assessment(request: &Request, counters: &mut Counters, at_ms: i
     let amount = match request.cents {
         5_000_001.. => (30, 1),
         1_000_001.. => (15, 1),
-        // It counts, but is no reason.
+        // This tier adds points without a reason.
         100_001.. => (5, 0),
         _ => (0, 0),
     };
@@ -138,7 +142,7 @@ pub fn published_assessment(request: &Request, counters: &mut Counters, at_ms: i
     today.add(request.cents);
     this_hour.add(request.cents);
 
-    // All points are multiples of five, so that 0.8 of them is a whole number.
+    // All points are multiples of five, so scaling by 0.8 is exact.
     let risk_score = ((amount.0 + velocity.min(50) + others.0) * 4 / 5).min(100);
     let (risk_level, decision) = match risk_score {
         70.. => ("HIGH", "REJECT"),
@@ -149,13 +153,13 @@ pub fn published_assessment(request: &Request, counters: &mut Counters, at_ms: i
     Assessment { risk_score, risk_level, decision, reasons: amount.1 + velocity_reasons + others.1 }
 }
 
-/// The points of the checks that hit, and how many do.
+/// Returns the total points and the number of the matching checks.
 fn hits(checks: &[(bool, u32)]) -> (u32, usize) {
     let points = || checks.iter().filter(|(hit, _)| *hit).map(|(_, points)| points);
     (points().sum(), points().count())
 }
 
-/// On both sides of every limit of an amount and of a day's sum, and some that add up to exactly that.
+/// Amounts at and around each threshold, including some that add up to exactly the daily limit.
 const CENTS: [i64; 15] = [
     1,
     100,
@@ -174,7 +178,7 @@ const CENTS: [i64; 15] = [
     999_999_999_999,
 ];
 
-/// A request of one of so many users. `below` draws a number from 0 up to its argument, without that.
+/// Generates a request from one of `users` users. `below(n)` must return a random number in `0..n`.
 pub fn random_request(users: u32, below: &mut impl FnMut(u32) -> u32) -> Request {
     let user_id = match below(40) {
         0 => BLOCKED_USER.to_string(),
@@ -186,7 +190,7 @@ pub fn random_request(users: u32, below: &mut impl FnMut(u32) -> u32) -> Request
         1 => String::new(),
         _ => format!("m{}", below(1000)),
     };
-    // Small ones are the most, or every day's sum would be beyond its limit.
+    // Favor small amounts, or every daily total would exceed the limit.
     let cents = match below(4) {
         0 => CENTS[below(CENTS.len() as u32) as usize],
         1 => 1 + i64::from(below(6_000_000)),
@@ -218,7 +222,7 @@ pub fn random_request(users: u32, below: &mut impl FnMut(u32) -> u32) -> Request
     }
 }
 
-/// The time of the next request: soon, or on either side of the next hour's or day's beginning.
+/// Returns a time shortly after `at_ms`, or occasionally at or just before the next hour or day boundary.
 pub fn random_time_after(at_ms: i64, below: &mut impl FnMut(u32) -> u32) -> i64 {
     let next = |period_ms: i64| (at_ms.div_euclid(period_ms) + 1) * period_ms;
     match below(400) {
@@ -256,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_known_of_one_payment_counts() {
+    fn scores_single_payments() {
         assert_eq!(assess_alone(&harmless(100_000)), (0, "MINIMAL", "APPROVE", 0));
         assert_eq!(assess_alone(&harmless(100_001)), (4, "MINIMAL", "APPROVE", 0));
         assert_eq!(assess_alone(&harmless(1_000_001)), (12, "MINIMAL", "APPROVE", 1));
@@ -272,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn payments_count_until_their_hour_and_their_day_end() {
+    fn velocity_counters_reset_each_hour_and_day() {
         let mut counters = Counters::default();
         let mut score =
             |cents, at_ms| published_assessment(&harmless(cents), &mut counters, at_ms).risk_score;
@@ -282,17 +286,17 @@ mod tests {
         assert_eq!(score(1_000, MORNING_MS + HOUR_MS - 1), 12);
         assert_eq!(score(1_000, MORNING_MS + HOUR_MS), 0);
         assert_eq!(score(9_993_000, MORNING_MS + HOUR_MS), 24);
-        // Exactly 100,000 a day, as the eighth payment.
+        // The eighth payment brought the daily total to exactly 100,000.
         assert_eq!(score(1, MORNING_MS + HOUR_MS), 20);
         score(1, MORNING_MS + HOUR_MS);
         assert_eq!(score(1, MORNING_MS + HOUR_MS), 36);
-        // The day's count and sum and the hour's count are at most 50 together.
+        // The three velocity checks are capped at 50 points in total.
         assert_eq!(score(1, MORNING_MS + HOUR_MS), 40);
         assert_eq!(score(1, MORNING_MS + 14 * HOUR_MS), 0);
     }
 
     #[test]
-    fn bodies_have_the_members_that_a_request_has() {
+    fn body_omits_missing_fields() {
         let whole = r#"{"user_id":"u1","transaction_amount":1000.01,"merchant_id":"m1","payment_method":"card","device_info":{"device_id":"d1"},"location_info":{"country":"DE"}}"#;
         assert_eq!(harmless(100_001).body(), whole);
         let bare = Request { device: None, location: Location::Null, ..harmless(5) };
@@ -303,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn random_requests_make_everything_happen() {
+    fn random_requests_cover_all_levels_and_scores() {
         let mut state = 1u64;
         let mut below = |bound: u32| {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);

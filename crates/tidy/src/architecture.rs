@@ -1,7 +1,7 @@
 //! Architectural rules that the crate graph does not enforce, such as the absence of IO in the deterministic
 //! core.
 
-use crate::{Source, nothing_found, root, sources};
+use crate::{Source, assert_no_violations, root, sources};
 use std::{collections::BTreeMap, fs};
 
 #[test]
@@ -68,7 +68,10 @@ fn listed_paths_exist() {
     let sources = sources();
     let listed = [CORE, CORE_EXCEPTIONS, DEVELOPMENT_CRATES].concat();
     let missing = listed.into_iter().filter(|path| !sources.iter().any(|s| s.is_under(&[path])));
-    nothing_found("paths listed in this file must exist", &missing.map(String::from).collect::<Vec<_>>());
+    assert_no_violations(
+        "paths listed in this file must exist",
+        &missing.map(String::from).collect::<Vec<_>>(),
+    );
 }
 
 /// No library crate may depend on a front end, which also rules out indirect dependencies between them.
@@ -88,7 +91,7 @@ fn front_ends_do_not_depend_on_each_other() {
             .filter(|d| d.starts_with("tollgate-api-") || *d == "tollgate");
         found.extend(forbidden.map(|dependency| format!("{name} depends on {dependency}")));
     }
-    nothing_found("code that front ends share belongs in `services` or `protocol`", &found);
+    assert_no_violations("code that front ends share belongs in `services` or `protocol`", &found);
     assert!(front_ends >= 4, "found only {front_ends} front ends");
 }
 
@@ -103,18 +106,18 @@ fn crates_are_small() {
     }
     let large = sizes.iter().filter(|(_, lines)| **lines >= CRATE_LINES_LIMIT);
     let found: Vec<_> = large.map(|(directory, lines)| format!("{directory}/src: {lines} lines")).collect();
-    nothing_found(&format!("a crate must have fewer than {CRATE_LINES_LIMIT} lines"), &found);
+    assert_no_violations(&format!("a crate must have fewer than {CRATE_LINES_LIMIT} lines"), &found);
     assert!(sizes.contains_key(".") && sizes.contains_key("crates/rules"), "crates not found: {sizes:?}");
 }
 
-/// Whether a text has that name, and not only one that ends so.
+/// Returns whether `name` occurs in `program`, other than as the suffix of a longer identifier.
 fn names_crate(program: &str, name: &str) -> bool {
     let before = |at: usize| program[..at].chars().next_back();
     program.match_indices(name).any(|(at, _)| !before(at).is_some_and(|c| c.is_alphanumeric() || c == '_'))
 }
 
-/// The modules right under a root such as `std::` that a text names: `std::fs::File`,
-/// `std::{fs, net::TcpStream}`.
+/// Returns the direct children of `root` that `text` refers to. For example, `std::{fs, net::TcpStream}`
+/// yields `fs` and `net`.
 fn modules<'a>(text: &'a str, root: &str) -> Vec<&'a str> {
     let mut modules = Vec::new();
     for rest in text.split(root).skip(1) {
@@ -161,22 +164,22 @@ fn the_core_has_no_clock_disk_network_or_thread() {
     let mut found = Vec::new();
     let sources = sources();
     for source in sources.iter().filter(|s| is_core(s)) {
-        let program = source.program();
+        let program = source.non_test_code();
         let modules = modules(&program, "std::").into_iter().filter(|module| banned.contains(module));
         found.extend(modules.map(|module| format!("{} uses std::{module}", source.path)));
         let crates = crates.iter().filter(|name| names_crate(&program, name));
         found.extend(crates.map(|name| format!("{} uses {name}", source.path)));
     }
-    nothing_found("time, chance and IO come in as arguments", &found);
+    assert_no_violations("the deterministic core must receive time, randomness and I/O as arguments", &found);
     assert!(sources.iter().filter(|s| is_core(s)).count() > 10, "the deterministic core was not found");
 }
 
-/// Or the same figure is read in two ways, and they differ.
+/// A single reader prevents inconsistent measurements of the same statistic.
 #[test]
-fn one_file_reads_what_the_system_says_of_the_process() {
+fn only_one_module_reads_procfs() {
     let sources = sources();
     let readers = sources.iter().filter(|s| is_server(s));
-    let readers = readers.filter(|s| s.program().contains("\"/proc/")).map(|s| s.path.as_str());
+    let readers = readers.filter(|s| s.non_test_code().contains("\"/proc/")).map(|s| s.path.as_str());
     assert_eq!(readers.collect::<Vec<_>>(), ["crates/sys/src/process.rs"]);
 }
 
@@ -197,6 +200,6 @@ fn every_limit_is_used() {
             found.push(name.to_string());
         }
     }
-    nothing_found("a limit that nothing keeps is no limit", &found);
-    assert!(count > 0, "limits are public constants");
+    assert_no_violations("every limit must be used", &found);
+    assert!(count > 0, "no limits found");
 }

@@ -4,6 +4,7 @@
 #![cfg(test)]
 
 mod architecture;
+mod book;
 mod documents;
 mod text;
 
@@ -12,9 +13,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// A text of the repository.
+/// A text file in the repository.
 struct Source {
-    /// From the top of the repository, with `/`.
+    /// The path relative to the repository root, with `/` separators.
     path: String,
     text: String,
 }
@@ -34,8 +35,8 @@ impl Source {
         self.has_extension(&["rs"]).then_some(directory)
     }
 
-    /// The program without its unit tests: they may do what the program may not.
-    fn program(&self) -> String {
+    /// Returns the source without its `#[cfg(test)]` items, which are exempt from the architectural rules.
+    fn non_test_code(&self) -> String {
         let mut program = String::new();
         let mut lines = self.text.lines();
         while let Some(line) = lines.next() {
@@ -55,51 +56,49 @@ impl Source {
 }
 
 #[test]
-fn unit_tests_are_no_part_of_the_program() {
+fn non_test_code_excludes_test_modules() {
     let text =
         "use a;\n#[cfg(test)]\nmod testing;\nuse b;\n#[cfg(test)]\nmod tests {\n    use c;\n}\nuse d;\n";
     let source = Source { path: String::new(), text: text.to_string() };
-    assert_eq!(source.program(), "use a;\nuse b;\nuse d;\n");
+    assert_eq!(source.non_test_code(), "use a;\nuse b;\nuse d;\n");
 }
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this crate is in crates/").into()
 }
 
-/// Every text that is kept in the repository; built things and data directories are not.
+/// Returns all text files in the repository, excluding build output and data directories.
 fn sources() -> Vec<Source> {
     let mut sources = Vec::new();
     collect(&root(), &mut sources);
-    assert!(sources.iter().any(|s| s.path == "crates/tidy/src/lib.rs"), "the walk finds this file");
+    assert!(sources.iter().any(|s| s.path == "crates/tidy/src/lib.rs"), "the scan must find this file");
     sources
 }
 
 fn collect(directory: &Path, sources: &mut Vec<Source>) {
-    let mut entries: Vec<PathBuf> = fs::read_dir(directory)
-        .expect("a directory of the repository")
-        .map(|e| e.expect("an entry").path())
-        .collect();
+    let mut entries: Vec<PathBuf> =
+        fs::read_dir(directory).expect("readable directory").map(|e| e.expect("an entry").path()).collect();
     entries.sort();
     for path in entries {
         let name = path.file_name().expect("an entry has a name").to_string_lossy().into_owned();
         let hidden = name.starts_with('.') && ![".ci", ".cargo", ".gitignore"].contains(&name.as_str());
-        let made = ["__pycache__", "artifacts", "corpus", "coverage"].contains(&name.as_str());
+        let is_generated = ["__pycache__", "artifacts", "corpus", "coverage"].contains(&name.as_str());
         // Build output, and the data directories that `serve` and `demo` create.
         let is_output = path.is_dir()
             && (name.starts_with("target") || name.starts_with("tollgate-") || name.ends_with("-data"));
-        if hidden || made || is_output {
+        if hidden || is_generated || is_output {
             continue;
         }
         if path.is_dir() {
             collect(&path, sources);
-        } else if let Ok(text) = String::from_utf8(fs::read(&path).expect("a file of the repository")) {
+        } else if let Ok(text) = String::from_utf8(fs::read(&path).expect("readable file")) {
             let path = path.strip_prefix(root()).expect("found under the root");
             sources.push(Source { path: path.to_string_lossy().replace('\\', "/"), text });
         }
     }
 }
 
-/// Fails with everything that was found, a line each.
-fn nothing_found(rule: &str, found: &[String]) {
+/// Fails with one line per violation if there are any.
+fn assert_no_violations(rule: &str, found: &[String]) {
     assert!(found.is_empty(), "{rule}:\n  {}", found.join("\n  "));
 }

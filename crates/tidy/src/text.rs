@@ -1,16 +1,16 @@
-//! What the repository's texts look like.
+//! Checks the formatting and content conventions of text files.
 
-use crate::{Source, nothing_found, sources};
+use crate::{Source, assert_no_violations, sources};
 
 const COLUMNS_MAX: usize = 110;
 const LINES_MAX: usize = 800;
-const PROGRAMS: [&str; 6] = ["rs", "sql", "py", "java", "sh", "toml"];
+const CODE_EXTENSIONS: [&str; 6] = ["rs", "sql", "py", "java", "sh", "toml"];
 
-/// Each line of the texts that `which` picks for which `wrong` says so, as `path:line: text`.
-fn lines_where(which: impl Fn(&Source) -> bool, wrong: impl Fn(&str) -> bool) -> Vec<String> {
+/// Returns the offending lines of the selected files as `path:line: text`.
+fn lines_where(is_selected: impl Fn(&Source) -> bool, is_violation: impl Fn(&str) -> bool) -> Vec<String> {
     let mut found = Vec::new();
-    for source in sources().iter().filter(|s| which(s)) {
-        let lines = source.text.lines().enumerate().filter(|(_, line)| wrong(line));
+    for source in sources().iter().filter(|s| is_selected(s)) {
+        let lines = source.text.lines().enumerate().filter(|(_, line)| is_violation(line));
         found.extend(lines.map(|(n, line)| format!("{}:{}: {}", source.path, n + 1, line.trim())));
     }
     found
@@ -22,51 +22,52 @@ fn is_long(line: &str) -> bool {
 
 #[test]
 fn lines_are_short() {
-    // What a server wrote stays as it is.
-    let checked = |s: &Source| s.has_extension(&PROGRAMS) && !s.path.starts_with("tests/golden/data-");
+    // Golden files were written by a server and must not be edited.
+    let checked = |s: &Source| s.has_extension(&CODE_EXTENSIONS) && !s.path.starts_with("tests/golden/data-");
     let mut found = lines_where(
         |s| checked(s) && s.has_extension(&["rs"]),
         |line| {
-            // Code is rustfmt's to break, and a text inside of it stands as it has to.
+            // Check only comments, because rustfmt wraps code and some string literals cannot be split.
             line.trim_start().starts_with("//") && is_long(line)
         },
     );
-    // A text that has to stand in one piece may be longer, and so may an answer in a script of SQL.
+    // Strings and the expected output in SQL scripts may exceed the limit.
     found.extend(lines_where(
         |s| checked(s) && !s.has_extension(&["rs"]),
         |line| is_long(line) && !line.contains('"') && !line.starts_with("> "),
     ));
-    nothing_found("a line has at most 110 columns", &found);
+    assert_no_violations("lines must not exceed 110 columns", &found);
 }
 
 #[test]
-fn lines_end_where_their_text_ends() {
-    // In Rust rustfmt sees to it, but for texts that are meant to have them.
+fn no_trailing_whitespace() {
+    // rustfmt handles Rust files, whose string literals may need trailing whitespace.
     let checked = |s: &Source| s.path != "LICENSE" && !s.has_extension(&["rs"]);
     let found = lines_where(checked, |line| line.ends_with([' ', '\t']));
-    nothing_found("no blanks at the end of a line", &found);
+    assert_no_violations("lines must not have trailing whitespace", &found);
 }
 
 #[test]
 fn files_are_small() {
-    let long = |s: &Source| s.has_extension(&PROGRAMS) && s.text.lines().count() > LINES_MAX;
+    let long = |s: &Source| s.has_extension(&CODE_EXTENSIONS) && s.text.lines().count() > LINES_MAX;
     let found: Vec<String> = sources().into_iter().filter(long).map(|s| s.path).collect();
-    nothing_found("a file has at most 800 lines", &found);
+    assert_no_violations("files must not exceed 800 lines", &found);
 }
 
 #[test]
-fn every_module_says_what_it_is_for() {
-    let silent = |s: &Source| s.has_extension(&["rs"]) && !s.text.starts_with("//! ");
-    let found: Vec<String> = sources().into_iter().filter(silent).map(|s| s.path).collect();
-    nothing_found("a Rust file begins with a `//!` line", &found);
+fn every_module_has_a_doc_comment() {
+    let lacks_header = |s: &Source| s.has_extension(&["rs"]) && !s.text.starts_with("//! ");
+    let found: Vec<String> = sources().into_iter().filter(lacks_header).map(|s| s.path).collect();
+    assert_no_violations("Rust files must start with a `//!` comment", &found);
 }
 
 #[test]
-fn no_reminders_and_no_debug_prints_are_left() {
-    // Put together here, so that this file doesn't find itself.
+fn no_reminders_or_debug_prints() {
+    // Split the words so that this file does not match.
     let words = [concat!("FIX", "ME"), concat!("XX", "X"), concat!("TO", "DO"), concat!("db", "g!(")];
-    let found = lines_where(|s| s.has_extension(&PROGRAMS), |line| words.iter().any(|w| line.contains(w)));
-    nothing_found("what is left to do is an issue, not a comment", &found);
+    let found =
+        lines_where(|s| s.has_extension(&CODE_EXTENSIONS), |line| words.iter().any(|w| line.contains(w)));
+    assert_no_violations("remove debug prints, and file issues instead of leaving reminders", &found);
 }
 
 #[test]
@@ -83,11 +84,11 @@ fn a_document_has_one_title() {
             found.push(format!("{}: {titles} titles", source.path));
         }
     }
-    nothing_found("a document has one title, its first line", &found);
+    assert_no_violations("documents must have exactly one title, on the first line", &found);
 }
 
 #[test]
-fn links_between_documents_lead_somewhere() {
+fn relative_links_resolve() {
     let mut found = Vec::new();
     for source in sources().iter().filter(|s| s.has_extension(&["md"])) {
         let directory = source.path.rsplit_once('/').map_or("", |(directory, _)| directory);
@@ -99,17 +100,17 @@ fn links_between_documents_lead_somewhere() {
             }
         }
     }
-    nothing_found("a link leads to a file of the repository", &found);
+    assert_no_violations("relative links must point to existing files", &found);
 }
 
 #[test]
-fn no_machine_is_named() {
+fn no_machine_specific_paths() {
     let directories = [concat!("/wo", "rk/"), concat!("/ro", "ot/"), concat!("/ho", "me/")];
     let found = lines_where(|_| true, |line| directories.iter().any(|d| line.contains(d)));
-    nothing_found("no path of a machine it was written on", &found);
+    assert_no_violations("files must not contain machine-specific paths", &found);
 }
 
-/// Hosts that are named on purpose; a package registry or a mirror of one is not among them.
+/// The hosts that URLs may refer to. Package registries and their mirrors are deliberately excluded.
 const HOSTS: [&str; 12] = [
     "127.0.0.1",
     "localhost",
@@ -122,20 +123,20 @@ const HOSTS: [&str; 12] = [
     "prometheus.io",
     "openapis.org",
     "amazonaws.com",
-    // Drawings name their kind of XML by it; nobody asks that host for anything.
+    // Used only as the XML namespace of SVG images.
     "www.w3.org",
 ];
 
 #[test]
-fn no_host_is_named_that_is_not_meant_to_be() {
+fn urls_use_allowed_hosts() {
     let known = |host: &str| HOSTS.iter().any(|name| host == *name || host.ends_with(&format!(".{name}")));
-    let stray = |line: &str| {
+    let has_unknown_host = |line: &str| {
         let hosts = line.split("://").skip(1).map(|rest| {
             let end = rest.find(|c: char| !(c.is_ascii_alphanumeric() || c == '.' || c == '-'));
             &rest[..end.unwrap_or(rest.len())]
         });
         hosts.into_iter().any(|host| host.contains('.') && !known(host))
     };
-    let found = lines_where(|s| s.path != "Cargo.lock", stray);
-    nothing_found("an address leads to a host from the list in this test", &found);
+    let found = lines_where(|s| s.path != "Cargo.lock", has_unknown_host);
+    assert_no_violations("URLs must use a host listed in `HOSTS`", &found);
 }

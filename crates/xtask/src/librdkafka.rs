@@ -1,10 +1,11 @@
-//! librdkafka's own tests against a server. Their source comes with a crate from cargo's registry; it is
-//! copied from there and built once. Each test then runs on its own, with a time limit, and its last lines
-//! say how it went.
+//! Runs librdkafka's test suite against a server.
+//!
+//! The source is copied from the `rdkafka-sys` crate and built once. Each test runs in its own process with a
+//! timeout, and its result is parsed from the summary table.
 
 use crate::{
-    steps::{Steps, Workspace, succeed},
-    tools::once,
+    steps::{Steps, Workspace, run_checked},
+    tools::install_once,
 };
 use anyhow::{Context as _, Result, bail, ensure};
 use std::{
@@ -16,31 +17,30 @@ use std::{
     thread,
 };
 
-/// The time after which a test is ended and counts as failed.
-const LIMIT_S: u32 = 120;
+/// The timeout for one test, in seconds.
+const TIMEOUT_S: u32 = 120;
 
-/// Stands behind the number of a test that leaves out too much, or all, when it is told to be quick.
+/// The test number suffix that disables quick mode, for tests that would skip too much in that mode.
 const FULL: &str = "-full";
 
-/// So many tests run at the same time.
-const AT_ONCE: usize = 4;
+const CONCURRENCY: usize = 4;
 
-/// A test that takes longer is named as slow.
+/// The duration in seconds above which a test is reported as slow.
 const SLOW_S: f64 = 20.0;
 
 /// The subscriptions of test 0033 that also match the topics of earlier rounds.
 const UNSCOPED_PATTERNS: [&str; 2] = ["^.*regex_subscribe_to.*", "^.*regex_subscribe_TOO.*"];
 
-/// How a test went, and after how many seconds.
+/// The result of a test, with its duration in seconds if it passed.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Outcome {
     Passed(f64),
-    /// The test itself decided that it has nothing to do here.
+    /// The test skipped itself.
     Skipped,
     Failed,
 }
 
-/// Builds the tests, unless they are there.
+/// Builds the tests if necessary.
 pub(crate) fn install(steps: &mut Steps<'_>) {
     steps.step("librdkafka's tests", |workspace, _| build(workspace));
 }
@@ -54,14 +54,14 @@ pub(crate) fn run(steps: &mut Steps<'_>, arguments: &[String]) {
         let numbers = if numbers.is_empty() { listed(workspace)? } else { numbers.to_vec() };
         fs::write(tests_directory(workspace).join("test.conf"), format!("bootstrap.servers={address}\n"))?;
         let logs = workspace.tools().join("librdkafka-logs");
-        fs::create_dir_all(&logs).with_context(|| format!("making {}", logs.display()))?;
+        fs::create_dir_all(&logs).with_context(|| format!("cannot create {}", logs.display()))?;
         let (mut passed, mut skipped, mut slow) = (0, 0, Vec::new());
         for (number, outcome) in outcomes(workspace, &numbers, &logs)? {
             match outcome {
                 Outcome::Passed(_) => passed += 1,
                 Outcome::Skipped => skipped += 1,
                 Outcome::Failed => {
-                    let path = log_of(&logs, number);
+                    let path = log_path(&logs, number);
                     let log = fs::read(&path)?;
                     failures.push(format!("{number} failed: {path}\n{}", String::from_utf8_lossy(&log)));
                 }
@@ -90,13 +90,13 @@ fn outcomes<'a>(
         let mut outcomes = Vec::new();
         while let Some(number) = numbers.get(next.fetch_add(1, Ordering::Relaxed)) {
             let outcome = run_one(workspace, number, logs)?;
-            println!("    {number} {}", shown(outcome));
+            println!("    {number} {}", describe(outcome));
             outcomes.push((number.as_str(), outcome));
         }
         Ok(outcomes)
     };
     let parts: Vec<_> = thread::scope(|scope| {
-        let workers: Vec<_> = (0..AT_ONCE).map(|_| scope.spawn(work)).collect();
+        let workers: Vec<_> = (0..CONCURRENCY).map(|_| scope.spawn(work)).collect();
         workers.into_iter().map(|worker| worker.join().expect("a worker does not panic")).collect()
     });
     Ok(parts.into_iter().collect::<Result<Vec<_>>>()?.concat())
@@ -110,7 +110,7 @@ pub(crate) fn run_on_own_server(steps: &mut Steps<'_>) {
     }
 }
 
-/// A server that is ended when it is dropped.
+/// A server process that is killed on drop.
 struct Server {
     process: Child,
     address: String,
@@ -118,7 +118,7 @@ struct Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
@@ -129,9 +129,9 @@ fn start_server(workspace: &Workspace) -> Result<Server> {
     let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
     let directory = &workspace.tools().join("librdkafka-server");
     if directory.exists() {
-        fs::remove_dir_all(directory).with_context(|| format!("emptying {}", directory.display()))?;
+        fs::remove_dir_all(directory).with_context(|| format!("cannot remove {}", directory.display()))?;
     }
-    fs::create_dir_all(directory).with_context(|| format!("making {}", directory.display()))?;
+    fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))?;
     let config = format!(
         "[listen]\nvolt = \"127.0.0.1:0\"\nhttp = \"127.0.0.1:0\"\nkafka = \"{address}\"\n\
          postgres = \"127.0.0.1:0\"\n[kafka]\nauto_create_topics = true\n"
@@ -141,18 +141,22 @@ fn start_server(workspace: &Workspace) -> Result<Server> {
     let mut command = Command::new(workspace.target.join("debug/tollgate"));
     command.arg("serve").current_dir(directory).stdin(Stdio::null()).stderr(log);
     let mut server = Server { process: command.spawn().context("cannot start the server")?, address };
-    // The shell sleeps, so that this program need not.
+    // Poll with the `sleep` command, because clippy.toml disallows `thread::sleep`.
     for _ in 0..60 {
         if TcpStream::connect(&server.address).is_ok() {
             return Ok(server);
         }
-        ensure!(server.process.try_wait()?.is_none(), "the server ended: {}", directory.display());
-        succeed(Command::new("sleep").arg("1"))?;
+        ensure!(
+            server.process.try_wait()?.is_none(),
+            "the server exited; see server.log in {}",
+            directory.display()
+        );
+        run_checked(Command::new("sleep").arg("1"))?;
     }
-    bail!("the server does not listen: {}", directory.display())
+    bail!("the server is not listening; see server.log in {}", directory.display())
 }
 
-fn shown(outcome: Outcome) -> String {
+fn describe(outcome: Outcome) -> String {
     match outcome {
         Outcome::Passed(seconds) => format!("passed after {seconds:.1} s"),
         Outcome::Skipped => "skipped".into(),
@@ -168,7 +172,7 @@ fn tests_directory(workspace: &Workspace) -> PathBuf {
     source(workspace).join("tests")
 }
 
-/// The numbers in the list; `#` begins a comment.
+/// Returns the test numbers in `tests.txt`, where `#` starts a comment.
 fn listed(workspace: &Workspace) -> Result<Vec<String>> {
     let path = workspace.root.join("tests/kafka/librdkafka/tests.txt");
     let list = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
@@ -183,23 +187,23 @@ fn numbers(list: &str) -> Vec<String> {
 fn build(workspace: &Workspace) -> Result<()> {
     let origin = registry_source(workspace)?;
     let directory = source(workspace);
-    once(&directory, &format!("{} {UNSCOPED_PATTERNS:?}", origin.display()), || {
+    install_once(&directory, &format!("{} {UNSCOPED_PATTERNS:?}", origin.display()), || {
         let from = origin.join(".");
-        succeed(Command::new("cp").arg("-r").arg(from).arg(&directory))?;
-        succeed(Command::new("chmod").args(["-R", "u+w"]).arg(&directory))?;
+        run_checked(Command::new("cp").arg("-r").arg(from).arg(&directory))?;
+        run_checked(Command::new("chmod").args(["-R", "u+w"]).arg(&directory))?;
         let test = directory.join("tests/0033-regex_subscribe.c");
         fs::write(&test, scope_patterns(fs::read_to_string(&test)?)?)?;
-        // A crate keeps no file's permission to be run.
+        // Crate archives do not preserve the executable bit.
         let modules = "chmod +x configure lds-gen.py mklove/modules/*";
-        succeed(Command::new("sh").args(["-c", modules]).current_dir(&directory))?;
-        let processors = std::thread::available_parallelism().map_or(1, usize::from).to_string();
-        // To optimise them takes far longer than it saves, for they mostly wait.
-        quietly(
+        run_checked(Command::new("sh").args(["-c", modules]).current_dir(&directory))?;
+        let cpus = std::thread::available_parallelism().map_or(1, usize::from).to_string();
+        // The tests mostly wait, so optimization would cost more time than it saves.
+        run_quietly(
             &directory,
             &["./configure", "--disable-curl", "--disable-optimization", "--disable-debug-symbols"],
         )?;
-        quietly(&directory, &["make", "-j", &processors, "libs"])?;
-        quietly(&directory, &["make", "-j", &processors, "-C", "tests", "build"])
+        run_quietly(&directory, &["make", "-j", &cpus, "libs"])?;
+        run_quietly(&directory, &["make", "-j", &cpus, "-C", "tests", "build"])
     })
 }
 
@@ -220,19 +224,20 @@ fn scope_patterns(mut source: String) -> Result<String> {
     Ok(source)
 }
 
-/// Where cargo keeps the source: beside the manifest of the crate that brings it.
+/// Returns the librdkafka source directory inside the `rdkafka-sys` crate.
 fn registry_source(workspace: &Workspace) -> Result<PathBuf> {
     let manifest = workspace.root.join("Cargo.toml");
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(["metadata", "--format-version", "1", "--locked", "--manifest-path"]).arg(&manifest);
     let output = cargo.stderr(Stdio::inherit()).output().context("cannot start cargo metadata")?;
-    ensure!(output.status.success(), "cargo metadata ended with {}", output.status);
+    ensure!(output.status.success(), "cargo metadata failed with {}", output.status);
     let metadata = String::from_utf8(output.stdout).context("cargo metadata is not UTF-8")?;
-    let manifest = manifest_of("rdkafka-sys", &metadata).context("cargo metadata names no rdkafka-sys")?;
+    let manifest =
+        manifest_of("rdkafka-sys", &metadata).context("cargo metadata does not list rdkafka-sys")?;
     Ok(manifest.with_file_name("librdkafka"))
 }
 
-/// The path of a package's manifest in what cargo tells of a workspace.
+/// Finds a package's manifest path in the output of `cargo metadata`.
 fn manifest_of(package: &str, metadata: &str) -> Option<PathBuf> {
     let mut paths = metadata
         .split("\"manifest_path\":\"")
@@ -246,45 +251,44 @@ fn manifest_of(package: &str, metadata: &str) -> Option<PathBuf> {
     })
 }
 
-/// Runs a command that says too much; what it said is shown if it fails. Nothing of it may be kept in the
-/// directory itself, where `configure` would take a file named `configure.log` for a part of it.
-fn quietly(directory: &Path, words: &[&str]) -> Result<()> {
+/// Runs a command and prints its output only on failure. The output is buffered in memory because `configure`
+/// would mistake a `configure.log` file for one of its modules.
+fn run_quietly(directory: &Path, words: &[&str]) -> Result<()> {
     let mut command = Command::new(words[0]);
     command.args(&words[1..]).current_dir(directory).stdin(Stdio::null());
     let output = command.output().with_context(|| format!("cannot start {}", words[0]))?;
     if !output.status.success() {
         eprint!("{}", String::from_utf8_lossy(&output.stdout));
         eprint!("{}", String::from_utf8_lossy(&output.stderr));
-        bail!("{} ended with {}", words.join(" "), output.status);
+        bail!("{} failed with {}", words.join(" "), output.status);
     }
     Ok(())
 }
 
-/// The file with what a test said.
-fn log_of(logs: &Path, test: &str) -> String {
+fn log_path(logs: &Path, test: &str) -> String {
     logs.join(format!("{test}.log")).display().to_string()
 }
 
 fn run_one(workspace: &Workspace, test: &str, logs: &Path) -> Result<Outcome> {
-    let log = log_of(logs, test);
-    let file = fs::File::create(&log).with_context(|| format!("making {log}"))?;
+    let log = log_path(logs, test);
+    let file = fs::File::create(&log).with_context(|| format!("cannot create {log}"))?;
     let mut command = Command::new("timeout");
-    command.arg("--kill-after=5").arg(LIMIT_S.to_string()).args(["./test-runner", "-p1", "-E"]);
+    command.arg("--kill-after=5").arg(TIMEOUT_S.to_string()).args(["./test-runner", "-p1", "-E"]);
     let number = test.strip_suffix(FULL).unwrap_or_else(|| {
         command.arg("-Q");
         test
     });
     command.current_dir(tests_directory(workspace)).stdin(Stdio::null());
     command.env("LD_LIBRARY_PATH", "../src:../src-cpp").env("TESTS", number);
-    command.stdout(file.try_clone().context("a second handle of the log")?).stderr(file);
+    command.stdout(file.try_clone().context("cannot duplicate the log file handle")?).stderr(file);
     let status = command.status().context("cannot start timeout")?;
-    let said = fs::read(&log).with_context(|| format!("reading {log}"))?;
-    Ok(outcome(number, status.success(), &String::from_utf8_lossy(&said)))
+    let output = fs::read(&log).with_context(|| format!("reading {log}"))?;
+    Ok(outcome(number, status.success(), &String::from_utf8_lossy(&output)))
 }
 
-/// Reads the table at the end: a row with the time of all, then one for each test with that number.
-fn outcome(number: &str, success: bool, said: &str) -> Outcome {
-    let rows = said.lines().filter_map(row);
+/// Parses the summary table, which has a `<MAIN>` row with the total time and one row per subtest.
+fn outcome(number: &str, success: bool, output: &str) -> Outcome {
+    let rows = output.lines().filter_map(row);
     let (mut seconds, mut passed, mut skipped) = (0.0, false, false);
     for (name, verdict, row_seconds) in rows {
         if name.starts_with(number) {
@@ -301,7 +305,7 @@ fn outcome(number: &str, success: bool, said: &str) -> Outcome {
     }
 }
 
-/// `| NAME | VERDICT | SECONDS s | REASON`, among codes for colours.
+/// Parses `| NAME | VERDICT | SECONDS s | REASON`, ignoring ANSI color codes.
 fn row(line: &str) -> Option<(&str, &str, f64)> {
     let mut cells = line.strip_prefix('|')?.split('|');
     let name = cells.next()?.split_ascii_whitespace().last()?;
@@ -320,7 +324,7 @@ mod tests {
         |\u{1b}[33m 0045_subscribe_update_topic_remove       |    SKIPPED |   0.000s \u{1b}[0m| needs more\n";
 
     #[test]
-    fn the_table_at_the_end_says_how_a_test_went() {
+    fn parses_outcome_from_summary_table() {
         assert_eq!(outcome("0045", true, PASSED), Outcome::Passed(1.241));
         assert_eq!(outcome("0045", false, PASSED), Outcome::Failed);
         assert_eq!(outcome("0045", true, "it crashed"), Outcome::Failed);
@@ -337,12 +341,12 @@ mod tests {
     }
 
     #[test]
-    fn the_list_has_a_number_a_line_and_comments() {
+    fn list_ignores_comments_and_blank_lines() {
         assert_eq!(numbers("# first\n0001\n\n0003 # why\n"), ["0001", "0003"]);
     }
 
     #[test]
-    fn the_manifest_is_found_by_the_name_of_its_directory() {
+    fn finds_manifest_by_directory_name() {
         let metadata = r#"{"manifest_path":"/r/rdkafka-sys-macros-1.0/Cargo.toml"},
             {"manifest_path":"/r/rdkafka-sys-4.10.0+2.12.1/Cargo.toml","name":"rdkafka-sys"}"#;
         let found = manifest_of("rdkafka-sys", metadata);

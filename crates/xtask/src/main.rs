@@ -15,7 +15,7 @@ use steps::{FULL, Steps, Workspace};
 const USAGE: &str = "\
 usage: cargo xtask COMMAND
 
-  check              check formatting, and run Clippy, tidy and the unit tests
+  check              check formatting, and run Clippy, rustdoc, tidy and the unit tests
   compat [FILTER]    install third-party clients and tools, then run the compatibility tests
   ci                 run check, `cargo test --workspace` and compat
   tools              install the tools for compat without running tests
@@ -65,7 +65,7 @@ fn main() -> ExitCode {
         "release" => release::run(&mut steps),
         "package" => package::run(&mut steps, &arguments),
         "ci" => {
-            tools::install_beside(&mut steps, lint);
+            tools::install_during(&mut steps, lint);
             // This includes the tests of `check`.
             cargo_test::run(&mut steps, "workspace tests", &[]);
             compat(&mut steps, &[]);
@@ -85,6 +85,7 @@ fn main() -> ExitCode {
 fn lint(steps: &mut Steps<'_>) {
     steps.cargo("formatting", &["fmt", "--all", "--check"]);
     steps.cargo("lints", &["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]);
+    steps.cargo("API documentation", &["doc", "--workspace", "--no-deps", "--lib"]);
 }
 
 /// Runs the tests that are marked `#[ignore]` because they require a third-party program or a dataset. They

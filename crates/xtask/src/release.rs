@@ -1,11 +1,12 @@
-//! A release: the server is built once with counters, run on its own demos, and built again by what was
-//! counted, so that the compiler lays out and inlines for the paths that calls really take. Then it is
-//! packed. `bench` is built with it and shares its engine: it adds large policies to the profile, and what it
-//! measures in process is the code that users get.
+//! Builds and packages a release with profile-guided optimization (PGO).
+//!
+//! An instrumented server runs the demos, and the resulting profile guides the final build. `bench` is built
+//! alongside it and shares its engine. This adds large policies to the profile and lets in-process benchmarks
+//! measure the released code.
 
 use crate::{
     package::{self, Compression},
-    steps::{FULL, Steps, Workspace, cargo, printed, succeed},
+    steps::{FULL, Steps, Workspace, capture_stdout, cargo, run_checked},
 };
 use anyhow::{Context as _, Result, ensure};
 use std::{
@@ -16,10 +17,10 @@ use std::{
     time::Duration,
 };
 
-/// What the counting server does: taps as they come under full load and one by one, then payments.
+/// The training demos: taps at a high rate, taps at the default rate, and payments.
 const TRAINING: [&str; 3] = ["--rate 100000 --seconds 15", "--seconds 3", "payments --rate 5000 --seconds 8"];
 
-/// Then it is asked this, in turn, beside a few payments. Code that never ran would be compiled to be small.
+/// Commands that run repeatedly during `ANALYSES_DEMO`. Code missing from the profile is optimized for size.
 const ANALYSES: [&str; 2] = ["rules backtest payments-pack", "rules report payments_pack"];
 const ANALYSES_DEMO: &str = "payments --rate 500 --seconds 15";
 
@@ -27,35 +28,39 @@ const ANALYSES_DEMO: &str = "payments --rate 500 --seconds 15";
 const RULES_TRAINING: [&str; 2] = ["decisions --calls 200000", "windows --events 10000"];
 
 pub(crate) fn run(steps: &mut Steps<'_>) {
-    steps.step("a profile-guided build, and its packages", |workspace, _| {
+    steps.step("profile-guided build and packaging", |workspace, _| {
         let merger = profile_merger()?;
         let (directory, output) = (workspace.target.join("guided"), workspace.target.join("packages"));
-        for earlier in [&directory, &output].into_iter().filter(|earlier| earlier.exists()) {
-            fs::remove_dir_all(earlier)?;
+        for stale in [&directory, &output].into_iter().filter(|stale| stale.exists()) {
+            fs::remove_dir_all(stale)?;
         }
-        let (counts, profile) = (directory.join("counts"), directory.join("tollgate.profdata"));
-        let counting = build(workspace, &directory, "-Cprofile-generate", &counts)?;
-        train(&counting.join("tollgate"), &directory.join("data"))?;
+        let (raw_profiles, profile) = (directory.join("counts"), directory.join("tollgate.profdata"));
+        let instrumented = build(workspace, &directory, "-Cprofile-generate", &raw_profiles)?;
+        train(&instrumented.join("tollgate"), &directory.join("data"))?;
         for arguments in RULES_TRAINING {
-            succeed(Command::new(counting.join("bench")).args(arguments.split(' ')))?;
+            run_checked(Command::new(instrumented.join("bench")).args(arguments.split(' ')))?;
         }
-        succeed(Command::new(merger).arg("merge").arg("-o").arg(&profile).arg(&counts))?;
+        run_checked(Command::new(merger).arg("merge").arg("-o").arg(&profile).arg(&raw_profiles))?;
         let guided = build(workspace, &directory, "-Cprofile-use", &profile)?;
         let (server, bench) = (output.join("tollgate"), guided.join("bench"));
         fs::create_dir_all(&output)?;
         fs::copy(guided.join("tollgate"), &server)?;
-        println!("the server is {}, and {} has its engine", server.display(), bench.display());
+        println!(
+            "built the server at {} and the matching benchmark at {}",
+            server.display(),
+            bench.display()
+        );
         package::build(workspace, &server, &output, Compression::Best)
     });
 }
 
-/// Builds the server and `bench` with one more option of the compiler, and answers their directory.
+/// Builds the server and `bench` with an extra compiler option and returns their directory.
 fn build(workspace: &Workspace, directory: &Path, option: &str, path: &Path) -> Result<PathBuf> {
-    // Where a target is named, build scripts and macros do not get the option.
-    let target = rustc_says("host-tuple")?;
-    let given = std::env::var("RUSTFLAGS").unwrap_or_default();
+    // With an explicit target, the option does not apply to build scripts and procedural macros.
+    let target = rustc_print("host-tuple")?;
+    let existing_flags = std::env::var("RUSTFLAGS").unwrap_or_default();
     let option = format!("{option}={}", path.display());
-    let flags: Vec<&str> = given.split_whitespace().chain([option.as_str()]).collect();
+    let flags: Vec<&str> = existing_flags.split_whitespace().chain([option.as_str()]).collect();
     let mut cargo = cargo(workspace);
     cargo.args([
         "build",
@@ -66,12 +71,12 @@ fn build(workspace: &Workspace, directory: &Path, option: &str, path: &Path) -> 
         "--package=tollgate",
         "--package=bench",
     ]);
-    succeed(cargo.env("CARGO_TARGET_DIR", directory).env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f")))?;
+    run_checked(cargo.env("CARGO_TARGET_DIR", directory).env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f")))?;
     Ok(directory.join(target).join("dist"))
 }
 
 fn train(server: &Path, data: &Path) -> Result<()> {
-    let directory = data.parent().context("the data is in a directory")?;
+    let directory = data.parent().context("the data directory has no parent")?;
     let tollgate = |arguments: &str| {
         let mut command = Command::new(server);
         command.current_dir(directory).args(arguments.split(' '));
@@ -81,33 +86,36 @@ fn train(server: &Path, data: &Path) -> Result<()> {
         tollgate(&format!("demo {arguments} --volt-port 0 --kafka-port 0 --http-port {port} --data-dir"))
     };
     for arguments in TRAINING {
-        succeed(demo(arguments, 0).arg(data))?;
+        run_checked(demo(arguments, 0).arg(data))?;
         fs::remove_dir_all(data)?;
     }
     let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
-    let (mut node, mut answers) = (demo(ANALYSES_DEMO, address.port()).arg(data).spawn()?, 0);
+    let (mut node, mut completed) = (demo(ANALYSES_DEMO, address.port()).arg(data).spawn()?, 0);
     while node.try_wait()?.is_none() {
-        let analysis = format!("{} --http {address}", ANALYSES[answers % ANALYSES.len()]);
-        // It fails while the node starts or ends.
+        let analysis = format!("{} --http {address}", ANALYSES[completed % ANALYSES.len()]);
+        // The command fails while the node is starting or stopping.
         match tollgate(&analysis).output()?.status.success() {
-            true => answers += 1,
+            true => completed += 1,
             false => std::thread::park_timeout(Duration::from_millis(200)),
         }
     }
-    ensure!(node.wait()?.success() && answers >= ANALYSES.len(), "the demo has not answered {ANALYSES:?}");
-    println!("{answers} back-tests and reports");
+    ensure!(
+        node.wait()?.success() && completed >= ANALYSES.len(),
+        "the demo failed or did not complete {ANALYSES:?}"
+    );
+    println!("ran {completed} backtests and reports");
     Ok(fs::remove_dir_all(data)?)
 }
 
-/// The `llvm-profdata` of the compiler's own LLVM: another version cannot read its counts.
+/// Returns the path of the toolchain's `llvm-profdata`. Other LLVM versions cannot read its raw profiles.
 fn profile_merger() -> Result<PathBuf> {
-    let merger = Path::new(&rustc_says("target-libdir")?).with_file_name("bin").join("llvm-profdata");
+    let merger = Path::new(&rustc_print("target-libdir")?).with_file_name("bin").join("llvm-profdata");
     if !merger.exists() {
-        succeed(Command::new("rustup").args(["component", "add", "llvm-tools"]))?;
+        run_checked(Command::new("rustup").args(["component", "add", "llvm-tools"]))?;
     }
     Ok(merger)
 }
 
-fn rustc_says(what: &str) -> Result<String> {
-    printed(Command::new("rustc").args(["--print", what]))
+fn rustc_print(item: &str) -> Result<String> {
+    capture_stdout(Command::new("rustc").args(["--print", item]))
 }

@@ -10,10 +10,10 @@ use std::{
 /// The Cargo option that enables every optional feature of the server.
 pub(crate) const FULL: &str = "--features=tollgate/full";
 
-/// Where the sources are, and where built things go.
+/// The source and build directories.
 pub(crate) struct Workspace {
     pub root: PathBuf,
-    /// Cargo's target directory, wherever it was told to put it.
+    /// Cargo's target directory, which may be outside `root`.
     pub target: PathBuf,
 }
 
@@ -29,7 +29,7 @@ impl Workspace {
         Workspace { root: above(&manifest, 2), target: above(&program, 2) }
     }
 
-    /// Tools that tests need and that aren't Debian packages; the tests look for them at the same place.
+    /// Returns the directory of the test tools that are not Debian packages. Tests use the same path.
     pub(crate) fn tools(&self) -> PathBuf {
         self.target.join("test-tools")
     }
@@ -47,7 +47,8 @@ impl<'a> Steps<'a> {
         Steps { workspace, done: 0, failures: Vec::new() }
     }
 
-    /// Announces a step and runs it. It may say what failed in several lines; an error is one more.
+    /// Prints a step's name and runs it. `work` can report failures by pushing messages or returning an
+    /// error.
     pub(crate) fn step(&mut self, name: &str, work: impl FnOnce(&Workspace, &mut Vec<String>) -> Result<()>) {
         println!("==> {name}");
         let mut failures = Vec::new();
@@ -69,15 +70,15 @@ impl<'a> Steps<'a> {
         self.failures.len() == failures
     }
 
-    /// Runs two rows of steps at the same time, and remembers what failed in either.
-    pub(crate) fn side_by_side(&mut self, one: impl FnOnce(&mut Self) + Send, other: impl FnOnce(&mut Self)) {
-        let mut beside = Steps::new(self.workspace);
+    /// Runs two sequences of steps concurrently and collects the failures of both.
+    pub(crate) fn concurrently(&mut self, one: impl FnOnce(&mut Self) + Send, other: impl FnOnce(&mut Self)) {
+        let mut background = Steps::new(self.workspace);
         std::thread::scope(|scope| {
-            scope.spawn(|| one(&mut beside));
+            scope.spawn(|| one(&mut background));
             other(self);
         });
-        self.done += beside.done;
-        self.failures.append(&mut beside.failures);
+        self.done += background.done;
+        self.failures.append(&mut background.failures);
     }
 
     pub(crate) fn summary(self) -> ExitCode {
@@ -93,12 +94,12 @@ impl<'a> Steps<'a> {
     }
 }
 
-/// Cargo, in the workspace, building where this program was built.
+/// Returns a Cargo command that uses the workspace's root and target directory.
 pub(crate) fn cargo(workspace: &Workspace) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.current_dir(&workspace.root).env("CARGO_TARGET_DIR", &workspace.target);
-    // `cargo run` has set these for this program. ring's build script watches them, so ring and all that uses
-    // it would be built again whenever cargo is started by hand in between.
+    // `cargo run` sets these variables. ring's build script tracks them, so inheriting them would rebuild
+    // ring and its dependents whenever xtask and plain Cargo runs alternate.
     for (name, _) in std::env::vars_os() {
         if name
             .to_str()
@@ -110,28 +111,28 @@ pub(crate) fn cargo(workspace: &Workspace) -> Command {
     command
 }
 
-/// Runs a command to its end; anything but success is an error that names the command.
-pub(crate) fn succeed(command: &mut Command) -> Result<()> {
-    let status = command.status().with_context(|| format!("cannot start {}", shown(command)))?;
+/// Runs a command and returns an error if it does not exit successfully.
+pub(crate) fn run_checked(command: &mut Command) -> Result<()> {
+    let status = command.status().with_context(|| format!("cannot start {}", command_line(command)))?;
     if !status.success() {
-        bail!("{} ended with {status}", shown(command));
+        bail!("{} failed with {status}", command_line(command));
     }
     Ok(())
 }
 
-/// The same, and what it printed, without the end of its last line.
-pub(crate) fn printed(command: &mut Command) -> Result<String> {
+/// Runs a command that must succeed and returns its standard output without trailing whitespace.
+pub(crate) fn capture_stdout(command: &mut Command) -> Result<String> {
     let output = command.stderr(Stdio::inherit()).output();
-    let output = output.with_context(|| format!("cannot start {}", shown(command)))?;
+    let output = output.with_context(|| format!("cannot start {}", command_line(command)))?;
     if !output.status.success() {
-        bail!("{} ended with {}", shown(command), output.status);
+        bail!("{} failed with {}", command_line(command), output.status);
     }
     Ok(String::from_utf8(output.stdout)?.trim_end().to_owned())
 }
 
 /// Runs a command and echoes its output. On failure, the error contains all output except progress lines.
 pub(crate) fn run_recorded(mut command: Command) -> Result<()> {
-    let (name, (reader, writer)) = (shown(&command), std::io::pipe()?);
+    let (name, (reader, writer)) = (command_line(&command), std::io::pipe()?);
     command.stdout(writer.try_clone()?).stderr(writer);
     let mut child = command.spawn().with_context(|| format!("cannot start {name}"))?;
     // The command holds the write end of the pipe, which must be closed for the loop to end.
@@ -147,7 +148,7 @@ pub(crate) fn run_recorded(mut command: Command) -> Result<()> {
     }
     let status = child.wait()?;
     if !status.success() {
-        bail!("{name} ended with {status}{output}");
+        bail!("{name} failed with {status}{output}");
     }
     Ok(())
 }
@@ -168,8 +169,8 @@ fn is_progress(line: &str) -> bool {
         || line.starts_with("test ") && (line.ends_with(" ... ok") || line.contains(" ... ignored"))
 }
 
-/// A command as one would type it.
-pub(crate) fn shown(command: &Command) -> String {
+/// Formats a command for messages.
+pub(crate) fn command_line(command: &Command) -> String {
     let program = Path::new(command.get_program()).file_name().unwrap_or_default();
     let words = std::iter::once(program).chain(command.get_args());
     words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ")
@@ -189,11 +190,11 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_on_either_side_is_remembered() {
+    fn concurrent_steps_report_all_failures() {
         let workspace = Workspace::find();
         let mut steps = Steps::new(&workspace);
         let failing = |name| move |steps: &mut Steps<'_>| steps.step(name, |_, _| bail!("no"));
-        steps.side_by_side(failing("download"), failing("lints"));
+        steps.concurrently(failing("download"), failing("lints"));
         assert_eq!(steps.done, 2);
         assert_eq!(steps.failures, ["lints: no", "download: no"]);
     }

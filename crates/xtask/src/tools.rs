@@ -1,9 +1,9 @@
-//! What the tests need and the workspace doesn't bring: each named here, installed once, and left alone when
-//! it is there. Debian's packages through apt-get, VoltDB's own clients from PyPI and Maven Central into the
-//! target directory.
+//! Installs the third-party tools that the compatibility tests need, skipping those already present.
+//!
+//! Debian packages are installed with `apt-get`. Everything else goes into the target directory.
 
 use crate::{
-    steps::{Steps, Workspace, succeed},
+    steps::{Steps, Workspace, run_checked},
     tools_kafka, tools_packages,
 };
 use anyhow::{Context as _, Result, bail};
@@ -13,7 +13,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-/// A program the tests start: how to see that it is there, and the package that brings it.
+/// A required program: a command that detects it and the Debian package that provides it.
 pub(crate) struct Program {
     pub probe: &'static [&'static str],
     pub package: &'static str,
@@ -28,18 +28,18 @@ const PROGRAMS: [Program; 10] = [
     Program { probe: &["javac", "-version"], package: "default-jdk-headless" },
     Program { probe: &["mvn", "--version"], package: "maven" },
     Program { probe: &["curl", "--version"], package: "curl" },
-    // Chromium without its own windows and tabs, which take more time than the pages in them.
+    // The headless shell omits the browser UI, which takes longer to start than the pages under test.
     Program { probe: &["chromium-headless-shell", "--version"], package: "chromium-headless-shell" },
-    // bench's peers: a server of each is started and its answers are compared with the rules.
+    // `bench` runs the same rules on these servers and compares the results.
     Program { probe: &["redis-server", "--version"], package: "redis-server" },
     Program { probe: &["sh", "-c", "ls /usr/lib/postgresql/*/bin/postgres"], package: "postgresql" },
 ];
 
-/// VoltDB's Python client: the newest there is when the target directory is made.
+/// VoltDB's Python client. It is unpinned, so a fresh target directory gets the latest version.
 const PYTHON_CLIENT: &str = "voltdbclient";
 
-/// What `tests/services` is made of: an S3 server, and OTLP's definitions. moto's extra `server` would bring
-/// all of AWS, where flask is enough.
+/// The S3 server and OTLP definitions for `tests/services`. Flask is listed directly because moto's `server`
+/// extra would install the dependencies of every AWS service.
 const SERVICES: [&str; 4] = ["moto[s3]", "flask", "flask-cors", "opentelemetry-proto"];
 
 /// pyarrow, which verifies Parquet and Arrow output, and the PostgreSQL clients for Python.
@@ -52,27 +52,26 @@ const PYARROW: [&str; 6] = [
     "SQLAlchemy==2.1.10",
 ];
 
-/// VoltDB's Java client: the newest on Maven Central, and one from before its rewrite for Java 17. What else
-/// they need is in tests/java/pom.xml.
+/// The VoltDB Java client versions: the latest on Maven Central and one from before the Java 17 rewrite.
+/// Their dependencies are in `tests/java/pom.xml`.
 pub(crate) const JAVA_CLIENT_VERSIONS: [&str; 2] = ["13.2.2", "11.4.2"];
 
-/// Installs what is missing. A failure doesn't keep the tests from running: those that lack a tool fail by
-/// name.
+/// Installs the missing tools. If an installation fails, only the tests that need that tool fail.
 pub(crate) fn install(steps: &mut Steps<'_>) {
-    install_beside(steps, |_| {});
+    install_during(steps, |_| {});
 }
 
-/// The same, with `work` beside the downloads, which leave a processor idle. Debian's packages come before
-/// both, since the product is built with some of them.
-pub(crate) fn install_beside(steps: &mut Steps<'_>, work: impl FnOnce(&mut Steps<'_>)) {
+/// Installs the missing tools and runs `work` during the downloads, which leave the CPU idle. Debian packages
+/// are installed first because the build needs some of them.
+pub(crate) fn install_during(steps: &mut Steps<'_>, work: impl FnOnce(&mut Steps<'_>)) {
     steps.step("Debian packages that the tests need", |_, _| install_programs());
-    steps.side_by_side(download, work);
+    steps.concurrently(download, work);
 }
 
 fn download(steps: &mut Steps<'_>) {
     steps
         .step("VoltDB's Python client", |workspace, _| install_python(workspace, "python", &[PYTHON_CLIENT]));
-    steps.step("an S3 server and a collector of traces", |workspace, _| {
+    steps.step("S3 server and trace collector", |workspace, _| {
         install_python(workspace, "services", &SERVICES)
     });
     steps.step("pyarrow, pandas and PostgreSQL's drivers", |workspace, _| {
@@ -94,17 +93,17 @@ fn download(steps: &mut Steps<'_>) {
     tools_packages::install(steps);
 }
 
-/// Where the test of the rules' language looks for them.
+/// Converts the CEL conformance suite to the JSON file that the tests read.
 fn install_conformance_tests(workspace: &Workspace) -> Result<()> {
     tools_kafka::install_javascript(workspace, "tests/rules/cel", "cel")?;
     let directory = workspace.tools().join("cel");
     let mut node = Command::new("node");
     node.arg(workspace.root.join("tests/rules/cel/cases.js"));
     node.arg(directory.join("node_modules/@bufbuild/cel-spec")).arg(directory.join("conformance.json"));
-    succeed(&mut node)
+    run_checked(&mut node)
 }
 
-pub(crate) fn answers(probe: &[&str]) -> bool {
+pub(crate) fn probe_succeeds(probe: &[&str]) -> bool {
     let mut command = Command::new(probe[0]);
     command.args(&probe[1..]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     command.status().is_ok_and(|status| status.success())
@@ -112,7 +111,7 @@ pub(crate) fn answers(probe: &[&str]) -> bool {
 
 fn install_programs() -> Result<()> {
     let programs = PROGRAMS.iter().chain(&tools_kafka::PROGRAMS).chain(&tools_packages::PROGRAMS);
-    let missing: Vec<&str> = programs.filter(|p| !answers(p.probe)).map(|p| p.package).collect();
+    let missing: Vec<&str> = programs.filter(|p| !probe_succeeds(p.probe)).map(|p| p.package).collect();
     if missing.is_empty() {
         return Ok(());
     }
@@ -124,32 +123,33 @@ fn install_programs() -> Result<()> {
 
 /// Runs `apt-get` as root.
 pub(crate) fn apt_get(arguments: &[&str]) -> Result<()> {
-    let words: &[&str] = if answers(&["sh", "-c", "test $(id -u) = 0"]) {
+    let words: &[&str] = if probe_succeeds(&["sh", "-c", "test $(id -u) = 0"]) {
         &["apt-get"]
-    } else if answers(&["sudo", "--non-interactive", "true"]) {
+    } else if probe_succeeds(&["sudo", "--non-interactive", "true"]) {
         &["sudo", "--non-interactive", "apt-get"]
     } else {
         bail!("apt-get {} needs root", arguments.join(" "));
     };
     let mut command = Command::new(words[0]);
-    succeed(command.args(&words[1..]).args(arguments).env("DEBIAN_FRONTEND", "noninteractive"))
+    run_checked(command.args(&words[1..]).args(arguments).env("DEBIAN_FRONTEND", "noninteractive"))
 }
 
-/// An environment of Python's with these packages from PyPI, in a directory among the tools.
+/// Creates a Python virtual environment with `packages` under the tools directory.
 pub(crate) fn install_python(workspace: &Workspace, directory: &str, packages: &[&str]) -> Result<()> {
     let directory = workspace.tools().join(directory);
-    once(&directory, &packages.join(" "), || {
-        succeed(Command::new("python3").args(["-m", "venv", "--without-pip"]).arg(&directory))?;
-        // Most modules are never imported, and the others are compiled when they are.
-        succeed(
+    install_once(&directory, &packages.join(" "), || {
+        run_checked(Command::new("python3").args(["-m", "venv", "--without-pip"]).arg(&directory))?;
+        // Skip bytecode compilation, because most modules are never imported.
+        run_checked(
             pip(workspace)?.arg("--python").arg(&directory).args(["install", "--no-compile"]).args(packages),
         )
     })
 }
 
-/// One pip fills all environments, for to install it takes longer than most of what it installs.
+/// Returns a command for the pip that all environments share. Installing pip into each would be slower than
+/// installing most of their packages.
 pub(crate) fn pip(workspace: &Workspace) -> Result<Command> {
-    /// The first with `--python`.
+    /// The first version that supports `--python`.
     const VERSION: &str = "pip>=22.3";
     let directory = workspace.tools().join("pip");
     let pip = || {
@@ -157,9 +157,9 @@ pub(crate) fn pip(workspace: &Workspace) -> Result<Command> {
         pip.args(["-m", "pip", "--quiet", "--disable-pip-version-check"]);
         pip
     };
-    once(&directory, VERSION, || {
-        succeed(Command::new("python3").args(["-m", "venv"]).arg(&directory))?;
-        succeed(pip().args(["install", VERSION]))
+    install_once(&directory, VERSION, || {
+        run_checked(Command::new("python3").args(["-m", "venv"]).arg(&directory))?;
+        run_checked(pip().args(["install", VERSION]))
     })?;
     Ok(pip())
 }
@@ -167,8 +167,8 @@ pub(crate) fn pip(workspace: &Workspace) -> Result<Command> {
 fn install_java_client(workspace: &Workspace, version: &str) -> Result<()> {
     let directory = workspace.tools().join("java").join(version);
     let pom = workspace.root.join("tests/java/pom.xml");
-    let wanted = fs::read_to_string(&pom).with_context(|| pom.display().to_string())?;
-    once(&directory, &wanted, || {
+    let cache_key = fs::read_to_string(&pom).with_context(|| pom.display().to_string())?;
+    install_once(&directory, &cache_key, || {
         let mut maven = Command::new("mvn");
         maven
             .args(["--quiet", "--batch-mode", "-Dstyle.color=never", "dependency:copy-dependencies"])
@@ -176,22 +176,26 @@ fn install_java_client(workspace: &Workspace, version: &str) -> Result<()> {
             .arg(&pom);
         maven.arg(format!("-Dvoltdbclient.version={version}"));
         maven.arg(format!("-DoutputDirectory={}", directory.display()));
-        succeed(&mut maven)
+        run_checked(&mut maven)
     })
 }
 
-/// Fills a directory unless it was filled for the same wish before; a half-filled one starts anew.
-pub(crate) fn once(directory: &Path, wanted: &str, fill: impl FnOnce() -> Result<()>) -> Result<()> {
+/// Runs `fill` in a clean directory, unless it has already succeeded there for the same `cache_key`.
+pub(crate) fn install_once(
+    directory: &Path,
+    cache_key: &str,
+    fill: impl FnOnce() -> Result<()>,
+) -> Result<()> {
     let marker = directory.join("installed");
-    if fs::read_to_string(&marker).is_ok_and(|found| found == wanted) {
+    if fs::read_to_string(&marker).is_ok_and(|found| found == cache_key) {
         return Ok(());
     }
     if directory.exists() {
         fs::remove_dir_all(directory).with_context(|| format!("removing {}", directory.display()))?;
     }
-    fs::create_dir_all(directory).with_context(|| format!("making {}", directory.display()))?;
+    fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))?;
     fill()?;
-    fs::write(&marker, wanted).with_context(|| format!("writing {}", marker.display()))
+    fs::write(&marker, cache_key).with_context(|| format!("writing {}", marker.display()))
 }
 
 #[cfg(test)]
@@ -200,26 +204,26 @@ mod tests {
     use std::cell::Cell;
 
     #[test]
-    fn a_directory_is_filled_once_for_each_wish_and_again_after_a_failure() {
+    fn install_is_cached_by_key_and_retried_after_failure() {
         let directory = std::env::temp_dir().join(format!("tollgate-xtask-{}", std::process::id()));
         let fills = Cell::new(0);
         let fill = || {
             fills.set(fills.get() + 1);
             Ok(())
         };
-        once(&directory, "one", fill).unwrap();
-        once(&directory, "one", fill).unwrap();
+        install_once(&directory, "one", fill).unwrap();
+        install_once(&directory, "one", fill).unwrap();
         assert_eq!(fills.get(), 1);
-        assert!(once(&directory, "two", || bail!("no network")).is_err());
-        once(&directory, "two", fill).unwrap();
+        assert!(install_once(&directory, "two", || bail!("no network")).is_err());
+        install_once(&directory, "two", fill).unwrap();
         assert_eq!(fills.get(), 2);
         fs::remove_dir_all(&directory).unwrap();
     }
 
     #[test]
-    fn a_probe_of_a_program_that_is_not_there_fails() {
-        assert!(answers(&["true"]));
-        assert!(!answers(&["false"]));
-        assert!(!answers(&["a-program-that-is-not-there"]));
+    fn probe_fails_for_missing_program() {
+        assert!(probe_succeeds(&["true"]));
+        assert!(!probe_succeeds(&["false"]));
+        assert!(!probe_succeeds(&["a-program-that-is-not-there"]));
     }
 }

@@ -1,14 +1,14 @@
-//! Clients of Kafka for the tests, unmodified and of the versions named here, and Apache Kafka's broker: from
-//! PyPI, npm, Maven Central and Go's modules into the target directory, each once.
+//! Installs pinned, unmodified Kafka clients and the Apache Kafka broker into the target directory, from
+//! PyPI, npm, Maven Central and Go modules.
 
 use crate::{
-    steps::{Steps, Workspace, succeed},
-    tools::{Program, install_python, once},
+    steps::{Steps, Workspace, run_checked},
+    tools::{Program, install_once, install_python},
 };
 use anyhow::{Context as _, Result};
 use std::{fs, path::Path, process::Command};
 
-/// What comes from Debian, or has to be there before: kcat and the languages that the callers are written in.
+/// The required Debian packages: kcat and the toolchains for the test clients.
 pub(crate) const PROGRAMS: [Program; 10] = [
     Program { probe: &["kcat", "-V"], package: "kcat" },
     Program { probe: &["node", "--version"], package: "nodejs" },
@@ -23,10 +23,10 @@ pub(crate) const PROGRAMS: [Program; 10] = [
     Program { probe: &["test", "-e", "/usr/include/zstd.h"], package: "libzstd-dev" },
 ];
 
-/// kafka-python's codecs are packages of their own.
+/// The compression codecs for kafka-python, which are separate packages.
 const PYTHON_CODECS: [&str; 3] = ["python-snappy==0.7.3", "lz4==4.4.5", "zstandard==0.25.0"];
 
-/// Python's clients: an environment for each, and what is installed into it.
+/// The Python clients, as pairs of virtual environment name and packages.
 const PYTHON_CLIENTS: [(&str, &[&str]); 6] = [
     ("confluent-kafka", &["confluent-kafka[avro,schemaregistry]==2.16.1"]),
     ("kafka-python-2.0", &["kafka-python==2.0.2", PYTHON_CODECS[0], PYTHON_CODECS[1], PYTHON_CODECS[2]]),
@@ -36,11 +36,11 @@ const PYTHON_CLIENTS: [(&str, &[&str]); 6] = [
     ("faust-streaming", &["faust-streaming==0.15.3", "aiokafka==0.14.0", "cramjam==2.14.0"]),
 ];
 
-/// Apache's Java client: the one that the metro's demo brought, one of the last before 4.0 dropped
-/// old protocol versions, and the newest.
+/// The Apache Kafka Java client versions: the one in VoltDB's metro demo, a late 3.x release (4.0 dropped old
+/// protocol versions), and the latest.
 pub(crate) const JAVA_CLIENT_VERSIONS: [&str; 3] = ["2.3.0", "3.9.0", "4.4.0"];
 
-/// Installs all of them but the Debian packages, which are installed with the others.
+/// Installs the clients and the broker. The `tools` module installs `PROGRAMS`.
 pub(crate) fn install(steps: &mut Steps<'_>) {
     for (name, packages) in PYTHON_CLIENTS {
         steps.step(&format!("Kafka client {name} for Python"), |workspace, _| {
@@ -61,19 +61,19 @@ pub(crate) fn install(steps: &mut Steps<'_>) {
     });
 }
 
-/// What a directory's `package.json` names; npm wants it in the directory that it fills.
+/// Installs the dependencies in `source/package.json`. npm needs a copy of that file in the destination.
 pub(crate) fn install_javascript(workspace: &Workspace, source: &str, directory: &str) -> Result<()> {
     let directory = workspace.tools().join(directory);
-    let wanted = read(&workspace.root.join(source).join("package.json"))?;
-    once(&directory, &wanted, || {
-        fs::write(directory.join("package.json"), &wanted).context("writing package.json")?;
+    let manifest = read(&workspace.root.join(source).join("package.json"))?;
+    install_once(&directory, &manifest, || {
+        fs::write(directory.join("package.json"), &manifest).context("writing package.json")?;
         let mut npm = Command::new("npm");
         npm.args(["install", "--silent", "--no-audit", "--no-fund", "--no-package-lock"]);
-        succeed(npm.current_dir(&directory))
+        run_checked(npm.current_dir(&directory))
     })
 }
 
-/// Copies what the pom in a folder names, and what that needs, into one directory.
+/// Copies the transitive runtime dependencies of a Maven project into `directory`.
 pub(crate) fn install_jars(
     workspace: &Workspace,
     pom: &str,
@@ -82,7 +82,7 @@ pub(crate) fn install_jars(
 ) -> Result<()> {
     let directory = workspace.tools().join(directory);
     let pom = workspace.root.join(pom).join("pom.xml");
-    once(&directory, &read(&pom)?, || {
+    install_once(&directory, &read(&pom)?, || {
         let mut maven = Command::new("mvn");
         maven
             .args(["--quiet", "--batch-mode", "-Dstyle.color=never", "dependency:copy-dependencies"])
@@ -91,21 +91,21 @@ pub(crate) fn install_jars(
             .arg(&pom);
         maven.args(version.map(|version| format!("-Dkafka-clients.version={version}")));
         maven.arg(format!("-DoutputDirectory={}", directory.display()));
-        succeed(&mut maven)
+        run_checked(&mut maven)
     })
 }
 
-/// Go knows itself what has changed, so it is asked each time.
+/// Builds the Go clients. This always runs, because Go has its own build cache.
 fn build_go_clients(workspace: &Workspace) -> Result<()> {
     let directory = workspace.tools().join("kafka-go");
-    fs::create_dir_all(&directory).with_context(|| format!("making {}", directory.display()))?;
+    fs::create_dir_all(&directory).with_context(|| format!("cannot create {}", directory.display()))?;
     let mut go = Command::new("go");
-    // To optimise them takes longer than they ever run.
+    // Optimizing the clients would take longer than running them.
     go.args(["build", "-mod=readonly", "-gcflags=all=-N -l", "-o"])
         .arg(&directory)
         .args(["./franz", "./sarama"]);
     go.current_dir(workspace.root.join("tests/kafka/go")).env("CGO_ENABLED", "0");
-    succeed(&mut go)
+    run_checked(&mut go)
 }
 
 fn read(path: &Path) -> Result<String> {

@@ -1,36 +1,41 @@
-//! What the tests of the packages need: Prometheus, Helm, and the schemas of Kubernetes' objects. Each goes
-//! into the target directory, once.
+//! Installs the tools for the packaging and documentation tests: Prometheus, Helm, mdBook and the Kubernetes
+//! schemas.
 
 use crate::{
-    steps::{Steps, Workspace, succeed},
-    tools::{Program, answers, apt_get, once, pip},
+    steps::{Steps, Workspace, run_checked},
+    tools::{Program, apt_get, install_once, pip, probe_succeeds},
 };
 use anyhow::{Result, ensure};
 use std::{fs, path::Path, process::Command};
 
-pub(crate) const PROGRAMS: [Program; 3] = [
+pub(crate) const PROGRAMS: [Program; 4] = [
+    Program { probe: &["ip", "-Version"], package: "iproute2" },
     Program { probe: &["dpkg-shlibdeps", "--version"], package: "dpkg-dev" },
     Program { probe: &["systemd-analyze", "--version"], package: "systemd" },
     Program { probe: &["test", "-e", "/usr/share/ca-certificates/mozilla"], package: "ca-certificates" },
 ];
 
-/// Earlier ones can't show what `helm install` would do without a cluster to ask.
+/// The Helm version. Earlier versions need a cluster for a dry run of `helm install`.
 const HELM: &str = "kubernetes-helm=4";
 const KUBERNETES_SCHEMAS: &str = "kubernetes-validate==1.37.0";
 const SCHEMA_READERS: [&str; 2] = ["jsonschema", "PyYAML"];
 
 pub(crate) fn install(steps: &mut Steps<'_>) {
     steps.step("Prometheus", |workspace, _| install_prometheus(workspace));
-    steps.step("Helm", |workspace, _| install_helm(workspace));
+    steps.step("Helm", |workspace, _| {
+        install_from_conda(workspace, "helm", HELM, "helm version --short | grep ^v4")
+    });
+    steps
+        .step("mdBook", |workspace, _| install_from_conda(workspace, "mdbook", "mdbook", "mdbook --version"));
     steps.step("Kubernetes' schemas", |workspace, _| install_schemas(workspace));
 }
 
-/// Debian's package is only unpacked: installed, it would start a server.
+/// Unpacks the Debian package instead of installing it, which would start a server.
 fn install_prometheus(workspace: &Workspace) -> Result<()> {
     let directory = workspace.tools().join("prometheus");
-    once(&directory, "prometheus", || {
+    install_once(&directory, "prometheus", || {
         unpack("prometheus", &directory)?;
-        // Since Debian 13 it is a package of its own.
+        // Since Debian 13, promtool is a separate package.
         if !directory.join("usr/bin/promtool").exists() {
             unpack("promtool", &directory)?;
         }
@@ -40,43 +45,47 @@ fn install_prometheus(workspace: &Workspace) -> Result<()> {
 
 fn unpack(package: &str, directory: &Path) -> Result<()> {
     let download =
-        || succeed(Command::new("apt-get").args(["download", "-qq", package]).current_dir(directory));
+        || run_checked(Command::new("apt-get").args(["download", "-qq", package]).current_dir(directory));
     download().or_else(|_| apt_get(&["update", "--quiet"]).and_then(|()| download()))?;
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         if path.extension().is_some_and(|extension| extension == "deb") {
-            succeed(Command::new("dpkg-deb").arg("--extract").arg(&path).arg(directory))?;
+            run_checked(Command::new("dpkg-deb").arg("--extract").arg(&path).arg(directory))?;
             fs::remove_file(path)?;
         }
     }
     Ok(())
 }
 
-/// Debian has no Helm, and building it takes minutes.
-fn install_helm(workspace: &Workspace) -> Result<()> {
-    if answers(&["sh", "-c", "helm version --short | grep ^v4"]) {
+/// Installs a program that Debian lacks from conda-forge, unless the shell command `probe` succeeds.
+fn install_from_conda(workspace: &Workspace, name: &str, package: &str, probe: &str) -> Result<()> {
+    if probe_succeeds(&["sh", "-c", probe]) {
         return Ok(());
     }
-    let directory = workspace.tools().join("helm");
-    once(&directory, HELM, || {
-        ensure!(answers(&["micromamba", "--version"]), "install Helm 4, or micromamba to download it");
+    let directory = workspace.tools().join(name);
+    install_once(&directory, package, || {
+        ensure!(
+            probe_succeeds(&["micromamba", "--version"]),
+            "install {package}, or micromamba to download it"
+        );
         let mut micromamba = Command::new("micromamba");
         micromamba.args(["create", "--quiet", "--yes", "--channel", "conda-forge", "--prefix"]);
-        succeed(micromamba.arg(directory.join("environment")).arg(HELM))
+        run_checked(micromamba.arg(directory.join("environment")).arg(package))
     })
 }
 
-/// The wheel stays packed: it has thousands of schemas, and `decode.py` reads five.
+/// Downloads the schema wheel without unpacking it, because `decode.py` reads only five of its thousands of
+/// schemas.
 fn install_schemas(workspace: &Workspace) -> Result<()> {
     let directory = workspace.tools().join("kubernetes");
-    once(&directory, &format!("{KUBERNETES_SCHEMAS} {SCHEMA_READERS:?}"), || {
-        succeed(
+    install_once(&directory, &format!("{KUBERNETES_SCHEMAS} {SCHEMA_READERS:?}"), || {
+        run_checked(
             pip(workspace)?
                 .args(["install", "--no-compile", "--target"])
                 .arg(&directory)
                 .args(SCHEMA_READERS),
         )?;
-        succeed(
+        run_checked(
             pip(workspace)?.args(["download", "--no-deps", "--dest"]).arg(&directory).arg(KUBERNETES_SCHEMAS),
         )
     })

@@ -18,13 +18,13 @@ use tollgate_rules::bundled;
 use tollgate_schema::catalog::PackDef;
 
 tollgate_schema_macros::schema! {
-    /// `schema/metro.sql`, typed.
+    /// Typed handles for the tables in `schema/metro.sql`.
     pub mod metro = "../../schema/metro.sql";
 }
 
 const TAP: [&str; 5] = ["card_id", "date_time", "station_id", "activity_code", "amount"];
 
-/// The metro: its tables, its procedures, and the rules that they ask.
+/// Returns a registry with the metro's tables, procedures and fraud rules.
 pub fn registry() -> Registry {
     registry_with([])
 }
@@ -37,17 +37,19 @@ pub fn registry_with(additional: impl IntoIterator<Item = Procedure>) -> Registr
     let registry = Registry::new().schema("metro", metro::DDL, procedures().into_iter().chain(additional));
     registry
         .and_then(|registry| registry.pack(&pack()))
-        .expect("the product's own schemas and rules are sound")
+        .expect("the metro schema, procedures and rules must be valid")
         .event_reader("ValidateEntry", &tap_reader::TapReader)
 }
 
-/// What taps are fraud. Its rules can be changed while a server runs.
+/// Returns the `transit` pack of fraud rules, which can be redeployed at run time.
+///
+/// Any edit to its files, even to a comment, changes the ruleset ID. An upgraded server then replaces the
+/// rules that an operator has deployed.
 pub fn pack() -> PackDef {
     let files = bundled::TRANSIT.iter().map(|(name, text)| (name.to_string(), text.to_string()));
     PackDef { name: "transit".to_string(), files: files.collect() }
 }
 
-/// The metro's procedures.
 fn procedures() -> Vec<Procedure> {
     vec![
         Procedure::single("ValidateEntry", TAP, validate_entry::validate_entry)
@@ -65,11 +67,11 @@ mod tests {
     use super::*;
     use tollgate_schema::{ddl, fingerprint::fingerprint};
 
-    /// Data directories outlive binaries: this number may change only with the versions of blocks and
-    /// sections.
+    /// Existing data directories store this fingerprint, so it may change only together with the block and
+    /// snapshot section format versions.
     #[test]
-    fn the_metro_has_the_fingerprint_it_always_had() {
-        let catalog = ddl::parse(metro::DDL).expect("the metro's schema");
+    fn schema_fingerprint_is_stable() {
+        let catalog = ddl::parse(metro::DDL).expect("valid schema");
         assert_eq!(fingerprint(&catalog), 0x8eb0_8e8d);
     }
 }

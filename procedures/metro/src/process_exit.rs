@@ -1,17 +1,16 @@
-//! `ProcessExit(card_id, date_time, station_id, activity_code, amount)`: a card leaves; a trip may be
-//! complete.
+//! `ProcessExit(card_id, date_time, station_id, activity_code, amount)`: records an exit and completes the
+//! trip.
 
 use crate::{
     metro::{CardEvents, Tables, Trips},
-    tap::{self, ACCEPTED, Answer, ENTRY, EXIT},
+    tap::{self, ACCEPTED, ENTRY, EXIT, TapResponse},
 };
 use tollgate_procedures::{abort::Abort, transaction::Tx};
 
-/// A card's rides are numbered from 1 in the order their entries were accepted; the number stands with the
-/// entry, negative once an exit was paired with it.
+/// Records an exit and finds the card's latest accepted entry at or before it. If that entry is still
+/// unpaired, pairs the two and writes a `trips` row. Aborts if the station is unknown.
 ///
-/// Records the exit and pairs it with the card's latest accepted entry at or before it, if no exit has been
-/// paired with that entry: then a `trips` row is written. Aborts on an unknown station.
+/// The `ride` column numbers a card's accepted entries from 1. Pairing negates the number.
 pub(crate) fn process_exit(
     tx: &mut Tx<'_>,
     card_id: i32,
@@ -19,7 +18,7 @@ pub(crate) fn process_exit(
     station_id: i32,
     _activity_code: i8,
     _amount: i32,
-) -> Result<Answer, Abort> {
+) -> Result<TapResponse, Abort> {
     let exit_station = i16::try_from(station_id)
         .ok()
         .filter(|&id| tx.stations().get(id).is_some())
@@ -47,7 +46,7 @@ pub(crate) fn process_exit(
         accept: ACCEPTED,
         ride: 0,
     })?;
-    // Numbers below 0 had their exit; 0 has an entry that was loaded, not judged.
+    // A negative `ride` is already paired. Zero marks an entry that was bulk-loaded without validation.
     if let Some(entry) = entry.filter(|entry| entry.ride > 0) {
         let trip_id = format!("{card_id}_{}", entry.ride);
         tx.card_events().delete(entry)?;
@@ -61,5 +60,5 @@ pub(crate) fn process_exit(
             exit_time: exit_us,
         })?;
     }
-    Ok(Answer::ExitRecorded)
+    Ok(TapResponse::ExitRecorded)
 }

@@ -1,4 +1,4 @@
-//! `RechargeCard(card_id, amount, station_id)`: money in, once.
+//! `RechargeCard(card_id, amount, station_id)`: credits a card.
 
 use crate::metro::{CardAlertExport, CardsRef, Tables};
 use tollgate_procedures::{abort::Abort, transaction::Tx};
@@ -6,8 +6,8 @@ use tollgate_storage::typed::Access;
 
 const PAY_PER_RIDE: i8 = 0;
 
-/// Adds `amount` cents to a pay-per-ride card. Whatever comes of it is written to `card_alert_export`; a
-/// recharge that is refused changes nothing else. Answers 0.
+/// Adds `amount` cents to a pay-per-ride card and returns 0. The outcome is always written to
+/// `card_alert_export`. A rejected recharge has no other effect.
 pub(crate) fn recharge_card(
     tx: &mut Tx<'_>,
     card_id: i32,
@@ -39,7 +39,7 @@ pub(crate) fn recharge_card(
     Ok(0)
 }
 
-/// An alert about a card that may be unknown, for whoever is to be told; without a station.
+/// Builds an alert without a station name. It includes the cardholder's contact details if the card exists.
 pub(crate) fn alert<'a>(
     now_us: i64,
     card_id: i32,

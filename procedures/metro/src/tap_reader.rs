@@ -1,4 +1,4 @@
-//! What a row of `card_events` means to people, for the pages that tell why a card was refused.
+//! Describes `card_events` rows for the console pages that explain why a card was declined.
 
 use crate::{
     metro::{CardEventsRef, CardsRef, StationsRef},
@@ -16,16 +16,16 @@ use tollgate_storage::Store;
 
 pub(crate) struct TapReader;
 
-/// In the order in which they are made: what is said if a tap passed one, and if it failed.
+/// The checks in evaluation order, each with its success and failure message.
 const CHECKS: [(Check, &str, &str); 4] = [
-    (Check::Known, "The card was known", "The card was not known"),
-    (Check::Enabled, "It was enabled", "The card was disabled"),
+    (Check::Known, "The card was known", "The card was unknown"),
+    (Check::Enabled, "The card was enabled", "The card was disabled"),
     (Check::Balance, PAID, "The balance was less than the fare"),
     (Check::Validity, PAID, "The card had expired"),
 ];
 
-/// A card has either a balance or an end, so only one of these two checks is made.
-const PAID: &str = "Its balance or its pass covered the fare";
+/// A card has either a balance or an expiration time, so the last two checks share a success message.
+const PAID: &str = "The balance or pass covered the fare";
 
 fn find<'a>(store: &'a Store, table: &str, key: i64) -> Option<RowRef<'a>> {
     let table = store.catalog().find(table)?;
@@ -61,17 +61,17 @@ impl EventReader for TapReader {
         let (passed, refusal) = match (self.outcome(event), failed) {
             (Outcome::None, _) => (0, None),
             (Outcome::Reject, Some(failed)) => (failed.min(2), Some(CHECKS[failed].2)),
-            // A row that was loaded, or written by an older version, does not say which.
+            // Bulk-loaded rows and rows from older versions do not record the failed check.
             (Outcome::Reject, None) => {
                 (0, Some("The card was unknown, disabled, expired or short of the fare"))
             }
             _ => (3, None),
         };
         EventRecord {
-            what: format!("{activity} at {station}"),
+            summary: format!("{activity} at {station}"),
             values: json!({ "station": station, "what": activity, "charged": money(tap.amount()) }),
             passed: CHECKS[..passed].iter().map(|(_, passed, _)| passed.to_string()).collect(),
-            refusal: refusal.map(str::to_string),
+            failed_check: refusal.map(str::to_string),
         }
     }
 
@@ -80,7 +80,7 @@ impl EventReader for TapReader {
         let kind = match card.expires().map(date_of) {
             _ if card.card_type() == PAY_PER_RIDE => format!("pay per ride, {} left", money(card.balance())),
             Some(end) => format!("unlimited until {}-{:02}-{:02}", end.year, end.month, end.day),
-            None => "unlimited, but never made valid".to_string(),
+            None => "unlimited, not activated".to_string(),
         };
         Some(format!("{kind}, {}", if card.enabled() == 0 { "disabled" } else { "enabled" }))
     }

@@ -1,9 +1,9 @@
-//! `ValidateEntry(card_id, date_time, station_id, activity_code, amount)`: may this card pass the gate?
+//! `ValidateEntry(card_id, date_time, station_id, activity_code, amount)`: accepts or rejects an entry tap.
 
 use crate::{
     metro::{CardAlertExport, CardEvents, Fraud, Tables},
     recharge_card::alert,
-    tap::{self, ACCEPTED, Answer, ENTRY, FRAUD, REJECTED},
+    tap::{self, ACCEPTED, ENTRY, FRAUD, REJECTED, TapResponse},
 };
 use tollgate_procedures::{
     abort::Abort,
@@ -14,8 +14,8 @@ use tollgate_storage::{RowId, typed::Access};
 
 pub(crate) const PAY_PER_RIDE: i8 = 0;
 
-/// What a card has to pass before the rules are asked. The row of a rejected tap has the number of the one
-/// that it failed.
+/// A card check that runs before the fraud rules. A rejected tap stores the number of the failed check in its
+/// `ride` column.
 #[derive(Clone, Copy)]
 pub(crate) enum Check {
     Known = 1,
@@ -31,11 +31,11 @@ struct Entry {
     station_id: i16,
 }
 
-/// Judges an entry tap and records it, whatever comes of it. `date_time_ms`: milliseconds since 1970.
-/// `activity_code` and `amount` belong to the published signature: the tap is an entry whatever they say, and
-/// `amount` goes to the fraud stream as it was sent.
+/// Evaluates an entry tap and records it regardless of the outcome. Aborts if the station is unknown.
 ///
-/// Aborts on an unknown station, before anything else.
+/// `date_time_ms` is in milliseconds since the Unix epoch. The last two parameters exist for compatibility
+/// with the VoltDB example: `activity_code` is ignored, and `amount` is only passed to the rules and the
+/// fraud stream.
 pub(crate) fn validate_entry(
     tx: &mut Tx<'_>,
     card_id: i32,
@@ -43,9 +43,9 @@ pub(crate) fn validate_entry(
     station_id: i32,
     _activity_code: i8,
     amount: i32,
-) -> Result<Answer, Abort> {
-    let known = i16::try_from(station_id).ok();
-    let Some(station) = known.and_then(|id| tx.stations().find(id)) else {
+) -> Result<TapResponse, Abort> {
+    let station_key = i16::try_from(station_id).ok();
+    let Some(station) = station_key.and_then(|id| tx.stations().find(id)) else {
         return Err(tap::unknown_station(station_id));
     };
     let fare = i32::from(tx.read().stations().peek(station).fare());
@@ -53,31 +53,31 @@ pub(crate) fn validate_entry(
     let tap = Entry { card_id, at_us: tap::event_time_us(date_time_ms)?, at_ms: date_time_ms, station_id };
 
     let Some(row) = tx.cards().find(card_id) else {
-        return reject(tx, &tap, Check::Known, Answer::CardInvalid);
+        return reject(tx, &tap, Check::Known, TapResponse::CardInvalid);
     };
     let read = tx.read();
     let card = read.cards().peek(row);
     let (card_type, balance, expires_us) = (card.card_type(), card.balance(), card.expires());
     let rides = card.accepted_entries();
     if card.enabled() == 0 {
-        return reject(tx, &tap, Check::Enabled, Answer::CardDisabled);
+        return reject(tx, &tap, Check::Enabled, TapResponse::CardDisabled);
     }
     if card_type == PAY_PER_RIDE {
         if balance < fare {
             alert_insufficient_balance(tx, &tap, row)?;
-            return reject(tx, &tap, Check::Balance, Answer::InsufficientBalance(balance));
+            return reject(tx, &tap, Check::Balance, TapResponse::InsufficientBalance(balance));
         }
     } else if expires_us.is_none_or(|expires_us| expires_us <= tap.at_us) {
-        return reject(tx, &tap, Check::Validity, Answer::CardExpired);
+        return reject(tx, &tap, Check::Validity, TapResponse::CardExpired);
     }
-    if let Some(rule) = fraud(tx, &tap, amount)? {
+    if let Some(rule) = matching_fraud_rule(tx, &tap, amount)? {
         return report_fraud(tx, &tap, rule, amount);
     }
 
-    let (charged, answer) = if card_type == PAY_PER_RIDE {
-        (fare, Answer::RemainingBalance(balance - fare))
+    let (charged, response) = if card_type == PAY_PER_RIDE {
+        (fare, TapResponse::RemainingBalance(balance - fare))
     } else {
-        (0, Answer::CardExpires(expires_us.expect("checked above")))
+        (0, TapResponse::CardExpires(expires_us.expect("checked above")))
     };
     let ride = rides.checked_add(1).ok_or_else(|| Abort::user("too many rides"))?;
     tx.cards().update_at(row, |card| {
@@ -86,12 +86,11 @@ pub(crate) fn validate_entry(
     })?;
     record(tx, &tap, charged, ACCEPTED, ride)?;
     tx.decided(Outcome::Accept);
-    Ok(answer)
+    Ok(response)
 }
 
-/// The position of the rule by which the tap is fraud. The rules come from the pack `transit`; a server
-/// without it has none.
-fn fraud(tx: &Tx<'_>, tap: &Entry, amount: i32) -> Result<Option<usize>, Abort> {
+/// Returns the index of the rule that flags the tap as fraud. Always `None` without the `transit` pack.
+fn matching_fraud_rule(tx: &Tx<'_>, tap: &Entry, amount: i32) -> Result<Option<usize>, Abort> {
     let Some(policy) = tx.policy() else { return Ok(None) };
     let event = [
         Value::Integer(tap.card_id),
@@ -105,7 +104,7 @@ fn fraud(tx: &Tx<'_>, tap: &Entry, amount: i32) -> Result<Option<usize>, Abort> 
     Ok(hit.filter(|hit| matches!(hit.outcome, Outcome::Block | Outcome::Reject)).map(|hit| hit.rule))
 }
 
-/// `ride`: the number of an accepted entry, or of the [`Check`] that a rejected one failed; else 0.
+/// Stores the tap. `ride` is the ride number if accepted, the failed [`Check`] if rejected, and otherwise 0.
 fn record(tx: &mut Tx<'_>, tap: &Entry, amount: i32, accept: i8, ride: i32) -> Result<(), Abort> {
     Ok(tx.card_events().insert(CardEvents {
         card_id: tap.card_id,
@@ -118,13 +117,13 @@ fn record(tx: &mut Tx<'_>, tap: &Entry, amount: i32, accept: i8, ride: i32) -> R
     })?)
 }
 
-fn reject(tx: &mut Tx<'_>, tap: &Entry, failed: Check, answer: Answer) -> Result<Answer, Abort> {
+fn reject(tx: &mut Tx<'_>, tap: &Entry, failed: Check, response: TapResponse) -> Result<TapResponse, Abort> {
     record(tx, tap, 0, REJECTED, failed as i32)?;
     tx.decided(Outcome::Reject);
-    Ok(answer)
+    Ok(response)
 }
 
-fn report_fraud(tx: &mut Tx<'_>, tap: &Entry, rule: usize, amount: i32) -> Result<Answer, Abort> {
+fn report_fraud(tx: &mut Tx<'_>, tap: &Entry, rule: usize, amount: i32) -> Result<TapResponse, Abort> {
     record(tx, tap, 0, FRAUD, 0)?;
     let trans_id = format!("{}_{}", tap.card_id, tap.at_ms);
     tx.fraud().append(Fraud {
@@ -140,7 +139,7 @@ fn report_fraud(tx: &mut Tx<'_>, tap: &Entry, rule: usize, amount: i32) -> Resul
         score: SCORE_MAX,
         hits: 1_u32.checked_shl(rule as u32).unwrap_or(0),
     });
-    Ok(Answer::Fraudulent)
+    Ok(TapResponse::Fraudulent)
 }
 
 fn alert_insufficient_balance(tx: &mut Tx<'_>, tap: &Entry, row: RowId) -> Result<(), Abort> {

@@ -1,4 +1,4 @@
--- A bank's own messages: card authorizations in ISO 8583, credit transfers and their statuses in ISO 20022.
+-- Banking messages: ISO 8583 card authorizations, and ISO 20022 credit transfers and status reports.
 
 CREATE TABLE authorizations (
   pan             VARCHAR(36 BYTES)  NOT NULL, -- a token

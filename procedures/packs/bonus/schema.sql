@@ -1,4 +1,4 @@
--- A third pack, by a user, without a line of Rust: who abuses the bonuses of a gaming site?
+-- An example pack that detects bonus abuse on a gaming site. It needs no Rust code.
 
 CREATE TABLE claims (
   player_id       BIGINT             NOT NULL,

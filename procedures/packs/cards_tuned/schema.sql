@@ -1,4 +1,4 @@
--- Card payments as the Fraud Detection Handbook publishes them: customers, terminals, labels that come late.
+-- Card payments in the format of the Fraud Detection Handbook: customers, terminals and delayed labels.
 
 CREATE TABLE payments (
   customer_id     INTEGER            NOT NULL,

@@ -1,7 +1,7 @@
--- The tables of the catalogue (docs/guides/starter-rules.md). All lie together by account, so that each policy sees the
--- events of the others. Amounts are cents of one currency.
+-- Tables for the starter rules (docs/guides/starter-rules.md). All are partitioned by account, so each policy
+-- can read the events of the others. Amounts are in cents of a single currency.
 
--- What the business tells, and no policy judges.
+-- Reference data that your application inserts directly.
 
 CREATE TABLE account_profiles (
   account_id      VARCHAR(64 BYTES)  NOT NULL,
@@ -28,7 +28,7 @@ CREATE TABLE credits (
 PARTITION TABLE credits ON COLUMN account_id;
 CREATE INDEX credits_of_account ON credits (account_id, at);
 
--- The events of the policies.
+-- Event tables, one per policy.
 
 CREATE TABLE checkouts (
   account_id      VARCHAR(64 BYTES)  NOT NULL,

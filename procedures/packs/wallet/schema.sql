@@ -1,4 +1,4 @@
--- A wallet whose rules remember: penalties, rewards, tags, and what is found after the answer.
+-- An example of stateful rules for a wallet: penalties, rewards, tags and asynchronous findings.
 
 CREATE TABLE wallets (
   wallet_id       VARCHAR(64 BYTES)  NOT NULL,

@@ -1,5 +1,4 @@
-//! Users, roles and browsers' sessions as entries with names, in partition 0. It never knows what an entry
-//! says.
+//! Stores users, roles and browser sessions in partition 0, as named entries with opaque JSON values.
 
 use super::{
     audit::{self, AuditEvent},
@@ -15,8 +14,8 @@ use std::ops::Bound::Unbounded;
 use tollgate_storage::{Store, typed::Access};
 
 system_call! {
-    /// Changes entries, and records that in the same transaction. False: they are of another version by now,
-    /// and nothing is done.
+    /// Updates entries and appends `event` to the audit log in one transaction. Returns `false` without
+    /// making changes if `version` is stale.
     AccountsChange("@AccountsChange") -> bool {
         version: i64,
         put: Vec<AccountEntry>,
@@ -26,6 +25,7 @@ system_call! {
 }
 
 message! {
+    /// A user, role or session.
     struct AccountEntry {
         name: String,
         json: String,
@@ -33,14 +33,14 @@ message! {
 }
 
 pub(super) fn procedures() -> Vec<Procedure> {
-    vec![Procedure::own(change)]
+    vec![Procedure::system(change)]
 }
 
 fn change(tx: &mut Tx<'_>, call: AccountsChange) -> Result<bool, Abort> {
     if version(tx.store()) != call.version {
         return Ok(false);
     }
-    // A time is never used again, as a count would be after a leader has rolled back.
+    // The version is a timestamp because a counter value could be reused after a leader rolls back.
     let version = AccountEntry { name: String::new(), json: tx.now_us().to_string() };
     for AccountEntry { name, json } in call.put.iter().chain([&version]) {
         tx.tollgate_accounts().upsert(TollgateAccounts { name, entry: json })?;
@@ -52,19 +52,19 @@ fn change(tx: &mut Tx<'_>, call: AccountsChange) -> Result<bool, Abort> {
     Ok(true)
 }
 
-/// In the order of their names, so the version is the first.
+/// Returns the rows in name order. The version row has an empty name, so it comes first.
 fn rows(store: &Store) -> impl Iterator<Item = TollgateAccountsRef<'_>> {
     let table = store.catalog().find("TOLLGATE_ACCOUNTS").into_iter();
     table.flat_map(|table| store.index_range(table, 0, Unbounded, Unbounded)).map(TollgateAccountsRef::from)
 }
 
-/// The time of the last change, in microseconds; 0 before the first. Followers read it, too, so it is no
-/// call.
+/// Returns the time of the last change in microseconds, or 0 if there is none. This reads the store directly
+/// so that it also works on followers.
 pub fn version(store: &Store) -> i64 {
     rows(store).next().map_or(0, |row| row.entry().parse().expect("the first entry is the version"))
 }
 
-/// All entries of that version.
+/// Returns all entries in name order.
 pub fn entries(store: &Store) -> Vec<AccountEntry> {
     rows(store)
         .skip(1)

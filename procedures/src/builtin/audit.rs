@@ -1,5 +1,4 @@
-//! The audit trail: a stream in partition 0, each of whose rows has the hash of the one before. It never
-//! knows what is worth a row.
+//! The audit log: a hash-chained stream in partition 0.
 
 use super::tables::{Tables, TollgateAudit, TollgateAuditRef};
 use crate::{
@@ -12,23 +11,24 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tollgate_storage::typed::Access;
 
-/// Exports name it so.
+/// The name of the audit stream, as used in export configurations.
 pub const STREAM: &str = "TOLLGATE_AUDIT";
-/// So many rows stay, however few other streams keep.
-pub const ROWS_KEPT_MIN: u64 = 1_000_000;
-/// Rows of one answer.
+/// The minimum number of rows retained, regardless of the stream retention setting.
+pub const ROWS_RETAINED_MIN: u64 = 1_000_000;
+/// The maximum number of rows returned by one read.
 pub const PAGE_ROWS_MAX: u64 = 1000;
-/// A longer text is cut.
+/// The length to which string fields are truncated.
 pub const TEXT_BYTES_MAX: usize = 1024;
 
 system_call! {
+    /// Appends events to the audit log.
     AuditAppend("@AuditAppend") -> () {
         events: Vec<AuditEvent>,
     }
 }
 
 system_call! {
-    /// Rows from a serial number on, or else the last ones.
+    /// Reads up to `limit` rows starting at serial number `from`, or the latest rows if `from` is `None`.
     AuditRead("@AuditRead") -> Vec<AuditRow> {
         from: Option<u64>,
         limit: u64,
@@ -36,7 +36,7 @@ system_call! {
 }
 
 message! {
-    /// Something that somebody did, or tried. The aliases are the names that an export writes.
+    /// An action that a user performed or attempted. The serde aliases match the column names in exports.
     #[derive(Serialize, Deserialize)]
     struct AuditEvent {
         #[serde(alias = "AT_US")]
@@ -45,7 +45,7 @@ message! {
         kind: String,
         #[serde(alias = "USER_NAME")]
         user_name: String,
-        /// Port and address of the client, and the node that it came to.
+        /// The port that the client used, its address, and the node that it connected to.
         #[serde(alias = "ORIGIN")]
         origin: String,
         #[serde(alias = "SUBJECT")]
@@ -54,14 +54,14 @@ message! {
 }
 
 message! {
-    /// An event in its place.
+    /// An audit event with its position in the hash chain.
     #[derive(Serialize, Deserialize)]
     struct AuditRow {
         #[serde(alias = "SERIAL")]
         serial: u64,
         #[serde(flatten)]
         event: AuditEvent,
-        /// The hash of the row before; empty in row 0.
+        /// The hash of the previous row. Empty in row 0.
         #[serde(alias = "PREVIOUS")]
         previous: String,
         #[serde(alias = "HASH")]
@@ -76,7 +76,8 @@ impl AuditRow {
         AuditRow { hash: row.digest(), ..row }
     }
 
-    /// SHA-256 over the other columns, each as `length:text` (docs/operations/security.md).
+    /// Returns the SHA-256 of all other columns, each encoded as `length:text`. The format is specified in
+    /// `docs/operations/security.md`.
     fn digest(&self) -> String {
         let AuditEvent { at_us, kind, user_name, origin, subject } = &self.event;
         let mut hash = Sha256::new();
@@ -88,19 +89,24 @@ impl AuditRow {
         format!("{:x}", hash.finalize())
     }
 
-    /// Fails with what is wrong, unless it is whole and follows that row.
+    /// Verifies this row's hash and that it directly follows `before`.
+    ///
+    /// # Errors
+    ///
+    /// Returns a description of the inconsistency.
     pub fn verify(&self, before: Option<&AuditRow>) -> Result<(), String> {
         let serial = self.serial;
         match before {
             _ if self.hash != self.digest() => {
-                Err(format!("row {serial} was changed: it does not have its hash"))
+                Err(format!("row {serial} was changed: its hash does not match its contents"))
             }
             Some(before) if before.serial.checked_add(1) != Some(serial) => {
                 Err(format!("row {serial} follows row {}: rows are missing or out of order", before.serial))
             }
-            Some(before) if before.hash != self.previous => {
-                Err(format!("row {} was replaced: row {serial} has another hash of it", before.serial))
-            }
+            Some(before) if before.hash != self.previous => Err(format!(
+                "row {} was replaced: its hash differs from the one recorded in row {serial}",
+                before.serial
+            )),
             _ => Ok(()),
         }
     }
@@ -109,7 +115,7 @@ impl AuditRow {
 pub(super) fn procedures() -> Vec<Procedure> {
     let append_all =
         |tx: &mut Tx<'_>, AuditAppend { events }| events.into_iter().try_for_each(|event| append(tx, event));
-    vec![Procedure::own(append_all).bounded(), Procedure::own(read).read_only()]
+    vec![Procedure::system(append_all).bounded(), Procedure::system(read).read_only()]
 }
 
 pub(super) fn append(tx: &mut Tx<'_>, mut event: AuditEvent) -> Result<(), Abort> {
@@ -156,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_that_is_changed_is_found_even_with_a_new_hash() {
+    fn tampered_row_is_detected_even_if_rehashed() {
         let [kind, user_name, origin, subject] = ["login", "ann", "http ::1", "password"].map(String::from);
         let event = AuditEvent { at_us: 1, kind, user_name, origin, subject };
         let first = AuditRow::after(None, event.clone());

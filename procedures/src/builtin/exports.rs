@@ -1,5 +1,4 @@
-//! How far exports have come with the rows of streams: an acknowledged position is a row in the partition of
-//! the rows.
+//! Tracks the progress of stream exports. Each partition stores the acknowledged offsets for its own rows.
 
 use super::{
     FIRST_TABLES,
@@ -14,8 +13,8 @@ use crate::{
 use tollgate_storage::Store;
 
 system_call! {
-    /// Keeps a position: the rows before it have arrived.
-    ExportKeep("@ExportKeep") -> () {
+    /// Records that all rows before `next_offset` have been delivered.
+    ExportCommit("@ExportKeep") -> () {
         export: String,
         stream: String,
         next_offset: i64,
@@ -23,11 +22,12 @@ system_call! {
 }
 
 system_call! {
-    /// The positions that are kept in a partition.
+    /// Lists the export positions of a partition.
     ExportList("@Exports") -> Vec<ExportPosition> {}
 }
 
 message! {
+    /// The next offset that an export will read from a stream.
     struct ExportPosition {
         export: String,
         stream: String,
@@ -36,56 +36,57 @@ message! {
 }
 
 system_call! {
-    /// Asks for the rows of an export's next file, and answers the claim that is in force then. A claim stays
-    /// until a position behind it is kept.
+    /// Claims the rows for an export's next file and returns the active claim. An existing claim stays active
+    /// until the position reaches its end.
     ExportClaim("@ExportClaim") -> FileClaim {
         export: String,
         stream: String,
-        wanted: FileClaim,
+        requested: FileClaim,
     }
 }
 
 message! {
-    /// The rows of one file of the lake.
+    /// The range of stream rows in one Parquet file.
     struct FileClaim {
         /// The export's position.
         from: i64,
-        /// The offset behind the last row.
+        /// The exclusive end offset.
         to: i64,
-        /// Of the first row. It says which folder the file is in, also when that row has been trimmed.
+        /// The timestamp of the first row. It determines the file's directory, even after that row is
+        /// trimmed.
         time_us: i64,
     }
 }
 
 impl FileClaim {
-    /// Of an export that has come so far and has claimed nothing more.
+    /// Returns an empty claim at `position`.
     pub fn at(position: i64) -> FileClaim {
         FileClaim { from: position, to: position, time_us: 0 }
     }
 
+    /// Returns whether the claim covers any rows.
     pub fn is_open(&self) -> bool {
         self.from < self.to
     }
 
-    /// What is in force after somebody has asked for rows. They may begin behind the position: those between
-    /// were trimmed.
-    pub fn after(self, wanted: FileClaim) -> FileClaim {
-        if !self.is_open() && wanted.is_open() && wanted.from >= self.from { wanted } else { self }
+    /// Returns the claim that is active after `requested` is submitted. A request may start past the current
+    /// position if the rows in between were trimmed.
+    pub fn after(self, requested: FileClaim) -> FileClaim {
+        if !self.is_open() && requested.is_open() && requested.from >= self.from { requested } else { self }
     }
 }
 
-/// The procedures that keep and list the positions of exports.
 pub(super) fn procedures() -> Vec<Procedure> {
-    vec![Procedure::own(keep), Procedure::own(list).read_only(), Procedure::own(claim)]
+    vec![Procedure::system(commit), Procedure::system(list).read_only(), Procedure::system(claim)]
 }
 
-fn keep(tx: &mut Tx<'_>, call: ExportKeep) -> Result<(), Abort> {
-    keep_position(tx, &call.export, &call.stream, call.next_offset)
+fn commit(tx: &mut Tx<'_>, call: ExportCommit) -> Result<(), Abort> {
+    commit_position(tx, &call.export, &call.stream, call.next_offset)
 }
 
-/// A claim is a row beside the position, under a name that no export can have.
+/// Stores the claim in the positions table, under a name that is not a valid export name.
 fn claim(tx: &mut Tx<'_>, call: ExportClaim) -> Result<FileClaim, Abort> {
-    let ExportClaim { export, stream, wanted } = call;
+    let ExportClaim { export, stream, requested } = call;
     let name = format!("{export}/claim");
     let from = tx.read().tollgate_exports().get(&export, &stream).map_or(0, |row| row.next_offset());
     let last = tx.read().tollgate_exports().get(&name, &stream).map(|row| (row.next_offset(), row.at()));
@@ -93,25 +94,25 @@ fn claim(tx: &mut Tx<'_>, call: ExportClaim) -> Result<FileClaim, Abort> {
         Some((to, time_us)) if to > from => FileClaim { from, to, time_us },
         _ => FileClaim::at(from),
     };
-    let after = before.clone().after(wanted);
+    let after = before.clone().after(requested);
     if after != before {
-        keep_position(tx, &export, &stream, after.from)?;
+        commit_position(tx, &export, &stream, after.from)?;
         let row = TollgateExports { name: &name, stream: &stream, next_offset: after.to, at: after.time_us };
         tx.tollgate_exports().upsert(row)?;
     }
     Ok(after)
 }
 
-/// The rows before that offset have arrived. A position never goes back.
-pub fn keep_position(tx: &mut Tx<'_>, export: &str, stream: &str, next_offset: i64) -> Result<(), Abort> {
+/// Records that all rows before `next_offset` have been delivered. The position never decreases.
+pub fn commit_position(tx: &mut Tx<'_>, export: &str, stream: &str, next_offset: i64) -> Result<(), Abort> {
     let at = tx.now_us();
-    let known = tx.read().tollgate_exports().get(export, stream).map(|row| row.next_offset());
-    let next_offset = known.map_or(next_offset, |known| known.max(next_offset));
+    let stored = tx.read().tollgate_exports().get(export, stream).map(|row| row.next_offset());
+    let next_offset = stored.map_or(next_offset, |stored| stored.max(next_offset));
     tx.tollgate_exports().upsert(TollgateExports { name: export, stream, next_offset, at })?;
     Ok(())
 }
 
-/// The position of an export in this partition's part of a stream, if one was ever kept.
+/// Returns an export's committed position in this partition of a stream, if any.
 pub fn position(store: &Store, export: &str, stream: &str) -> Option<u64> {
     let row = ReadTables::new(store, &FIRST_TABLES).tollgate_exports().get(export, stream)?;
     u64::try_from(row.next_offset()).ok()

@@ -1,9 +1,10 @@
-//! Consumer groups and what they have read. A group is in the partition of its name; what it is made of, the
-//! front end that coordinates it knows. What concerns all groups of a partition runs in the one that the
-//! caller names.
+//! Stores Kafka consumer groups and their committed offsets.
 //!
-//! When a group has lost its last member stands among its offsets: the one of no topic, [`NO_TOPIC`], is of
-//! that time, and there as long as nobody is in the group.
+//! Groups are partitioned by name. Their state is opaque here and is interpreted by the group coordinator.
+//! Calls that cover many groups run in the partition that the caller specifies.
+//!
+//! While a group has no members, it has a marker row in the offsets table under the topic `NO_TOPIC`. The
+//! row's timestamp records when the last member left.
 
 use super::tables::{Tables, TollgateGroups, TollgateOffsets, TollgateOffsetsRef};
 use crate::{
@@ -16,23 +17,23 @@ use bytes::Bytes;
 use std::{collections::BTreeMap, ops::Bound};
 use tollgate_storage::{key, typed::Access};
 
-/// No topic has this name.
+/// The topic of the empty-group marker row. It is not a valid topic name.
 const NO_TOPIC: &str = "";
 const NO_PART: i32 = -1;
 
-/// Offsets that one call looks at before it leaves the groups behind to the next one. A group is looked at as
-/// a whole.
-const OFFSETS_AT_ONCE: usize = 1_000;
+/// The number of offsets after which a scan stops at the next group boundary.
+const OFFSETS_PER_SCAN: usize = 1_000;
 
 system_call! {
-    /// Keeps what a group has read of a topic's partition.
+    /// Commits a group's offset for a topic partition.
     GroupCommit("@GroupCommit" by group) -> () {
         group: String,
-        read: CommittedOffset,
+        committed: CommittedOffset,
     }
 }
 
 message! {
+    /// A committed offset for one topic partition.
     struct CommittedOffset {
         topic: String,
         part: i32,
@@ -43,15 +44,15 @@ message! {
 }
 
 system_call! {
-    /// All that a group has read.
+    /// Returns all committed offsets of a group.
     GroupOffsets("@GroupOffsets" by group) -> Vec<CommittedOffset> {
         group: String,
     }
 }
 
 system_call! {
-    /// Keeps what a group is made of, and since when nobody is in it; without a state, forgets it.
-    GroupKeep("@GroupKeep" by group) -> () {
+    /// Saves a group's state and records whether it is empty. A `state` of `None` deletes the state.
+    GroupSave("@GroupKeep" by group) -> () {
         group: String,
         state: Option<Bytes>,
         has_members: bool,
@@ -59,15 +60,15 @@ system_call! {
 }
 
 system_call! {
-    /// Forgets a group and what it has read.
-    GroupForget("@GroupForget" by group) -> () {
+    /// Deletes a group and its offsets.
+    GroupDelete("@GroupForget" by group) -> () {
         group: String,
     }
 }
 
 system_call! {
-    /// Forgets what a group has read of a topic's partition.
-    GroupForgetOffset("@GroupForgetOffset" by group) -> () {
+    /// Deletes a group's offset for a topic partition.
+    GroupDeleteOffset("@GroupForgetOffset" by group) -> () {
         group: String,
         topic: String,
         part: i32,
@@ -75,30 +76,30 @@ system_call! {
 }
 
 system_call! {
-    /// The groups of a partition.
-    GroupList("@Groups") -> Vec<KeptGroup> {}
+    /// Lists the groups in a partition.
+    GroupList("@Groups") -> Vec<StoredGroup> {}
 }
 
 message! {
-    struct KeptGroup {
+    struct StoredGroup {
         group: String,
-        /// `None`: only offsets are known.
+        /// The coordinator state, or `None` if the group only has offsets.
         state: Option<Bytes>,
-        /// Since when nobody is in it, if that was written down.
-        deserted_us: Option<i64>,
+        /// The time when the last member left, if recorded.
+        empty_since_us: Option<i64>,
     }
 }
 
 system_call! {
-    /// What the groups of a partition have read: so many offsets at most.
-    GroupsOffsets("@GroupsOffsets") -> SomeOffsets {
+    /// Returns up to `limit` committed offsets of the groups in a partition.
+    GroupsOffsets("@GroupsOffsets") -> OffsetsPage {
         limit: u64,
     }
 }
 
 message! {
-    struct SomeOffsets {
-        /// How many there are.
+    struct OffsetsPage {
+        /// The total number of offsets, including those beyond the limit.
         count: u64,
         offsets: Vec<GroupOffset>,
     }
@@ -114,73 +115,75 @@ message! {
 }
 
 system_call! {
-    /// Forgets what was read longer ago than `kept_us` by groups that nobody is in since then, and those
-    /// groups of which nothing is left; one that has read nothing stays for `unread_kept_us`. Looks at some
-    /// groups behind `after`.
-    GroupsExpire("@GroupsExpire") -> ForgottenGroups {
+    /// Expires offsets in the next batch of groups whose names sort after `after`.
+    ///
+    /// An offset expires once its commit and the departure of the group's last member are both older than
+    /// `retention_us`. A group is deleted with its last offset. An empty group that has no offsets is deleted
+    /// after `unused_retention_us`.
+    GroupsExpire("@GroupsExpire") -> DeletedGroups {
         after: String,
-        kept_us: i64,
-        unread_kept_us: i64,
+        retention_us: i64,
+        unused_retention_us: i64,
     }
 }
 
 system_call! {
-    /// Forgets what was read of a topic, by some groups behind `after`.
-    GroupsForgetTopic("@GroupsForgetTopic") -> ForgottenGroups {
+    /// Deletes a topic's offsets in the next batch of groups whose names sort after `after`.
+    GroupsDeleteTopic("@GroupsForgetTopic") -> DeletedGroups {
         after: String,
         topic: String,
     }
 }
 
 message! {
-    struct ForgottenGroups {
-        /// The group up to which was looked; `None`: there were no more.
+    /// The result of one cleanup batch.
+    struct DeletedGroups {
+        /// The last group scanned, or `None` if the scan is complete.
         last: Option<String>,
-        /// Those of which nothing is left.
-        gone: Vec<String>,
+        /// The groups that no longer exist.
+        deleted: Vec<String>,
     }
 }
 
-/// The procedures that keep, list and forget groups and their offsets.
 pub(super) fn procedures() -> Vec<Procedure> {
     vec![
-        Procedure::own(commit),
-        Procedure::own(offsets).read_only(),
-        Procedure::own(keep),
-        Procedure::own(forget),
-        Procedure::own(forget_offset),
-        Procedure::own(list).read_only(),
-        Procedure::own(all_offsets).read_only(),
-        Procedure::own(expire).that_frees(),
-        Procedure::own(forget_topic).that_frees(),
+        Procedure::system(commit),
+        Procedure::system(offsets).read_only(),
+        Procedure::system(save),
+        Procedure::system(delete),
+        Procedure::system(delete_offset),
+        Procedure::system(list).read_only(),
+        Procedure::system(all_offsets).read_only(),
+        Procedure::system(expire).freeing_space(),
+        Procedure::system(delete_topic).freeing_space(),
     ]
 }
 
-fn commit(tx: &mut Tx<'_>, GroupCommit { group, read }: GroupCommit) -> Result<(), Abort> {
+fn commit(tx: &mut Tx<'_>, GroupCommit { group, committed }: GroupCommit) -> Result<(), Abort> {
     let row = TollgateOffsets {
         group_id: &group,
-        topic: &read.topic,
-        part: read.part,
-        next_offset: read.offset,
-        leader_epoch: read.leader_epoch,
-        metadata: &read.metadata,
+        topic: &committed.topic,
+        part: committed.part,
+        next_offset: committed.offset,
+        leader_epoch: committed.leader_epoch,
+        metadata: &committed.metadata,
         at: tx.now_us(),
     };
     tx.tollgate_offsets().upsert(row)?;
     Ok(())
 }
 
-fn of_group<'t>(tx: &'t Tx<'_>, group: &str) -> impl Iterator<Item = TollgateOffsetsRef<'t>> + use<'t> {
-    const OF_GROUP: usize = 0;
+fn group_offsets<'t>(tx: &'t Tx<'_>, group: &str) -> impl Iterator<Item = TollgateOffsetsRef<'t>> + use<'t> {
+    const GROUP_INDEX: usize = 0;
     let mut prefix = Vec::new();
     key::push_text(Some(group.as_bytes()), &mut prefix);
     let bound = Bound::Included(prefix.as_slice());
-    let rows = tx.store().index_range(TollgateOffsets::ID, OF_GROUP, bound, bound);
+    let rows = tx.store().index_range(TollgateOffsets::ID, GROUP_INDEX, bound, bound);
     rows.map(TollgateOffsetsRef::from)
 }
 
 fn offsets(tx: &mut Tx<'_>, GroupOffsets { group }: GroupOffsets) -> Result<Vec<CommittedOffset>, Abort> {
-    let rows = of_group(tx, &group).filter(|row| row.topic() != NO_TOPIC).map(|row| CommittedOffset {
+    let rows = group_offsets(tx, &group).filter(|row| row.topic() != NO_TOPIC).map(|row| CommittedOffset {
         topic: row.topic().to_string(),
         part: row.part(),
         offset: row.next_offset(),
@@ -190,7 +193,7 @@ fn offsets(tx: &mut Tx<'_>, GroupOffsets { group }: GroupOffsets) -> Result<Vec<
     Ok(rows.collect())
 }
 
-fn keep(tx: &mut Tx<'_>, GroupKeep { group, state, has_members }: GroupKeep) -> Result<(), Abort> {
+fn save(tx: &mut Tx<'_>, GroupSave { group, state, has_members }: GroupSave) -> Result<(), Abort> {
     match &state {
         Some(state) => {
             tx.tollgate_groups().upsert(TollgateGroups { group_id: &group, state })?;
@@ -201,135 +204,140 @@ fn keep(tx: &mut Tx<'_>, GroupKeep { group, state, has_members }: GroupKeep) -> 
     }
     if state.is_some() && !has_members {
         let (topic, metadata) = (NO_TOPIC.to_string(), String::new());
-        let read = CommittedOffset { topic, part: NO_PART, offset: 0, leader_epoch: -1, metadata };
-        return commit(tx, GroupCommit { group, read });
+        let marker = CommittedOffset { topic, part: NO_PART, offset: 0, leader_epoch: -1, metadata };
+        return commit(tx, GroupCommit { group, committed: marker });
     }
     tx.tollgate_offsets().delete(&group, NO_TOPIC, NO_PART)?;
     Ok(())
 }
 
-/// What is known of a group's offsets.
-struct Read {
+/// A group's offsets, as collected for cleanup.
+struct ScannedGroup {
     group: String,
-    /// Since when nobody is in it, if that was written down.
-    deserted_us: Option<i64>,
-    /// Topic, partition, time of the commit.
+    /// The time when the last member left, if recorded.
+    empty_since_us: Option<i64>,
+    /// The topic, partition and commit time of each offset.
     offsets: Vec<(String, i32, i64)>,
 }
 
-/// Some groups behind one, in the order of names.
-fn behind(tx: &Tx<'_>, after: &str) -> Vec<Read> {
-    const IN_ORDER: usize = 0;
+/// Returns the next batch of groups in name order.
+fn groups_after(tx: &Tx<'_>, after: &str) -> Vec<ScannedGroup> {
+    const GROUP_INDEX: usize = 0;
     let mut from = Vec::new();
     key::push_text(Some(after.as_bytes()), &mut from);
     let from = Bound::Excluded(from.as_slice());
-    let rows = tx.store().index_range(TollgateOffsets::ID, IN_ORDER, from, Bound::Unbounded);
-    let mut groups: Vec<Read> = Vec::new();
+    let rows = tx.store().index_range(TollgateOffsets::ID, GROUP_INDEX, from, Bound::Unbounded);
+    let mut groups: Vec<ScannedGroup> = Vec::new();
     for (count, row) in rows.map(TollgateOffsetsRef::from).enumerate() {
         if groups.last().is_none_or(|known| known.group != row.group_id()) {
-            if count >= OFFSETS_AT_ONCE {
+            if count >= OFFSETS_PER_SCAN {
                 break;
             }
-            groups.push(Read { group: row.group_id().to_string(), deserted_us: None, offsets: Vec::new() });
+            groups.push(ScannedGroup {
+                group: row.group_id().to_string(),
+                empty_since_us: None,
+                offsets: Vec::new(),
+            });
         }
-        let group = groups.last_mut().expect("it was just put there");
+        let group = groups.last_mut().expect("a group was just pushed");
         match row.topic() {
-            NO_TOPIC => group.deserted_us = Some(row.at()),
+            NO_TOPIC => group.empty_since_us = Some(row.at()),
             topic => group.offsets.push((topic.to_string(), row.part(), row.at())),
         }
     }
     groups
 }
 
-fn expire(tx: &mut Tx<'_>, call: GroupsExpire) -> Result<ForgottenGroups, Abort> {
-    let GroupsExpire { after, kept_us, unread_kept_us } = call;
-    let (groups, now_us) = (behind(tx, &after), tx.now_us());
-    let last = groups.last().map(|read| read.group.clone());
-    let mut gone = Vec::new();
-    for Read { group, deserted_us, offsets } in groups {
-        let has_members = deserted_us.is_none() && tx.read().tollgate_groups().find(&group).is_some();
+fn expire(tx: &mut Tx<'_>, call: GroupsExpire) -> Result<DeletedGroups, Abort> {
+    let GroupsExpire { after, retention_us, unused_retention_us } = call;
+    let (groups, now_us) = (groups_after(tx, &after), tx.now_us());
+    let last = groups.last().map(|scanned| scanned.group.clone());
+    let mut deleted = Vec::new();
+    for ScannedGroup { group, empty_since_us, offsets } in groups {
+        let has_members = empty_since_us.is_none() && tx.read().tollgate_groups().find(&group).is_some();
         if has_members {
             continue;
         }
-        let deserted_us = deserted_us.unwrap_or(i64::MIN);
-        let is_old = |at_us: i64, most_us: i64| now_us.saturating_sub(at_us.max(deserted_us)) > most_us;
-        let (mut left, nothing_read) = (offsets.len(), offsets.is_empty());
+        let empty_since_us = empty_since_us.unwrap_or(i64::MIN);
+        let is_old =
+            |at_us: i64, max_age_us: i64| now_us.saturating_sub(at_us.max(empty_since_us)) > max_age_us;
+        let (mut left, has_no_offsets) = (offsets.len(), offsets.is_empty());
         for (topic, part, at_us) in offsets {
-            if is_old(at_us, kept_us) {
+            if is_old(at_us, retention_us) {
                 tx.tollgate_offsets().delete(&group, &topic, part)?;
                 left -= 1;
             }
         }
-        if left == 0 && (!nothing_read || is_old(i64::MIN, unread_kept_us)) {
-            forget_all(tx, &group)?;
-            gone.push(group);
+        if left == 0 && (!has_no_offsets || is_old(i64::MIN, unused_retention_us)) {
+            delete_group(tx, &group)?;
+            deleted.push(group);
         }
     }
-    Ok(ForgottenGroups { last, gone })
+    Ok(DeletedGroups { last, deleted })
 }
 
-fn forget_topic(tx: &mut Tx<'_>, call: GroupsForgetTopic) -> Result<ForgottenGroups, Abort> {
-    let GroupsForgetTopic { after, topic } = call;
-    let groups = behind(tx, &after);
-    let last = groups.last().map(|read| read.group.clone());
-    let mut gone = Vec::new();
-    for Read { group, deserted_us, offsets } in groups {
+fn delete_topic(tx: &mut Tx<'_>, call: GroupsDeleteTopic) -> Result<DeletedGroups, Abort> {
+    let GroupsDeleteTopic { after, topic } = call;
+    let groups = groups_after(tx, &after);
+    let last = groups.last().map(|scanned| scanned.group.clone());
+    let mut deleted = Vec::new();
+    for ScannedGroup { group, empty_since_us, offsets } in groups {
         let mut left = offsets.len();
         for (_, part, _) in offsets.iter().filter(|(name, ..)| *name == topic) {
             tx.tollgate_offsets().delete(&group, &topic, *part)?;
             left -= 1;
         }
-        let is_known = deserted_us.is_some() || tx.read().tollgate_groups().find(&group).is_some();
+        let is_known = empty_since_us.is_some() || tx.read().tollgate_groups().find(&group).is_some();
         if left == 0 && !is_known {
-            gone.push(group);
+            deleted.push(group);
         }
     }
-    Ok(ForgottenGroups { last, gone })
+    Ok(DeletedGroups { last, deleted })
 }
 
-fn forget(tx: &mut Tx<'_>, GroupForget { group }: GroupForget) -> Result<(), Abort> {
-    forget_all(tx, &group)
+fn delete(tx: &mut Tx<'_>, GroupDelete { group }: GroupDelete) -> Result<(), Abort> {
+    delete_group(tx, &group)
 }
 
-fn forget_all(tx: &mut Tx<'_>, group: &str) -> Result<(), Abort> {
-    let places: Vec<_> = of_group(tx, group).map(|row| (row.topic().to_string(), row.part())).collect();
+fn delete_group(tx: &mut Tx<'_>, group: &str) -> Result<(), Abort> {
+    let keys: Vec<_> = group_offsets(tx, group).map(|row| (row.topic().to_string(), row.part())).collect();
     tx.tollgate_groups().delete(group)?;
-    for (topic, part) in places {
+    for (topic, part) in keys {
         tx.tollgate_offsets().delete(group, &topic, part)?;
     }
     Ok(())
 }
 
-fn forget_offset(tx: &mut Tx<'_>, call: GroupForgetOffset) -> Result<(), Abort> {
+fn delete_offset(tx: &mut Tx<'_>, call: GroupDeleteOffset) -> Result<(), Abort> {
     tx.tollgate_offsets().delete(&call.group, &call.topic, call.part)?;
     Ok(())
 }
 
-fn list(tx: &mut Tx<'_>, _: GroupList) -> Result<Vec<KeptGroup>, Abort> {
+fn list(tx: &mut Tx<'_>, _: GroupList) -> Result<Vec<StoredGroup>, Abort> {
     let read = tx.read();
     let mut groups: BTreeMap<String, (Option<Bytes>, Option<i64>)> = BTreeMap::new();
     for row in read.tollgate_offsets().scan() {
-        let (_, deserted_us) = groups.entry(row.group_id().to_string()).or_default();
+        let (_, empty_since_us) = groups.entry(row.group_id().to_string()).or_default();
         if row.topic() == NO_TOPIC {
-            *deserted_us = Some(row.at());
+            *empty_since_us = Some(row.at());
         }
     }
     for row in read.tollgate_groups().scan() {
         groups.entry(row.group_id().to_string()).or_default().0 = Some(Bytes::copy_from_slice(row.state()));
     }
     let groups = groups.into_iter();
-    Ok(groups.map(|(group, (state, deserted_us))| KeptGroup { group, state, deserted_us }).collect())
+    Ok(groups.map(|(group, (state, empty_since_us))| StoredGroup { group, state, empty_since_us }).collect())
 }
 
-fn all_offsets(tx: &mut Tx<'_>, GroupsOffsets { limit }: GroupsOffsets) -> Result<SomeOffsets, Abort> {
+fn all_offsets(tx: &mut Tx<'_>, GroupsOffsets { limit }: GroupsOffsets) -> Result<OffsetsPage, Abort> {
     let mut count = tx.store().count(TollgateOffsets::ID);
     let read = tx.read();
-    let is_read = |row: &TollgateOffsetsRef<'_>| {
-        let is_read = row.topic() != NO_TOPIC;
-        count -= u64::from(!is_read);
-        is_read
+    let is_offset = |row: &TollgateOffsetsRef<'_>| {
+        let is_offset = row.topic() != NO_TOPIC;
+        count -= u64::from(!is_offset);
+        is_offset
     };
-    let rows = read.tollgate_offsets().scan().filter(is_read).take(limit as usize);
+    let rows = read.tollgate_offsets().scan().filter(is_offset).take(limit as usize);
     let rows = rows.map(|row| GroupOffset {
         group: row.group_id().to_string(),
         topic: row.topic().to_string(),
@@ -337,7 +345,7 @@ fn all_offsets(tx: &mut Tx<'_>, GroupsOffsets { limit }: GroupsOffsets) -> Resul
         offset: row.next_offset(),
     });
     let offsets = rows.collect();
-    Ok(SomeOffsets { count, offsets })
+    Ok(OffsetsPage { count, offsets })
 }
 
 #[cfg(test)]
@@ -350,7 +358,7 @@ mod tests {
     const DAY_US: i64 = 86_400_000_000;
     const HOUR_US: i64 = 3_600_000_000;
 
-    /// A partition, and a call at a time of each test's own.
+    /// A test partition whose calls take explicit timestamps.
     struct Partition(Store);
 
     impl Partition {
@@ -364,40 +372,42 @@ mod tests {
 
         fn commit(&mut self, now_us: i64, group: &str, topic: &str) {
             let (group, topic) = (group.to_string(), topic.to_string());
-            let read =
+            let committed =
                 CommittedOffset { topic, part: 0, offset: 5, leader_epoch: 0, metadata: String::new() };
-            commit(&mut self.at(now_us), GroupCommit { group, read }).unwrap();
+            commit(&mut self.at(now_us), GroupCommit { group, committed }).unwrap();
         }
 
-        fn keep(&mut self, now_us: i64, group: &str, has_members: bool) {
+        fn save(&mut self, now_us: i64, group: &str, has_members: bool) {
             let state = Some(Bytes::from_static(&[1]));
-            keep(&mut self.at(now_us), GroupKeep { group: group.to_string(), state, has_members }).unwrap();
+            save(&mut self.at(now_us), GroupSave { group: group.to_string(), state, has_members }).unwrap();
         }
 
-        /// What goes when offsets are kept for a week and groups without any for an hour.
+        /// Runs expiration, retaining offsets for a week and unused groups for an hour. Returns the deleted
+        /// groups.
         fn expire(&mut self, now_us: i64) -> Vec<String> {
-            let call = GroupsExpire { after: String::new(), kept_us: 7 * DAY_US, unread_kept_us: HOUR_US };
-            expire(&mut self.at(now_us), call).unwrap().gone
+            let call =
+                GroupsExpire { after: String::new(), retention_us: 7 * DAY_US, unused_retention_us: HOUR_US };
+            expire(&mut self.at(now_us), call).unwrap().deleted
         }
 
         fn read(&mut self, group: &str) -> Vec<String> {
-            let read = offsets(&mut self.at(0), GroupOffsets { group: group.to_string() }).unwrap();
-            read.into_iter().map(|read| read.topic).collect()
+            let committed = offsets(&mut self.at(0), GroupOffsets { group: group.to_string() }).unwrap();
+            committed.into_iter().map(|offset| offset.topic).collect()
         }
     }
 
     #[test]
-    fn what_a_group_has_read_is_kept_for_a_while_after_its_last_member_left() {
+    fn offsets_expire_after_last_member_leaves() {
         let mut partition = Partition::new();
         partition.commit(0, "g", "a");
-        partition.keep(0, "g", true);
-        assert!(partition.expire(100 * DAY_US).is_empty(), "it has members");
-        partition.keep(100 * DAY_US, "g", false);
+        partition.save(0, "g", true);
+        assert!(partition.expire(100 * DAY_US).is_empty(), "the group has members");
+        partition.save(100 * DAY_US, "g", false);
         assert!(partition.expire(107 * DAY_US).is_empty());
-        assert_eq!(partition.read("g"), ["a"], "that nobody is in it is no offset");
-        partition.keep(107 * DAY_US, "g", true);
-        assert!(partition.expire(200 * DAY_US).is_empty(), "somebody came back");
-        partition.keep(200 * DAY_US, "g", false);
+        assert_eq!(partition.read("g"), ["a"], "the marker row must not appear as an offset");
+        partition.save(107 * DAY_US, "g", true);
+        assert!(partition.expire(200 * DAY_US).is_empty(), "a member rejoined");
+        partition.save(200 * DAY_US, "g", false);
         assert_eq!(partition.expire(207 * DAY_US + 1), ["g"]);
         assert!(partition.read("g").is_empty());
         let mut tx = partition.at(0);
@@ -405,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_without_a_group_s_protocol_go_one_by_one() {
+    fn standalone_consumer_offsets_expire_individually() {
         let mut partition = Partition::new();
         partition.commit(0, "g", "a");
         partition.commit(DAY_US, "g", "b");
@@ -415,32 +425,32 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_has_read_nothing_goes_soon() {
+    fn group_without_offsets_expires_early() {
         let mut partition = Partition::new();
-        partition.keep(0, "g", false);
+        partition.save(0, "g", false);
         assert!(partition.expire(HOUR_US).is_empty());
         assert_eq!(partition.expire(HOUR_US + 1), ["g"]);
     }
 
     #[test]
-    fn what_was_read_of_a_topic_goes_group_by_group() {
+    fn topic_offsets_are_deleted_in_batches() {
         let mut partition = Partition::new();
-        let groups: Vec<String> = (0..OFFSETS_AT_ONCE).map(|n| format!("g{n}")).collect();
+        let groups: Vec<String> = (0..OFFSETS_PER_SCAN).map(|n| format!("g{n}")).collect();
         for group in &groups {
             partition.commit(0, group, "a");
             partition.commit(0, group, "b");
         }
         partition.commit(0, "only a", "a");
-        let (mut after, mut gone, mut calls) = (String::new(), Vec::new(), 0);
+        let (mut after, mut deleted, mut calls) = (String::new(), Vec::new(), 0);
         loop {
-            let call = GroupsForgetTopic { after, topic: "a".to_string() };
-            let forgotten = forget_topic(&mut partition.at(0), call).unwrap();
-            gone.extend(forgotten.gone);
-            let Some(last) = forgotten.last else { break };
+            let call = GroupsDeleteTopic { after, topic: "a".to_string() };
+            let result = delete_topic(&mut partition.at(0), call).unwrap();
+            deleted.extend(result.deleted);
+            let Some(last) = result.last else { break };
             after = last;
             calls += 1;
         }
-        assert_eq!((gone, calls), (vec!["only a".to_string()], 3));
+        assert_eq!((deleted, calls), (vec!["only a".to_string()], 3));
         assert!(groups.iter().all(|group| partition.read(group) == ["b"]));
     }
 }

@@ -1,7 +1,7 @@
-//! Topics whose records are kept as they came: each partition of one is a log of batches, numbered by the
-//! offsets of their records. What is in a batch is its producer's business.
+//! Storage for Kafka topics that retain their records.
 //!
-//! All procedures here run in the partition that the caller names.
+//! Each topic partition is a log of opaque record batches, keyed by offset. All procedures in this module run
+//! in the partition that the caller specifies.
 
 use super::{
     has_tables,
@@ -25,20 +25,20 @@ use tollgate_storage::{
     typed::{Access, stored},
 };
 
-/// A batch, and a log's entry: no longer than this.
+/// The maximum size of a batch.
 pub const BATCH_BYTES_MAX: usize = VALUE_BYTES_MAX as usize;
-/// Batches that one [`LogRead`] answers with, and that one [`LogTrim`] or [`LogDrop`] deletes.
-pub const BATCHES_AT_ONCE_MAX: usize = 500;
+/// The maximum number of batches that one [`LogRead`] returns, or one [`LogTrim`] or [`LogDrop`] deletes.
+pub const BATCHES_PER_CALL_MAX: usize = 500;
 
 system_call! {
-    /// Appends a batch, unless its producer sent it before.
+    /// Appends a batch unless it is a duplicate from an idempotent producer.
     LogAppend("@LogAppend") -> Appended {
         topic: i64,
         part: i32,
-        /// Its records, at least 1.
+        /// The number of records, at least 1.
         count: i32,
         max_time_us: i64,
-        /// Below 0: it does not number its batches.
+        /// The producer ID. Negative if the producer is not idempotent.
         producer: i64,
         epoch: i16,
         sequence: i32,
@@ -47,18 +47,19 @@ system_call! {
 }
 
 message! {
-    /// What became of a batch.
+    /// The result of an append.
     struct Appended {
         admission: Admission,
-        /// -1: it has none.
+        /// The offset of the batch's first record, or -1 if it has none.
         base_offset: i64,
-        /// Of the log.
+        /// The log start offset.
         first_offset: i64,
     }
 }
 
 system_call! {
-    /// Reads batches from the one that holds an offset on, up to so many bytes, but one at least.
+    /// Reads up to `bytes` bytes of batches, starting with the batch that contains `offset`. The first batch
+    /// is returned even if it exceeds the limit.
     LogRead("@LogRead") -> LogPage {
         topic: i64,
         part: i32,
@@ -68,7 +69,7 @@ system_call! {
 }
 
 system_call! {
-    /// Reads the first batch that has a record of that time or a later one.
+    /// Reads the first batch that has a record at or after `time_us`.
     LogFind("@LogFind") -> LogPage {
         topic: i64,
         part: i32,
@@ -77,15 +78,15 @@ system_call! {
 }
 
 message! {
-    /// Some batches of a log, in order.
+    /// Consecutive batches of a log.
     struct LogPage {
         bounds: LogBounds,
-        batches: Vec<KeptBatch>,
+        batches: Vec<TopicBatch>,
     }
 }
 
 message! {
-    /// The first offset that is kept, and the next that will be given.
+    /// The first retained offset of a log and the next offset to be assigned.
     struct LogBounds {
         first_offset: i64,
         next_offset: i64,
@@ -93,28 +94,30 @@ message! {
 }
 
 message! {
-    struct KeptBatch {
+    struct TopicBatch {
         base_offset: i64,
         batch: BytesMut,
     }
 }
 
 system_call! {
-    /// Lets go of records before an offset, and of whole batches that are older than a time or beyond so many
-    /// bytes, the oldest first; the last batch is not too much by itself. Answers what is left; when there is
-    /// more to delete than is done in one go, the next call goes on.
+    /// Applies retention to a log and returns its new bounds.
+    ///
+    /// Discards the records before `before_offset`. Also deletes the oldest batches while they are older than
+    /// `before_us` or the log exceeds `retention_bytes`. The size limit never deletes the last batch. Each
+    /// call deletes a limited number of batches, and the next call continues.
     LogTrim("@LogTrim") -> LogBounds {
         topic: i64,
         part: i32,
         before_offset: i64,
         before_us: i64,
-        bytes_kept: i64,
+        retention_bytes: i64,
     }
 }
 
 system_call! {
-    /// Puts a batch in place of the one that ends there; without bytes, deletes it. Answers whether there was
-    /// one.
+    /// Replaces the batch that ends at `next_offset`, or deletes it if `batch` is empty. Returns whether the
+    /// batch existed.
     LogReplace("@LogReplace") -> bool {
         topic: i64,
         part: i32,
@@ -124,14 +127,15 @@ system_call! {
 }
 
 system_call! {
-    /// Deletes a topic's logs of a partition. Answers whether there was anything: there may be more.
+    /// Deletes a topic's logs in this partition, a limited number of batches at a time. Repeat the call until
+    /// it returns `false`.
     LogDrop("@LogDrop") -> bool {
         topic: i64,
     }
 }
 
 system_call! {
-    /// The logs of a partition.
+    /// Returns the size of each log in a partition.
     LogSizes("@LogSizes") -> Vec<LogSize> {}
 }
 
@@ -140,25 +144,24 @@ message! {
         topic: i64,
         part: i32,
         bytes: i64,
-        /// Whether it has batches from before its beginning, which [`LogTrim`] deletes.
+        /// Whether batches before the start offset are waiting for [`LogTrim`] to delete them.
         is_untrimmed: bool,
     }
 }
 
-/// The procedures of these logs: some write, some read, some make room.
 pub(super) fn procedures() -> Vec<Procedure> {
     vec![
-        Procedure::own(append_once),
-        Procedure::own(read).read_only(),
-        Procedure::own(find).read_only(),
-        Procedure::own(trim).that_frees(),
-        Procedure::own(replace).that_frees(),
-        Procedure::own(drop_topic).that_frees(),
-        Procedure::own(sizes).read_only(),
+        Procedure::system(append_once),
+        Procedure::system(read).read_only(),
+        Procedure::system(find).read_only(),
+        Procedure::system(trim).freeing_space(),
+        Procedure::system(replace).freeing_space(),
+        Procedure::system(drop_topic).freeing_space(),
+        Procedure::system(sizes).read_only(),
     ]
 }
 
-/// Appends a batch of `count` records and says the offset of the first.
+/// Appends a batch of `count` records and returns its base offset.
 pub fn append(
     tx: &mut Tx<'_>,
     (topic, part): (i64, i32),
@@ -179,10 +182,14 @@ pub fn append(
     Ok(base_offset)
 }
 
-/// Gives out the next `count` offsets of a log: the first of them. Records that are not kept have offsets,
-/// too.
+/// Assigns the next `count` offsets of a log and returns the first. Records get offsets even if they are not
+/// stored.
+///
+/// # Panics
+///
+/// Panics if `count` is not positive.
 pub fn advance(tx: &mut Tx<'_>, (topic, part): (i64, i32), count: i32, bytes: i64) -> Result<i64, Abort> {
-    assert!(count > 0, "a batch has records");
+    assert!(count > 0, "a batch must contain at least one record");
     let Some(found) = tx.read().tollgate_logs().find(topic, part) else {
         let next_offset = i64::from(count);
         tx.tollgate_logs().insert(TollgateLogs { topic, part, first_offset: 0, next_offset, bytes })?;
@@ -198,7 +205,7 @@ pub fn advance(tx: &mut Tx<'_>, (topic, part): (i64, i32), count: i32, bytes: i6
     Ok(base_offset)
 }
 
-/// Where a log ends: the offset behind its last record.
+/// The end offset of a log, which is one past its last record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogEnd {
     pub topic: i64,
@@ -207,36 +214,38 @@ pub struct LogEnd {
 }
 
 impl LogEnd {
-    fn of(log: TollgateLogsRef<'_>) -> LogEnd {
+    fn from_row(log: TollgateLogsRef<'_>) -> LogEnd {
         LogEnd { topic: log.topic(), part: log.part(), next_offset: log.next_offset() }
     }
 }
 
-/// Where each log of a partition ends; from now on [`written`] says which may have changed.
+/// Returns the end of every log in a partition and starts tracking writes for `take_changed_ends`.
 pub fn watch(store: &mut Store) -> Vec<LogEnd> {
     if !has_tables(store) {
         return Vec::new();
     }
     store.watch(TollgateLogs::ID);
     let logs = store.scan(TollgateLogs::ID);
-    logs.map(|row| LogEnd::of(TollgateLogsRef::from(stored(row)))).collect()
+    logs.map(|row| LogEnd::from_row(TollgateLogsRef::from(stored(row)))).collect()
 }
 
-/// Where those logs end that were written since this was last asked, whoever wrote them.
-pub fn written(store: &mut Store) -> Vec<LogEnd> {
+/// Returns the ends of the logs that were written since the previous call.
+pub fn take_changed_ends(store: &mut Store) -> Vec<LogEnd> {
     let rows = store.take_written(TollgateLogs::ID);
-    rows.into_iter().map(|id| LogEnd::of(TollgateLogsRef::from(store.row(TollgateLogs::ID, id)))).collect()
+    rows.into_iter()
+        .map(|id| LogEnd::from_row(TollgateLogsRef::from(store.row(TollgateLogs::ID, id))))
+        .collect()
 }
 
-/// Moves a log's beginning up to its end, for records that are not kept.
-pub fn keep_none(tx: &mut Tx<'_>, (topic, part): (i64, i32)) -> Result<(), Abort> {
+/// Advances a log's start offset to its end, for topics that do not retain records.
+pub fn discard_records(tx: &mut Tx<'_>, (topic, part): (i64, i32)) -> Result<(), Abort> {
     tx.tollgate_logs().update(topic, part, |log| log.set_first_offset(log.next_offset()))?;
     Ok(())
 }
 
-/// The same for all logs of a topic in a partition. That is quick however long they are, for their batches
-/// are only out of reach, until [`LogTrim`] deletes them.
-pub fn empty(store: &mut Store, topic: i64, now_us: i64) -> Result<(), Abort> {
+/// Advances the start offset of each of a topic's logs to its end. This is fast for logs of any length,
+/// because [`LogTrim`] deletes the batches later.
+pub fn discard_topic_records(store: &mut Store, topic: i64, now_us: i64) -> Result<(), Abort> {
     let mut rows = Vec::new();
     for row in store.scan(TollgateLogs::ID) {
         let log = TollgateLogsRef::from(stored(row));
@@ -253,15 +262,16 @@ pub fn empty(store: &mut Store, topic: i64, now_us: i64) -> Result<(), Abort> {
 fn append_once(tx: &mut Tx<'_>, call: LogAppend) -> Result<Appended, Abort> {
     let LogAppend { topic, part, count, max_time_us, producer, epoch, sequence, batch } = call;
     if count < 1 {
-        return Err(Abort::user("a batch has records"));
+        return Err(Abort::user("a batch must contain at least one record"));
     }
-    let claim = (producer >= 0).then_some(ProducerBatch { topic, part, producer, epoch, sequence, count });
-    let known = claim.as_ref().map(|claim| producers::admit(tx, claim));
-    let (admission, mut base_offset) = known.unwrap_or((Admission::New, NO_OFFSET));
+    let producer_batch =
+        (producer >= 0).then_some(ProducerBatch { topic, part, producer, epoch, sequence, count });
+    let checked = producer_batch.as_ref().map(|producer_batch| producers::admit(tx, producer_batch));
+    let (admission, mut base_offset) = checked.unwrap_or((Admission::New, NO_OFFSET));
     if admission == Admission::New {
         base_offset = append(tx, (topic, part), count, max_time_us, &batch)?;
-        if let Some(claim) = &claim {
-            producers::keep(tx, claim, base_offset)?;
+        if let Some(producer_batch) = &producer_batch {
+            producers::record(tx, producer_batch, base_offset)?;
         }
     }
     Ok(Appended { admission, base_offset, first_offset: bounds(tx, topic, part).first_offset })
@@ -273,20 +283,20 @@ fn bounds(tx: &Tx<'_>, topic: i64, part: i32) -> LogBounds {
     LogBounds { first_offset, next_offset }
 }
 
-impl KeptBatch {
-    fn of(row: TollgateBatchesRef<'_>) -> KeptBatch {
-        KeptBatch { base_offset: row.base_offset(), batch: row.batch().into() }
+impl TopicBatch {
+    fn from_row(row: TollgateBatchesRef<'_>) -> TopicBatch {
+        TopicBatch { base_offset: row.base_offset(), batch: row.batch().into() }
     }
 }
 
-/// The batches of a log that end behind an offset, in order.
-fn behind<'t>(
+/// Returns the batches that contain `offset` or later offsets, in order.
+fn batches_from<'t>(
     tx: &'t Tx<'_>,
     topic: i64,
     part: i32,
     offset: i64,
 ) -> impl Iterator<Item = TollgateBatchesRef<'t>> + use<'t> {
-    const IN_ORDER: usize = 0;
+    const OFFSET_INDEX: usize = 0;
     let mut from = Vec::with_capacity(20);
     key::push_integer(topic, Type::BigInt, &mut from);
     key::push_integer(i64::from(part), Type::Integer, &mut from);
@@ -295,18 +305,18 @@ fn behind<'t>(
     key::push_integer(i64::MAX, Type::BigInt, &mut to);
     let (from, to) = (Bound::Excluded(from.as_slice()), Bound::Included(to.as_slice()));
     let table = TollgateBatches::ID;
-    tx.store().index_range(table, IN_ORDER, from, to).map(TollgateBatchesRef::from)
+    tx.store().index_range(table, OFFSET_INDEX, from, to).map(TollgateBatchesRef::from)
 }
 
 fn read(tx: &mut Tx<'_>, call: LogRead) -> Result<LogPage, Abort> {
     let LogRead { topic, part, offset, bytes } = call;
-    let (mut batches, mut taken) = (Vec::new(), 0);
-    for row in behind(tx, topic, part, offset).take(BATCHES_AT_ONCE_MAX) {
-        taken += row.batch().len() as u64;
-        if taken > bytes && !batches.is_empty() {
+    let (mut batches, mut total_bytes) = (Vec::new(), 0);
+    for row in batches_from(tx, topic, part, offset).take(BATCHES_PER_CALL_MAX) {
+        total_bytes += row.batch().len() as u64;
+        if total_bytes > bytes && !batches.is_empty() {
             break;
         }
-        batches.push(KeptBatch::of(row));
+        batches.push(TopicBatch::from_row(row));
     }
     Ok(LogPage { bounds: bounds(tx, topic, part), batches })
 }
@@ -314,28 +324,28 @@ fn read(tx: &mut Tx<'_>, call: LogRead) -> Result<LogPage, Abort> {
 fn find(tx: &mut Tx<'_>, call: LogFind) -> Result<LogPage, Abort> {
     let LogFind { topic, part, time_us } = call;
     let bounds = bounds(tx, topic, part);
-    let found = behind(tx, topic, part, bounds.first_offset).find(|row| row.max_time() >= time_us);
-    Ok(LogPage { batches: found.into_iter().map(KeptBatch::of).collect(), bounds })
+    let found = batches_from(tx, topic, part, bounds.first_offset).find(|row| row.max_time() >= time_us);
+    Ok(LogPage { batches: found.into_iter().map(TopicBatch::from_row).collect(), bounds })
 }
 
 fn trim(tx: &mut Tx<'_>, call: LogTrim) -> Result<LogBounds, Abort> {
-    let LogTrim { topic, part, before_offset, before_us, bytes_kept } = call;
+    let LogTrim { topic, part, before_offset, before_us, retention_bytes } = call;
     let Some(log) = tx.read().tollgate_logs().get(topic, part) else {
         return Ok(LogBounds { first_offset: 0, next_offset: 0 });
     };
     let (mut first, next, mut bytes) = (log.first_offset(), log.next_offset(), log.bytes());
     first = first.max(before_offset.min(next));
-    let mut gone = Vec::new();
-    for row in behind(tx, topic, part, i64::MIN).take(BATCHES_AT_ONCE_MAX) {
-        let is_too_much = bytes > bytes_kept && row.next_offset() < next;
-        if row.next_offset() > first && row.max_time() >= before_us && !is_too_much {
+    let mut expired = Vec::new();
+    for row in batches_from(tx, topic, part, i64::MIN).take(BATCHES_PER_CALL_MAX) {
+        let is_over_limit = bytes > retention_bytes && row.next_offset() < next;
+        if row.next_offset() > first && row.max_time() >= before_us && !is_over_limit {
             break;
         }
         bytes -= row.batch().len() as i64;
         first = first.max(row.next_offset());
-        gone.push(row.next_offset());
+        expired.push(row.next_offset());
     }
-    for next_offset in gone {
+    for next_offset in expired {
         tx.tollgate_batches().delete(topic, part, next_offset)?;
     }
     tx.tollgate_logs().update(topic, part, |log| {
@@ -354,34 +364,34 @@ fn replace(tx: &mut Tx<'_>, call: LogReplace) -> Result<bool, Abort> {
     } else {
         tx.tollgate_batches().update_at(found, |row| row.set_batch(&batch))?;
     }
-    let grown = batch.len() as i64 - before;
-    tx.tollgate_logs().update(topic, part, |log| log.set_bytes(log.bytes() + grown))?;
+    let size_delta = batch.len() as i64 - before;
+    tx.tollgate_logs().update(topic, part, |log| log.set_bytes(log.bytes() + size_delta))?;
     Ok(true)
 }
 
 fn drop_topic(tx: &mut Tx<'_>, LogDrop { topic }: LogDrop) -> Result<bool, Abort> {
     let read = tx.read();
-    let of_topic = read.tollgate_logs().scan().filter(|log| log.topic() == topic);
-    let parts: Vec<i32> = of_topic.map(|log| log.part()).collect();
-    let is_there = !parts.is_empty();
+    let topic_logs = read.tollgate_logs().scan().filter(|log| log.topic() == topic);
+    let parts: Vec<i32> = topic_logs.map(|log| log.part()).collect();
+    let existed = !parts.is_empty();
     for part in parts {
-        let batches = behind(tx, topic, part, i64::MIN).take(BATCHES_AT_ONCE_MAX);
+        let batches = batches_from(tx, topic, part, i64::MIN).take(BATCHES_PER_CALL_MAX);
         let batches: Vec<i64> = batches.map(|row| row.next_offset()).collect();
-        if batches.len() < BATCHES_AT_ONCE_MAX {
+        if batches.len() < BATCHES_PER_CALL_MAX {
             tx.tollgate_logs().delete(topic, part)?;
         }
         for next_offset in batches {
             tx.tollgate_batches().delete(topic, part, next_offset)?;
         }
     }
-    Ok(is_there)
+    Ok(existed)
 }
 
 fn sizes(tx: &mut Tx<'_>, _: LogSizes) -> Result<Vec<LogSize>, Abort> {
     let logs = tx.read().tollgate_logs().scan();
     let logs = logs.map(|log| {
         let (topic, part) = (log.topic(), log.part());
-        let first = behind(tx, topic, part, i64::MIN).next();
+        let first = batches_from(tx, topic, part, i64::MIN).next();
         let is_untrimmed = first.is_some_and(|batch| batch.next_offset() <= log.first_offset());
         LogSize { topic, part, bytes: log.bytes(), is_untrimmed }
     });
@@ -397,7 +407,7 @@ mod tests {
     use rand::{Rng, SeedableRng, rngs::SmallRng};
     use std::sync::Arc;
 
-    /// A log as a plain list.
+    /// A reference model of a log.
     #[derive(Default)]
     struct Model {
         first: i64,
@@ -411,11 +421,11 @@ mod tests {
             self.batches.iter().map(|batch| batch.3.len() as i64).sum()
         }
 
-        fn trim(&mut self, before_offset: i64, before_us: i64, bytes_kept: i64) {
+        fn trim(&mut self, before_offset: i64, before_us: i64, retention_bytes: i64) {
             self.first = self.first.max(before_offset.min(self.next));
             while let Some((_, next, time_us, _)) = self.batches.first() {
-                let too_much = self.bytes() > bytes_kept && *next < self.next;
-                if *next > self.first && *time_us >= before_us && !too_much {
+                let is_over_limit = self.bytes() > retention_bytes && *next < self.next;
+                if *next > self.first && *time_us >= before_us && !is_over_limit {
                     break;
                 }
                 self.first = self.first.max(*next);
@@ -426,23 +436,23 @@ mod tests {
 
     fn expected(model: &Model, batches: &[(i64, i64, i64, Vec<u8>)]) -> LogPage {
         let bounds = LogBounds { first_offset: model.first, next_offset: model.next };
-        let batch = |batch: &(i64, i64, i64, Vec<u8>)| KeptBatch {
+        let batch = |batch: &(i64, i64, i64, Vec<u8>)| TopicBatch {
             base_offset: batch.0,
             batch: batch.3.as_slice().into(),
         };
         LogPage { bounds, batches: batches.iter().map(batch).collect() }
     }
 
-    /// Random appends, reads, searches and trims of four logs against plain lists, with undo.
+    /// Runs random appends, rollbacks, reads, searches and trims on four logs.
     #[test]
-    fn a_log_is_a_list_of_batches() {
+    fn random_operations_match_model() {
         let mut rng = SmallRng::seed_from_u64(5);
         let mut store = Store::new(Arc::new(builtin::catalog()));
         let mut models: [Model; 4] = Default::default();
         for n in 0..20_000_i64 {
-            let place = rng.random_range(0..4);
-            let (topic, part) = (place as i64 / 2, place as i32 % 2);
-            let model = &mut models[place];
+            let index = rng.random_range(0..4);
+            let (topic, part) = (index as i64 / 2, index as i32 % 2);
+            let model = &mut models[index];
             let mut tx = Tx::new(&mut store, &FIRST_TABLES, n, 0);
             match rng.random_range(0..10) {
                 0..5 => {
@@ -486,10 +496,15 @@ mod tests {
                     let offset = rng.random_range(model.first - 5..=model.next + 5);
                     let offset = if rng.random() { offset } else { 0 };
                     let time_us = if rng.random() { (n - 2000) * 1000 } else { 0 };
-                    let kept = if rng.random() { rng.random_range(1000..4000) } else { i64::MAX };
-                    model.trim(offset, time_us, kept);
-                    let call =
-                        LogTrim { topic, part, before_offset: offset, before_us: time_us, bytes_kept: kept };
+                    let max_bytes = if rng.random() { rng.random_range(1000..4000) } else { i64::MAX };
+                    model.trim(offset, time_us, max_bytes);
+                    let call = LogTrim {
+                        topic,
+                        part,
+                        before_offset: offset,
+                        before_us: time_us,
+                        retention_bytes: max_bytes,
+                    };
                     assert_eq!(trim(&mut tx, call).unwrap(), expected(model, &[]).bounds);
                     let log = tx.read().tollgate_logs().get(topic, part).map(|log| log.bytes());
                     assert_eq!(log.unwrap_or(0), model.bytes());
@@ -499,7 +514,7 @@ mod tests {
         assert!(models.iter().all(|model| model.first > 0 && model.next > model.first));
         let mut tx = Tx::new(&mut store, &FIRST_TABLES, 0, 0);
         while drop_topic(&mut tx, LogDrop { topic: 1 }).unwrap() {}
-        assert_eq!(tx.read().tollgate_logs().count(), 2, "the other topic's are there");
+        assert_eq!(tx.read().tollgate_logs().count(), 2, "the other topic's logs must remain");
         let batches = models[0].batches.len() + models[1].batches.len();
         assert_eq!(tx.read().tollgate_batches().count(), batches as u64);
     }

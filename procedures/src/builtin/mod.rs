@@ -1,14 +1,16 @@
-//! What every server has, whatever its schemas: the tables of its own (`schema/builtin.sql`), and procedures
-//! that only its front ends call, or operators through them.
-//! - [`streams`]: reading the streams that procedures write;
-//! - [`logs`]: topics whose records are kept as they came, in batches; [`topics`]: those topics' names;
-//! - [`producers`]: what makes the retry of an idempotent producer harmless;
-//! - [`groups`]: consumer groups and what they have read; [`exports`]: what has left for another system;
-//! - [`registry`]: schemas of message formats; [`task_times`]: when tasks are due;
-//! - [`accounts`]: who may log in; [`audit`]: what they did.
+//! System tables (`schema/builtin.sql`) and the system procedures that access them.
 //!
-//! Each is declared once for both sides ([`system_call`](crate::system_call)). They run like any other
-//! procedure, so that their reply waits until what they saw or wrote is committed. Never knows: protocols.
+//! - [`streams`]: reads from streams.
+//! - [`logs`] and [`topics`]: the records and metadata of Kafka topics.
+//! - [`producers`]: deduplication for idempotent producers.
+//! - [`groups`]: consumer groups and their offsets.
+//! - [`exports`]: export positions.
+//! - [`registry`]: the schema registry's change log.
+//! - [`task_times`]: the schedule state of tasks.
+//! - [`accounts`] and [`audit`]: users, roles and the audit log.
+//!
+//! System procedures run like any other procedure, so they respond only after the data that they read or
+//! wrote is committed. They are declared with the `system_call!` macro.
 
 pub mod accounts;
 pub mod audit;
@@ -24,9 +26,9 @@ pub mod topics;
 
 use crate::procedure::Procedure;
 
-pub use system_tables::{FIRST_TABLES, SESSIONS, catalog, has_tables, numbers_in, tables};
+pub use system_tables::{FIRST_TABLES, SESSIONS, catalog, has_tables, table_ids_in, tables};
 
-/// Every procedure that is declared in the modules above.
+/// Returns the system procedures of all submodules.
 pub fn procedures() -> Vec<Procedure> {
     let all = [
         streams::procedures(),

@@ -1,9 +1,12 @@
-//! What makes the retry of an idempotent producer harmless: for each producer, in each partition of a topic,
-//! the batches it sent last. Kept in every partition of the data that carries out a part of a batch, written
-//! by the transaction that does, so it is there exactly if what the batch did is there.
+//! Deduplicates the retries of idempotent Kafka producers.
 //!
-//! The rules are Kafka's: sequence numbers have no gap, a batch that came before gets its first answer again,
-//! a newer epoch begins at 0, an older one is refused; of a producer that is not known any sequence is taken.
+//! The latest batches are recorded per producer and topic partition. Every data partition that applies part
+//! of a batch records it in the same transaction, so the record and the batch's effects commit atomically.
+//!
+//! The rules follow Kafka:
+//! - Sequence numbers must be contiguous, but an unknown producer may start at any number.
+//! - A duplicate batch gets its original response.
+//! - A newer epoch must start at sequence 0, and an older epoch is rejected.
 
 use super::tables::{Tables, TollgateProducers};
 use crate::{system_call::message, transaction::Tx};
@@ -23,20 +26,20 @@ pub struct ProducerBatch {
 }
 
 message! {
-    /// What is to be done with a batch.
+    /// The result of checking a batch's epoch and sequence number.
     enum Admission {
-        /// It is the next one.
+        /// The batch is next in sequence.
         New,
-        /// It came before.
+        /// The batch is a duplicate.
         Repeated,
-        /// Something before it is missing.
+        /// The batch is out of sequence.
         OutOfOrder,
-        /// A producer with a newer epoch has taken its place.
+        /// The producer was superseded by one with a newer epoch.
         Fenced,
     }
 }
 
-/// Of a batch that got no offset.
+/// The base offset of a batch that was not assigned one.
 pub const NO_OFFSET: i64 = -1;
 
 /// An accepted batch. It is encoded in 16 little-endian bytes: 8 for the sequence numbers and 8 for the
@@ -48,73 +51,74 @@ struct AcceptedBatch {
     base_offset: i64,
 }
 
-/// As many as a producer may have under way at once.
-const BATCHES_KEPT: usize = 5;
-const TAKEN_BYTES: usize = 16;
+/// The number of batches recorded per producer, which is Kafka's limit on in-flight requests.
+const BATCHES_RETAINED: usize = 5;
+const ENCODED_BATCH_BYTES: usize = 16;
 
 impl ProducerBatch {
     fn last(&self) -> i32 {
-        // Behind the last number comes 0.
+        // Sequence numbers wrap around to 0 after `i32::MAX`.
         (i64::from(self.sequence) + i64::from(self.count) - 1).rem_euclid(1 << 31) as i32
     }
 }
 
-/// Looks the batch up; one that came before has the offset that it got then.
-pub fn admit(tx: &Tx<'_>, claim: &ProducerBatch) -> (Admission, i64) {
-    let known = tx.read();
-    let Some(known) = known.tollgate_producers().get(claim.topic, claim.part, claim.producer) else {
+/// Checks a batch against its producer's state. Also returns the original base offset of a duplicate.
+pub fn admit(tx: &Tx<'_>, incoming: &ProducerBatch) -> (Admission, i64) {
+    let stored = tx.read();
+    let Some(stored) = stored.tollgate_producers().get(incoming.topic, incoming.part, incoming.producer)
+    else {
         return (Admission::New, NO_OFFSET);
     };
-    if claim.epoch != known.epoch() {
-        let admission = match (claim.epoch > known.epoch(), claim.sequence) {
+    if incoming.epoch != stored.epoch() {
+        let admission = match (incoming.epoch > stored.epoch(), incoming.sequence) {
             (false, _) => Admission::Fenced,
             (true, 0) => Admission::New,
             (true, _) => Admission::OutOfOrder,
         };
         return (admission, NO_OFFSET);
     }
-    let batches: Vec<AcceptedBatch> = taken(known.batches()).collect();
-    let same = batches.iter().find(|batch| (batch.first, batch.last) == (claim.sequence, claim.last()));
+    let batches: Vec<AcceptedBatch> = decode_batches(stored.batches()).collect();
+    let same = batches.iter().find(|batch| (batch.first, batch.last) == (incoming.sequence, incoming.last()));
     if let Some(batch) = same {
         return (Admission::Repeated, batch.base_offset);
     }
     let admission = match batches.last() {
-        Some(last) if claim.sequence != last.last.checked_add(1).unwrap_or(0) => Admission::OutOfOrder,
+        Some(last) if incoming.sequence != last.last.checked_add(1).unwrap_or(0) => Admission::OutOfOrder,
         _ => Admission::New,
     };
     (admission, NO_OFFSET)
 }
 
-/// Notes that a batch was taken, and which offset it got.
-pub fn keep(tx: &mut Tx<'_>, claim: &ProducerBatch, base_offset: i64) -> Result<(), WriteError> {
-    let mut batches: Vec<AcceptedBatch> = Vec::with_capacity(BATCHES_KEPT + 1);
+/// Records an accepted batch and its base offset.
+pub fn record(tx: &mut Tx<'_>, incoming: &ProducerBatch, base_offset: i64) -> Result<(), WriteError> {
+    let mut batches: Vec<AcceptedBatch> = Vec::with_capacity(BATCHES_RETAINED + 1);
     let read = tx.read();
-    let known = read.tollgate_producers().get(claim.topic, claim.part, claim.producer);
-    if let Some(known) = known.filter(|known| known.epoch() == claim.epoch) {
-        batches.extend(taken(known.batches()));
+    let stored = read.tollgate_producers().get(incoming.topic, incoming.part, incoming.producer);
+    if let Some(stored) = stored.filter(|stored| stored.epoch() == incoming.epoch) {
+        batches.extend(decode_batches(stored.batches()));
     }
-    batches.push(AcceptedBatch { first: claim.sequence, last: claim.last(), base_offset });
-    let kept = &batches[batches.len().saturating_sub(BATCHES_KEPT)..];
-    let mut bytes = Vec::with_capacity(BATCHES_KEPT * TAKEN_BYTES);
-    for batch in kept {
+    batches.push(AcceptedBatch { first: incoming.sequence, last: incoming.last(), base_offset });
+    let retained = &batches[batches.len().saturating_sub(BATCHES_RETAINED)..];
+    let mut bytes = Vec::with_capacity(BATCHES_RETAINED * ENCODED_BATCH_BYTES);
+    for batch in retained {
         bytes.extend_from_slice(&batch.first.to_le_bytes());
         bytes.extend_from_slice(&batch.last.to_le_bytes());
         bytes.extend_from_slice(&batch.base_offset.to_le_bytes());
     }
     let row = TollgateProducers {
-        topic: claim.topic,
-        part: claim.part,
-        producer: claim.producer,
-        epoch: claim.epoch,
+        topic: incoming.topic,
+        part: incoming.part,
+        producer: incoming.producer,
+        epoch: incoming.epoch,
         at: tx.now_us(),
         batches: &bytes,
     };
     tx.tollgate_producers().upsert(row).map(|_| ())
 }
 
-fn taken(bytes: &[u8]) -> impl Iterator<Item = AcceptedBatch> {
-    let (batches, rest) = bytes.as_chunks::<TAKEN_BYTES>();
-    assert!(rest.is_empty(), "whole batches are kept");
+fn decode_batches(bytes: &[u8]) -> impl Iterator<Item = AcceptedBatch> {
+    let (batches, rest) = bytes.as_chunks::<ENCODED_BATCH_BYTES>();
+    assert!(rest.is_empty(), "truncated producer state");
     batches.iter().map(|batch| {
         let at = |from: usize| i32::from_le_bytes(batch[from..from + 4].try_into().expect("four bytes"));
         let base_offset = i64::from_le_bytes(batch[8..].try_into().expect("eight bytes"));
@@ -130,7 +134,7 @@ mod tests {
     use std::{collections::BTreeMap, sync::Arc};
     use tollgate_storage::Store;
 
-    /// All that a producer ever sent, as a plain list.
+    /// A reference model that stores every batch of a producer's current epoch.
     #[derive(Default)]
     struct Model {
         epoch: i16,
@@ -138,28 +142,27 @@ mod tests {
     }
 
     impl Model {
-        fn expect(&self, claim: &ProducerBatch) -> (Admission, i64) {
-            if claim.epoch < self.epoch {
+        fn expect(&self, incoming: &ProducerBatch) -> (Admission, i64) {
+            if incoming.epoch < self.epoch {
                 return (Admission::Fenced, -1);
             }
-            if claim.epoch > self.epoch {
-                return (if claim.sequence == 0 { Admission::New } else { Admission::OutOfOrder }, -1);
+            if incoming.epoch > self.epoch {
+                return (if incoming.sequence == 0 { Admission::New } else { Admission::OutOfOrder }, -1);
             }
-            let kept = &self.sent[self.sent.len().saturating_sub(5)..];
-            let last = (claim.sequence as u32 + claim.count as u32 - 1) & i32::MAX as u32;
-            if let Some(batch) = kept.iter().find(|b| (b.0, b.1) == (claim.sequence, last as i32)) {
+            let retained = &self.sent[self.sent.len().saturating_sub(5)..];
+            let last = (incoming.sequence as u32 + incoming.count as u32 - 1) & i32::MAX as u32;
+            if let Some(batch) = retained.iter().find(|b| (b.0, b.1) == (incoming.sequence, last as i32)) {
                 return (Admission::Repeated, batch.2);
             }
-            let next = kept.last().map(|batch| (batch.1 as u32 + 1) & i32::MAX as u32);
-            let is_next = next.is_none_or(|next| next == claim.sequence as u32);
+            let next = retained.last().map(|batch| (batch.1 as u32 + 1) & i32::MAX as u32);
+            let is_next = next.is_none_or(|next| next == incoming.sequence as u32);
             (if is_next { Admission::New } else { Admission::OutOfOrder }, -1)
         }
     }
 
-    /// Random batches of some producers in some partitions, with retries, gaps, new epochs and numbers that
-    /// wrap around, against the plain list.
+    /// Covers retries, gaps, new epochs and sequence wraparound, across several producers and partitions.
     #[test]
-    fn producers_are_judged_as_by_a_list_of_all_they_sent() {
+    fn admission_matches_model() {
         let mut rng = SmallRng::seed_from_u64(11);
         let mut counts = [0; 4];
         let mut store = Store::new(Arc::new(builtin::catalog()));
@@ -174,9 +177,9 @@ mod tests {
                 0 => sequence = rng.random_range(0..=i32::MAX),
                 1 | 2 if !model.sent.is_empty() => {
                     let from = model.sent.len().saturating_sub(7);
-                    let again = model.sent[rng.random_range(from..model.sent.len())];
-                    sequence = again.0;
-                    count = (again.1.wrapping_sub(again.0) & i32::MAX) + 1;
+                    let retry = model.sent[rng.random_range(from..model.sent.len())];
+                    sequence = retry.0;
+                    count = (retry.1.wrapping_sub(retry.0) & i32::MAX) + 1;
                 }
                 3 if rng.random_ratio(1, 8) => {
                     epoch += 1;
@@ -186,17 +189,17 @@ mod tests {
                 _ => {}
             }
             let (topic, part, producer) = key;
-            let claim = ProducerBatch { topic, part, producer, epoch, sequence, count };
+            let incoming = ProducerBatch { topic, part, producer, epoch, sequence, count };
             let mut tx = Tx::new(&mut store, &FIRST_TABLES, n, 0);
-            let found = admit(&tx, &claim);
-            assert_eq!(found, model.expect(&claim), "{claim:?} after {:?}", model.sent.last());
+            let found = admit(&tx, &incoming);
+            assert_eq!(found, model.expect(&incoming), "{incoming:?} after {:?}", model.sent.last());
             counts[found.0 as usize] += 1;
             if found.0 == Admission::New {
-                keep(&mut tx, &claim, n).unwrap();
+                record(&mut tx, &incoming, n).unwrap();
                 if epoch > model.epoch {
                     *model = Model { epoch, sent: Vec::new() };
                 }
-                model.sent.push((sequence, claim.last(), n));
+                model.sent.push((sequence, incoming.last(), n));
             }
         }
         assert!(counts.iter().all(|&count| count > 200), "{counts:?}");

@@ -1,4 +1,4 @@
-//! What the schema registry was told, in order, in partition 0.
+//! The change log of the schema registry, stored in partition 0.
 
 use super::tables::{Tables, TollgateSchemas, TollgateSchemasRef};
 use crate::{
@@ -12,55 +12,56 @@ use std::ops::Bound;
 use tollgate_schema::types::Type;
 use tollgate_storage::{key, typed::Access};
 
-/// A page ends with the change that reaches this.
+/// The target page size. The last change in a page may exceed it.
 const PAGE_BYTES: usize = 4 << 20;
 
 system_call! {
-    /// Keeps a change; a number that is taken is refused.
-    SchemaKeep("@SchemaKeep") -> () {
+    /// Appends a change. Fails if `number` is already in use.
+    SchemaAppend("@SchemaKeep") -> () {
         number: i64,
         change: Bytes,
     }
 }
 
 system_call! {
-    /// The changes from a number on, in order, as many as fit a page; none if that was the last.
-    SchemaChanges("@SchemaChanges") -> Vec<KeptChange> {
+    /// Returns a page of changes in order, starting at number `from`. An empty page marks the end.
+    SchemaChanges("@SchemaChanges") -> Vec<StoredChange> {
         from: i64,
     }
 }
 
 message! {
-    struct KeptChange {
+    struct StoredChange {
         number: i64,
         change: Bytes,
     }
 }
 
-/// The procedures that keep and list the schema registry's changes.
 pub(super) fn procedures() -> Vec<Procedure> {
-    vec![Procedure::own(keep), Procedure::own(list).read_only()]
+    vec![Procedure::system(append), Procedure::system(list).read_only()]
 }
 
-fn keep(tx: &mut Tx<'_>, SchemaKeep { number, change }: SchemaKeep) -> Result<(), Abort> {
+fn append(tx: &mut Tx<'_>, SchemaAppend { number, change }: SchemaAppend) -> Result<(), Abort> {
     tx.tollgate_schemas().insert(TollgateSchemas { change_number: number, change: &change })?;
     Ok(())
 }
 
-fn list(tx: &mut Tx<'_>, SchemaChanges { from }: SchemaChanges) -> Result<Vec<KeptChange>, Abort> {
-    const IN_ORDER: usize = 0;
+fn list(tx: &mut Tx<'_>, SchemaChanges { from }: SchemaChanges) -> Result<Vec<StoredChange>, Abort> {
+    const NUMBER_INDEX: usize = 0;
     let store = tx.store();
     let mut first = Vec::new();
     key::push_integer(from, Type::BigInt, &mut first);
     let first = Bound::Included(first.as_slice());
-    let rows = store.index_range(TollgateSchemas::ID, IN_ORDER, first, Bound::Unbounded);
+    let rows = store.index_range(TollgateSchemas::ID, NUMBER_INDEX, first, Bound::Unbounded);
     let mut bytes = 0;
     let page = rows.map(TollgateSchemasRef::from).take_while(|row| {
-        let is_in = bytes < PAGE_BYTES;
+        let fits = bytes < PAGE_BYTES;
         bytes += row.change().len();
-        is_in
+        fits
     });
-    let changes = page
-        .map(|row| KeptChange { number: row.change_number(), change: Bytes::copy_from_slice(row.change()) });
+    let changes = page.map(|row| StoredChange {
+        number: row.change_number(),
+        change: Bytes::copy_from_slice(row.change()),
+    });
     Ok(changes.collect())
 }

@@ -1,10 +1,10 @@
-//! Procedures that read a stream, in the partition that the caller names:
-//! - `@StreamRead(stream, offset, limit)`: the stream's first and next offset, then rows from an offset on;
-//! - `@StreamBounds()`: first and next offset of each stream of the partition.
+//! Procedures that read streams in the partition that the caller specifies.
 //!
-//! Clients may call these, so they take parameters and answer tables as other procedures do. A front end that
-//! reads for a client has [`StreamRead`] and [`StreamPage`], and [`StreamBounds`]. The server's own is
-//! [`StreamTime`].
+//! - `@StreamRead(stream, offset, limit)` returns the stream's bounds and its rows starting at `offset`.
+//! - `@StreamBounds()` returns the first and next offset of each stream.
+//!
+//! Clients may call both, so they use ordinary parameters and result tables. [`StreamRead`], [`StreamPage`]
+//! and [`StreamBounds`] encode and decode those for server code. [`StreamTime`] is internal.
 
 use crate::{
     abort::Abort,
@@ -26,13 +26,13 @@ use tollgate_schema::{
 };
 use tollgate_storage::{Store, typed::Access};
 
-/// Rows that one `@StreamRead` answers with.
+/// The maximum number of rows that one `@StreamRead` call returns.
 pub const STREAM_READ_ROWS_MAX: usize = 10_000;
-/// It stops after the row that reaches this many bytes.
+/// The target size of a `@StreamRead` result. The last row may exceed it.
 pub const STREAM_READ_BYTES_MAX: usize = 4 << 20;
 
 system_call! {
-    /// The first row of a stream that has that time or a later one.
+    /// Finds the first row of a stream at or after `time_us`.
     StreamTime("@StreamTime") -> Option<FoundRow> {
         stream: TableId,
         time_us: i64,
@@ -40,14 +40,14 @@ system_call! {
 }
 
 message! {
-    /// Where a row is in its stream.
+    /// The offset and timestamp of a stream row.
     struct FoundRow {
         offset: u64,
         time_us: i64,
     }
 }
 
-/// A call of `@StreamRead`.
+/// The parameters of `@StreamRead`.
 pub struct StreamRead<'a> {
     pub stream: &'a str,
     pub offset: i64,
@@ -57,7 +57,7 @@ pub struct StreamRead<'a> {
 impl StreamRead<'_> {
     pub const NAME: &'static str = "@StreamRead";
 
-    /// The parameter set.
+    /// Returns the encoded parameter set.
     pub fn parameters(&self) -> Vec<u8> {
         let mut set = Vec::new();
         let mut writer = ParamWriter::new(&mut set);
@@ -67,7 +67,7 @@ impl StreamRead<'_> {
     }
 }
 
-/// What `@StreamRead` answers.
+/// The result of `@StreamRead`.
 pub struct StreamPage<'a> {
     pub first_offset: i64,
     pub next_offset: i64,
@@ -76,17 +76,18 @@ pub struct StreamPage<'a> {
 }
 
 impl<'a> StreamPage<'a> {
+    /// Decodes the result tables of a `@StreamRead` call.
     pub fn read(tables: Tables<'a>) -> Result<StreamPage<'a>, CodecError> {
         let mut tables = tables.iter();
-        let mut next = || tables.next().expect("it answers two tables");
+        let mut next = || tables.next().expect("@StreamRead returns two tables");
         let (bounds, rows) = (next()?, next()?);
-        let mut bounds = bounds.rows().next().expect("its first table has a row")?;
+        let mut bounds = bounds.rows().next().expect("the bounds table has one row")?;
         let (first_offset, next_offset) = take_bounds(&mut bounds)?;
         Ok(StreamPage { first_offset, next_offset, rows })
     }
 }
 
-/// A row of what `@StreamBounds` answers.
+/// A result row of `@StreamBounds`.
 pub struct StreamBounds<'a> {
     pub stream: &'a str,
     pub first_offset: i64,
@@ -96,18 +97,19 @@ pub struct StreamBounds<'a> {
 impl<'a> StreamBounds<'a> {
     pub const NAME: &'static str = "@StreamBounds";
 
-    /// The parameter set of a call: there is none in it.
+    /// Returns the encoded parameter set, which is empty.
     pub fn parameters() -> Vec<u8> {
         let mut set = Vec::new();
         ParamWriter::new(&mut set).finish();
         set
     }
 
+    /// Decodes the result table of a `@StreamBounds` call.
     pub fn read(tables: Tables<'a>) -> Result<Vec<StreamBounds<'a>>, CodecError> {
-        let table = tables.iter().next().expect("it answers a table")?;
+        let table = tables.iter().next().expect("@StreamBounds returns one table")?;
         let read = |row: Result<RowReader<'a>, CodecError>| {
             let mut row = row?;
-            let stream = row.next().expect("it has three columns")?.as_str().expect("a name");
+            let stream = row.next().expect("the row has three columns")?.as_str().expect("a name");
             let (first_offset, next_offset) = take_bounds(&mut row)?;
             Ok(StreamBounds { stream, first_offset, next_offset })
         };
@@ -120,7 +122,6 @@ fn take_bounds(row: &mut RowReader<'_>) -> Result<(i64, i64), CodecError> {
     Ok((next()?, next()?))
 }
 
-/// Both of them, and [`StreamTime`], which finds the row of a time.
 pub(super) fn procedures() -> Vec<Procedure> {
     let parameter = |name: &str, column_type| Parameter {
         name: name.to_string(),
@@ -128,7 +129,7 @@ pub(super) fn procedures() -> Vec<Procedure> {
         nullable: false,
         omittable: false,
     };
-    let of_read = vec![
+    let read_parameters = vec![
         parameter("stream", VARCHAR_DEFAULT),
         parameter("offset", Type::BigInt),
         parameter("limit", Type::Integer),
@@ -136,13 +137,14 @@ pub(super) fn procedures() -> Vec<Procedure> {
     let read = Code::Single(Box::new(stream_read));
     let bounds = Code::Single(Box::new(stream_bounds));
     vec![
-        Procedure::new(StreamRead::NAME, of_read, Kind::Directed, read).read_only(),
+        Procedure::new(StreamRead::NAME, read_parameters, Kind::Directed, read).read_only(),
         Procedure::new(StreamBounds::NAME, Vec::new(), Kind::Directed, bounds).read_only(),
-        Procedure::own(find).read_only(),
+        Procedure::system(find).read_only(),
     ]
 }
 
-/// Times increase along a stream. One that was dropped while the call was on its way has no rows.
+/// Implements `StreamTime` by binary search, since timestamps increase along a stream. A concurrently dropped
+/// stream is treated as empty.
 fn find(tx: &mut Tx<'_>, StreamTime { stream, time_us }: StreamTime) -> Result<Option<FoundRow>, Abort> {
     let store = tx.store();
     if !store.catalog().tables.get(usize::from(stream)).is_some_and(TableDef::is_stream) {
@@ -165,13 +167,13 @@ fn stream_read(tx: &mut Tx<'_>, parameters: &[u8], results: &mut Results<'_>) ->
     let name: String = take(&mut reader, "stream", 0)?;
     let offset: i64 = take(&mut reader, "offset", 1)?;
     let limit: i32 = take(&mut reader, "limit", 2)?;
-    let refused = |name, at, reason: &str| Abort::from(ParameterError::value(name, at, reason.to_string()));
+    let invalid = |name, at, reason: &str| Abort::from(ParameterError::value(name, at, reason.to_string()));
     let store = tx.store();
     let catalog = store.catalog();
-    let stream = catalog.find(&name).filter(|&id| catalog.table(id).is_clients_stream());
-    let stream = stream.ok_or_else(|| refused("stream", 0, &format!("there is no stream {name}")))?;
-    let offset = u64::try_from(offset).map_err(|_| refused("offset", 1, "offsets begin at 0"))?;
-    let limit = usize::try_from(limit).map_err(|_| refused("limit", 2, "must not be negative"))?;
+    let stream = catalog.find(&name).filter(|&id| catalog.table(id).is_user_stream());
+    let stream = stream.ok_or_else(|| invalid("stream", 0, &format!("unknown stream {name}")))?;
+    let offset = u64::try_from(offset).map_err(|_| invalid("offset", 1, "must not be negative"))?;
+    let limit = usize::try_from(limit).map_err(|_| invalid("limit", 2, "must not be negative"))?;
     write_page(
         catalog.table(stream),
         store.stream_bounds(stream),
@@ -181,8 +183,8 @@ fn stream_read(tx: &mut Tx<'_>, parameters: &[u8], results: &mut Results<'_>) ->
     Ok(())
 }
 
-/// The two tables that [`StreamPage`] reads. `rows`: with their offsets and times; as many are taken as a
-/// page holds.
+/// Writes the two tables of a [`StreamPage`], consuming `(offset, timestamp, row)` items until the page is
+/// full.
 pub fn write_page<'a>(
     stream: &TableDef,
     (first, next): (u64, u64),
@@ -210,7 +212,7 @@ fn take<T: FromParameter>(
     name: &str,
     position: usize,
 ) -> Result<T, ParameterError> {
-    let raw = reader.next_param()?.expect("they were counted");
+    let raw = reader.next_param()?.expect("the parameter count was checked");
     T::from_parameter(&raw).map_err(|reason| ParameterError::value(name, position, reason))
 }
 
@@ -227,7 +229,7 @@ fn stream_bounds(tx: &mut Tx<'_>, parameters: &[u8], results: &mut Results<'_>) 
     }
     let store: &Store = tx.store();
     results.table(&bounds_header(&[("STREAM", VARCHAR_DEFAULT)]), |table| {
-        for (def, id) in store.catalog().tables.iter().zip(0..).filter(|(def, _)| def.is_clients_stream()) {
+        for (def, id) in store.catalog().tables.iter().zip(0..).filter(|(def, _)| def.is_user_stream()) {
             let (first, next) = store.stream_bounds(id);
             table.row(|row| {
                 row.put_str(&def.name);
@@ -267,10 +269,10 @@ mod tests {
         store
     }
 
-    /// The result tables' rows.
+    /// Calls a procedure and returns the rows of each result table.
     fn call(store: &mut Store, name: &str, parameters: &[Value]) -> Result<Vec<Vec<Vec<Value>>>, Abort> {
         let procedure = procedures().into_iter().find(|procedure| procedure.name == name).unwrap();
-        let Code::Single(code) = &procedure.code else { panic!("runs in one partition") };
+        let Code::Single(code) = &procedure.code else { panic!("expected a single-partition procedure") };
         let mut bytes = Vec::new();
         let mut writer = ParamWriter::new(&mut bytes);
         parameters.iter().for_each(|value| {
@@ -294,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_is_read_from_an_offset_on() {
+    fn reads_stream_from_offset() {
         let mut store = store(5);
         let stream = store.catalog().find("S").unwrap();
         store.trim_stream(stream, 1);
@@ -311,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_stream_or_offset_is_named() {
+    fn errors_name_the_invalid_parameter() {
         let mut store = store(1);
         let mut check = |parameters: [Value; 3], text: &str| {
             let error = call(&mut store, "@StreamRead", &parameters).unwrap_err();
@@ -320,9 +322,9 @@ mod tests {
         let [_, offset, limit] = read(0, 1);
         check(
             [Value::Varchar("t".to_string()), offset, limit],
-            "parameter stream (position 0): there is no stream t",
+            "parameter stream (position 0): unknown stream t",
         );
-        check(read(-1, 1), "parameter offset (position 1): offsets begin at 0");
+        check(read(-1, 1), "parameter offset (position 1): must not be negative");
         check(read(0, -1), "parameter limit (position 2): must not be negative");
     }
 }

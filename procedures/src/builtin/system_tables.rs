@@ -8,31 +8,31 @@ use tollgate_schema::{
 use tollgate_storage::Store;
 
 tollgate_schema_macros::schema! {
-    /// `schema/builtin.sql`, typed.
+    /// Typed handles for the tables in `schema/builtin.sql`.
     pub mod tables = "../schema/builtin.sql";
 }
 
-/// The first tables of [`tables`] have these numbers in every store, for they were there before any other. So
-/// they are found without a registry; later ones are not.
+/// The IDs of the oldest system tables. They are the same in every store, so these tables can be accessed
+/// without a registry. The IDs of system tables added later vary.
 pub const FIRST_TABLES: [TableId; 10] = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9];
 
-/// `TOLLGATE_SESSIONS`: the replies of calls that had an identity.
+/// The ID of `TOLLGATE_SESSIONS`, which stores responses so that retried calls can be deduplicated.
 pub const SESSIONS: TableId = 0;
 
-/// Whether a store has the server's own tables. A new one gets them with its first transaction.
+/// Returns whether the system tables exist. A new store creates them in its first transaction.
 pub fn has_tables(store: &Store) -> bool {
     !store.catalog().tables.is_empty()
 }
 
-/// A catalogue of the server's own tables.
+/// Returns a catalog that contains only the system tables.
 pub fn catalog() -> Catalog {
-    let catalog = ddl::parse(tables::DDL).expect("the server's own schema is sound");
-    assert!(catalog.tables.iter().all(TableDef::is_internal), "their names say whose they are");
+    let catalog = ddl::parse(tables::DDL).expect("the system schema is valid");
+    assert!(catalog.tables.iter().all(TableDef::is_internal), "system tables must use reserved names");
     catalog
 }
 
-/// The number that a catalogue has for each of [`tables`]; `TableId::MAX` for one that it lacks.
-pub fn numbers_in(data: &Catalog) -> Vec<TableId> {
-    static OWN: LazyLock<Catalog> = LazyLock::new(catalog);
-    OWN.tables.iter().map(|table| data.find(&table.name).unwrap_or(TableId::MAX)).collect()
+/// Returns the ID of each system table in `data`, or `TableId::MAX` if the table is missing.
+pub fn table_ids_in(data: &Catalog) -> Vec<TableId> {
+    static SYSTEM: LazyLock<Catalog> = LazyLock::new(catalog);
+    SYSTEM.tables.iter().map(|table| data.find(&table.name).unwrap_or(TableId::MAX)).collect()
 }

@@ -1,29 +1,31 @@
-//! The time that the schedule of each task (`CREATE TASK`) counts from: a row in partition 0, beside those of
-//! scheduled policies, so that a restart or another leader goes on with it.
+//! Stores the reference time from which each task (`CREATE TASK`) computes its next run.
+//!
+//! The times share a table in partition 0 with scheduled policies, so schedules survive restarts and
+//! failovers.
 
 use super::tables::{Tables, TollgateRuns};
 use crate::{abort::Abort, procedure::Procedure, system_call::system_call, transaction::Tx};
 
 system_call! {
-    /// Answers the time that is kept; of a task without one it keeps the present time first.
+    /// Returns a task's reference time, initializing it to the current time if it is unset.
     TaskTimeBegin("@TaskTimeBegin") -> i64 {
         task: String,
     }
 }
 
 system_call! {
-    /// Keeps another time, or none.
-    TaskTimeKeep("@TaskTimeKeep") -> () {
+    /// Sets or clears a task's reference time.
+    TaskTimeSet("@TaskTimeKeep") -> () {
         task: String,
         since_us: Option<i64>,
     }
 }
 
 pub(super) fn procedures() -> Vec<Procedure> {
-    vec![Procedure::own(begin), Procedure::own(keep)]
+    vec![Procedure::system(begin), Procedure::system(set)]
 }
 
-/// No policy has a blank in its name.
+/// Returns a task's row key. It cannot collide with a policy name, because those contain no spaces.
 fn key_of(task: &str) -> String {
     format!("task {task}")
 }
@@ -37,7 +39,7 @@ fn begin(tx: &mut Tx<'_>, call: TaskTimeBegin) -> Result<i64, Abort> {
     Ok(now_us)
 }
 
-fn keep(tx: &mut Tx<'_>, call: TaskTimeKeep) -> Result<(), Abort> {
+fn set(tx: &mut Tx<'_>, call: TaskTimeSet) -> Result<(), Abort> {
     let key = key_of(&call.task);
     match call.since_us {
         Some(period_start) => _ = tx.tollgate_runs().upsert(TollgateRuns { policy: &key, period_start })?,

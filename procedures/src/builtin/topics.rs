@@ -1,5 +1,4 @@
-//! The names of topics that were made while the server ran, and numbers that are given out once. All of it is
-//! in partition 0.
+//! Stores the metadata of topics created at run time, and counters for unique IDs, in partition 0.
 
 use super::tables::{Tables, TollgateCounters, TollgateTopics};
 use crate::{
@@ -9,12 +8,12 @@ use crate::{
     transaction::Tx,
 };
 
-/// Topics that may be made.
+/// The maximum number of topics.
 pub(super) const TOPICS_MAX: u64 = 10_000;
 
 system_call! {
-    /// Makes a topic, unless there is one of that name.
-    TopicMake("@TopicMake") -> () {
+    /// Creates a topic if it does not exist.
+    TopicCreate("@TopicMake") -> () {
         name: String,
         id: [u8; 16],
         partitions: i32,
@@ -24,7 +23,7 @@ system_call! {
 }
 
 system_call! {
-    /// Changes a topic, if it is there.
+    /// Updates a topic if it exists.
     TopicChange("@TopicChange") -> () {
         name: String,
         partitions: i32,
@@ -33,21 +32,21 @@ system_call! {
 }
 
 system_call! {
-    /// Removes a topic, if it is there. With `remains`, a row of that name stays, with the topic's own name
-    /// as its settings, until all that belonged to the topic is gone, too.
+    /// Removes a topic if it exists. If `tombstone` is set, a row with that name remains until the topic's
+    /// data is deleted. Its `configs` column holds the original topic name.
     TopicRemove("@TopicRemove") -> () {
         name: String,
-        remains: Option<String>,
+        tombstone: Option<String>,
     }
 }
 
 system_call! {
-    /// The topics that were made.
-    TopicList("@Topics") -> Vec<KeptTopic> {}
+    /// Lists the stored topics in name order.
+    TopicList("@Topics") -> Vec<StoredTopic> {}
 }
 
 message! {
-    struct KeptTopic {
+    struct StoredTopic {
         name: String,
         id: [u8; 16],
         partitions: i32,
@@ -56,33 +55,32 @@ message! {
 }
 
 system_call! {
-    /// Gives out `count` numbers of that name, each once: the first of them.
-    NumbersTake("@NumbersTake") -> i64 {
+    /// Allocates `count` consecutive IDs from the named counter and returns the first.
+    IdsAllocate("@NumbersTake") -> i64 {
         name: String,
         count: i64,
     }
 }
 
-/// The procedures that make, change, remove and list topics, and the one that gives out numbers.
 pub(super) fn procedures() -> Vec<Procedure> {
     vec![
-        Procedure::own(make),
+        Procedure::system(create),
         // A shorter retention frees space.
-        Procedure::own(change).that_frees(),
-        Procedure::own(remove).that_frees(),
-        Procedure::own(list).read_only(),
-        Procedure::own(take_numbers),
+        Procedure::system(change).freeing_space(),
+        Procedure::system(remove).freeing_space(),
+        Procedure::system(list).read_only(),
+        Procedure::system(allocate_ids),
     ]
 }
 
-fn make(tx: &mut Tx<'_>, TopicMake { name, id, partitions, configs }: TopicMake) -> Result<(), Abort> {
+fn create(tx: &mut Tx<'_>, TopicCreate { name, id, partitions, configs }: TopicCreate) -> Result<(), Abort> {
     let at = tx.now_us();
-    let known = tx.read().tollgate_topics();
-    if known.find(&name).is_some() {
+    let existing = tx.read().tollgate_topics();
+    if existing.find(&name).is_some() {
         return Ok(());
     }
-    if known.count() >= TOPICS_MAX {
-        return Err(Abort::user(format!("there are {TOPICS_MAX} topics: no more can be made")));
+    if existing.count() >= TOPICS_MAX {
+        return Err(Abort::user(format!("cannot create more than {TOPICS_MAX} topics")));
     }
     tx.tollgate_topics().insert(TollgateTopics {
         name: &name,
@@ -102,21 +100,21 @@ fn change(tx: &mut Tx<'_>, TopicChange { name, partitions, configs }: TopicChang
     Ok(())
 }
 
-fn remove(tx: &mut Tx<'_>, TopicRemove { name, remains }: TopicRemove) -> Result<(), Abort> {
+fn remove(tx: &mut Tx<'_>, TopicRemove { name, tombstone }: TopicRemove) -> Result<(), Abort> {
     let at = tx.now_us();
     let Some(id) = tx.read().tollgate_topics().get(&name).map(|topic| topic.id().to_vec()) else {
         return Ok(());
     };
     tx.tollgate_topics().delete(&name)?;
-    if let Some(remains) = remains {
-        let row = TollgateTopics { name: &remains, id: &id, partitions: 0, configs: &name, at };
+    if let Some(tombstone) = tombstone {
+        let row = TollgateTopics { name: &tombstone, id: &id, partitions: 0, configs: &name, at };
         tx.tollgate_topics().upsert(row)?;
     }
     Ok(())
 }
 
-fn list(tx: &mut Tx<'_>, _: TopicList) -> Result<Vec<KeptTopic>, Abort> {
-    let topics = tx.read().tollgate_topics().scan().map(|topic| KeptTopic {
+fn list(tx: &mut Tx<'_>, _: TopicList) -> Result<Vec<StoredTopic>, Abort> {
+    let topics = tx.read().tollgate_topics().scan().map(|topic| StoredTopic {
         name: topic.name().to_string(),
         id: topic.id().try_into().expect("an id has sixteen bytes"),
         partitions: topic.partitions(),
@@ -127,11 +125,11 @@ fn list(tx: &mut Tx<'_>, _: TopicList) -> Result<Vec<KeptTopic>, Abort> {
     Ok(topics)
 }
 
-fn take_numbers(tx: &mut Tx<'_>, NumbersTake { name, count }: NumbersTake) -> Result<i64, Abort> {
+fn allocate_ids(tx: &mut Tx<'_>, IdsAllocate { name, count }: IdsAllocate) -> Result<i64, Abort> {
     let first = tx.read().tollgate_counters().get(&name).map_or(0, |counter| counter.next_number());
     let next_number = first.checked_add(count).filter(|_| count >= 0);
     let next_number =
-        next_number.ok_or_else(|| Abort::user(format!("{name} has no {count} numbers left")))?;
+        next_number.ok_or_else(|| Abort::user(format!("cannot allocate {count} IDs from counter {name}")))?;
     tx.tollgate_counters().upsert(TollgateCounters { name: &name, next_number })?;
     Ok(first)
 }

@@ -1,4 +1,4 @@
-//! What a column is in Rust, and the pieces of code that read, write and check it.
+//! Maps SQL columns to Rust types and generates the code that reads, writes and validates their values.
 
 use proc_macro2::{Ident, Literal, TokenStream};
 use quote::quote;
@@ -14,7 +14,7 @@ use crate::names;
 /// A column of a table, with the names and types it has in generated code.
 pub(crate) struct Column<'a> {
     pub(crate) def: &'a ColumnDef,
-    /// Its field and its method.
+    /// The name of the generated field and getter.
     pub(crate) name: Ident,
     pub(crate) position: usize,
     pub(crate) slot: Slot,
@@ -37,7 +37,7 @@ impl Column<'_> {
         matches!(self.slot, Slot::Tail { .. })
     }
 
-    /// The type of its values, NULL aside, strings borrowed for `lifetime`.
+    /// Returns the Rust type of a non-NULL value. Strings and byte slices are borrowed for `lifetime`.
     pub(crate) fn value_type(&self, lifetime: &TokenStream) -> TokenStream {
         match self.def.column_type {
             Type::TinyInt => quote!(i8),
@@ -51,13 +51,13 @@ impl Column<'_> {
         }
     }
 
-    /// The type of its field and of what its method gives.
+    /// Returns the type of the generated field and getter, which is an `Option` if the column is nullable.
     pub(crate) fn field_type(&self, lifetime: &TokenStream) -> TokenStream {
         let value = self.value_type(lifetime);
         if self.def.nullable { quote!(::core::option::Option<#value>) } else { value }
     }
 
-    /// How it is declared: the documentation of what stands for it.
+    /// Returns the column's DDL, for use as the doc comment of generated items.
     pub(crate) fn doc(&self) -> String {
         let ColumnDef { name, column_type, nullable, default, default_now, .. } = self.def;
         let not_null = if *nullable { "" } else { " NOT NULL" };
@@ -68,8 +68,8 @@ impl Column<'_> {
         }
     }
 
-    /// An expression for the column's value in a row whose fixed part is `fixed` (a reference to an array)
-    /// and whose strings are found in `row`.
+    /// Generates an expression that reads the column. Fixed-width values come from the array reference
+    /// `fixed`, and variable-length values from `row`.
     pub(crate) fn read(&self, fixed: &TokenStream, row: &TokenStream) -> TokenStream {
         match self.slot {
             Slot::Fixed { offset } => {
@@ -92,9 +92,9 @@ impl Column<'_> {
         }
     }
 
-    /// A statement that puts `value` into the array `fixed`. For columns of fixed width.
+    /// Generates a statement that stores `value` in the array `fixed`. The column must be fixed-width.
     pub(crate) fn write(&self, fixed: &TokenStream, value: &TokenStream) -> TokenStream {
-        let Slot::Fixed { offset } = self.slot else { unreachable!("only of fixed width") };
+        let Slot::Fixed { offset } = self.slot else { unreachable!("expected a fixed-width column") };
         let offset = offset as usize;
         if self.def.nullable {
             quote!(__schema::typed::store_nullable(#fixed, #offset, #value);)
@@ -103,8 +103,8 @@ impl Column<'_> {
         }
     }
 
-    /// A statement that returns an error if a NOT NULL column in the array `fixed` holds its type's NULL.
-    /// `table` is the table's id. Nothing for other columns.
+    /// Generates a statement that returns an error if the column holds the NULL sentinel in `fixed`. `table`
+    /// is the table ID. Generates nothing for nullable or variable-length columns.
     pub(crate) fn null_check(&self, fixed: &TokenStream, table: &TokenStream) -> TokenStream {
         let Slot::Fixed { offset } = self.slot else { return TokenStream::new() };
         if self.def.nullable {
@@ -115,8 +115,7 @@ impl Column<'_> {
         quote!(__schema::typed::null_check::<#value_type, _>(#fixed, #offset, #table, #position)?;)
     }
 
-    /// An expression for a tail column's bytes, of type `Option<&[u8]>`, from its field's or parameter's
-    /// value.
+    /// Generates an expression that converts `value` of a variable-length column to `Option<&[u8]>`.
     pub(crate) fn bytes(&self, value: &TokenStream) -> TokenStream {
         match (self.is_text(), self.def.nullable) {
             (true, true) => quote!(#value.map(str::as_bytes)),
@@ -126,7 +125,7 @@ impl Column<'_> {
         }
     }
 
-    /// A statement that returns an error if `value`, a `&str` or `&[u8]`, is too long for the column.
+    /// Generates a statement that returns an error if `value` (`&str` or `&[u8]`) is too long.
     pub(crate) fn length_check(&self, value: &TokenStream, table: &TokenStream) -> TokenStream {
         let position = self.position as u16;
         match self.def.column_type {
@@ -140,7 +139,7 @@ impl Column<'_> {
         }
     }
 
-    /// A statement that appends the parameter of its name to the key in `key`.
+    /// Generates a statement that appends the variable named after this column to the buffer `key`.
     pub(crate) fn push_key(&self, key: &TokenStream) -> TokenStream {
         let name = &self.name;
         if self.is_in_tail() {
@@ -157,20 +156,20 @@ impl Column<'_> {
         quote!(__schema::typed::push_key(#value, #column_type, #key);)
     }
 
-    /// A statement that makes the transaction's time, `now_us`, of the default of a column that has such a
-    /// one, in a row to write called `row`. Nothing for other columns.
+    /// Generates a statement that replaces the `DEFAULT NOW` placeholder in the variable `row` with the
+    /// transaction time `now_us`. Generates nothing if the column has no such default.
     pub(crate) fn write_now(&self) -> TokenStream {
         let name = &self.name;
         match (self.def.default_now, self.def.nullable) {
             (false, _) => TokenStream::new(),
             (true, false) => quote!(row.#name = __schema::typed::or_now(row.#name, now_us);),
             (true, true) => {
-                quote!(row.#name = row.#name.map(|moment| __schema::typed::or_now(moment, now_us));)
+                quote!(row.#name = row.#name.map(|time_us| __schema::typed::or_now(time_us, now_us));)
             }
         }
     }
 
-    /// The value of its field when the DDL's defaults are asked for.
+    /// Generates the field's value for the row type's `Default` implementation.
     pub(crate) fn default(&self) -> TokenStream {
         let value = match &self.def.default {
             _ if self.def.default_now => quote!(__schema::typed::NOW),
@@ -200,7 +199,7 @@ impl Column<'_> {
     }
 }
 
-/// The type as an expression of it.
+/// Generates an expression that evaluates to `column_type`.
 pub(crate) fn type_expression(column_type: Type) -> TokenStream {
     match column_type {
         Type::TinyInt => quote!(__schema::types::Type::TinyInt),

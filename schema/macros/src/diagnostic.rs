@@ -8,27 +8,27 @@ use crate::input::Source;
 /// A one-based line and column. Columns are counted in characters.
 type Location = (usize, usize);
 
-/// The compiler's error for a fault of the DDL, whose text is `ddl`.
-pub(crate) fn error(source: &Source, ddl: &str, fault: &DdlError) -> syn::Error {
-    let place = (fault.line as usize, fault.column as usize);
+/// Converts an error in the DDL text `ddl` to a compile error.
+pub(crate) fn error(source: &Source, ddl: &str, cause: &DdlError) -> syn::Error {
+    let location = (cause.line as usize, cause.column as usize);
     let (file, (line, column)) = match source {
-        Source::File(file) => (file.value(), place),
-        Source::Text(literal) => place_in_program(literal, place),
+        Source::File(file) => (file.value(), location),
+        Source::Text(literal) => location_in_file(literal, location),
     };
-    let text = ddl.lines().nth(place.0 - 1).unwrap_or_default();
-    let caret = " ".repeat(place.1 - 1);
+    let text = ddl.lines().nth(location.0 - 1).unwrap_or_default();
+    let caret = " ".repeat(location.1 - 1);
     let margin = " ".repeat(line.to_string().len());
     let message = format!(
         "{}\n{margin}--> {file}:{line}:{column}\n{margin} |\n{line} | {text}\n{margin} | {caret}^",
-        fault.message
+        cause.message
     );
     syn::Error::new(source.literal().span(), message)
 }
 
-/// The file of the program that a literal is in, and the place there of a place in its value. Outside of a
-/// compiler nothing is known of files: the place is in the literal.
-fn place_in_program(literal: &LitStr, place: Location) -> (String, Location) {
-    let (line, column) = place_in_literal(&literal.token().to_string(), place);
+/// Maps a location in a literal's value to the Rust source file and the location in that file. Unit tests
+/// have no span information, so there the result is relative to the literal.
+fn location_in_file(literal: &LitStr, location: Location) -> (String, Location) {
+    let (line, column) = location_in_literal(&literal.token().to_string(), location);
     if !proc_macro::is_available() {
         return ("DDL".to_owned(), (line, column));
     }
@@ -37,45 +37,45 @@ fn place_in_program(literal: &LitStr, place: Location) -> (String, Location) {
     (start.file(), (start.line() + line - 1, column))
 }
 
-/// Where a place in a literal's value is in the literal as it is written, `"` and escapes included.
-fn place_in_literal(written: &str, place: Location) -> Location {
-    let letters = letters(written);
+/// Maps a location in a literal's value to a location in its source text, which includes quotes and escapes.
+fn location_in_literal(token: &str, location: Location) -> Location {
+    let decoded_chars = decoded_chars(token);
     let starts =
-        std::iter::once(0).chain(letters.iter().zip(1..).filter(|(l, _)| l.0 == '\n').map(|(_, n)| n));
-    let start = starts.take(place.0).last().unwrap_or_default();
-    let letter = letters.get(start + place.1 - 1).or(letters.last());
-    let before = &written[..letter.map_or(0, |(_, at)| *at)];
+        std::iter::once(0).chain(decoded_chars.iter().zip(1..).filter(|(l, _)| l.0 == '\n').map(|(_, n)| n));
+    let start = starts.take(location.0).last().unwrap_or_default();
+    let ch = decoded_chars.get(start + location.1 - 1).or(decoded_chars.last());
+    let before = &token[..ch.map_or(0, |(_, at)| *at)];
     let line = before.rsplit('\n').next().unwrap_or_default();
     (before.matches('\n').count() + 1, line.chars().count() + 1)
 }
 
-/// The letters of a literal's value, each with where it is written, and what ends the literal. A letter that
-/// is written as an escape counts as `?`.
-fn letters(written: &str) -> Vec<(char, usize)> {
-    let is_raw = written.starts_with('r');
-    let mut letters = Vec::new();
-    let mut rest = written.char_indices().skip_while(|(_, letter)| *letter != '"').skip(1).peekable();
-    while let Some((at, letter)) = rest.next() {
-        if letter != '\\' || is_raw {
-            letters.push((letter, at));
+/// Returns the characters of a literal's value and closing delimiter, each with its byte offset in `token`.
+/// Escape sequences other than `\n` are returned as `?`.
+fn decoded_chars(token: &str) -> Vec<(char, usize)> {
+    let is_raw = token.starts_with('r');
+    let mut decoded_chars = Vec::new();
+    let mut rest = token.char_indices().skip_while(|(_, ch)| *ch != '"').skip(1).peekable();
+    while let Some((at, ch)) = rest.next() {
+        if ch != '\\' || is_raw {
+            decoded_chars.push((ch, at));
             continue;
         }
         match rest.next() {
-            // A line that goes on with the next one.
-            Some((_, '\n')) => while rest.next_if(|(_, letter)| letter.is_whitespace()).is_some() {},
-            Some((_, 'n')) => letters.push(('\n', at)),
+            // A line continuation also skips the indentation of the next line.
+            Some((_, '\n')) => while rest.next_if(|(_, ch)| ch.is_whitespace()).is_some() {},
+            Some((_, 'n')) => decoded_chars.push(('\n', at)),
             Some((_, escape)) => {
-                letters.push(('?', at));
+                decoded_chars.push(('?', at));
                 match escape {
                     'x' => drop(rest.nth(1)),
-                    'u' => while rest.next().is_some_and(|(_, letter)| letter != '}') {},
+                    'u' => while rest.next().is_some_and(|(_, ch)| ch != '}') {},
                     _ => {}
                 }
             }
             None => {}
         }
     }
-    letters
+    decoded_chars
 }
 
 #[cfg(test)]
@@ -83,8 +83,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_in_literals() {
-        for (written, place, expected) in [
+    fn maps_locations_through_escapes() {
+        for (token, location, expected) in [
             ("\"CREATE x\"", (1, 8), (1, 9)),
             ("\"CREATE\n  TABLE x\"", (2, 3), (2, 3)),
             ("r#\"CREATE \\n x\"#", (1, 11), (1, 14)),
@@ -94,7 +94,7 @@ mod tests {
             ("\"\"", (1, 1), (1, 2)),
             ("\"é\nab\"", (9, 9), (2, 3)),
         ] {
-            assert_eq!(place_in_literal(written, place), expected, "{written}");
+            assert_eq!(location_in_literal(token, location), expected, "{token}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The handles of a table: one that reads, one that writes too.
+//! Generates the read-only and read-write handles of a table.
 
 use proc_macro2::TokenStream;
 use quote::quote;
@@ -7,7 +7,7 @@ use tollgate_schema::catalog::{TableKind, TableOrganization};
 use crate::{column::Column, row::Table};
 
 impl Table<'_> {
-    /// Both handles.
+    /// Generates both handle types and their methods.
     pub(crate) fn handles(&self) -> TokenStream {
         let (rows, table) = (&self.rows, &self.table);
         let reads = self.reads();
@@ -16,8 +16,8 @@ impl Table<'_> {
         let bodies = reads.iter().map(|read| &read.body);
         let docs: Vec<_> = reads.iter().map(|read| read.doc).collect();
         let writes = self.writes();
-        let reads_doc = format!("Reads `{}`.", self.def.name);
-        let writes_doc = format!("Reads and writes `{}`.", self.def.name);
+        let reads_doc = format!("A read-only handle to `{}`.", self.def.name);
+        let writes_doc = format!("A read-write handle to `{}`.", self.def.name);
         quote! {
             #[doc = #reads_doc]
             #[derive(Clone, Copy)]
@@ -38,7 +38,7 @@ impl Table<'_> {
             }
 
             impl<'t> #table<'t> {
-                /// Reads only.
+                /// Converts this handle to a read-only handle.
                 #[inline]
                 pub fn read(self) -> #rows<'t> {
                     #rows { store: self.store, id: self.id }
@@ -73,25 +73,25 @@ impl Table<'_> {
         let find = self.find(&key);
         vec![
             Method {
-                doc: "Where the row with that primary key is, until it is deleted.",
+                doc: "Looks up a row ID by primary key. The ID is valid until the row is deleted.",
                 signature: quote!(find(self, #parameters) -> ::core::option::Option<__schema::store::RowId>),
                 body: find,
                 call: quote!(find(#(#arguments),*)),
             },
             Method {
-                doc: "A row that was found.",
+                doc: "Returns the row with an ID obtained from `find`.",
                 signature: quote!(at(self, row: __schema::store::RowId) -> #row_ref<'t>),
                 body: quote!(#row_ref::from(self.store.row(self.id, row))),
                 call: quote!(at(row)),
             },
             Method {
-                doc: "The columns of fixed width of a row that was found: its strings are not to be asked for.",
+                doc: "Like `at`, but loads only fixed-width columns. Do not read variable-length columns.",
                 signature: quote!(peek(self, row: __schema::store::RowId) -> #row_ref<'t>),
                 body: quote!(#row_ref::from(self.store.fixed_of(self.id, row))),
                 call: quote!(peek(row)),
             },
             Method {
-                doc: "The row with that primary key.",
+                doc: "Returns the row with the given primary key.",
                 signature: quote!(get(self, #parameters) -> ::core::option::Option<#row_ref<'t>>),
                 body: quote!(self.find(#(#arguments),*).map(|row| self.at(row))),
                 call: quote!(get(#(#arguments),*)),
@@ -99,7 +99,7 @@ impl Table<'_> {
         ]
     }
 
-    /// An expression for the place of the row whose key is in the parameters.
+    /// Generates an expression that looks up a row ID, using the variables named after the key columns.
     fn find(&self, key: &[&Column<'_>]) -> TokenStream {
         if let [column] = key
             && column.def.column_type.is_integer()
@@ -127,7 +127,7 @@ impl Table<'_> {
             }
         };
         Method {
-            doc: "The rows of one key, newest first.",
+            doc: "Returns the rows with the given key, newest first.",
             signature: quote! {
                 history(self, #parameters) -> impl ::core::iter::Iterator<Item = #row_ref<'t>> + use<'t>
             },
@@ -140,13 +140,13 @@ impl Table<'_> {
         let row_ref = &self.row_ref;
         vec![
             Method {
-                doc: "Every row, in no promised order.",
+                doc: "Returns all rows in unspecified order.",
                 signature: quote!(scan(self) -> impl ::core::iter::Iterator<Item = #row_ref<'t>> + use<'t>),
                 body: quote!(self.store.scan(self.id).map(|row| #row_ref::from(__schema::typed::stored(row)))),
                 call: quote!(scan()),
             },
             Method {
-                doc: "How many rows there are.",
+                doc: "Returns the number of rows.",
                 signature: quote!(count(self) -> u64),
                 body: quote!(self.store.count(self.id)),
                 call: quote!(count()),
@@ -154,7 +154,7 @@ impl Table<'_> {
         ]
     }
 
-    /// By group.
+    /// Generates the method that looks up a view row by its `GROUP BY` columns.
     fn view_reads(&self, groups: &[Column<'_>]) -> Vec<Method> {
         let row_ref = &self.row_ref;
         let groups: Vec<_> = groups.iter().collect();
@@ -162,16 +162,17 @@ impl Table<'_> {
         let arguments: Vec<_> = groups.iter().map(|column| &column.name).collect();
         let encode = encode_key(&groups);
         let get = Method {
-            doc: "What a function makes of the row of that group, if there is one: some views make their rows up as they are read.",
+            doc: "Calls the closure on the group's row and returns the result, or `None` if the group does \
+                 not exist. A closure is needed because some views compute their rows on demand.",
             signature: quote! {
-                get<R>(self, #parameters __look: impl ::core::ops::FnOnce(#row_ref<'_>) -> R)
+                get<R>(self, #parameters __read: impl ::core::ops::FnOnce(#row_ref<'_>) -> R)
                     -> ::core::option::Option<R>
             },
             body: quote! {
                 #encode
-                self.store.view_find(self.id, &__key).map(|row| __look(#row_ref::from(row.row())))
+                self.store.view_find(self.id, &__key).map(|row| __read(#row_ref::from(row.row())))
             },
-            call: quote!(get(#(#arguments,)* __look)),
+            call: quote!(get(#(#arguments,)* __read)),
         };
         vec![get]
     }
@@ -191,7 +192,7 @@ impl Table<'_> {
         }
     }
 
-    /// A statement that gives `row`, which is about to be written, the time of its defaults.
+    /// Generates a statement that fills in the `DEFAULT NOW` columns of the variable `row`, if it has any.
     fn write_now(&self) -> Option<TokenStream> {
         self.has_default_now().then(|| quote!(let row = row.at(self.now_us);))
     }
@@ -199,7 +200,7 @@ impl Table<'_> {
     fn insert(&self) -> TokenStream {
         let (row, write_now) = (self.row_argument(), self.write_now());
         quote! {
-            /// Adds a row.
+            /// Inserts a row.
             #[inline]
             pub fn insert(self, row: #row) -> ::core::result::Result<(), __schema::store::WriteError> {
                 #write_now
@@ -211,7 +212,7 @@ impl Table<'_> {
     fn append(&self) -> TokenStream {
         let (row, image, write_now) = (self.row_argument(), self.image(), self.write_now());
         quote! {
-            /// Adds a row at the end: its offset.
+            /// Appends a row to the stream and returns its offset.
             #[inline]
             pub fn append(self, row: #row) -> ::core::result::Result<u64, __schema::store::WriteError> {
                 #write_now
@@ -219,7 +220,8 @@ impl Table<'_> {
                 self.append_image(&image)
             }
 
-            /// The same for a row whose image was made before: from rows that were being read then.
+            /// Appends an already encoded row and returns its offset. Use this when the values were borrowed
+            /// from other rows, which cannot stay borrowed during a write.
             #[inline]
             pub fn append_image(self, image: &#image) -> ::core::result::Result<u64, __schema::store::WriteError> {
                 self.store.append(self.id, image.row(), self.now_us)
@@ -230,7 +232,7 @@ impl Table<'_> {
     fn delete_equal(&self) -> TokenStream {
         let row = self.row_argument();
         quote! {
-            /// Deletes one row that equals this one; whether there was one.
+            /// Deletes one row equal to `row`. Returns `false` if there is none.
             #[inline]
             pub fn delete(self, row: #row) -> ::core::result::Result<bool, __schema::store::WriteError> {
                 __schema::typed::delete_equal(self.store, self.id, row.image_of(self.id)?.row())
@@ -242,7 +244,7 @@ impl Table<'_> {
         let (row, rows, write_now) = (self.row_argument(), &self.rows, self.write_now());
         let arguments = self.key().into_iter().map(|column| &column.name).collect::<Vec<_>>();
         quote! {
-            /// Puts a row in place of the one with its primary key, or adds it. Whether it was added.
+            /// Inserts a row, or replaces the row with the same primary key. Returns `true` if it inserted.
             #[inline]
             pub fn upsert(self, row: #row) -> ::core::result::Result<bool, __schema::store::WriteError> {
                 #write_now
@@ -261,14 +263,14 @@ impl Table<'_> {
         }
     }
 
-    /// Updates and deletes, each by key and by place.
+    /// Generates `update`, `update_at` and `delete`.
     fn update(&self) -> TokenStream {
         let (row_mut, rows) = (&self.row_mut, &self.rows);
         let key = self.key();
         let parameters = parameters(&key);
         let arguments: Vec<_> = key.iter().map(|column| &column.name).collect();
         let find = quote!(#rows { store: self.store, id: self.id }.find(#(#arguments),*));
-        let (lifetime, of_lifetime) =
+        let (lifetime, lifetime_arg) =
             if self.has_strings() { (quote!(<'s>), quote!(<'s>)) } else { Default::default() };
         let put = if self.has_strings() {
             quote! {
@@ -283,12 +285,13 @@ impl Table<'_> {
             TokenStream::new()
         };
         quote! {
-            /// Changes the row with that primary key; whether there is one. On an error nothing is changed.
+            /// Updates the row with the given primary key. Returns `false` if there is none. On error, the
+            /// row is unchanged.
             #[inline]
             pub fn update #lifetime (
                 self,
                 #parameters
-                __change: impl ::core::ops::FnOnce(&mut #row_mut #of_lifetime),
+                __change: impl ::core::ops::FnOnce(&mut #row_mut #lifetime_arg),
             ) -> ::core::result::Result<bool, __schema::store::WriteError> {
                 let ::core::option::Option::Some(row) = #find else {
                     return ::core::result::Result::Ok(false);
@@ -297,12 +300,12 @@ impl Table<'_> {
                 ::core::result::Result::Ok(true)
             }
 
-            /// Changes a row that was found.
+            /// Updates the row with an ID obtained from `find`.
             #[inline]
             pub fn update_at #lifetime (
                 self,
                 row: __schema::store::RowId,
-                __change: impl ::core::ops::FnOnce(&mut #row_mut #of_lifetime),
+                __change: impl ::core::ops::FnOnce(&mut #row_mut #lifetime_arg),
             ) -> ::core::result::Result<(), __schema::store::WriteError> {
                 let fixed = *__schema::typed::fixed_part(self.store.fixed_of(self.id, row));
                 let mut changed = #row_mut::__of(fixed);
@@ -312,7 +315,7 @@ impl Table<'_> {
                 __schema::typed::update_fixed(self.store, self.id, row, &changed.fixed)
             }
 
-            /// Deletes the row with that primary key; whether there was one.
+            /// Deletes the row with the given primary key. Returns `false` if there is none.
             #[inline]
             pub fn delete(self, #parameters) -> ::core::result::Result<bool, __schema::store::WriteError> {
                 let found = #find;
@@ -325,17 +328,17 @@ impl Table<'_> {
     }
 }
 
-/// A method of both handles.
+/// A read method, generated for both handles.
 struct Method {
     doc: &'static str,
     signature: TokenStream,
-    /// In the handle that reads.
+    /// The implementation in the read-only handle.
     body: TokenStream,
-    /// What the other handle calls of it.
+    /// The call that the read-write handle delegates to the read-only handle.
     call: TokenStream,
 }
 
-/// Statements that make `__key`, the encoding of the parameters named like these columns.
+/// Generates statements that encode the variables named after `columns` into a new buffer, `__key`.
 fn encode_key(columns: &[&Column<'_>]) -> TokenStream {
     if columns.is_empty() {
         return quote!(let __key: [u8; 0] = [];);
@@ -347,7 +350,7 @@ fn encode_key(columns: &[&Column<'_>]) -> TokenStream {
     }
 }
 
-/// `name: type,` for each column.
+/// Generates a `name: type,` parameter for each column.
 fn parameters(columns: &[&Column<'_>]) -> TokenStream {
     let parameters = columns.iter().map(|column| {
         let (name, value_type) = (&column.name, column.field_type(&TokenStream::new()));

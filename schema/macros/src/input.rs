@@ -1,13 +1,13 @@
-//! The macro's own syntax. Knows nothing of DDL.
+//! Parses the input of `schema!`. The DDL is an opaque string at this stage.
 
 use syn::{
     Attribute, Ident, LitStr, Path, Token, Visibility, braced,
     parse::{Parse, ParseStream},
 };
 
-/// `[crate = path;] [attributes] [visibility] mod name {= "file"; | { "text" }}`.
+/// The macro input: `[crate = path;] [attributes] [visibility] mod name {= "file"; | { "text" }}`.
 pub(crate) struct Input {
-    /// Where the generated code finds `tollgate_storage`.
+    /// The path to `tollgate_storage` in generated code.
     pub(crate) library: Path,
     pub(crate) attributes: Vec<Attribute>,
     pub(crate) visibility: Visibility,
@@ -16,7 +16,7 @@ pub(crate) struct Input {
 }
 
 pub(crate) enum Source {
-    /// Relative to the crate's directory.
+    /// A path relative to the crate's directory.
     File(LitStr),
     Text(LitStr),
 }

@@ -1,4 +1,4 @@
-//! The generated module: reads the DDL and puts everything together.
+//! Expands `schema!`: parses the DDL and assembles the generated module.
 
 use crate::{
     diagnostic,
@@ -14,7 +14,7 @@ use tollgate_schema::{
     ddl::{self, DdlError},
 };
 
-/// The macro's output for its input.
+/// Expands one invocation of `schema!`.
 pub(crate) fn expand(input: TokenStream) -> syn::Result<TokenStream> {
     let input: Input = syn::parse2(input)?;
     let literal = input.source.literal();
@@ -24,17 +24,17 @@ pub(crate) fn expand(input: TokenStream) -> syn::Result<TokenStream> {
         Source::File(file) => {
             let path = path_of(&file.value());
             let text = std::fs::read_to_string(&path)
-                .map_err(|cause| error(format!("can't read {}: {cause}", path.display())))?;
+                .map_err(|cause| error(format!("cannot read {}: {cause}", path.display())))?;
             let relative = format!("/{}", file.value());
-            // Included, so that the compiler looks at the file again when it changes.
+            // `include_str!` makes Cargo rebuild the crate when the file changes.
             let constant = quote!(include_str!(concat!(env!("CARGO_MANIFEST_DIR"), #relative)));
             (text, constant)
         }
     };
-    let wrong = |fault: DdlError| diagnostic::error(&input.source, &text, &fault);
-    let catalog = ddl::parse(&text).map_err(wrong)?;
+    let to_compile_error = |cause: DdlError| diagnostic::error(&input.source, &text, &cause);
+    let catalog = ddl::parse(&text).map_err(to_compile_error)?;
     let tables = tables(&catalog);
-    names::check(&tables, &text).map_err(wrong)?;
+    names::check(&tables, &text).map_err(to_compile_error)?;
     Ok(module(&input, &constant, &tables))
 }
 
@@ -62,10 +62,10 @@ fn module(input: &Input, ddl: &TokenStream, tables: &[Table<'_>]) -> TokenStream
             use #library::typed::macro_support as __schema;
             use __schema::typed::Access as __Access;
 
-            /// The text that all of this was made from.
+            /// The DDL from which this module was generated.
             pub const DDL: &str = #ddl;
 
-            /// Tables, streams and views.
+            /// The number of tables, streams and views.
             pub const TABLE_COUNT: __schema::catalog::TableId = #table_count;
 
             #tables_trait
@@ -78,7 +78,7 @@ fn module(input: &Input, ddl: &TokenStream, tables: &[Table<'_>]) -> TokenStream
 fn tables_trait(tables: &[Table<'_>]) -> TokenStream {
     let methods = tables.iter().map(|table| {
         let (method, handle, id) = (&table.method, &table.table, table.id);
-        let doc = format!("`{}`.", table.def.name);
+        let doc = format!("Returns a read-write handle to `{}`.", table.def.name);
         quote! {
             #[doc = #doc]
             #[inline]
@@ -89,9 +89,9 @@ fn tables_trait(tables: &[Table<'_>]) -> TokenStream {
         }
     });
     quote! {
-        /// The tables of this schema, for whoever has a partition at hand.
+        /// Typed access to this schema's tables in one partition.
         pub trait Tables: __Access {
-            /// All of them, to be read: rows of several can be held at once.
+            /// Returns read-only access, which lets you borrow rows from several tables at once.
             #[inline]
             fn read(&self) -> ReadTables<'_> {
                 ReadTables::new(__Access::store(self), __Access::tables(self))
@@ -107,7 +107,7 @@ fn tables_trait(tables: &[Table<'_>]) -> TokenStream {
 fn read_tables(tables: &[Table<'_>]) -> TokenStream {
     let methods = tables.iter().filter(|table| !table.def.is_stream()).map(|table| {
         let (method, handle, id) = (&table.method, &table.rows, table.id);
-        let doc = format!("`{}`.", table.def.name);
+        let doc = format!("Returns a read-only handle to `{}`.", table.def.name);
         quote! {
             #[doc = #doc]
             #[inline]
@@ -117,7 +117,7 @@ fn read_tables(tables: &[Table<'_>]) -> TokenStream {
         }
     });
     quote! {
-        /// The tables of this schema, to be read.
+        /// Read-only access to this schema's tables.
         #[derive(Clone, Copy)]
         pub struct ReadTables<'t> {
             store: &'t __schema::store::Store,
@@ -125,7 +125,7 @@ fn read_tables(tables: &[Table<'_>]) -> TokenStream {
         }
 
         impl<'t> ReadTables<'t> {
-            /// `tables`: the store's number of each table of this schema, in the schema's order.
+            /// Wraps `store`. `tables` holds the store's ID for each table, in schema order.
             #[inline]
             pub fn new(
                 store: &'t __schema::store::Store,
@@ -146,12 +146,12 @@ mod tests {
 
     #[track_caller]
     fn check(input: TokenStream, expect: Expect) {
-        let error = expand(input).expect_err("this must be refused");
+        let error = expand(input).expect_err("expansion should fail");
         expect.assert_eq(&error.to_string());
     }
 
     #[test]
-    fn wrong_ddl_says_where() {
+    fn ddl_errors_include_location() {
         check(
             quote!(mod m { "CREATE TABLE t (\n  a INTEGRE\n);" }),
             expect![[r#"
@@ -164,7 +164,7 @@ mod tests {
         check(
             quote!(mod m { "CREATE TABLE t_a (a INTEGER);\nCREATE TABLE t__a (a INTEGER)" }),
             expect![[r#"
-            T__A and T_A would both make a type TA: rename T__A
+            T__A and T_A both generate the type `TA`; rename T__A
              --> DDL:1:46
               |
             1 | CREATE TABLE t__a (a INTEGER)
@@ -173,7 +173,7 @@ mod tests {
         check(
             quote!(mod m { "CREATE TABLE t (self INTEGER,\n self_ INTEGER)" }),
             expect![[r#"
-            columns SELF and SELF_ of T would both make a method `self_`: rename SELF_
+            columns SELF and SELF_ of T both generate the method `self_`; rename SELF_
              --> DDL:1:34
               |
             1 |  self_ INTEGER)
@@ -182,7 +182,7 @@ mod tests {
         check(
             quote!(mod m { "CREATE TABLE t (id INTEGER PRIMARY KEY, rate INTEGER, set_rate INTEGER)" }),
             expect![[r#"
-                columns RATE and SET_RATE of T would both make a method `set_rate`: rename SET_RATE
+                columns RATE and SET_RATE of T both generate the method `set_rate`; rename SET_RATE
                  --> DDL:1:56
                   |
                 1 | CREATE TABLE t (id INTEGER PRIMARY KEY, rate INTEGER, set_rate INTEGER)
@@ -191,7 +191,7 @@ mod tests {
         check(
             quote!(mod m { "CREATE TABLE tables (a INTEGER)" }),
             expect![[r#"
-            TABLES and the module would both make a type Tables: rename TABLES
+            TABLES and the schema! macro both generate the type `Tables`; rename TABLES
              --> DDL:1:15
               |
             1 | CREATE TABLE tables (a INTEGER)
@@ -200,7 +200,7 @@ mod tests {
         check(
             quote!(mod m { "CREATE TABLE read (a INTEGER)" }),
             expect![[r#"
-            a table can't be called READ here, for `tx.read()` is the handle of them all: rename it
+            table name READ conflicts with the generated method `tx.read()`; rename the table
              --> DDL:1:15
               |
             1 | CREATE TABLE read (a INTEGER)
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_macro_call() {
+    fn rejects_invalid_macro_input() {
         check(quote!(mod m { 5 }), expect!["expected string literal"]);
         check(
             quote!(
@@ -222,8 +222,8 @@ mod tests {
     }
 
     #[test]
-    fn the_metro() {
-        let output = expand(quote!(pub mod metro = "../metro.sql";)).expect("it is well-formed");
+    fn metro_schema_expands_to_valid_module() {
+        let output = expand(quote!(pub mod metro = "../metro.sql";)).expect("the schema is valid");
         assert!(syn::parse2::<syn::ItemMod>(output).is_ok());
     }
 }

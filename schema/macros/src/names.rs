@@ -1,4 +1,4 @@
-//! Names of SQL, which are upper case, as names of Rust; and which of them can't stand side by side there.
+//! Converts uppercase SQL names to Rust identifiers and detects the resulting name collisions.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use tollgate_schema::ddl::DdlError;
 
 use crate::{column::Column, row::Table};
 
-/// `CARD_ID` as `card_id`; a keyword of Rust as a raw name, or with `_` behind it.
+/// Converts `CARD_ID` to `card_id`. Rust keywords become raw identifiers or get a trailing `_`.
 pub(crate) fn snake(name: &str) -> Ident {
     let name = name.to_ascii_lowercase();
     match name.as_str() {
@@ -20,12 +20,12 @@ pub(crate) fn snake(name: &str) -> Ident {
     }
 }
 
-/// `BALANCE` as `set_balance`.
+/// Converts `BALANCE` to `set_balance`.
 pub(crate) fn setter(name: &str) -> Ident {
     format_ident!("set_{}", name.to_ascii_lowercase())
 }
 
-/// `CARD_EVENTS` as `CardEvents`.
+/// Converts `CARD_EVENTS` to `CardEvents`.
 pub(crate) fn camel(name: &str) -> String {
     let words = name.split('_').filter(|word| !word.is_empty());
     let camel: String = words
@@ -40,22 +40,22 @@ pub(crate) fn camel(name: &str) -> String {
     }
 }
 
-/// Names that differ in SQL may be one in Rust: that is a fault of the DDL, whose text is `ddl`.
+/// Checks that the generated Rust identifiers are unique. Error locations refer to `ddl`.
 pub(crate) fn check(tables: &[Table<'_>], ddl: &str) -> Result<(), DdlError> {
-    let own = ["Tables", "ReadTables"];
+    let reserved = ["Tables", "ReadTables"];
     let mut taken: BTreeMap<String, &str> =
-        own.into_iter().map(|name| (name.to_owned(), "the module")).collect();
+        reserved.into_iter().map(|name| (name.to_owned(), "the schema! macro")).collect();
     for table in tables {
         let this = &table.def.name;
-        let refused = |message: String| Err(fault(ddl, &[this], message));
+        let reject = |message: String| Err(error_at_declaration(ddl, &[this], message));
         for name in [&table.row, &table.row_ref, &table.row_mut, &table.rows, &table.table] {
             if let Some(other) = taken.insert(name.to_string(), this) {
-                return refused(format!("{this} and {other} would both make a type {name}: rename {this}"));
+                return reject(format!("{this} and {other} both generate the type `{name}`; rename {this}"));
             }
         }
         if table.method == "read" {
-            return refused(
-                "a table can't be called READ here, for `tx.read()` is the handle of them all: rename it"
+            return reject(
+                "table name READ conflicts with the generated method `tx.read()`; rename the table"
                     .to_owned(),
             );
         }
@@ -69,19 +69,20 @@ fn check_columns(table: &Table<'_>, ddl: &str) -> Result<(), DdlError> {
     let clash = |column: &Column<'_>, other: &Column<'_>| {
         let (table, name, other, method) = (&table.def.name, &column.def.name, &other.def.name, &column.name);
         let message = format!(
-            "columns {other} and {name} of {table} would both make a method `{method}`: rename {name}"
+            "columns {other} and {name} of {table} both generate the method `{method}`; rename {name}"
         );
-        Err(fault(ddl, &[table, name], message))
+        Err(error_at_declaration(ddl, &[table, name], message))
     };
     for column in &table.columns {
         if let Some(other) = methods.insert(column.name.to_string(), column) {
             return clash(column, other);
         }
     }
-    // A row being updated has methods that set columns beside those that read columns of fixed width.
+    // The `Mut` row type has both setters and getters for fixed-width columns, so their names can collide.
     let key = table.key();
-    let is_set = |column: &&Column<'_>| !key.iter().any(|of_key| of_key.position == column.position);
-    for other in table.columns.iter().filter(is_set).filter(|_| table.is_keyed()) {
+    let has_setter =
+        |column: &&Column<'_>| !key.iter().any(|key_column| key_column.position == column.position);
+    for other in table.columns.iter().filter(has_setter).filter(|_| table.is_keyed()) {
         let same = methods.get(&setter(&other.def.name).to_string()).filter(|column| !column.is_in_tail());
         if let Some(column) = same {
             return clash(column, other);
@@ -90,14 +91,14 @@ fn check_columns(table: &Table<'_>, ddl: &str) -> Result<(), DdlError> {
     Ok(())
 }
 
-/// A fault at the place where the text declares a table, or a column of it.
-fn fault(ddl: &str, names: &[&String], message: String) -> DdlError {
-    let is_name = |letter: char| letter.is_alphanumeric() || letter == '_';
+/// Creates an error that points to a declaration. `names` is a table name, optionally followed by a column.
+fn error_at_declaration(ddl: &str, names: &[&String], message: String) -> DdlError {
+    let is_name = |ch: char| ch.is_alphanumeric() || ch == '_';
     let mut at = 0;
     let mut rest = names.iter();
     let mut wanted = rest.next();
     let mut before = "";
-    for word in ddl.split(|letter| !is_name(letter)).filter(|word| !word.is_empty()) {
+    for word in ddl.split(|ch| !is_name(ch)).filter(|word| !word.is_empty()) {
         let Some(name) = wanted else { break };
         // A comment may name a table before it is declared.
         let declares = ["TABLE", "STREAM", "VIEW"].iter().any(|kind| before.eq_ignore_ascii_case(kind));

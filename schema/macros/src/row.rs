@@ -1,4 +1,4 @@
-//! The row types of a table: one to read, one to write, one being updated.
+//! Generates the three row types of a table: for reading, writing and updating.
 
 use proc_macro2::{Ident, TokenStream};
 use quote::{format_ident, quote};
@@ -15,10 +15,10 @@ use crate::{
 /// A table, with the names it has in generated code.
 pub(crate) struct Table<'a> {
     pub(crate) def: &'a TableDef,
-    /// Its place in the schema.
+    /// The table's index in the schema.
     pub(crate) id: u16,
     pub(crate) columns: Vec<Column<'a>>,
-    /// The method of the trait.
+    /// The accessor method in the `Tables` trait.
     pub(crate) method: Ident,
     /// A row to write.
     pub(crate) row: Ident,
@@ -26,9 +26,9 @@ pub(crate) struct Table<'a> {
     pub(crate) row_ref: Ident,
     /// A row being updated.
     pub(crate) row_mut: Ident,
-    /// The handle that reads.
+    /// The read-only handle.
     pub(crate) rows: Ident,
-    /// The handle that reads and writes.
+    /// The read-write handle.
     pub(crate) table: Ident,
 }
 
@@ -56,29 +56,29 @@ impl<'a> Table<'a> {
         self.def.layout.tail_columns > 0
     }
 
-    /// Whether a column's default is the transaction's time.
+    /// Returns whether any column is declared `DEFAULT NOW`.
     pub(crate) fn has_default_now(&self) -> bool {
         self.columns.iter().any(|column| column.def.default_now)
     }
 
-    /// The columns of the primary key, in its order; none of another table.
+    /// Returns the primary key columns in key order, or an empty list if there is no primary key.
     pub(crate) fn key(&self) -> Vec<&Column<'a>> {
         let columns = self.def.primary_key.iter().flat_map(|key| &key.columns);
         columns.map(|column| &self.columns[*column]).collect()
     }
 
-    /// `<'a>` for the types that borrow only strings, nothing when there are none.
+    /// Generates `<lifetime>` if the table has variable-length columns to borrow, and nothing otherwise.
     fn strings_lifetime(&self, lifetime: &TokenStream) -> TokenStream {
         if self.has_strings() { quote!(<#lifetime>) } else { TokenStream::new() }
     }
 
-    /// The type of a row to write, for parameters.
+    /// Generates the writable row type as it appears in a parameter list.
     pub(crate) fn row_argument(&self) -> TokenStream {
         let (row, lifetime) = (&self.row, self.strings_lifetime(&quote!('_)));
         quote!(#row #lifetime)
     }
 
-    /// The row types. A view's rows are only read, a stream's only read and written.
+    /// Generates the row types. Views have no writable type, and only keyed tables have a `Mut` type.
     pub(crate) fn row_types(&self) -> TokenStream {
         let mut types = self.row_ref_type();
         if !self.def.is_view() {
@@ -112,7 +112,7 @@ impl<'a> Table<'a> {
             quote!(.field(#text, &self.#name()))
         });
         let text = row_ref.to_string();
-        let answer = self.answer();
+        let to_row = self.impl_to_row();
         quote! {
             #[doc = #doc]
             #[derive(Clone, Copy, PartialEq, Eq)]
@@ -145,12 +145,12 @@ impl<'a> Table<'a> {
                 }
             }
 
-            #answer
+            #to_row
         }
     }
 
-    /// What makes a row that is read one of a procedure's answer, with the columns that clients know.
-    fn answer(&self) -> TokenStream {
+    /// Implements `ToRow` for the `Ref` type, so that procedures can return it. Hidden columns are omitted.
+    fn impl_to_row(&self) -> TokenStream {
         let row_ref = &self.row_ref;
         let visible = &self.columns[..self.def.visible().len()];
         let columns = visible.iter().map(|column| {
@@ -200,12 +200,13 @@ impl<'a> Table<'a> {
             }
 
             impl #row #unnamed {
-                /// Its place in the schema: `access.tables()` has its number in a store there.
+                /// The table's index in the schema. Index `Access::tables()` with it to get the ID in a
+                /// store.
                 pub const ID: __schema::catalog::TableId = #id;
             }
 
-            /// The DDL's defaults; NULL, zero or empty where it gives none. `DEFAULT NOW` becomes the
-            /// transaction's time when the row is written.
+            /// Uses the DDL defaults, and NULL, zero or an empty value for columns without one. `DEFAULT NOW`
+            /// resolves to the transaction time when the row is written.
             impl #named ::core::default::Default for #row #named {
                 fn default() -> Self {
                     #row { #(#defaults,)* }
@@ -217,27 +218,27 @@ impl<'a> Table<'a> {
         }
     }
 
-    /// `at`: the row with the transaction's time where its defaults say so. Nothing for other tables.
+    /// Generates the `at` method if the table has a `DEFAULT NOW` column.
     fn at(&self) -> TokenStream {
         if !self.has_default_now() {
             return TokenStream::new();
         }
         let (row, unnamed) = (&self.row, self.strings_lifetime(&quote!('_)));
-        let moments = self.columns.iter().map(Column::write_now);
+        let assignments = self.columns.iter().map(Column::write_now);
         quote! {
             impl #row #unnamed {
-                /// The row as it is written at that time: with it in each column that has its `DEFAULT NOW`.
+                /// Returns the row with each `DEFAULT NOW` placeholder replaced by `now_us`.
                 #[inline]
                 pub fn at(self, now_us: i64) -> Self {
                     let mut row = self;
-                    #(#moments)*
+                    #(#assignments)*
                     row
                 }
             }
         }
     }
 
-    /// The type of a row's image.
+    /// Generates the type of an encoded row.
     pub(crate) fn image(&self) -> TokenStream {
         let width = self.def.layout.fixed_width;
         if self.has_strings() {
@@ -247,7 +248,7 @@ impl<'a> Table<'a> {
         }
     }
 
-    /// `image`: the row as it is stored.
+    /// Generates the `image` method, which encodes a row in the storage format.
     fn encode(&self) -> TokenStream {
         let (row, width) = (&self.row, self.def.layout.fixed_width);
         let unnamed = self.strings_lifetime(&quote!('_));
@@ -272,7 +273,7 @@ impl<'a> Table<'a> {
             quote!(#check tail.push(#bytes);)
         });
         let (image, id) = (self.image(), self.id);
-        let (tail, made) = if self.has_strings() {
+        let (tail, encoded) = if self.has_strings() {
             (
                 quote!(let mut tail = __schema::typed::Tail::new();),
                 quote!(__schema::typed::Image { fixed, tail }),
@@ -282,8 +283,8 @@ impl<'a> Table<'a> {
         };
         quote! {
             impl #row #unnamed {
-                /// The row as it is stored. `tables`: the store's number of each table of this schema, for
-                /// errors.
+                /// Validates the row and encodes it in the storage format. `tables` holds the store's ID for
+                /// each table of this schema and is used only in errors.
                 #[inline]
                 pub fn image(
                     &self,
@@ -301,13 +302,13 @@ impl<'a> Table<'a> {
                     #(#writes)*
                     #tail
                     #(#pushes)*
-                    ::core::result::Result::Ok(#made)
+                    ::core::result::Result::Ok(#encoded)
                 }
             }
         }
     }
 
-    /// A row being updated: all but its key can be set.
+    /// Generates the `Mut` type, which has a setter for every column outside the primary key.
     fn row_mut_type(&self) -> TokenStream {
         let (row_mut, width, strings) =
             (&self.row_mut, self.def.layout.fixed_width, self.def.layout.tail_columns);
@@ -390,14 +391,14 @@ fn setter(column: &Column<'_>) -> TokenStream {
     }
 }
 
-/// A statement that returns an error if the new value of a tail column is too long.
+/// Generates a statement that returns an error if the new value of a variable-length column is too long.
 fn changed_length_check(column: &Column<'_>, table: &TokenStream) -> Option<TokenStream> {
     let Slot::Tail { ordinal } = column.slot else { return None };
     let ordinal = ordinal as usize;
     let check = column.length_check(&quote!(value), table);
     let as_text = column
         .is_text()
-        .then(|| quote!(let value = ::core::str::from_utf8(value).expect("it was set from a text");));
+        .then(|| quote!(let value = ::core::str::from_utf8(value).expect("the setter takes a &str");));
     Some(quote! {
         if let __schema::typed::Change::Set(::core::option::Option::Some(value)) = self.changes[#ordinal] {
             #as_text

@@ -4,22 +4,22 @@ use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
 use syn::{Data, DeriveInput, Fields, ext::IdentExt, spanned::Spanned};
 
-/// The derive macro's output for its input.
+/// Expands `#[derive(ToRow)]`.
 pub(crate) fn expand(input: TokenStream) -> syn::Result<TokenStream> {
     let input: DeriveInput = syn::parse2(input)?;
     let fields = match &input.data {
         Data::Struct(data) => match &data.fields {
             Fields::Named(fields) if !fields.named.is_empty() => &fields.named,
-            _ => return Err(refused(&input)),
+            _ => return Err(unsupported_input(&input)),
         },
-        _ => return Err(refused(&input)),
+        _ => return Err(unsupported_input(&input)),
     };
     let columns = fields.iter().map(|field| {
-        let name = field.ident.as_ref().expect("it is a named field").unraw().to_string();
+        let name = field.ident.as_ref().expect("the fields are named").unraw().to_string();
         let field_type = &field.ty;
         quote!((#name, <#field_type as ::tollgate::results::ToCell>::TYPE))
     });
-    // In the place of the field's type, so that the compiler points there if it is no type for a column.
+    // Use the span of the field's type, so that the compiler points to it if the type is unsupported.
     let cells = fields.iter().map(|field| {
         let name = &field.ident;
         quote_spanned!(field.ty.span()=> ::tollgate::results::ToCell::put(&self.#name, row);)
@@ -43,8 +43,8 @@ pub(crate) fn expand(input: TokenStream) -> syn::Result<TokenStream> {
     })
 }
 
-fn refused(input: &DeriveInput) -> syn::Error {
-    let message = "a row of an answer is a struct with named fields: each field is a column";
+fn unsupported_input(input: &DeriveInput) -> syn::Error {
+    let message = "`ToRow` can only be derived for a struct with named fields";
     syn::Error::new(input.ident.span(), message)
 }
 
@@ -54,7 +54,7 @@ mod tests {
 
     #[test]
     fn only_structs_with_named_fields() {
-        for wrong in [
+        for invalid in [
             quote!(
                 struct S(i32);
             ),
@@ -70,7 +70,7 @@ mod tests {
                 }
             ),
         ] {
-            let error = expand(wrong).expect_err("this must be refused");
+            let error = expand(invalid).expect_err("expansion should fail");
             assert!(error.to_string().contains("named fields"), "{error}");
         }
     }

@@ -1,4 +1,4 @@
-//! What `schema!` makes of DDL, in one program so that it is linked once: a module for each schema.
+//! Integration tests for `schema!`, with one module per schema. They share a binary to save link time.
 
 mod every_column;
 mod inline;

@@ -1,5 +1,5 @@
-//! Every type of column, with and without NOT NULL and DEFAULT, wherever a column can stand: all of it
-//! compiles, and a row of defaults can be written wherever the DDL allows it.
+//! Checks that generated code compiles for every column type in every position, with and without NOT NULL and
+//! DEFAULT, and that rows of default values can be written.
 
 use std::sync::Arc;
 use tollgate_schema::{catalog::TableId, ddl, value::Decimal};
@@ -45,7 +45,7 @@ tollgate_schema_macros::schema! {
         CREATE TABLE by_rate (rate FLOAT NOT NULL PRIMARY KEY);
         CREATE TABLE texts (note VARCHAR, data VARBINARY);
 
-        -- Each type that rows can be partitioned by, with the rows of a key in their order, and without.
+        -- Each partition column type in a history table, then a partitioned heap table.
         CREATE TABLE of_tiny (k TINYINT NOT NULL, at TIMESTAMP DEFAULT NOW NOT NULL, n DECIMAL);
         PARTITION TABLE of_tiny ON COLUMN k; CREATE INDEX of_tiny_at ON of_tiny (k, at);
         CREATE TABLE of_small (k SMALLINT NOT NULL, at TIMESTAMP NOT NULL);
@@ -108,11 +108,11 @@ impl Access for Transaction {
 }
 
 fn transaction() -> Transaction {
-    Transaction(Store::new(Arc::new(ddl::parse(every::DDL).expect("the macro read it"))))
+    Transaction(Store::new(Arc::new(ddl::parse(every::DDL).expect("the macro validated the DDL"))))
 }
 
 #[test]
-fn a_row_of_defaults() {
+fn inserts_row_of_defaults() {
     let mut tx = transaction();
     tx.plain().insert(Plain { id: 1, ..Plain::default() }).unwrap();
     let row = tx.read().plain().get(1).unwrap();
@@ -126,9 +126,9 @@ fn a_row_of_defaults() {
     );
 }
 
-/// `DEFAULT NOW` is the transaction's time in every way to write a row.
+/// Covers `upsert`, `insert` and `append`.
 #[test]
-fn defaults_that_are_the_transaction_s_time() {
+fn default_now_uses_transaction_time() {
     let mut tx = transaction();
     assert_eq!(tx.by_moment().upsert(ByMoment { note: Some("a"), ..ByMoment::default() }), Ok(true));
     assert_eq!(tx.by_moment().upsert(ByMoment { note: Some("b"), ..ByMoment::default() }), Ok(false));

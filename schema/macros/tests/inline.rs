@@ -1,4 +1,4 @@
-//! DDL in the source, every type of column, and keys that are not integers.
+//! Tests `schema!` with inline DDL that has every column type and non-integer keys.
 
 use std::sync::Arc;
 use tollgate_schema::{catalog::TableId, ddl, value::Decimal};
@@ -10,7 +10,7 @@ mod library {
 
 tollgate_schema_macros::schema! {
     crate = crate::inline::library::storage;
-    /// One of each.
+    /// A schema with one table of each organization.
     mod mine {
         r#"
         CREATE TABLE every (
@@ -52,7 +52,7 @@ impl Access for Transaction {
 }
 
 fn transaction() -> Transaction {
-    Transaction(Store::new(Arc::new(ddl::parse(mine::DDL).expect("the macro read it"))))
+    Transaction(Store::new(Arc::new(ddl::parse(mine::DDL).expect("the macro validated the DDL"))))
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn every_type() {
 }
 
 #[test]
-fn a_history_by_text() {
+fn history_table_with_string_key() {
     let mut tx = transaction();
     for at in [3, 1, 2] {
         tx.notes().insert(Notes { owner: "ann", at, note: Some("n") }).unwrap();
@@ -96,14 +96,14 @@ fn rows_without_a_key() {
 }
 
 #[test]
-fn names_that_the_generated_code_might_use_itself() {
+fn sql_names_do_not_collide_with_generated_names() {
     let mut tx = transaction();
     Tables::store(&mut tx).insert(mine::Store { key: 1, row: "r", change: None }).unwrap();
     Tables::store(&mut tx).update(1, "r", |row| row.set_change(Some(2))).unwrap();
     assert_eq!(tx.read().store().get(1, "r").unwrap().change(), Some(2));
 }
 
-/// What the generated code writes is what the catalogue says.
+/// The generated encoder must agree with the row layout in the catalog.
 #[test]
 fn rows_read_as_values() {
     use tollgate_schema::{record, value::Value};
@@ -140,10 +140,10 @@ fn rows_read_as_values() {
 }
 
 #[test]
-fn a_view_without_groups_has_one_row() {
+fn ungrouped_view_has_one_row() {
     let mut tx = transaction();
     let total = |tx: &mut Transaction| tx.totals().get(|row| (row.n(), row.most(), row.word().is_some()));
     assert_eq!(total(&mut tx), Some((0, None, false)));
-    tx.bare().insert(Bare { a: Some(7), b: Some("b") }).expect("it is new");
+    tx.bare().insert(Bare { a: Some(7), b: Some("b") }).expect("the row is valid");
     assert_eq!(total(&mut tx), Some((1, Some(8), true)));
 }

@@ -1,4 +1,4 @@
-//! The metro's schema as typed rows: what a procedure does with them.
+//! Tests the code generated for the metro schema by using it as a stored procedure would.
 
 use std::sync::Arc;
 use tollgate_schema::{catalog::TableId, ddl};
@@ -33,17 +33,17 @@ impl Access for Transaction {
     }
 }
 
-/// A transaction over a catalogue in which the metro comes second.
+/// Creates a transaction in which another table precedes the metro schema, so that table IDs are offset.
 fn transaction() -> Transaction {
     let mut catalog =
-        ddl::parse("CREATE TABLE before (a INTEGER NOT NULL PRIMARY KEY)").expect("it is well-formed");
+        ddl::parse("CREATE TABLE before (a INTEGER NOT NULL PRIMARY KEY)").expect("the DDL is valid");
     let base = catalog.tables.len() as TableId;
-    ddl::extend(&mut catalog, metro::DDL).expect("the macro read it");
+    ddl::extend(&mut catalog, metro::DDL).expect("the macro validated the DDL");
     assert_eq!(catalog.tables.len(), usize::from(base + metro::TABLE_COUNT));
     Transaction { store: Store::new(Arc::new(catalog)), tables: (base..base + metro::TABLE_COUNT).collect() }
 }
 
-/// A tap as a procedure would judge it, with rows of two tables held at once.
+/// Processes a tap as a procedure would, borrowing rows from two tables at once.
 fn tap(tx: &mut Transaction, card_id: i32, station_id: i16, at_us: i64) -> Result<Option<i32>, WriteError> {
     let tables = tx.read();
     let (Some(station), Some(card)) = (tables.stations().get(station_id), tables.cards().get(card_id)) else {
@@ -79,7 +79,7 @@ fn tap(tx: &mut Transaction, card_id: i32, station_id: i16, at_us: i64) -> Resul
 }
 
 #[test]
-fn a_procedure() {
+fn procedure_reads_and_writes_multiple_tables() {
     let mut tx = transaction();
     tx.stations().insert(Stations { station_id: 4, name: Some("Harvard"), ..Default::default() }).unwrap();
     tx.cards().insert(Cards { card_id: 7, balance: 600, name: Some("Ann"), ..Default::default() }).unwrap();
@@ -107,7 +107,7 @@ fn a_procedure() {
 }
 
 #[test]
-fn updates_of_strings_keep_the_others() {
+fn string_update_preserves_other_columns() {
     let mut tx = transaction();
     let card =
         Cards { card_id: 1, name: Some("Ann"), phone: Some("617"), email: Some("a@b"), ..Default::default() };
@@ -133,7 +133,7 @@ fn updates_of_strings_keep_the_others() {
 }
 
 #[test]
-fn refusals_change_nothing() {
+fn rejected_writes_change_nothing() {
     let mut tx = transaction();
     let cards = tx.tables[usize::from(Cards::ID)];
     let long = Cards { card_id: 1, phone: Some("12345678901"), ..Default::default() };
@@ -143,9 +143,12 @@ fn refusals_change_nothing() {
     assert_eq!(tx.cards().count(), 0);
     tx.cards().insert(Cards { card_id: 1, ..Default::default() }).unwrap();
     let error = tx.cards().update(1, |card| card.set_balance(i32::MIN)).unwrap_err();
-    assert_eq!(error.message(tx.store.catalog()), "CARDS.BALANCE is NOT NULL");
+    assert_eq!(error.message(tx.store.catalog()), "CARDS.BALANCE must not be NULL");
     let error = tx.cards().update(1, |card| card.set_phone(Some("12345678901"))).unwrap_err();
-    assert_eq!(error.message(tx.store.catalog()), "a value is too long for CARDS.PHONE, VARCHAR(10)");
+    assert_eq!(
+        error.message(tx.store.catalog()),
+        "value is too long for column CARDS.PHONE of type VARCHAR(10)"
+    );
     let card = tx.cards().get(1).unwrap();
     assert_eq!((card.balance(), card.phone()), (0, None));
     let again = tx.cards().insert(Cards { card_id: 1, ..Default::default() });
@@ -153,7 +156,7 @@ fn refusals_change_nothing() {
 }
 
 #[test]
-fn keys_of_several_columns() {
+fn composite_primary_key() {
     let mut tx = transaction();
     let event = TrainEvents { train_id: 2, station_id: 5, activity_type: 1, time: 100 };
     tx.train_events().insert(event).unwrap();
@@ -166,7 +169,7 @@ fn keys_of_several_columns() {
 }
 
 #[test]
-fn a_row_of_a_history_is_deleted_by_what_it_is() {
+fn history_row_is_deleted_by_value() {
     let mut tx = transaction();
     let event = CardEvents { card_id: 1, date_time: 5, ..Default::default() };
     tx.card_events().insert(event).unwrap();

@@ -1,8 +1,8 @@
-//! The one-byte codes that name a type on the wire, and their relation to [`Type`].
+//! One-byte type codes of the wire format, and conversions to and from [`Type`].
 
 use crate::types::{Type, VALUE_BYTES_MAX};
 
-/// A parameter that is NULL without a type; no bytes follow.
+/// An untyped NULL parameter. No value bytes follow.
 pub const NULL: i8 = 1;
 pub const TINYINT: i8 = 3;
 pub const SMALLINT: i8 = 4;
@@ -11,21 +11,21 @@ pub const BIGINT: i8 = 6;
 pub const FLOAT: i8 = 8;
 pub const STRING: i8 = 9;
 pub const TIMESTAMP: i8 = 11;
-/// Only clients of 2025 and later know it; no column of ours has it.
+/// A type added to VoltDB clients in 2025. Tollgate has no DATE columns.
 pub const DATE: i8 = 12;
 pub const TABLE: i8 = 21;
 pub const DECIMAL: i8 = 22;
-/// Never a column's type; read as a TINYINT.
+/// A boolean, decoded as TINYINT. Columns never have this type.
 pub const BOOLEAN: i8 = 23;
 pub const VARBINARY: i8 = 25;
 pub const GEOGRAPHY_POINT: i8 = 26;
 pub const GEOGRAPHY: i8 = 27;
-/// In front of an element type: an array parameter.
+/// The marker of an array parameter, followed by the element type.
 pub const ARRAY: i8 = -99;
-/// Of Tollgate's own, for parameters only: the caller left it out; no bytes follow.
+/// A Tollgate extension that marks an omitted parameter. No value bytes follow.
 pub const OMITTED: i8 = 100;
 
-/// The code of a column of this type.
+/// Returns the code for a column type.
 pub const fn of(column_type: Type) -> i8 {
     match column_type {
         Type::TinyInt => TINYINT,
@@ -40,8 +40,8 @@ pub const fn of(column_type: Type) -> i8 {
     }
 }
 
-/// The type a code stands for. The wire says nothing of lengths, so VARCHAR and VARBINARY come back as wide
-/// as a value can be. `None` for a code that no column of ours can have.
+/// Returns the column type for a code, or `None` if there is none. Codes carry no length, so VARCHAR and
+/// VARBINARY get the maximum length.
 pub const fn to_type(code: i8) -> Option<Type> {
     Some(match code {
         TINYINT | BOOLEAN => Type::TinyInt,
@@ -57,7 +57,7 @@ pub const fn to_type(code: i8) -> Option<Type> {
     })
 }
 
-/// The name a person knows the code by.
+/// Returns the type name for use in messages.
 pub const fn name(code: i8) -> &'static str {
     match code {
         NULL => "NULL",

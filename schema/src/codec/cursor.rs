@@ -1,12 +1,11 @@
-//! Reading big-endian bytes that came from outside: every length is checked before it is believed, nothing is
-//! allocated, nothing panics.
+//! A bounds-checked reader for untrusted big-endian data. It never allocates or panics.
 
-/// Why bytes could not be read. `field` names what was being read.
+/// A decoding error. `field` names the field being decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    #[error("{field}: {needed} bytes are needed, {left} are left")]
+    #[error("{field}: expected {needed} bytes, found {left}")]
     Truncated { field: &'static str, needed: usize, left: usize },
-    #[error("{field}: {length} is not a possible length")]
+    #[error("{field}: invalid length {length}")]
     Length { field: &'static str, length: i32 },
     #[error("{field}: not valid UTF-8")]
     NotUtf8 { field: &'static str },
@@ -14,13 +13,13 @@ pub enum CodecError {
     UnknownType { field: &'static str, code: i8 },
     #[error("{field}: values of type {name} are not supported")]
     Unsupported { field: &'static str, name: &'static str },
-    #[error("{field}: {left} bytes too many")]
+    #[error("{field}: {left} trailing bytes")]
     Trailing { field: &'static str, left: usize },
     #[error("{field}: unknown version {version}")]
     Version { field: &'static str, version: u8 },
 }
 
-/// What is left to read.
+/// A read position in a byte slice. Each read takes a `field` name for its error message.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Cursor<'a> {
     bytes: &'a [u8],
@@ -32,7 +31,7 @@ impl<'a> Cursor<'a> {
         Cursor { bytes }
     }
 
-    /// Everything not yet read.
+    /// Returns the unread bytes.
     #[inline]
     pub fn rest(&self) -> &'a [u8] {
         self.bytes
@@ -101,21 +100,21 @@ impl<'a> Cursor<'a> {
         self.chunk(field).map(f64::from_be_bytes)
     }
 
-    /// An int16 that counts something.
+    /// Reads a non-negative int16 count.
     #[inline]
     pub fn count16(&mut self, field: &'static str) -> Result<usize, CodecError> {
         let count = self.i16(field)?;
         usize::try_from(count).map_err(|_| CodecError::Length { field, length: i32::from(count) })
     }
 
-    /// An int32 that counts something or gives a length; there is no null.
+    /// Reads a non-negative int32 count or length.
     #[inline]
     pub fn count32(&mut self, field: &'static str) -> Result<usize, CodecError> {
         let count = self.i32(field)?;
         usize::try_from(count).map_err(|_| CodecError::Length { field, length: count })
     }
 
-    /// An int32 length and that many bytes; length -1 is NULL.
+    /// Reads bytes with an int32 length prefix. A length of -1 means NULL.
     #[inline]
     pub fn nullable_bytes(&mut self, field: &'static str) -> Result<Option<&'a [u8]>, CodecError> {
         let length = self.i32(field)?;
@@ -126,25 +125,25 @@ impl<'a> Cursor<'a> {
         self.take(count, field).map(Some)
     }
 
-    /// An int32 length and that many bytes of UTF-8; length -1 is NULL.
+    /// Reads a UTF-8 string with an int32 length prefix. A length of -1 means NULL.
     #[inline(always)]
     pub fn nullable_str(&mut self, field: &'static str) -> Result<Option<&'a str>, CodecError> {
         match self.nullable_bytes(field)? {
             None => Ok(None),
-            #[allow(unsafe_code, reason = "the general check takes several times as long for a short text")]
+            #[allow(unsafe_code, reason = "full UTF-8 validation is several times slower for short strings")]
             // SAFETY: ASCII is UTF-8.
             Some(bytes) if bytes.is_ascii() => Ok(Some(unsafe { std::str::from_utf8_unchecked(bytes) })),
             Some(bytes) => std::str::from_utf8(bytes).map(Some).map_err(|_| CodecError::NotUtf8 { field }),
         }
     }
 
-    /// As [`Cursor::nullable_str`], where NULL is not allowed.
+    /// Reads a string like [`Cursor::nullable_str`], but rejects NULL.
     #[inline]
     pub fn str(&mut self, field: &'static str) -> Result<&'a str, CodecError> {
         self.nullable_str(field)?.ok_or(CodecError::Length { field, length: -1 })
     }
 
-    /// Fails unless everything was read.
+    /// Returns an error if any bytes are unread.
     #[inline]
     pub fn finish(&self, field: &'static str) -> Result<(), CodecError> {
         match self.bytes.len() {

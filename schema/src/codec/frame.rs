@@ -1,28 +1,34 @@
-//! Frames: an int32 length, then that many bytes. The same in both directions.
+//! Message framing. Requests and responses both consist of an int32 length followed by that many bytes.
 
-/// A frame longer than this is refused, in either direction.
+/// The maximum size of a request or response frame, excluding the length prefix.
 pub const FRAME_BYTES_MAX: usize = 50 << 20;
 
-/// Bytes of the length in front of a frame.
+/// The size of the length prefix.
 const LENGTH_BYTES: usize = 4;
 
-/// A length no frame can have. The connection has lost its place and can only be closed, without a reply.
+/// An invalid frame length. The next frame cannot be located, so the connection must be closed without a
+/// response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a frame of {length} bytes: from 1 to {FRAME_BYTES_MAX} are possible")]
+#[error("invalid frame length {length}: must be between 1 and {FRAME_BYTES_MAX} bytes")]
 pub struct FrameError {
     pub length: i32,
 }
 
-/// What a buffer of received bytes begins with.
+/// The result of looking for a frame at the start of a receive buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Frame<'a> {
-    /// A whole frame (without its length), and what comes after it.
+    /// A complete frame body, and the bytes that follow it.
     Whole { body: &'a [u8], rest: &'a [u8] },
-    /// `missing` more bytes are needed to go on; after the length itself is there, to complete the frame.
+    /// An incomplete frame. `missing` counts the bytes needed to complete the length prefix or, once the
+    /// prefix has arrived, the body.
     Partial { missing: usize },
 }
 
-/// Takes the first frame off `received`. Nothing is believed beyond [`FRAME_BYTES_MAX`].
+/// Splits the first frame off `received`.
+///
+/// # Errors
+///
+/// Fails if the length is not between 1 and [`FRAME_BYTES_MAX`].
 #[inline]
 pub fn split(received: &[u8]) -> Result<Frame<'_>, FrameError> {
     let Some((length, rest)) = received.split_first_chunk::<LENGTH_BYTES>() else {
@@ -39,7 +45,7 @@ pub fn split(received: &[u8]) -> Result<Frame<'_>, FrameError> {
     })
 }
 
-/// Leaves room for a length; give the result to [`end`] when the body is appended.
+/// Reserves a length prefix and returns its offset. Append the body, then pass the offset to [`end`].
 #[inline]
 #[must_use]
 pub fn begin(out: &mut Vec<u8>) -> usize {
@@ -47,14 +53,15 @@ pub fn begin(out: &mut Vec<u8>) -> usize {
     out.len() - LENGTH_BYTES
 }
 
-/// Writes the length of the frame that began at `start`.
+/// Writes the length of the frame that begins at `start`.
 ///
 /// # Panics
-/// If the frame is empty or too long: writers bound what they append.
+///
+/// Panics if the body is empty or longer than [`FRAME_BYTES_MAX`].
 #[inline]
 pub fn end(out: &mut [u8], start: usize) {
     let length = out.len() - start - LENGTH_BYTES;
-    assert!((1..=FRAME_BYTES_MAX).contains(&length), "a frame of {length} bytes");
+    assert!((1..=FRAME_BYTES_MAX).contains(&length), "invalid frame length {length}");
     out[start..start + LENGTH_BYTES].copy_from_slice(&(length as i32).to_be_bytes());
 }
 
@@ -63,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_come_off_one_by_one() {
+    fn splits_consecutive_frames() {
         let mut bytes = Vec::new();
         for body in [&b"a"[..], b"bcd"] {
             let start = begin(&mut bytes);
@@ -79,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn impossible_lengths() {
+    fn rejects_invalid_lengths() {
         for (length, possible) in
             [(-1, false), (0, false), (1, true), (50 << 20, true), ((50 << 20) + 1, false), (i32::MAX, false)]
         {

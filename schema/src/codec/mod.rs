@@ -1,9 +1,8 @@
-//! VoltDB's binary form of values, parameter sets and tables: big-endian, lengths in front. Pure functions
-//! over byte slices. Knows nothing of frames, calls or sockets (that is `api-volt`), and nothing of how rows
-//! are stored.
+//! VoltDB's binary encoding of values, parameter sets, result tables and responses.
 //!
-//! In reading order: [`code`], the type codes; [`cursor`], bounded reading; [`value`], one value; [`params`],
-//! what a call carries; [`table`], what a call answers; [`to_row`], values of Rust as rows of such a table.
+//! The format is big-endian and length-prefixed. All functions work on byte buffers and perform no I/O.
+//! [`code`] and [`value`] handle single values, [`params`] handles call parameters, and [`table`] and
+//! [`response`] handle results.
 
 pub mod code;
 mod cursor;

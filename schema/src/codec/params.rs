@@ -1,5 +1,7 @@
-//! A parameter set: what a call carries. `[int16 count]`, then for each parameter a type code and a value, or
-//! [`code::ARRAY`], an element type, a count (int32 when the elements are TINYINT, else int16) and the
+//! Encoding and decoding of procedure parameters.
+//!
+//! A parameter set is an int16 count followed by the parameters. A scalar is a type code and a value. An
+//! array is [`code::ARRAY`], an element type, a count (int32 for TINYINT elements, otherwise int16) and the
 //! elements.
 
 use super::{
@@ -9,19 +11,19 @@ use super::{
 };
 use crate::value::{Decimal, NULL_BIGINT, NULL_INTEGER, NULL_SMALLINT, NULL_TINYINT, Value};
 
-/// Why a parameter could not be read.
+/// An error in decoding a parameter set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ParamError {
-    #[error("the number of parameters: {0}")]
+    #[error("invalid parameter set: {0}")]
     Count(CodecError),
-    /// `position` counts from 0, as clients and error texts of VoltDB do.
+    /// An invalid parameter. `position` is zero-based, as in VoltDB's clients and error messages.
     #[error("parameter {position}: {error}")]
     Parameter { position: usize, error: CodecError },
     #[error("after the last parameter: {0}")]
     Trailing(CodecError),
 }
 
-/// Reads a parameter set from front to back, without allocating. After an error it reads no further.
+/// A sequential, non-allocating reader for a parameter set. It stops after the first error.
 #[derive(Clone, Copy, Debug)]
 pub struct ParamReader<'a> {
     cursor: Cursor<'a>,
@@ -30,7 +32,7 @@ pub struct ParamReader<'a> {
 }
 
 impl<'a> ParamReader<'a> {
-    /// `bytes`: everything from the count on.
+    /// Creates a reader for `bytes`, which must start with the parameter count.
     #[inline]
     pub fn new(bytes: &'a [u8]) -> Result<ParamReader<'a>, ParamError> {
         let mut cursor = Cursor::new(bytes);
@@ -38,25 +40,25 @@ impl<'a> ParamReader<'a> {
         Ok(ParamReader { cursor, count, position: 0 })
     }
 
-    /// Number of parameters in the set, read or not. Not `count`: an iterator has one, which reads them all.
+    /// Returns the number of parameters in the set. Unlike `Iterator::count`, this consumes nothing.
     #[inline]
     pub fn total(&self) -> usize {
         self.count
     }
 
-    /// Position of the parameter to be read next, from 0.
+    /// Returns the zero-based index of the next parameter.
     #[inline]
     pub fn position(&self) -> usize {
         self.position
     }
 
-    /// The bytes that were not read yet.
+    /// Returns the unread bytes.
     #[inline]
     pub fn rest(&self) -> &'a [u8] {
         self.cursor.rest()
     }
 
-    /// The next parameter; `None` after the last.
+    /// Reads the next parameter, or returns `None` at the end of the set.
     #[inline(always)]
     pub fn next_param(&mut self) -> Result<Option<RawParam<'a>>, ParamError> {
         if self.position == self.count {
@@ -75,8 +77,10 @@ impl<'a> ParamReader<'a> {
         }
     }
 
-    /// The next parameter, if it is an integer of any width, complete and not NULL. Else nothing is taken,
-    /// and [`ParamReader::next_param`] tells what it is. It is the quick way: the number stays in a register.
+    /// Reads the next parameter if it is a valid, non-NULL integer of any width.
+    ///
+    /// This fast path keeps the value in a register. If it returns `None`, nothing was consumed, and you can
+    /// fall back to [`ParamReader::next_param`].
     #[inline(always)]
     pub fn take_integer(&mut self) -> Option<i64> {
         if self.position == self.count {
@@ -108,52 +112,52 @@ impl<'a> ParamReader<'a> {
         if number == NULL_BIGINT {
             return None;
         }
-        self.go_on(Cursor::new(rest));
+        self.advance_to(Cursor::new(rest));
         Some(number)
     }
 
-    /// As [`ParamReader::take_integer`], for a timestamp.
+    /// Reads the next parameter if it is a non-NULL TIMESTAMP. See [`ParamReader::take_integer`].
     #[inline(always)]
     pub fn take_timestamp(&mut self) -> Option<i64> {
-        let mut value = self.value_of(code::TIMESTAMP)?;
+        let mut value = self.peek_value(code::TIMESTAMP)?;
         let micros = value.i64("value").ok().filter(|micros| *micros != NULL_BIGINT)?;
-        self.go_on(value);
+        self.advance_to(value);
         Some(micros)
     }
 
-    /// The same for a text.
+    /// Reads the next parameter if it is a non-NULL VARCHAR. See [`ParamReader::take_integer`].
     #[inline(always)]
     pub fn take_str(&mut self) -> Option<&'a str> {
-        let mut value = self.value_of(code::STRING)?;
+        let mut value = self.peek_value(code::STRING)?;
         let text = value.nullable_str("value").ok()??;
-        self.go_on(value);
+        self.advance_to(value);
         Some(text)
     }
 
-    /// The same for a VARBINARY.
+    /// Reads the next parameter if it is a non-NULL VARBINARY. See [`ParamReader::take_integer`].
     #[inline(always)]
     pub fn take_bytes(&mut self) -> Option<&'a [u8]> {
-        let mut value = self.value_of(code::VARBINARY)?;
+        let mut value = self.peek_value(code::VARBINARY)?;
         let bytes = value.nullable_bytes("value").ok()??;
-        self.go_on(value);
+        self.advance_to(value);
         Some(bytes)
     }
 
-    /// Takes the NULL of [`ParamWriter::put_null`], and says whether it was next.
+    /// Consumes the next parameter and returns `true` if it is an untyped NULL.
     #[inline(always)]
     pub fn take_null(&mut self) -> bool {
-        self.value_of(code::NULL).map(|rest| self.go_on(rest)).is_some()
+        self.peek_value(code::NULL).map(|rest| self.advance_to(rest)).is_some()
     }
 
-    /// What follows the next parameter's type code, if it is that one.
+    /// Returns a cursor at the next parameter's value if its type code is `wanted`.
     #[inline(always)]
-    fn value_of(&self, wanted: i8) -> Option<Cursor<'a>> {
+    fn peek_value(&self, wanted: i8) -> Option<Cursor<'a>> {
         let (code, rest) = self.cursor.rest().split_first()?;
         (*code as i8 == wanted && self.position < self.count).then(|| Cursor::new(rest))
     }
 
     #[inline(always)]
-    fn go_on(&mut self, rest: Cursor<'a>) {
+    fn advance_to(&mut self, rest: Cursor<'a>) {
         (self.cursor, self.position) = (rest, self.position + 1);
     }
 
@@ -169,18 +173,18 @@ impl<'a> ParamReader<'a> {
     #[inline(never)]
     fn read_array(&mut self) -> Result<RawParam<'a>, CodecError> {
         let element = self.cursor.i8("element type")?;
-        // The Python client writes no count at all for an empty list. Only where nothing follows is that
-        // certain; elsewhere it reads as a broken array and is refused.
+        // The Python client omits the count of an empty list. This is unambiguous only at the end of the set.
+        // Anywhere else, it is rejected as a malformed array.
         if self.cursor.is_empty() && self.position + 1 == self.count {
             return Ok(RawParam::Array(ArrayReader { element, count: 0, cursor: self.cursor }));
         }
         ArrayReader::read(element, &mut self.cursor).map(RawParam::Array)
     }
 
-    /// Fails unless the set ends where its last parameter does. Call it after the last parameter.
+    /// Returns an error if there are trailing bytes. Call this after reading the last parameter.
     #[inline]
     pub fn finish(&self) -> Result<(), ParamError> {
-        debug_assert_eq!(self.position, self.count, "finish is asked after the last parameter");
+        debug_assert_eq!(self.position, self.count, "finish called before the last parameter was read");
         self.cursor.finish("parameter set").map_err(ParamError::Trailing)
     }
 }
@@ -194,7 +198,7 @@ impl<'a> Iterator for ParamReader<'a> {
     }
 }
 
-/// The elements of an array parameter, checked when the array was read: iterating cannot fail.
+/// An iterator over an array parameter. The elements are validated up front, so iteration cannot fail.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ArrayReader<'a> {
     element: i8,
@@ -205,7 +209,7 @@ pub struct ArrayReader<'a> {
 impl<'a> ArrayReader<'a> {
     /// Reads count and elements from `cursor`, leaving it after them.
     fn read(element: i8, cursor: &mut Cursor<'a>) -> Result<ArrayReader<'a>, CodecError> {
-        // An element without bytes would let a small message claim a great many of them.
+        // Zero-size elements would let a small message declare a huge array.
         if element == code::NULL {
             return Err(CodecError::UnknownType { field: "element type", code: element });
         }
@@ -221,16 +225,16 @@ impl<'a> ArrayReader<'a> {
                 value::read(element, cursor, "array element")?;
             }
         }
-        let count = u32::try_from(count).expect("an int32 that is not negative");
+        let count = u32::try_from(count).expect("the count is a non-negative int32");
         Ok(ArrayReader { element, count, cursor: start })
     }
 
-    /// Type code of the elements.
+    /// Returns the type code of the elements.
     pub fn element(&self) -> i8 {
         self.element
     }
 
-    /// Elements not yet taken.
+    /// Returns the number of remaining elements.
     pub fn len(&self) -> usize {
         self.count as usize
     }
@@ -246,7 +250,7 @@ impl<'a> Iterator for ArrayReader<'a> {
     fn next(&mut self) -> Option<RawParam<'a>> {
         self.count = self.count.checked_sub(1)?;
         let element = value::read(self.element, &mut self.cursor, "array element");
-        Some(element.expect("every element was read once when the array was"))
+        Some(element.expect("elements were validated by ArrayReader::read"))
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
@@ -254,7 +258,7 @@ impl<'a> Iterator for ArrayReader<'a> {
     }
 }
 
-/// Appends a parameter set. The set is complete after [`ParamWriter::finish`].
+/// A writer that appends a parameter set to a buffer. Call [`ParamWriter::finish`] to complete the set.
 #[derive(Debug)]
 pub struct ParamWriter<'a> {
     out: &'a mut Vec<u8>,
@@ -278,14 +282,14 @@ impl<'a> ParamWriter<'a> {
         self
     }
 
-    /// NULL without a type.
+    /// Appends an untyped NULL.
     #[inline]
     pub fn put_null(&mut self) -> &mut Self {
         self.put(code::NULL, [])
     }
 
-    /// A parameter that the caller leaves out. To a table's own procedures that is the column's default, or
-    /// what a row that is there has already; to others it is NULL.
+    /// Marks a parameter as omitted. A table's default procedures then use the column default, or keep the
+    /// existing row's value. Other procedures receive NULL.
     pub fn put_omitted(&mut self) -> &mut Self {
         self.put(code::OMITTED, [])
     }
@@ -318,7 +322,7 @@ impl<'a> ParamWriter<'a> {
         self.put(code::DECIMAL, v.0.to_be_bytes())
     }
 
-    /// Microseconds since 1970-01-01 UTC.
+    /// Appends a timestamp in microseconds since the Unix epoch.
     #[inline]
     pub fn put_timestamp(&mut self, micros: i64) -> &mut Self {
         self.put(code::TIMESTAMP, micros.to_be_bytes())
@@ -336,22 +340,25 @@ impl<'a> ParamWriter<'a> {
 
     #[inline(always)]
     fn put_string(&mut self, code: i8, bytes: &[u8]) -> &mut Self {
-        let [a, b, c, d] = i32::try_from(bytes.len()).expect("a value fits a message").to_be_bytes();
+        let [a, b, c, d] = i32::try_from(bytes.len()).expect("value length fits in an int32").to_be_bytes();
         self.out.extend_from_slice(&[code as u8, a, b, c, d]);
         self.out.extend_from_slice(bytes);
         self.count += 1;
         self
     }
 
-    /// A table with its length in front, as [`super::TableWriter`] leaves it.
+    /// Appends a length-prefixed table, as written by [`super::TableWriter`].
     pub fn put_table(&mut self, table: &[u8]) -> &mut Self {
         self.put(code::TABLE, []);
         self.out.extend_from_slice(table);
         self
     }
 
+    /// Appends a BIGINT array.
+    ///
     /// # Panics
-    /// If there are more than 32,767: the count is an int16.
+    ///
+    /// Panics if there are more than 32,767 elements.
     pub fn put_i64_array(&mut self, values: &[i64]) -> &mut Self {
         self.put(code::ARRAY, [code::BIGINT as u8]);
         self.out.extend_from_slice(&count16(values.len()));
@@ -359,8 +366,11 @@ impl<'a> ParamWriter<'a> {
         self
     }
 
+    /// Appends a VARCHAR array.
+    ///
     /// # Panics
-    /// If there are more than 32,767: the count is an int16.
+    ///
+    /// Panics if there are more than 32,767 elements.
     pub fn put_str_array(&mut self, values: &[Option<&str>]) -> &mut Self {
         self.put(code::ARRAY, [code::STRING as u8]);
         self.out.extend_from_slice(&count16(values.len()));
@@ -384,10 +394,11 @@ impl<'a> ParamWriter<'a> {
         }
     }
 
-    /// Writes the count in front.
+    /// Completes the set by writing the parameter count.
     ///
     /// # Panics
-    /// If there are more than 32,767 parameters.
+    ///
+    /// Panics if there are more than 32,767 parameters.
     #[inline]
     pub fn finish(self) {
         self.out[self.start..self.start + 2].copy_from_slice(&count16(self.count));
@@ -396,7 +407,7 @@ impl<'a> ParamWriter<'a> {
 
 #[inline]
 fn count16(count: usize) -> [u8; 2] {
-    i16::try_from(count).expect("at most 32,767 of anything in a parameter set").to_be_bytes()
+    i16::try_from(count).expect("at most 32,767 parameters or array elements").to_be_bytes()
 }
 
 #[cfg(test)]
@@ -413,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn the_java_client_s_parameters() {
+    fn decodes_java_client_parameters() {
         let bytes =
             hex("0006 9d050002 00000001 00000002  19 00000001 01  9d090002 00000001 61 ffffffff  01 \
              15 0000001d 00000009 80 0001 06 00000001 78 00000001 00000008 0000000000000005  05 80000000");
@@ -431,14 +442,14 @@ mod tests {
     }
 
     #[test]
-    fn the_total_is_the_same_before_and_after_reading() {
+    fn total_is_unchanged_by_reading() {
         let bytes = hex("0003 05 00000001 05 00000002 05");
         let mut reader = ParamReader::new(&bytes).unwrap();
         for position in 0..2 {
             assert_eq!(
                 (reader.total(), reader.position()),
                 (3, position),
-                "what is cut is found by reading it"
+                "truncation is not detected until the parameter is read"
             );
             reader.next_param().unwrap();
         }
@@ -446,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn an_array_of_tinyint_has_a_wide_count() {
+    fn tinyint_array_has_int32_count() {
         let bytes = hex("0001 9d03 00000003 01 80 ff");
         let params = read_all(&bytes).unwrap();
         let RawParam::Array(array) = params[0] else { panic!("{params:?}") };
@@ -454,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_python_list_has_no_count() {
+    fn empty_python_list_has_no_count() {
         let bytes = hex("0002 05 00000001 9d 06");
         let params = read_all(&bytes).unwrap();
         let RawParam::Array(array) = params[1] else { panic!("{params:?}") };
@@ -468,18 +479,18 @@ mod tests {
         let check = |bytes: &str, message: &str| {
             assert_eq!(read_all(&hex(bytes)).unwrap_err().to_string(), message);
         };
-        check("00", "the number of parameters: count: 2 bytes are needed, 1 are left");
-        check("ffff", "the number of parameters: count: -1 is not a possible length");
-        check("0002 05 00000001", "parameter 1: type code: 1 bytes are needed, 0 are left");
+        check("00", "invalid parameter set: count: expected 2 bytes, found 1");
+        check("ffff", "invalid parameter set: count: invalid length -1");
+        check("0002 05 00000001", "parameter 1: type code: expected 1 bytes, found 0");
         check("0002 05 00000001 0c 07e8021d", "parameter 1: value: values of type DATE are not supported");
         check("0001 09 00000001 ff", "parameter 0: value: not valid UTF-8");
-        check("0001 05 00000001 00", "after the last parameter: parameter set: 1 bytes too many");
+        check("0001 05 00000001 00", "after the last parameter: parameter set: 1 trailing bytes");
         check("0001 9d 01 7fff", "parameter 0: element type: unknown type code 1");
         check("0001 9d 9d 0001 00", "parameter 0: array element: unknown type code -99");
     }
 
     #[test]
-    fn a_reader_that_failed_stays_at_its_end() {
+    fn reader_stops_after_error() {
         let bytes = hex("0002 02 05 00000001");
         let mut reader = ParamReader::new(&bytes).unwrap();
         assert!(reader.next().unwrap().is_err());
@@ -487,7 +498,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_reads_back() {
+    fn parameters_round_trip() {
         let values = [
             Value::Null,
             Value::TinyInt(-127),
@@ -517,7 +528,7 @@ mod tests {
     }
 
     #[test]
-    fn the_quick_way_takes_integers_and_only_those() {
+    fn take_integer_agrees_with_next_param() {
         let mut rng = SmallRng::seed_from_u64(7);
         let interesting = [0, 1, -1, i8::MIN.into(), i16::MIN.into(), i32::MIN.into(), i64::MIN, i64::MAX];
         for _ in 0..20_000 {
@@ -538,13 +549,13 @@ mod tests {
             bytes.truncate(rng.random_range(2..=bytes.len()));
             let mut reader = ParamReader::new(&bytes).unwrap();
             loop {
-                let mut quick = reader;
-                let taken = quick.take_integer();
+                let mut fast = reader;
+                let taken = fast.take_integer();
                 let next = reader.next_param();
                 let expected = next.as_ref().ok().and_then(|p| p.as_ref()).and_then(RawParam::as_integer);
                 assert_eq!(taken, expected);
                 if taken.is_some() {
-                    assert_eq!((quick.cursor, quick.position), (reader.cursor, reader.position));
+                    assert_eq!((fast.cursor, fast.position), (reader.cursor, reader.position));
                 }
                 if !matches!(next, Ok(Some(_))) {
                     break;
@@ -554,7 +565,7 @@ mod tests {
     }
 
     #[test]
-    fn no_bytes_can_make_it_panic() {
+    fn corrupt_input_does_not_panic() {
         let mut rng = SmallRng::seed_from_u64(1);
         let sample =
             hex("0006 9d050002 00000001 00000002  19 00000001 01  9d090002 00000001 61 ffffffff  01 \

@@ -1,4 +1,4 @@
-//! The answer to a call: how it went, a text if it went badly, and result tables.
+//! Encoding and decoding of procedure responses: a status, an optional error message and result tables.
 
 use super::{
     CodecError, Cursor, TableReader,
@@ -7,7 +7,7 @@ use super::{
     value,
 };
 
-/// The application's own status when the procedure sets none.
+/// The application status used when the procedure does not set one.
 pub const APP_STATUS_NOT_SET: i8 = i8::MIN;
 
 mod present {
@@ -17,10 +17,10 @@ mod present {
     pub(super) const HASHES: u8 = 0x10;
 }
 
-/// A response, borrowed: read from a frame, or to be written into one.
+/// A procedure response that borrows its strings and tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Response<'a> {
-    /// The caller's number for the call.
+    /// The client-assigned ID of the call.
     pub handle: i64,
     pub status: Status,
     pub status_text: Option<&'a str>,
@@ -30,27 +30,27 @@ pub struct Response<'a> {
     pub tables: Tables<'a>,
 }
 
-/// Result tables, one behind the other, each with its length in front.
+/// A sequence of encoded, length-prefixed result tables.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tables<'a> {
     pub count: u16,
     pub bytes: &'a [u8],
 }
 
-/// Why a response could not be read.
+/// An error in decoding a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ResponseError {
     #[error("malformed response: {0}")]
     Codec(#[from] CodecError),
-    #[error("malformed response: no such status as {0}")]
+    #[error("malformed response: unknown status code {0}")]
     Status(i8),
-    #[error("malformed response: its frame is not whole")]
+    #[error("malformed response: incomplete frame")]
     Frame,
 }
 
 impl<'a> Response<'a> {
-    /// Reads the response in a whole frame.
-    pub fn of_frame(frame: &'a [u8]) -> Result<Response<'a>, ResponseError> {
+    /// Decodes a response from a complete frame, including its length prefix.
+    pub fn from_frame(frame: &'a [u8]) -> Result<Response<'a>, ResponseError> {
         let Ok(Frame::Whole { body, .. }) = frame::split(frame) else { return Err(ResponseError::Frame) };
         Response::read(body)
     }
@@ -67,13 +67,13 @@ impl<'a> Response<'a> {
         }
     }
 
-    /// A call that went wrong, and why.
+    /// Creates an error response with the message `text`.
     pub fn failure(handle: i64, status: Status, text: &'a str) -> Response<'a> {
         Response { status, status_text: Some(text), ..Response::success(handle, Tables::default()) }
     }
 
-    /// Appends the response as a frame. One that would be longer than a frame can be becomes a failure that
-    /// says so: what the call did stays done, so it is told as committed without its answer.
+    /// Appends the response as a frame. An oversized response is replaced by `OperationalFailure`, which
+    /// indicates that the transaction committed but its result could not be returned.
     pub fn write(&self, out: &mut Vec<u8>) {
         let text_bytes = |text: Option<&str>| text.map_or(0, |t| 4 + t.len());
         let length = HEAD_BYTES
@@ -86,7 +86,8 @@ impl<'a> Response<'a> {
         let start = frame::begin(out);
         out.push(0);
         out.extend_from_slice(&self.handle.to_be_bytes());
-        // An application's text never goes without a status text: the Node client misreads that byte alone.
+        // The Node.js client misreads the flags if only the application text is present, so add an empty
+        // status text in that case.
         let status_text = self.status_text.or(self.app_status_text.map(|_| ""));
         let fields = if status_text.is_some() { present::STATUS_TEXT } else { 0 }
             | if self.app_status_text.is_some() { present::APP_STATUS_TEXT } else { 0 };
@@ -104,7 +105,7 @@ impl<'a> Response<'a> {
         frame::end(out, start);
     }
 
-    /// `body`: the frame without its length. The tables' extents are checked, their contents are not.
+    /// Decodes a frame body. Validates the lengths of the result tables, but not their contents.
     pub fn read(body: &'a [u8]) -> Result<Response<'a>, ResponseError> {
         let mut cursor = Cursor::new(body);
         match cursor.u8("version")? {
@@ -137,18 +138,19 @@ impl<'a> Response<'a> {
     }
 }
 
-/// Everything of a response but texts and tables: version, handle, fields, status, application status, round
-/// trip, number of tables.
+/// The size of the fixed fields: version, handle, flags, status, application status, round-trip time and
+/// table count.
 const HEAD_BYTES: usize = 1 + 8 + 1 + 1 + 1 + 4 + 2;
-/// Room for the empty text that the Node client needs.
+/// Space reserved for the empty status text that the Node.js client needs.
 const TEXT_SLACK_BYTES: usize = 4;
-const TOO_LONG: &str = "The call was done, but its result is longer than 50 MiB";
+const TOO_LONG: &str = "the call completed, but its result exceeds the 50 MiB limit";
 
-/// The head of a successful response, length and handle still open.
+/// The header template of a successful response. The length, handle and table count are filled in later.
 const SUCCESS_HEAD: [u8; 4 + HEAD_BYTES] =
     [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0x80, 0, 0, 0, 0, 0, 0];
 
-/// Appends a successful response as a frame: the quick way, equal to [`Response::write`] without texts.
+/// Appends a successful response as a frame. This is a fast path of [`Response::write`] for responses without
+/// status strings.
 #[inline]
 pub fn write_success(out: &mut Vec<u8>, handle: i64, tables: Tables<'_>) {
     out.reserve(SUCCESS_HEAD.len() + tables.bytes.len());
@@ -157,7 +159,7 @@ pub fn write_success(out: &mut Vec<u8>, handle: i64, tables: Tables<'_>) {
     end_success(out, start, handle, tables.count);
 }
 
-/// Begins a successful response whose tables the caller appends. Answers where its frame starts.
+/// Starts a successful response and returns its offset. Append the tables, then call [`end_success`].
 #[inline]
 pub fn begin_success(out: &mut Vec<u8>) -> usize {
     let start = out.len();
@@ -165,8 +167,8 @@ pub fn begin_success(out: &mut Vec<u8>) -> usize {
     start
 }
 
-/// Completes the frame of [`begin_success`] behind so many tables. One that is too long becomes a failure, as
-/// in [`Response::write`].
+/// Completes a frame started by [`begin_success`]. `tables` is the number of tables appended. An oversized
+/// response becomes a failure, as in [`Response::write`].
 #[inline]
 pub fn end_success(out: &mut Vec<u8>, start: usize, handle: i64, tables: u16) {
     let length = out.len() - start - 4;
@@ -187,7 +189,7 @@ pub fn write_failure(out: &mut Vec<u8>, handle: i64, status: Status, text: &str)
 }
 
 impl<'a> Tables<'a> {
-    /// Each table in turn. Meant for tables whose extents were checked: [`Response::read`] did.
+    /// Returns a reader for each table. Expects table lengths validated by [`Response::read`].
     pub fn iter(&self) -> impl Iterator<Item = Result<TableReader<'a>, CodecError>> + use<'a> {
         let mut cursor = Cursor::new(self.bytes);
         (0..self.count).map(move |_| {
@@ -208,14 +210,14 @@ mod tests {
     };
     use proptest::{collection, prelude::*, sample};
 
-    /// The published responses, (9) and (10).
+    /// This constant and `VIOLATION` are the published example responses 9 and 10.
     const ONE_TABLE: &str = "00 0000000000000007 00 01 80 00000002 0001 0000003e 00000013 80 0002 06 09 \
          00000002 4944 00000004 4e414d45 00000002 0000000f 0000000000000001 00000003 616263 \
          0000000c 8000000000000000 ffffffff";
     const VIOLATION: &str = "00 0000000000000007 20 fe 00000022 \
          564f4c544442204552524f523a20434f4e53545241494e542056494f4c4154494f4e 80 00000000 0000";
 
-    fn written(response: &Response<'_>) -> Vec<u8> {
+    fn encode_body(response: &Response<'_>) -> Vec<u8> {
         let mut out = Vec::new();
         response.write(&mut out);
         assert_eq!(out[..4], (out.len() as i32 - 4).to_be_bytes());
@@ -223,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn the_published_success() {
+    fn success_matches_published_example() {
         let header = TableHeader::new([("ID", Type::BigInt), ("NAME", crate::types::VARCHAR_DEFAULT)]);
         let mut bytes = Vec::new();
         let mut table = TableWriter::new(&mut bytes, &header);
@@ -236,7 +238,7 @@ mod tests {
         table.finish();
         let tables = Tables { count: 1, bytes: &bytes };
         let response = Response { round_trip_ms: 2, ..Response::success(7, tables) };
-        assert_eq!(written(&response), hex(ONE_TABLE));
+        assert_eq!(encode_body(&response), hex(ONE_TABLE));
 
         let body = hex(ONE_TABLE);
         let read = Response::read(&body).unwrap();
@@ -246,37 +248,37 @@ mod tests {
     }
 
     #[test]
-    fn the_published_failure() {
+    fn failure_matches_published_example() {
         let response = Response::failure(7, Status::GracefulFailure, "VOLTDB ERROR: CONSTRAINT VIOLATION");
-        assert_eq!(written(&response), hex(VIOLATION));
+        assert_eq!(encode_body(&response), hex(VIOLATION));
         assert_eq!(Response::read(&hex(VIOLATION)), Ok(response));
     }
 
     #[test]
-    fn the_quick_way_writes_the_same() {
+    fn fast_path_matches_general_encoding() {
         let bytes = hex(ONE_TABLE);
         let tables = Tables { count: 1, bytes: &bytes[18..] };
-        let mut quick = Vec::new();
-        write_success(&mut quick, i64::MIN + 1, tables);
-        assert_eq!(quick[4..], written(&Response::success(i64::MIN + 1, tables)));
-        assert_eq!(Response::read(&quick[4..]).unwrap().tables, tables);
+        let mut fast = Vec::new();
+        write_success(&mut fast, i64::MIN + 1, tables);
+        assert_eq!(fast[4..], encode_body(&Response::success(i64::MIN + 1, tables)));
+        assert_eq!(Response::read(&fast[4..]).unwrap().tables, tables);
     }
 
     #[test]
-    fn an_application_s_text_brings_a_status_text() {
+    fn app_status_text_adds_empty_status_text() {
         let response = Response {
             app_status: 5,
             app_status_text: Some("late"),
             ..Response::success(1, Tables::default())
         };
-        let body = written(&response);
+        let body = encode_body(&response);
         assert_eq!(body[9], 0xa0);
         let read = Response::read(&body).unwrap();
         assert_eq!((read.status_text, read.app_status, read.app_status_text), (Some(""), 5, Some("late")));
     }
 
     #[test]
-    fn a_result_too_long_for_a_frame_is_told_as_such() {
+    fn oversized_result_becomes_operational_failure() {
         let bytes = vec![0; FRAME_BYTES_MAX];
         let mut out = b"earlier".to_vec();
         write_success(&mut out, 3, Tables { count: 1, bytes: &bytes });
@@ -288,27 +290,27 @@ mod tests {
     }
 
     #[test]
-    fn broken_responses_say_where() {
+    fn decode_errors_name_the_field() {
         let check = |bytes: &str, message: &str| {
             let body = hex(bytes);
             assert_eq!(Response::read(&body).unwrap_err().to_string(), message);
         };
         check("01", "malformed response: response: unknown version 1");
-        check("00 0000000000000007 00 63", "malformed response: no such status as 99");
+        check("00 0000000000000007 00 63", "malformed response: unknown status code 99");
         check("00 0000000000000007 40 01", "malformed response: present fields: unknown version 64");
         check(
             "00 0000000000000007 00 01 80 00000000 0001 0000003e",
-            "malformed response: table: 62 bytes are needed, 0 are left",
+            "malformed response: table: expected 62 bytes, found 0",
         );
         check(
             "00 0000000000000007 00 01 80 00000000 0000 00",
-            "malformed response: response: 1 bytes too many",
+            "malformed response: response: 1 trailing bytes",
         );
     }
 
     proptest! {
         #[test]
-        fn no_bytes_can_make_it_panic(
+        fn corrupt_input_does_not_panic(
             example in sample::select(vec![ONE_TABLE, VIOLATION]),
             changes in collection::vec((any::<sample::Index>(), any::<u8>()), 0..4),
             end in any::<sample::Index>(),
@@ -317,8 +319,8 @@ mod tests {
             for (at, byte) in changes {
                 *at.get_mut(&mut bytes) = byte;
             }
-            let cut = &bytes[..end.index(bytes.len() + 1)];
-            for bytes in [&bytes, cut] {
+            let truncated = &bytes[..end.index(bytes.len() + 1)];
+            for bytes in [&bytes, truncated] {
                 if let Ok(response) = Response::read(bytes) {
                     response.tables.iter().for_each(|table| drop(table.map(|table| table.to_values())));
                 }

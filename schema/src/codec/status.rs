@@ -1,32 +1,33 @@
-//! How a call went, as a number every client knows.
+//! VoltDB response status codes.
 
-/// The status of a response. The Go client fails on a number that is not in its list, so there are no others.
+/// The status of a response. Do not add codes: the Go client fails on any code it does not recognize.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(i8)]
 pub enum Status {
     Success = 1,
     /// The procedure aborted its transaction.
     UserAbort = -1,
-    /// Refused or rolled back for a reason the caller can understand: a constraint, a parameter, SQL.
+    /// The call was rejected or rolled back because of a constraint violation, an invalid parameter or an SQL
+    /// error.
     GracefulFailure = -2,
-    /// No such procedure, no permission, a procedure that panicked.
+    /// The procedure does not exist, permission was denied, or the procedure panicked.
     UnexpectedFailure = -3,
-    /// Made up by clients.
+    /// Generated on the client side.
     ConnectionLost = -4,
-    /// Paused, overloaded or shutting down; nothing was done.
+    /// The server is paused, overloaded or shutting down. The call was not executed.
     ServerUnavailable = -5,
-    /// Made up by clients.
+    /// Generated on the client side.
     ConnectionTimeout = -6,
     /// The transaction may or may not have been committed.
     ResponseUnknown = -7,
-    /// Committed, but something after that failed.
+    /// The transaction committed, but a later step failed.
     OperationalFailure = -9,
     UnsupportedDynamicChange = -13,
-    /// Made up by clients.
+    /// Generated on the client side.
     TransactionNotSent = -14,
-    /// Made up by clients.
+    /// Generated on the client side.
     RequestTimeout = -15,
-    /// Made up by clients.
+    /// Generated on the client side.
     ResponseTimeout = -16,
     CompoundUserAbort = -17,
     CompoundTimeout = -18,
@@ -59,7 +60,7 @@ impl Status {
         Status::ALL.into_iter().find(|s| s.code() == code)
     }
 
-    /// VoltDB's name of it.
+    /// Returns VoltDB's name for the status.
     pub const fn name(self) -> &'static str {
         match self {
             Status::Success => "SUCCESS",
@@ -86,14 +87,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_code_reads_back() {
+    fn codes_round_trip() {
         for code in i8::MIN..=i8::MAX {
             let known = Status::from_code(code);
             assert!(known.is_none_or(|s| s.code() == code && !s.name().is_empty()));
         }
         assert_eq!(Status::from_code(1), Some(Status::Success));
         assert_eq!(Status::from_code(-7), Some(Status::ResponseUnknown));
-        assert_eq!(Status::from_code(-8), None, "a restart is never told");
+        assert_eq!(Status::from_code(-8), None, "TXN_RESTART is never sent to clients");
         assert_eq!(Status::from_code(0), None);
     }
 }

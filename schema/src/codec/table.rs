@@ -1,6 +1,11 @@
-//! A table on the wire: what a call answers, and what a bulk loader sends. `[int32 headerLength][int8
-//! status][int16 columns][types][names] [int32 rows] rows x ([int32 rowLength][cells])`, preceded by an int32
-//! with the length of all that wherever a table stands inside a message.
+//! The wire format of tables, used for procedure results and bulk loading.
+//!
+//! ```text
+//! [int32 headerLength][int8 status][int16 columns][types][names]
+//! [int32 rows] rows x ([int32 rowLength][cells])
+//! ```
+//!
+//! Inside a message, each table is prefixed with its total length as an int32.
 
 use super::{
     code,
@@ -12,23 +17,26 @@ use crate::{
     value::{Decimal, Value},
 };
 
-/// The status byte of a table that nobody set; clients accept this and 0.
+/// The default table status. Clients accept this value and 0.
 const STATUS_NOT_SET: i8 = i8::MIN;
 
-/// The shape of a table: its columns in the form of the wire. Built once where a shape is used often.
+/// The encoded column names and types of a table. Build it once and reuse it for many results.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TableHeader {
-    /// From the header's length to the last column name.
+    /// The encoding from the header length through the last column name.
     bytes: Vec<u8>,
     columns: usize,
 }
 
-/// Position of the first type code in [`TableHeader::bytes`]: after length, status and the number of columns.
+/// The offset of the first type code in an encoded header, after the length, status and column count.
 const TYPES_AT: usize = 4 + 1 + 2;
 
 impl TableHeader {
+    /// Encodes a header from `(name, type)` pairs.
+    ///
     /// # Panics
-    /// If there are more than 32,767 columns.
+    ///
+    /// Panics if there are more than 32,767 columns.
     pub fn new<'n>(columns: impl IntoIterator<Item = (&'n str, Type)>) -> TableHeader {
         let columns: Vec<_> = columns.into_iter().collect();
         let count = i16::try_from(columns.len()).expect("a table has at most 32,767 columns");
@@ -37,7 +45,7 @@ impl TableHeader {
         bytes.extend_from_slice(&count.to_be_bytes());
         bytes.extend(columns.iter().map(|(_, t)| code::of(*t) as u8));
         columns.iter().for_each(|(name, _)| value::put_bytes(&mut bytes, name.as_bytes()));
-        let length = i32::try_from(bytes.len() - 4).expect("a header fits a message");
+        let length = i32::try_from(bytes.len() - 4).expect("header length fits in an int32");
         bytes[..4].copy_from_slice(&length.to_be_bytes());
         TableHeader { bytes, columns: columns.len() }
     }
@@ -50,7 +58,7 @@ impl TableHeader {
         &self.bytes[TYPES_AT..TYPES_AT + self.columns]
     }
 
-    /// Appends a table of exactly one row, its length in front: the quick way for a procedure's answer.
+    /// Appends a length-prefixed table with exactly one row.
     #[inline]
     pub fn one_row(&self, out: &mut Vec<u8>, fill: impl FnOnce(&mut RowWriter<'_>)) {
         let mut table = TableWriter::new(out, self);
@@ -59,7 +67,7 @@ impl TableHeader {
     }
 }
 
-/// Appends a table, its length in front. The table is complete after [`TableWriter::finish`].
+/// A writer that appends a length-prefixed table to a buffer. Call [`TableWriter::finish`] to complete it.
 #[derive(Debug)]
 pub struct TableWriter<'a> {
     out: &'a mut Vec<u8>,
@@ -79,10 +87,11 @@ impl<'a> TableWriter<'a> {
         TableWriter { out, header, start, rows: 0 }
     }
 
-    /// Appends a row: `fill` puts one cell for each column, in order.
+    /// Appends a row. `fill` must write the cells in column order.
     ///
     /// # Panics
-    /// If `fill` puts more or fewer cells than there are columns.
+    ///
+    /// Panics if `fill` does not write exactly one cell per column.
     #[inline]
     pub fn row(&mut self, fill: impl FnOnce(&mut RowWriter<'_>)) -> &mut Self {
         let start = self.out.len();
@@ -90,13 +99,13 @@ impl<'a> TableWriter<'a> {
         let mut row = RowWriter { out: self.out, types: self.header.types(), cells: 0 };
         fill(&mut row);
         let cells = row.cells;
-        assert_eq!(cells, self.header.columns, "a row has one cell for each column");
+        assert_eq!(cells, self.header.columns, "a row must have one cell for each column");
         patch_length(self.out, start);
         self.rows += 1;
         self
     }
 
-    /// Bytes appended so far: a caller that must stay under a limit asks between rows.
+    /// Returns the number of bytes written so far. Check it between rows to enforce a size limit.
     pub fn len(&self) -> usize {
         self.out.len() - self.start
     }
@@ -105,27 +114,28 @@ impl<'a> TableWriter<'a> {
         self.rows == 0
     }
 
-    /// Writes the number of rows and the length. A table dropped without it leaves its bytes incomplete.
+    /// Writes the row count and length prefix. The encoding is invalid until this is called.
     #[inline]
     pub fn finish(self) {
         let rows_at = self.start + 4 + self.header.bytes.len();
-        let rows = i32::try_from(self.rows).expect("fewer rows than bytes in a message");
+        let rows = i32::try_from(self.rows).expect("row count fits in an int32");
         self.out[rows_at..rows_at + 4].copy_from_slice(&rows.to_be_bytes());
         patch_length(self.out, self.start);
     }
 }
 
-/// Writes at `start` how many bytes follow those four.
+/// Fills in the length prefix at `start` with the number of bytes that follow it.
 ///
 /// # Panics
-/// If they are more than an int32 counts.
+///
+/// Panics if the length does not fit in an int32.
 #[inline]
 fn patch_length(out: &mut [u8], start: usize) {
     let length = i32::try_from(out.len() - start - 4).expect("a message is shorter than 2 GiB");
     out[start..start + 4].copy_from_slice(&length.to_be_bytes());
 }
 
-/// Puts the cells of one row. In debug builds each is checked against its column's type.
+/// A writer for the cells of one row. Debug builds check each cell against its column's type.
 #[derive(Debug)]
 pub struct RowWriter<'a> {
     out: &'a mut Vec<u8>,
@@ -147,14 +157,15 @@ impl RowWriter<'_> {
         self
     }
 
-    /// NULL of the column's type.
+    /// Appends a NULL of the column's type.
     ///
     /// # Panics
-    /// If the row is full already.
+    ///
+    /// Panics if the row is already complete.
     pub fn put_null(&mut self) -> &mut Self {
         let code = *self.types.get(self.cells).expect("no more cells than columns") as i8;
         let known = value::put_null(self.out, code);
-        assert!(known, "every column's type has a null");
+        assert!(known, "every column type has a NULL encoding");
         self.cells += 1;
         self
     }
@@ -189,7 +200,7 @@ impl RowWriter<'_> {
         self.put(code::DECIMAL, v.0.to_be_bytes())
     }
 
-    /// Microseconds since 1970-01-01 UTC.
+    /// Appends a timestamp in microseconds since the Unix epoch.
     #[inline]
     pub fn put_timestamp(&mut self, micros: i64) -> &mut Self {
         self.put(code::TIMESTAMP, micros.to_be_bytes())
@@ -202,7 +213,7 @@ impl RowWriter<'_> {
         self
     }
 
-    /// A text that is given in pieces.
+    /// Appends the concatenation of `pieces` as one VARCHAR cell.
     #[inline(always)]
     pub fn put_pieces(&mut self, pieces: &[&str]) -> &mut Self {
         let start = self.out.len();
@@ -232,10 +243,11 @@ impl RowWriter<'_> {
         }
     }
 
-    /// Any value. A number of another width than its column is widened or narrowed where that loses nothing.
+    /// Appends a value of any type. Integers are converted to the column's width.
     ///
     /// # Panics
-    /// If the value does not fit its column: whoever built the table chose the columns for its values.
+    ///
+    /// Panics if the value has the wrong type or is out of range for the column.
     pub fn put_value(&mut self, value: &Value) -> &mut Self {
         let code = *self.types.get(self.cells).expect("no more cells than columns") as i8;
         let integer = RawParam::from(value).as_integer();
@@ -250,25 +262,27 @@ impl RowWriter<'_> {
             (code::STRING, Value::Varchar(v), _) => self.put_str(v),
             (code::VARBINARY, Value::Varbinary(v), _) => self.put_bytes(v),
             (code::TIMESTAMP, Value::Timestamp(v), _) => self.put_timestamp(*v),
-            _ => panic!("{value:?} in a column of type {}", code::name(code)),
+            _ => panic!("cannot write {value:?} to a column of type {}", code::name(code)),
         }
     }
 
-    /// A cell from its little-endian image in a row's fixed part (nulls are the same in both forms).
+    /// Appends a fixed-width cell from its little-endian storage encoding. Storage and wire formats use the
+    /// same NULL sentinels.
     ///
     /// # Panics
-    /// If the image has not the width of the column.
+    ///
+    /// Panics if the slice length differs from the column's width.
     pub fn put_fixed(&mut self, little_endian: &[u8]) -> &mut Self {
         let code = *self.types.get(self.cells).expect("no more cells than columns") as i8;
         let width = code::to_type(code).and_then(Type::fixed_width);
-        assert_eq!(width, Some(little_endian.len()), "the width of column {}", self.cells);
+        assert_eq!(width, Some(little_endian.len()), "wrong width for column {}", self.cells);
         self.cells += 1;
         self.out.extend(little_endian.iter().rev());
         self
     }
 }
 
-/// Reads a table. Its header is checked at once, its rows as they are reached.
+/// A reader for an encoded table. The header is validated up front, and rows are validated as they are read.
 #[derive(Clone, Copy, Debug)]
 pub struct TableReader<'a> {
     types: &'a [u8],
@@ -278,7 +292,7 @@ pub struct TableReader<'a> {
 }
 
 impl<'a> TableReader<'a> {
-    /// `body`: the table without the length in front, and nothing after it.
+    /// Decodes the header. `body` must be exactly one table, without its length prefix.
     pub fn new(body: &'a [u8]) -> Result<TableReader<'a>, CodecError> {
         let mut cursor = Cursor::new(body);
         let header_length = cursor.count32("table header length")?;
@@ -305,20 +319,20 @@ impl<'a> TableReader<'a> {
         self.types.len()
     }
 
-    /// What the table says; reaching the rows may show that it has fewer.
+    /// Returns the declared row count. A malformed table may contain fewer rows.
     pub fn row_count(&self) -> usize {
         self.row_count
     }
 
-    /// Name and type code of each column.
+    /// Returns the name and type code of each column.
     pub fn columns(&self) -> impl Iterator<Item = (&'a str, i8)> + use<'a> {
         let mut names = self.names;
         self.types.iter().map(move |code| {
-            (names.str("column name").expect("the names were read once by new"), *code as i8)
+            (names.str("column name").expect("names were validated by TableReader::new"), *code as i8)
         })
     }
 
-    /// Each row in turn, and at last an error if anything is left over. Ends after an error.
+    /// Iterates over the rows, stopping after the first error. Trailing bytes produce a final error.
     pub fn rows(&self) -> impl Iterator<Item = Result<RowReader<'a>, CodecError>> + use<'a> {
         let (types, mut cursor, mut left) = (self.types, self.rows, self.row_count);
         let mut ended = false;
@@ -339,9 +353,9 @@ impl<'a> TableReader<'a> {
         })
     }
 
-    /// All rows, owned.
+    /// Decodes all rows into owned values.
     pub fn to_values(&self) -> Result<Vec<Vec<Value>>, CodecError> {
-        // The claimed number of rows is not a size to allocate by: rows of no columns take four bytes each.
+        // The declared row count is untrusted, so do not use it to preallocate.
         let mut rows = Vec::new();
         for row in self.rows() {
             rows.push(row?.to_values()?);
@@ -350,7 +364,7 @@ impl<'a> TableReader<'a> {
     }
 }
 
-/// The cells of one row, in order, and at last an error if anything is left over.
+/// An iterator over the cells of one row. Trailing bytes produce a final error.
 #[derive(Clone, Copy, Debug)]
 pub struct RowReader<'a> {
     types: &'a [u8],
@@ -358,7 +372,7 @@ pub struct RowReader<'a> {
 }
 
 impl RowReader<'_> {
-    /// All cells, owned.
+    /// Decodes all cells into owned values.
     pub fn to_values(self) -> Result<Vec<Value>, CodecError> {
         let mut values = Vec::with_capacity(self.types.len());
         for cell in self {
@@ -391,7 +405,7 @@ pub(crate) mod tests {
     use super::*;
     use rand::{Rng, SeedableRng, rngs::SmallRng};
 
-    /// Bytes from hex digits and spaces.
+    /// Decodes hex digits, ignoring whitespace.
     pub(crate) fn hex(text: &str) -> Vec<u8> {
         let digits: Vec<u8> = text.bytes().filter(|b| !b.is_ascii_whitespace()).collect();
         digits
@@ -405,7 +419,7 @@ pub(crate) mod tests {
          0000000f 0000000000000001 00000003 616263  0000000c 8000000000000000 ffffffff";
 
     #[test]
-    fn the_published_table() {
+    fn encoding_matches_published_example() {
         let header = TableHeader::new([("ID", Type::BigInt), ("NAME", TEXT)]);
         let mut out = vec![9];
         let mut table = TableWriter::new(&mut out, &header);
@@ -427,7 +441,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn every_type_reads_back() {
+    fn every_type_round_trips() {
         let columns = [
             Type::TinyInt,
             Type::SmallInt,
@@ -466,7 +480,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn numbers_take_the_column_s_width() {
+    fn integers_convert_to_column_width() {
         let header = TableHeader::new([("A", Type::BigInt), ("B", Type::TinyInt), ("C", Type::Integer)]);
         let mut out = Vec::new();
         header.one_row(&mut out, |r| {
@@ -480,36 +494,36 @@ pub(crate) mod tests {
 
     #[test]
     #[should_panic(expected = "one cell for each column")]
-    fn a_short_row_is_a_mistake() {
+    fn short_row_panics() {
         TableHeader::new([("A", Type::BigInt)]).one_row(&mut Vec::new(), |_| ());
     }
 
     #[test]
-    fn broken_tables_say_where() {
+    fn decode_errors_name_the_field() {
         let check = |bytes: &str, message: &str| {
             let bytes = hex(bytes);
             let error = TableReader::new(&bytes).and_then(|t| t.to_values()).unwrap_err();
             assert_eq!(error.to_string(), message);
         };
-        check("00000009", "table header: 9 bytes are needed, 0 are left");
-        check("ffffffff", "table header length: -1 is not a possible length");
+        check("00000009", "table header: expected 9 bytes, found 0");
+        check("ffffffff", "table header length: invalid length -1");
         check("00000004 80 0001 0c 00000000", "column type: values of type DATE are not supported");
         check("00000004 80 0001 63 00000000", "column type: unknown type code 99");
-        check("00000004 80 0001 06", "column name: 4 bytes are needed, 0 are left");
-        check("00000003 80 0000 00000001", "row length: 4 bytes are needed, 0 are left");
-        check("00000003 80 0000 00000000 aa", "table: 1 bytes too many");
+        check("00000004 80 0001 06", "column name: expected 4 bytes, found 0");
+        check("00000003 80 0000 00000001", "row length: expected 4 bytes, found 0");
+        check("00000003 80 0000 00000000 aa", "table: 1 trailing bytes");
         check(
             "00000009 80 0001 06 00000001 78 00000001 00000009 000000000000000500",
-            "row: 1 bytes too many",
+            "row: 1 trailing bytes",
         );
         check(
             "00000009 80 0001 06 00000001 78 00000001 00000007 00000000000000",
-            "cell: 8 bytes are needed, 7 are left",
+            "cell: expected 8 bytes, found 7",
         );
     }
 
     #[test]
-    fn no_bytes_can_make_it_panic() {
+    fn corrupt_input_does_not_panic() {
         let mut rng = SmallRng::seed_from_u64(2);
         let sample = hex(PUBLISHED);
         let mut failures = 0;

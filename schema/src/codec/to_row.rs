@@ -8,28 +8,29 @@ use crate::{
 
 /// A value that a column of a result table can hold.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` is no type for a column of an answer",
-    note = "columns are `i8`, `i16`, `i32`, `i64`, `f64`, `bool`, `Decimal`, `Timestamp`, `String`, `&str`, \
-            `Vec<u8>`, `&[u8]`, or an `Option` of one of them"
+    message = "`{Self}` cannot be used as a result column",
+    note = "supported types are `i8`, `i16`, `i32`, `i64`, `f64`, `bool`, `Decimal`, `Timestamp`, `String`, \
+         `&str`, `Vec<u8>`, `&[u8]`, and an `Option` of any of these"
 )]
 pub trait ToCell {
     const TYPE: Type;
     fn put(&self, row: &mut RowWriter<'_>);
 }
 
-/// A value that is a row of a result table. Generated rows are, and tuples of up to twelve [`ToCell`], whose
-/// columns are called C1, C2, … as those of a query without names. `#[derive(ToRow)]` makes a struct one,
-/// with a column for each field.
+/// A value that can be written as a row of a result table.
+///
+/// Implemented for generated row types, single [`ToCell`] values, and tuples of up to twelve of them. Tuple
+/// columns are named C1, C2 and so on. For a struct, `#[derive(ToRow)]` maps each field to a column.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` is no row of an answer",
-    note = "a row is a single value, a tuple of them, a row of a table, or a struct with `#[derive(ToRow)]`"
+    message = "`{Self}` cannot be used as a result row",
+    note = "use a single value, a tuple of values, a table row, or a struct with `#[derive(ToRow)]`"
 )]
 pub trait ToRow {
     /// Name and type of each column.
     const COLUMNS: &'static [(&'static str, Type)];
-    /// What stands in a table for a value that is missing: a row with NULL, or no row.
+    /// Whether a missing value is returned as one row containing NULL, instead of an empty table.
     const NULL_WHEN_MISSING: bool = false;
-    /// Puts one cell for each column.
+    /// Writes one cell for each column.
     fn put_cells(&self, row: &mut RowWriter<'_>);
 }
 
@@ -52,7 +53,7 @@ cell!(i32, Type::Integer, row, value => row.put_i32(*value));
 cell!(i64, Type::BigInt, row, value => row.put_i64(*value));
 cell!(f64, Type::Float, row, value => row.put_f64(*value));
 cell!(Decimal, Type::Decimal, row, value => row.put_decimal(*value));
-// VoltDB has no column type for them: 1 is true, 0 is false.
+// VoltDB has no boolean column type, so use 1 for true and 0 for false.
 cell!(bool, Type::TinyInt, row, value => row.put_i8(i8::from(*value)));
 cell!(String, VARCHAR_DEFAULT, row, value => row.put_str(value));
 cell!(&str, VARCHAR_DEFAULT, row, value => row.put_str(value));
@@ -73,7 +74,7 @@ impl<T: ToCell> ToCell for Option<T> {
     }
 }
 
-/// A row of one column without a name.
+/// A single value is a row with one unnamed column.
 impl<T: ToCell> ToRow for T {
     const COLUMNS: &'static [(&'static str, Type)] = &[("", T::TYPE)];
     const NULL_WHEN_MISSING: bool = true;
@@ -89,7 +90,7 @@ macro_rules! tuples {
             const COLUMNS: &'static [(&'static str, Type)] = &[$(($name, $cell::TYPE)),*];
             #[inline]
             fn put_cells(&self, row: &mut RowWriter<'_>) {
-                #[allow(non_snake_case, reason = "the type's name stands for its value")]
+                #[allow(non_snake_case, reason = "type parameter names are reused as variable names")]
                 let ($($cell,)*) = self;
                 $($cell.put(row);)*
             }

@@ -1,4 +1,4 @@
-//! One value on the wire: read by its type code without a copy, written by appending.
+//! Encoding and zero-copy decoding of single values.
 
 use super::{
     code,
@@ -9,12 +9,14 @@ use crate::value::{
     Decimal, NULL_BIGINT, NULL_DECIMAL, NULL_FLOAT, NULL_INTEGER, NULL_SMALLINT, NULL_TINYINT, Value,
 };
 
-/// A parameter of a call, or a cell of a table, still in the bytes it came in. VoltDB's null of each type
-/// reads as `Null`, so the numbers here are never nulls. Cells are never `Table` nor `Array`.
+/// A decoded parameter or table cell that borrows from the input buffer.
+///
+/// VoltDB's NULL sentinels decode to `Null`, so the numeric variants never contain them. A cell is never
+/// `Table` or `Array`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum RawParam<'a> {
     Null,
-    /// The caller left it out: NULL, unless the procedure knows better. Never a cell.
+    /// An omitted parameter, treated as NULL unless the procedure has a default. Never used for a cell.
     Omitted,
     TinyInt(i8),
     SmallInt(i16),
@@ -26,13 +28,13 @@ pub enum RawParam<'a> {
     Varbinary(&'a [u8]),
     /// Microseconds since 1970-01-01 UTC.
     Timestamp(i64),
-    /// The body of a table, without its length: give it to [`super::TableReader::new`].
+    /// An encoded table without its length prefix. Decode it with [`super::TableReader::new`].
     Table(&'a [u8]),
     Array(ArrayReader<'a>),
 }
 
 impl<'a> RawParam<'a> {
-    /// The number, whichever of the four widths it came in.
+    /// Returns the value if it is an integer of any width.
     #[inline]
     pub fn as_integer(&self) -> Option<i64> {
         match *self {
@@ -51,7 +53,7 @@ impl<'a> RawParam<'a> {
         }
     }
 
-    /// An owned copy; `None` for a table or an array.
+    /// Returns an owned copy, or `None` for a table or an array.
     pub fn to_value(&self) -> Option<Value> {
         Some(match *self {
             RawParam::Null | RawParam::Omitted => Value::Null,
@@ -68,7 +70,7 @@ impl<'a> RawParam<'a> {
         })
     }
 
-    /// The type a person would call it by.
+    /// Returns the type name for use in messages.
     pub fn type_name(&self) -> &'static str {
         match self {
             RawParam::Null => "NULL",
@@ -105,7 +107,7 @@ impl<'a> From<&'a Value> for RawParam<'a> {
     }
 }
 
-/// Reads a value whose type code was read before. `field` names it in errors.
+/// Reads a value of type `code`. `field` identifies the value in errors.
 #[inline(always)]
 pub fn read<'a>(code: i8, cursor: &mut Cursor<'a>, field: &'static str) -> Result<RawParam<'a>, CodecError> {
     Ok(match code {
@@ -136,12 +138,12 @@ pub fn read<'a>(code: i8, cursor: &mut Cursor<'a>, field: &'static str) -> Resul
     })
 }
 
-/// The types that a call seldom carries, kept out of the caller's loop.
+/// Reads the less common types. Not inlined, to keep the hot path small.
 #[inline(never)]
 fn read_rare<'a>(code: i8, cursor: &mut Cursor<'a>, field: &'static str) -> Result<RawParam<'a>, CodecError> {
     Ok(match code {
         code::FLOAT => match cursor.f64(field)? {
-            // This number only: a smaller one is a mistake, which whoever converts it refuses.
+            // Only the exact sentinel is NULL. Smaller values are rejected later, during conversion.
             v if v == NULL_FLOAT => RawParam::Null,
             v => RawParam::Float(v),
         },
@@ -165,7 +167,7 @@ fn read_rare<'a>(code: i8, cursor: &mut Cursor<'a>, field: &'static str) -> Resu
     })
 }
 
-/// Appends VoltDB's null of the type. False, and nothing appended, for a code that is not a column's.
+/// Appends the NULL encoding of type `code`. Returns `false` and appends nothing if the type has none.
 pub fn put_null(out: &mut Vec<u8>, code: i8) -> bool {
     match code {
         code::NULL => {}
@@ -181,18 +183,19 @@ pub fn put_null(out: &mut Vec<u8>, code: i8) -> bool {
     true
 }
 
-/// Appends an int32 length and the bytes.
+/// Appends bytes with an int32 length prefix.
 ///
 /// # Panics
-/// If there are more than `i32::MAX` bytes: no value is, and no message can be.
+///
+/// Panics if there are more than `i32::MAX` bytes.
 #[inline]
 pub fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
-    assert!(bytes.len() <= i32::MAX as usize, "a value longer than any message");
+    assert!(bytes.len() <= i32::MAX as usize, "value length does not fit in an int32");
     out.extend_from_slice(&(bytes.len() as i32).to_be_bytes());
     out.extend_from_slice(bytes);
 }
 
-/// Appends an int32 length and the text's bytes; `None` as length -1.
+/// Appends a string with an int32 length prefix. `None` is encoded as length -1.
 #[inline]
 pub fn put_str(out: &mut Vec<u8>, text: Option<&str>) {
     match text {
@@ -217,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn single_values_as_published() {
+    fn decodes_published_examples() {
         check(
             code::DECIMAL,
             "0000000000000000000000e8d4a51000",
@@ -260,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_name_the_type() {
+    fn unsupported_type_errors_name_the_type() {
         for (code, message) in [
             (code::DATE, "parameter: values of type DATE are not supported"),
             (code::GEOGRAPHY, "parameter: values of type GEOGRAPHY are not supported"),
@@ -273,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_is_checked_before_it_is_believed() {
+    fn rejects_invalid_length_prefix() {
         let mut cursor = Cursor::new(&[0x7f, 0xff, 0xff, 0xff, 1]);
         assert_eq!(
             cursor.nullable_bytes("value"),

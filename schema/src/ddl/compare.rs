@@ -1,4 +1,4 @@
-//! Whether DDL says what a catalogue has already, and if not, what differs: what ad hoc DDL is answered by.
+//! Compares DDL with a catalog, to detect ad hoc DDL that changes nothing and to explain conflicts.
 
 use super::{
     DdlError,
@@ -9,13 +9,18 @@ use super::{
 };
 use crate::catalog::{Catalog, TableDef, TableKind, TopicDef};
 
-/// In what the catalogue is not as the text says: something that it creates is not there, word for word but
-/// for spelling, or something that it drops is. `None` if there is nothing. An error when the text is no DDL,
-/// or names what there is not.
+/// Describes the first difference between `catalog` and the state that `text` declares.
+///
+/// Returns `None` if every created object already exists with the same definition and every dropped object is
+/// absent.
+///
+/// # Errors
+///
+/// Fails if the text is not valid DDL or refers to an unknown object.
 pub fn difference(catalog: &Catalog, text: &str) -> Result<Option<String>, DdlError> {
     let builder = Builder::new(catalog.clone());
     for statement in &read::script(text, false)?.0 {
-        let difference = of_statement(catalog, &builder, statement)?;
+        let difference = diff_statement(catalog, &builder, statement)?;
         if difference.is_some() {
             return Ok(difference);
         }
@@ -23,33 +28,33 @@ pub fn difference(catalog: &Catalog, text: &str) -> Result<Option<String>, DdlEr
     Ok(None)
 }
 
-fn of_statement(
+fn diff_statement(
     catalog: &Catalog,
     builder: &Builder,
     statement: &Statement,
 ) -> Result<Option<String>, DdlError> {
     Ok(match statement {
         Statement::CreateTable(create) => {
-            // The catalogue's own entry would forbid its keys' names.
-            let (said, _) = Builder::new(Catalog::default()).table(create)?;
-            // CREATE TABLE says nothing of partitioning and indexes.
-            let bare = |known: &TableDef| TableDef {
-                kind: said.kind.clone(),
+            // Use an empty catalog, because the key names would collide with those of the existing table.
+            let (declared, _) = Builder::new(Catalog::default()).table(create)?;
+            // CREATE TABLE does not specify partitioning or indexes, so ignore them.
+            let normalize = |existing: &TableDef| TableDef {
+                kind: declared.kind.clone(),
                 partition_column: None,
                 indexes: Vec::new(),
                 expression_indexes: Vec::new(),
-                ..known.clone()
+                ..existing.clone()
             };
-            of_table(catalog, &create.name, &said, bare)
+            diff_table(catalog, &create.name, &declared, normalize)
         }
         Statement::PartitionTable { table, column } => {
             let table = catalog.table(builder.find(table, "table")?);
             let column = check::find_column(table, column)?;
-            let is_so = matches!(table.kind, TableKind::Table(_)) && table.partition_column == Some(column);
-            (!is_so).then(|| partitioning(table))
+            let is_same = matches!(table.kind, TableKind::Table(_)) && table.partition_column == Some(column);
+            (!is_same).then(|| partitioning(table))
         }
-        Statement::CreateIndex(create) => of_index(catalog, builder, create)?,
-        Statement::CreateStream(create) => of_stream(catalog, builder, create)?,
+        Statement::CreateIndex(create) => diff_index(catalog, builder, create)?,
+        Statement::CreateStream(create) => diff_stream(catalog, builder, create)?,
         Statement::CreateView(create)
             if catalog.find(&create.name.text).is_none()
                 && catalog.query_view(&create.name.text).is_none() =>
@@ -57,142 +62,151 @@ fn of_statement(
             Some(missing("view", &create.name.text))
         }
         Statement::CreateView(create) => match builder.any_view(create)? {
-            AnyView::Stored(said) => of_table(catalog, &create.name, &said, |known| TableDef {
-                indexes: Vec::new(),
-                expression_indexes: Vec::new(),
-                ..known.clone()
+            AnyView::Materialized(declared) => diff_table(catalog, &create.name, &declared, |existing| {
+                TableDef { indexes: Vec::new(), expression_indexes: Vec::new(), ..existing.clone() }
             }),
-            AnyView::Query(create) => of_query_view(catalog, builder, &create)?,
+            AnyView::Query(create) => diff_query_view(catalog, builder, &create)?,
         },
-        Statement::CreateQueryView(create) => of_query_view(catalog, builder, create)?,
+        Statement::CreateQueryView(create) => diff_query_view(catalog, builder, create)?,
         Statement::PartitionProcedure { name, partition } => {
-            let said = Some(builder.partition_clause(partition)?);
-            let mut known =
-                catalog.procedures.iter().filter(|known| known.name.eq_ignore_ascii_case(&name.text));
-            (!known.any(|known| known.partition == said))
-                .then(|| format!("{} is not partitioned so", name.text))
+            let declared = Some(builder.partition_clause(partition)?);
+            let mut existing =
+                catalog.procedures.iter().filter(|existing| existing.name.eq_ignore_ascii_case(&name.text));
+            (!existing.any(|existing| existing.partition == declared))
+                .then(|| format!("procedure {} does not have this partitioning", name.text))
         }
         Statement::CreateTask(create) => {
-            let known = catalog.tasks.iter().find(|known| known.name == create.name.text);
-            of_texts("task", &create.name, known.map(task_text), &task_text(&builder.task(create)?))
+            let existing = catalog.tasks.iter().find(|existing| existing.name == create.name.text);
+            diff_ddl("task", &create.name, existing.map(task_text), &task_text(&builder.task(create)?))
         }
-        Statement::AlterTask(alter) => Some(format!("it changes the task {}", alter.name.text)),
+        Statement::AlterTask(alter) => Some(format!("the statement alters task {}", alter.name.text)),
         Statement::CreateRole(create) => {
-            let said = builder.role(create);
-            let known = catalog.roles.iter().find(|known| known.name == said.name);
-            of_texts("role", &create.name, known.map(role_text), &role_text(&said))
+            let declared = builder.role(create);
+            let existing = catalog.roles.iter().find(|existing| existing.name == declared.name);
+            diff_ddl("role", &create.name, existing.map(role_text), &role_text(&declared))
         }
-        Statement::CreateTopic(create) => of_topic(catalog, &builder.topic(create)?),
+        Statement::CreateTopic(create) => diff_topic(catalog, &builder.topic(create)?),
         Statement::CreateProcedure(create) => {
-            let said = builder.procedure(create)?;
-            match catalog.procedures.iter().find(|known| known.name.eq_ignore_ascii_case(&said.name)) {
-                Some(known) if *known == said => None,
-                Some(known) => {
-                    let (known, said) = (procedure_text(catalog, known), procedure_text(catalog, &said));
-                    Some(first_difference(&format!("procedure {}", create.name.text), &known, &said))
+            let declared = builder.procedure(create)?;
+            let mut procedures = catalog.procedures.iter();
+            match procedures.find(|existing| existing.name.eq_ignore_ascii_case(&declared.name)) {
+                Some(existing) if *existing == declared => None,
+                Some(existing) => {
+                    let (existing, declared) =
+                        (procedure_text(catalog, existing), procedure_text(catalog, &declared));
+                    Some(first_difference(&format!("procedure {}", create.name.text), &existing, &declared))
                 }
-                None => Some(missing("procedure", &said.name)),
+                None => Some(missing("procedure", &declared.name)),
             }
         }
         Statement::CreatePack(create) => {
-            let said = builder.pack(create)?;
-            match catalog.packs.iter().find(|known| known.name.eq_ignore_ascii_case(&said.name)) {
-                Some(known) if *known == said => None,
-                Some(known) => Some(format!("the pack {} of the schema has other files", known.name)),
-                None => Some(missing("pack", &said.name)),
+            let declared = builder.pack(create)?;
+            match catalog.packs.iter().find(|existing| existing.name.eq_ignore_ascii_case(&declared.name)) {
+                Some(existing) if *existing == declared => None,
+                Some(existing) => Some(format!("existing pack {} has different files", existing.name)),
+                None => Some(missing("pack", &declared.name)),
             }
         }
         Statement::AlterTable(alter) => {
             let table = catalog.table(builder.find(&alter.name, "table")?);
-            Some(format!("it changes the table {}", table.name))
+            Some(format!("the statement alters table {}", table.name))
         }
-        Statement::Drop(drop) => of_drop(catalog, drop)?,
+        Statement::Drop(drop) => diff_drop(catalog, drop)?,
     })
 }
 
-/// `bare`: an entry of the catalogue without what the statement does not speak of.
-fn of_table(
+/// Compares two table definitions. `normalize` removes the properties that the statement does not specify
+/// from the existing one.
+fn diff_table(
     catalog: &Catalog,
     name: &Name,
-    said: &TableDef,
-    bare: impl Fn(&TableDef) -> TableDef,
+    declared: &TableDef,
+    normalize: impl Fn(&TableDef) -> TableDef,
 ) -> Option<String> {
-    let Some(known) = catalog.find(&name.text).map(|id| catalog.table(id)) else {
-        return Some(missing(said.kind_word(), &said.name));
+    let Some(existing) = catalog.find(&name.text).map(|id| catalog.table(id)) else {
+        return Some(missing(declared.kind_word(), &declared.name));
     };
-    if known.kind_word() != said.kind_word() {
-        return Some(format!("{} is a {} in the schema", known.name, known.kind_word()));
+    if existing.kind_word() != declared.kind_word() {
+        return Some(format!("{} is a {} in the schema", existing.name, existing.kind_word()));
     }
-    let known = bare(known);
-    (known != *said).then(|| {
-        let what = format!("{} {}", said.kind_word(), said.name);
-        first_difference(&what, &table_text(catalog, &known), &table_text(catalog, said))
+    let existing = normalize(existing);
+    (existing != *declared).then(|| {
+        let object = format!("{} {}", declared.kind_word(), declared.name);
+        first_difference(&object, &table_text(catalog, &existing), &table_text(catalog, declared))
     })
 }
 
-fn of_index(catalog: &Catalog, builder: &Builder, create: &CreateIndex) -> Result<Option<String>, DdlError> {
+fn diff_index(
+    catalog: &Catalog,
+    builder: &Builder,
+    create: &CreateIndex,
+) -> Result<Option<String>, DdlError> {
     if catalog.query_view(&create.table.text).is_some() && create.unique.is_none() {
-        // It would be passed over.
+        // An index on a virtual view is ignored, so it changes nothing.
         return Ok(None);
     }
     let table = catalog.table(builder.find(&create.table, "table or view")?);
-    let (plain, on_expressions) = builder.index(create, table)?;
-    let known = table.expression_indexes.iter().find(|known| known.name == create.name.text);
-    let is_there =
-        plain.is_none_or(|index| table.indexes.contains(&index)) && known == on_expressions.as_ref();
-    Ok((!is_there).then(|| format!("{} has no such index {}", table.name, create.name.text)))
+    let (plain, expression_index) = builder.index(create, table)?;
+    let existing = table.expression_indexes.iter().find(|existing| existing.name == create.name.text);
+    let exists =
+        plain.is_none_or(|index| table.indexes.contains(&index)) && existing == expression_index.as_ref();
+    Ok((!exists).then(|| format!("{} has no index {} with this definition", table.name, create.name.text)))
 }
 
-fn of_query_view(
+fn diff_query_view(
     catalog: &Catalog,
     builder: &Builder,
     create: &CreateQueryView,
 ) -> Result<Option<String>, DdlError> {
-    let known = catalog.query_view(&create.name.text).map(query_view_text);
-    Ok(of_texts("view", &create.name, known, &query_view_text(&builder.query_view(create)?)))
+    let existing = catalog.query_view(&create.name.text).map(query_view_text);
+    Ok(diff_ddl("view", &create.name, existing, &query_view_text(&builder.query_view(create)?)))
 }
 
-/// Compares by the canonical statements.
-fn of_texts(kind: &str, name: &Name, known: Option<String>, said: &str) -> Option<String> {
-    let Some(known) = known else { return Some(missing(kind, &name.text)) };
-    (known != said).then(|| first_difference(&format!("{kind} {}", name.text), &known, said))
+/// Compares two objects by their canonical DDL.
+fn diff_ddl(kind: &str, name: &Name, existing: Option<String>, declared: &str) -> Option<String> {
+    let Some(existing) = existing else { return Some(missing(kind, &name.text)) };
+    (existing != declared).then(|| first_difference(&format!("{kind} {}", name.text), &existing, declared))
 }
 
-fn of_stream(
+fn diff_stream(
     catalog: &Catalog,
     builder: &Builder,
     create: &CreateStream,
 ) -> Result<Option<String>, DdlError> {
-    let (said, topic) = builder.stream(create)?;
+    let (declared, topic) = builder.stream(create)?;
     // CREATE STREAM may leave its topic to CREATE TOPIC.
-    let kind = |known: &TableDef| if create.topic.is_some() { known.kind.clone() } else { said.kind.clone() };
-    let stream =
-        of_table(catalog, &create.name, &said, |known| TableDef { kind: kind(known), ..known.clone() });
-    Ok(stream.or_else(|| topic.and_then(|topic| of_topic(catalog, &topic))))
+    let kind = |existing: &TableDef| {
+        if create.topic.is_some() { existing.kind.clone() } else { declared.kind.clone() }
+    };
+    let stream = diff_table(catalog, &create.name, &declared, |existing| TableDef {
+        kind: kind(existing),
+        ..existing.clone()
+    });
+    Ok(stream.or_else(|| topic.and_then(|topic| diff_topic(catalog, &topic))))
 }
 
-fn of_topic(catalog: &Catalog, said: &TopicDef) -> Option<String> {
-    match catalog.topic(&said.name) {
-        Some(known) if known == said => None,
-        Some(known) => {
-            let (known, said_text) = (topic_text(catalog, known), topic_text(catalog, said));
-            Some(first_difference(&format!("topic {}", said.name), &known, &said_text))
+fn diff_topic(catalog: &Catalog, declared: &TopicDef) -> Option<String> {
+    match catalog.topic(&declared.name) {
+        Some(existing) if existing == declared => None,
+        Some(existing) => {
+            let (existing, declared_text) = (topic_text(catalog, existing), topic_text(catalog, declared));
+            Some(first_difference(&format!("topic {}", declared.name), &existing, &declared_text))
         }
-        None => Some(missing("topic", &said.name)),
+        None => Some(missing("topic", &declared.name)),
     }
 }
 
-fn of_drop(catalog: &Catalog, drop: &Drop) -> Result<Option<String>, DdlError> {
-    let what = format!("{} {}", drop.kind.word(), drop.name.text);
+fn diff_drop(catalog: &Catalog, drop: &Drop) -> Result<Option<String>, DdlError> {
+    let object = format!("{} {}", drop.kind.word(), drop.name.text);
     match check::exists(catalog, drop)? {
-        true => Ok(Some(format!("{what} is in the schema"))),
+        true => Ok(Some(format!("{object} exists in the schema"))),
         false if drop.if_exists => Ok(None),
-        false => Err(DdlError::at(drop.name.at, format!("there is no {what}"))),
+        false => Err(DdlError::at(drop.name.at, format!("{object} does not exist"))),
     }
 }
 
 fn missing(kind: &str, name: &str) -> String {
-    format!("there is no {kind} {name} in the schema")
+    format!("{kind} {name} does not exist in the schema")
 }
 
 fn partitioning(table: &TableDef) -> String {
@@ -202,23 +216,27 @@ fn partitioning(table: &TableDef) -> String {
     }
 }
 
-/// Names the first part in which two canonical statements differ.
-fn first_difference(what: &str, known: &str, said: &str) -> String {
-    let (known, said) = (parts(known), parts(said));
-    let at = known.iter().zip(&said).take_while(|(known, said)| known == said).count();
-    match (known.get(at), said.get(at)) {
-        (Some(known), Some(said)) => {
-            format!("{what} of the schema has `{}` where this has `{}`", cut(known), cut(said))
+/// Describes the first difference between two canonical statements.
+fn first_difference(object: &str, existing: &str, declared: &str) -> String {
+    let (existing, declared) = (parts(existing), parts(declared));
+    let at = existing.iter().zip(&declared).take_while(|(existing, declared)| existing == declared).count();
+    match (existing.get(at), declared.get(at)) {
+        (Some(existing), Some(declared)) => {
+            format!(
+                "existing {object} has `{}`, but the statement has `{}`",
+                abbreviate(existing),
+                abbreviate(declared)
+            )
         }
-        (Some(known), None) => format!("{what} of the schema has `{}` besides", cut(known)),
-        (None, Some(said)) => format!("{what} of the schema has no `{}`", cut(said)),
-        (None, None) => format!("{what} of the schema is another one"),
+        (Some(existing), None) => format!("existing {object} also has `{}`", abbreviate(existing)),
+        (None, Some(declared)) => format!("existing {object} does not have `{}`", abbreviate(declared)),
+        (None, None) => format!("existing {object} has a different definition"),
     }
 }
 
-/// The items of a statement's list, and what stands before and after it.
+/// Splits a statement into its list items and the text before and after the list.
 fn parts(statement: &str) -> Vec<&str> {
-    // Brackets of a function's arguments are not preceded by a blank.
+    // In canonical DDL, a space precedes the parenthesis of a list, but not that of a function call.
     let (mut depth, mut in_list, mut before) = (0, false, ' ');
     let parts = statement.split(|c: char| {
         let begins_list = !in_list && depth == 0 && before == ' ';
@@ -242,8 +260,8 @@ fn parts(statement: &str) -> Vec<&str> {
     parts.map(|part| part.trim_matches([' ', ';', '\n'])).filter(|part| !part.is_empty()).collect()
 }
 
-/// A part as a message shows it.
-fn cut(part: &str) -> String {
+/// Truncates a statement fragment for use in a message.
+fn abbreviate(part: &str) -> String {
     const SHOWN_CHARACTERS_MAX: usize = 120;
     match part.char_indices().nth(SHOWN_CHARACTERS_MAX) {
         Some((end, _)) => format!("{}…", &part[..end]),

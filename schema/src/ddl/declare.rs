@@ -1,6 +1,7 @@
-//! What a server's schemas declare, brought into the catalogue of the data. Data has a catalogue of its own,
-//! for it may have been changed while a server ran; so only what the schemas say anew is done. Tables are
-//! known by their names. Nothing that has rows goes: what no schema declares any more stays.
+//! Merges a server's declared schemas into the catalog stored with the data.
+//!
+//! The stored catalog may have been altered at run time, so only declarations that changed since the last
+//! merge are applied. Objects are matched by name. An object that is no longer declared is not dropped.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,21 +9,22 @@ use super::{
     DdlError,
     check::Builder,
     read,
-    render::{create_topic_key, is_exported, rowless, table_text, whole_table_text},
+    render::{create_topic_key, is_exported, non_table_objects, table_text, table_text_with_indexes},
     statement::{Column, CreateTable, Name, Statement},
 };
 use crate::catalog::{Catalog, TableDef, TableKind, TopicDef, TopicSource, Ttl};
 
-/// What schemas say of each table and of all else that has a name: canonical DDL by kind and name.
+/// The canonical DDL of each object, keyed by kind and name, such as `table CARDS`.
 pub type Declarations = BTreeMap<String, String>;
 
-/// What a catalogue says of each thing in it.
+/// Returns the declarations of all objects in `catalog`.
 pub fn declarations(catalog: &Catalog) -> Declarations {
-    let tables = catalog.tables.iter().map(|table| (table_key(table), whole_table_text(catalog, table)));
-    tables.chain(rowless(catalog).into_iter().flatten()).collect()
+    let tables =
+        catalog.tables.iter().map(|table| (table_key(table), table_text_with_indexes(catalog, table)));
+    tables.chain(non_table_objects(catalog).into_iter().flatten()).collect()
 }
 
-/// The key of the declaration that says what a topic is: that of its stream, if this is exported to it.
+/// Returns the key of the declaration that defines `topic`. For `EXPORT TO TOPIC`, this is the stream's key.
 pub fn topic_key(catalog: &Catalog, topic: &TopicDef) -> String {
     let stream = match &topic.source {
         TopicSource::Stream(stream) => catalog.find(stream).map(|id| catalog.table(id)),
@@ -35,18 +37,22 @@ fn table_key(table: &TableDef) -> String {
     format!("table {}", table.name)
 }
 
-/// The catalogue after the schemas' say. `known`: what they said when that was last done.
+/// Merges `declared` into `catalog`. `known` holds the declarations applied by the previous merge.
+///
+/// # Errors
+///
+/// Fails if the merged catalog is invalid.
 pub fn declare(catalog: &Catalog, declared: &Catalog, known: &Declarations) -> Result<Catalog, DdlError> {
-    declare_beside(catalog, declared, known, &BTreeSet::new())
+    declare_except(catalog, declared, known, &BTreeSet::new())
 }
 
-/// The same, where `later` has the keys of declarations that something younger than the schemas has settled.
-/// Those are not done, except that a table which is there gets the columns and indexes that it lacks.
-pub fn declare_beside(
+/// Merges like [`declare`], but skips the keys in `superseded`, which a more recent change has overridden. A
+/// superseded table that still exists does get any missing columns and indexes.
+pub fn declare_except(
     catalog: &Catalog,
     declared: &Catalog,
     known: &Declarations,
-    later: &BTreeSet<String>,
+    superseded: &BTreeSet<String>,
 ) -> Result<Catalog, DdlError> {
     let (new, present) = (declarations(declared), declarations(catalog));
     let is_table = |key: &str| {
@@ -57,110 +63,112 @@ pub fn declare_beside(
     };
     let is_new = |key: &str| {
         new.get(key).is_some_and(|text| known.get(key) != Some(text) && present.get(key) != Some(text))
-            && (!later.contains(key) || is_table(key))
+            && (!superseded.contains(key) || is_table(key))
     };
-    let mut places: Vec<Vec<Statement>> = Vec::new();
+    let mut slots: Vec<Vec<Statement>> = Vec::new();
     for table in &catalog.tables {
         let is_replaced = table.is_view() && is_new(&format!("view {}", table.name));
-        places.push(if is_replaced { Vec::new() } else { read::statements(&present[&table_key(table)])? });
+        slots.push(if is_replaced { Vec::new() } else { read::statements(&present[&table_key(table)])? });
     }
     for table in declared.tables.iter().filter(|table| is_new(&table_key(table))) {
         let mut statements = read::statements(&new[&table_key(table)])?;
         match catalog.find(&table.name).map(usize::from) {
-            None => places.push(statements),
-            // Only its indexes differ. In another place it would be another view, without the groups of a
-            // stream.
-            Some(place)
+            None => slots.push(statements),
+            // Only the indexes differ. Keep the view's ID, because a recreated view over a stream would lose
+            // its groups.
+            Some(index)
                 if table.is_view()
-                    && !places[place].is_empty()
-                    && table_text(catalog, &catalog.tables[place]) == table_text(declared, table) =>
+                    && !slots[index].is_empty()
+                    && table_text(catalog, &catalog.tables[index]) == table_text(declared, table) =>
             {
-                merge(&mut places[place], statements);
+                merge(&mut slots[index], statements);
             }
-            Some(place) if table.is_view() => {
-                // What it is made of may stand behind it now.
-                places[place] = Vec::new();
-                places.push(statements);
+            Some(index) if table.is_view() => {
+                // Recreate the view at the end, because its ID must be higher than that of its new source.
+                slots[index] = Vec::new();
+                slots.push(statements);
             }
-            Some(place) if later.contains(&table_key(table)) => {
-                let present = std::mem::replace(&mut places[place], statements);
-                merge(&mut places[place], present);
+            Some(index) if superseded.contains(&table_key(table)) => {
+                let present = std::mem::replace(&mut slots[index], statements);
+                merge(&mut slots[index], present);
             }
-            Some(place) if matches!(table.kind, TableKind::Table(_)) => {
+            Some(index) if matches!(table.kind, TableKind::Table(_)) => {
                 let earlier = known.get(&table_key(table)).and_then(|text| super::parse(text).ok());
                 if let Some(earlier) = earlier.as_ref().and_then(|earlier| earlier.tables.first())
-                    && let [Statement::CreateTable(present), ..] = &places[place][..]
+                    && let [Statement::CreateTable(present), ..] = &slots[index][..]
                     && let [Statement::CreateTable(new), ..] = &mut statements[..]
                 {
                     keep_alterations(present, (earlier, table), new);
                 }
-                merge(&mut places[place], statements);
+                merge(&mut slots[index], statements);
             }
-            Some(place) => places[place] = statements,
+            Some(index) => slots[index] = statements,
         }
     }
     let mut builder = Builder::new(Catalog::default());
-    for statements in &places {
+    for statements in &slots {
         if statements.is_empty() {
-            builder.leave_place();
+            builder.add_placeholder();
         }
         statements.iter().try_for_each(|statement| builder.apply(statement))?;
     }
-    // A view may have become one that is stored, or the other way round.
-    let is_stored_now =
+    // A view may have changed from virtual to materialized, or the reverse.
+    let is_now_materialized =
         |key: &str| key.strip_prefix("view ").is_some_and(|name| is_new(&format!("table {name}")));
-    for (of_data, of_schemas) in rowless(catalog).iter().zip(&rowless(declared)) {
-        let kept = of_data.iter().filter(|(key, _)| !is_new(key) && !is_stored_now(key));
-        for (_, text) in kept.chain(of_schemas.iter().filter(|(key, _)| is_new(key))) {
+    for (stored_objects, declared_objects) in
+        non_table_objects(catalog).iter().zip(&non_table_objects(declared))
+    {
+        let retained = stored_objects.iter().filter(|(key, _)| !is_new(key) && !is_now_materialized(key));
+        for (_, text) in retained.chain(declared_objects.iter().filter(|(key, _)| is_new(key))) {
             read::statements(text)?.iter().try_for_each(|statement| builder.apply(statement))?;
         }
     }
     Ok(builder.finish())
 }
 
-/// What a change of tables does that its author may not have meant, in sentences.
+/// Returns warnings about possibly unintended effects of a schema change: moved columns and shorter TTLs.
 pub fn change_warnings(before: &Catalog, after: &Catalog) -> impl Iterator<Item = String> {
     moved_columns(before, after).chain(shorter_ttls(before, after))
 }
 
-/// Nothing brings back the rows that a typing error in a TTL deletes.
+/// Warns about new or shortened TTLs, because a mistyped TTL deletes rows irreversibly.
 fn shorter_ttls(before: &Catalog, after: &Catalog) -> impl Iterator<Item = String> {
     after.tables.iter().filter(|table| !table.is_internal()).filter_map(|table| {
         let (earlier, ttl) = (before.table(before.find(&table.name)?), table.ttl.as_ref()?);
         let is_shorter = earlier.ttl.as_ref().is_none_or(|earlier| ttl.period_us < earlier.period_us);
         is_shorter.then(|| {
             format!(
-                "{} keeps its rows for a shorter time now (USING TTL): older ones are deleted for good",
+                "the TTL of {} was added or shortened: older rows will be permanently deleted",
                 table.name
             )
         })
     })
 }
 
-/// A warning for each table in which a declaration has put another column at some column's position. Nothing
-/// else would tell of it, for a caller's values still fit if the types are alike.
+/// Warns about each table whose column order changed. If the types are compatible, positional inserts would
+/// silently write to the wrong columns.
 fn moved_columns(before: &Catalog, after: &Catalog) -> impl Iterator<Item = String> {
     after.tables.iter().filter(|table| !table.is_internal() && !table.is_view()).filter_map(|table| {
         let earlier = before.table(before.find(&table.name)?);
         let mut pairs = earlier.visible().iter().zip(table.visible()).zip(1..);
         let ((old, new), number) = pairs.find(|((old, new), _)| old.name != new.name)?;
         let (name, new, old) = (&table.name, &new.name, &old.name);
-        // Whoever has changed a name in the declaration believes that the values went with it, and whoever
-        // has left one out that they are gone.
-        let of_values = match (earlier.column(new), table.column(old)) {
-            (None, _) => format!(". {new} is a new column, and {old} keeps its values"),
-            (Some(_), Some(place)) => format!(". {old} keeps its values, as column {}", place + 1),
+        // Renaming a column in a declaration does not move its values, and omitting a column does not delete
+        // them. Users may expect otherwise, so explain what happened.
+        let detail = match (earlier.column(new), table.column(old)) {
+            (None, _) => format!("; {new} is a new column, and {old} keeps its values"),
+            (Some(_), Some(index)) => format!("; {old} keeps its values and is now column {}", index + 1),
             (Some(_), None) => String::new(),
         };
         Some(format!(
-            "column {number} of {name} is now {new}, and was {old}: whoever gives values without column names has \
-             to change{of_values}"
+            "column {number} of {name} changed from {old} to {new}: update clients that pass values by \
+             position{detail}"
         ))
     })
 }
 
-/// Columns and a TTL that are declared now as they were earlier stay as the data has them. Somebody may have
-/// altered them since, and to go back to a shorter TTL would delete rows.
+/// Keeps the stored definitions of columns and of the TTL if their declarations did not change. They may have
+/// been altered at run time, and reverting to a shorter TTL would delete rows.
 fn keep_alterations(present: &CreateTable, (earlier, now): (&TableDef, &TableDef), new: &mut CreateTable) {
     let ttl = |table: &TableDef| {
         table.ttl.clone().map(|ttl| (table.columns[ttl.column].name.clone(), Ttl { column: 0, ..ttl }))
@@ -178,8 +186,8 @@ fn keep_alterations(present: &CreateTable, (earlier, now): (&TableDef, &TableDef
     }
 }
 
-/// What the data's table is with the columns, keys and indexes that are declared now. It keeps those that are
-/// not, behind them.
+/// Replaces a table's statements with `declared`, then appends the existing columns, keys and indexes that
+/// `declared` does not include.
 fn merge(present: &mut Vec<Statement>, declared: Vec<Statement>) {
     let index_name = |statement: &Statement| match statement {
         Statement::CreateIndex(create) => Some(create.name.text.clone()),
@@ -205,16 +213,16 @@ fn merge_table(old: CreateTable, new: &mut CreateTable) {
     let has = |columns: &[Column], name: &Name| columns.iter().any(|column| column.name.text == name.text);
     let mut others: Vec<Column> =
         old.columns.into_iter().filter(|column| !has(&new.columns, &column.name)).collect();
-    // One after the other as they lie in the rows.
+    // Preserve their storage order.
     others.sort_by_key(|column| column.added);
     for mut column in others {
         last = last.saturating_add(1);
         column.added = last;
-        // Whoever goes by the declaration gives no value for it.
+        // Clients that follow the declaration do not supply a value for this column.
         column.nullable |= column.default.is_none();
         let is_hidden = |known: &Column| known.hidden;
-        let place = if column.hidden { None } else { new.columns.iter().position(is_hidden) };
-        new.columns.insert(place.unwrap_or(new.columns.len()), column);
+        let index = if column.hidden { None } else { new.columns.iter().position(is_hidden) };
+        new.columns.insert(index.unwrap_or(new.columns.len()), column);
     }
     let names = |key: &super::statement::Key| key.name.as_ref().map(|name| name.text.clone());
     for key in old.keys {
@@ -238,45 +246,46 @@ mod tests {
     }
 
     #[test]
-    fn what_is_new_comes_behind_what_is_there() {
+    fn new_tables_are_appended() {
         let before = catalog(BEFORE);
         let now = catalog(&format!("CREATE TABLE first (a INTEGER); {BEFORE}"));
-        let after = declare(&before, &now, &declarations(&before)).expect("a sound catalogue");
+        let after = declare(&before, &now, &declarations(&before)).expect("the merge is valid");
         let names: Vec<&str> = after.tables.iter().map(|table| table.name.as_str()).collect();
         assert_eq!(names, ["T", "S", "V", "FIRST"]);
         assert_eq!(after.tables[..3], before.tables);
         assert_eq!(after.topics, before.topics);
-        assert_eq!(declare(&after, &now, &declarations(&now)).expect("sound"), after);
+        assert_eq!(declare(&after, &now, &declarations(&now)).expect("the merge is valid"), after);
     }
 
     #[test]
-    fn what_was_changed_meanwhile_stays_until_the_schemas_say_something_new() {
+    fn runtime_changes_survive_until_declaration_changes() {
         let declared = catalog(BEFORE);
         let mut data = declared.clone();
-        let change = "ALTER TABLE t ADD COLUMN c BIGINT; CREATE INDEX i ON t (c); DROP VIEW v; CREATE TABLE u (a FLOAT)";
-        super::super::change(&mut data, change).expect("a sound change");
+        let change = "ALTER TABLE t ADD COLUMN c BIGINT; CREATE INDEX i ON t (c); DROP VIEW v; CREATE TABLE u (a \
+             FLOAT)";
+        super::super::change(&mut data, change).expect("the change is valid");
         let known = declarations(&declared);
-        assert_eq!(declare(&data, &declared, &known).expect("sound"), data);
-        // Now they declare another column, and the view again.
+        assert_eq!(declare(&data, &declared, &known).expect("the merge is valid"), data);
+        // Add a column to the declared table and change the declared view.
         let now = BEFORE.replace("b VARCHAR(9),", "b VARCHAR(9), d TINYINT DEFAULT 1 NOT NULL,");
         let now = catalog(&now.replace("COUNT(*)", "COUNT(*), MAX(a)"));
-        let after = declare(&data, &now, &known).expect("sound");
+        let after = declare(&data, &now, &known).expect("the merge is valid");
         let table = after.table(0);
         let columns: Vec<(&str, u16)> =
             table.columns.iter().map(|column| (column.name.as_str(), column.added)).collect();
         assert_eq!(columns, [("A", 0), ("B", 0), ("D", 0), ("C", 1)]);
         assert_eq!(table.indexes.len(), 1);
         let [moved] = &Vec::from_iter(moved_columns(&data, &after))[..] else { panic!("one table") };
-        assert!(moved.starts_with("column 3 of T is now D, and was C:"), "{moved}");
+        assert!(moved.starts_with("column 3 of T changed from C to D:"), "{moved}");
         assert!(moved.ends_with("D is a new column, and C keeps its values"), "{moved}");
         let back = moved_columns(&after, &catalog("CREATE TABLE t (a INT, b INT, c INT, d INT);")).next();
-        assert!(back.is_some_and(|moved| moved.ends_with("D keeps its values, as column 4")));
-        assert_eq!(moved_columns(&declared, &data).count(), 0, "a column at the end moves none");
+        assert!(back.is_some_and(|moved| moved.ends_with("D keeps its values and is now column 4")));
+        assert_eq!(moved_columns(&declared, &data).count(), 0, "appending a column moves no others");
         assert!(after.table(2).is_dropped() && after.find("V") == Some(4) && after.find("U") == Some(3));
     }
 
     #[test]
-    fn a_ttl_that_deletes_more_rows_is_warned_of() {
+    fn warns_about_new_or_shorter_ttl() {
         let [none, long, short] = ["", "USING TTL 30 DAYS ON COLUMN at", "USING TTL 3 DAYS ON COLUMN at"]
             .map(|ttl| {
                 catalog(&format!("CREATE TABLE t (at TIMESTAMP NOT NULL) {ttl}; CREATE INDEX i ON t (at);"))
@@ -286,9 +295,9 @@ mod tests {
     }
 
     #[test]
-    fn what_no_schema_declares_any_more_stays() {
+    fn undeclared_objects_are_not_dropped() {
         let data = catalog(BEFORE);
         let known = declarations(&data);
-        assert_eq!(declare(&data, &Catalog::default(), &known).expect("sound"), data);
+        assert_eq!(declare(&data, &Catalog::default(), &known).expect("the merge is valid"), data);
     }
 }

@@ -1,8 +1,8 @@
-//! What is wrong with a DDL text, or worth a word, and where.
+//! DDL errors and warnings, with their source positions.
 
 use std::fmt;
 
-/// A place in a DDL text; both count from 1, the column in characters.
+/// A one-based line and column. Columns are counted in characters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
     pub line: u32,
@@ -15,7 +15,7 @@ impl fmt::Display for Position {
     }
 }
 
-/// The first fault of a DDL text. The message says what was expected, or which rule does not hold.
+/// The first syntax or validation error in a DDL script.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}, column {column}: {message}")]
 pub struct DdlError {
@@ -30,7 +30,7 @@ impl DdlError {
     }
 }
 
-/// What a DDL text says and is not done as it says.
+/// A warning that part of a DDL script is ignored or is not applied exactly as written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DdlWarning {
     pub at: Position,

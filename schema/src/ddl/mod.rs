@@ -1,15 +1,13 @@
-//! The reader of DDL in VoltDB's dialect: text to [`Catalog`] and back.
+//! Parses VoltDB's DDL dialect into a [`Catalog`], and renders a catalog as DDL.
 //!
-//! - [`tokens`]: a cursor over the lexer's tokens; [`statement`]: what a statement says, names not yet looked
-//!   up.
-//! - [`script`]: the files that people have, with all in them that is no DDL.
-//! - [`read`]: tokens to statements; [`check`]: statements to catalogue entries, by the rules of the dialect.
-//! - [`change`]: what becomes of a catalogue whose tables have rows; [`declare`]: what becomes of it when the
-//!   schemas of a server say something new.
-//! - [`render`]: a catalogue as canonical DDL; [`compare`]: in what a catalogue is not as a statement says;
-//!   [`mod@migration`]: the statements that make it another.
+//! Parsing has three stages: `script` removes commands and other SQL from a schema file, `read` parses the
+//! remaining statements, and `check` validates them and builds the catalog.
 //!
-//! Never knows rows, nor what a procedure does.
+//! - [`parse`] and [`extend`] build a catalog, and [`change`] alters one that already has data.
+//! - [`mod@declare`] merges a server's declared schemas into its stored catalog.
+//! - [`mod@render`] produces canonical DDL.
+//! - [`difference`] compares DDL with a catalog, and [`mod@migration`] plans the changes between two
+//!   catalogs.
 
 mod check;
 mod compare;
@@ -26,22 +24,23 @@ mod tests;
 mod tokens;
 
 pub use compare::difference;
-pub use declare::{Declarations, change_warnings, declarations, declare, declare_beside, topic_key};
+pub use declare::{Declarations, change_warnings, declarations, declare, declare_except, topic_key};
 pub use error::{DdlError, DdlWarning, Position};
 pub use migration::{Migration, migration};
 pub use render::{pack_text, public_statements, render, table_clauses, table_text};
-pub use script::{FindFile, Piece, PieceKind, Source, call_of, in_their_places, pieces};
+pub use script::{FindFile, Piece, PieceKind, Source, join_preserving_positions, parse_call, pieces};
 pub use tokens::DDL_BYTES_MAX;
 
 use crate::catalog::{Catalog, INTERNAL_PREFIX, TopicSource};
 use statement::{DropKind, Name, Statement};
 
-/// Limit on the number of ALTER TABLE statements in a text times the length of the schema in bytes. Each one
-/// rebuilds the catalog.
+/// The limit on (number of ALTER TABLE statements) × (schema size in bytes) for one script. Each ALTER TABLE
+/// rebuilds the whole catalog.
 const ALTERED_BYTES_MAX: usize = 256 << 20;
 
-/// Reads a whole schema, which an earlier version may have stored. Use [`extend`] for new input: it returns
-/// warnings, and accepts only the current comment syntax.
+/// Parses a complete schema, including one stored by an earlier version with the old comment syntax.
+///
+/// Use [`extend`] for new input: it returns warnings and accepts only the current comment syntax.
 pub fn parse(text: &str) -> Result<Catalog, DdlError> {
     let mut catalog = Catalog::default();
     if let Err(error) = extend(&mut catalog, text) {
@@ -61,17 +60,20 @@ fn check_alter_count(catalog: &Catalog, text: &str, statements: &[Statement]) ->
     let limit = ALTERED_BYTES_MAX / (render(catalog).len() + text.len()).min(DDL_BYTES_MAX);
     if count > limit {
         let message = format!(
-            "the text has {count} ALTER TABLE statements, and the limit for a schema of this size is {limit}: \
-             split it into several changes"
+            "the script has {count} ALTER TABLE statements, but the limit for a schema of this size is \
+             {limit}; split it into several changes"
         );
         return Err(DdlError::at(Position { line: 1, column: 1 }, message));
     }
     Ok(())
 }
 
-/// Adds what the text declares behind what is there. The entries there keep their places: they can't be
-/// dropped or changed. On an error the catalogue is as it was. What the text says and is not done as it says
-/// is told by warnings, in the order of the text.
+/// Appends the objects declared in `text` to `catalog` and returns any warnings in source order.
+///
+/// # Errors
+///
+/// Fails if the DDL is invalid, or if it alters or drops an object that was already in `catalog`. The catalog
+/// is then unchanged.
 pub fn extend(catalog: &mut Catalog, text: &str) -> Result<Vec<DdlWarning>, DdlError> {
     let (statements, mut warnings) = read::script(text, true)?;
     check_alter_count(catalog, text, &statements)?;
@@ -85,35 +87,39 @@ pub fn extend(catalog: &mut Catalog, text: &str) -> Result<Vec<DdlWarning>, DdlE
     Ok(warnings)
 }
 
-/// Changes a catalogue whose tables have rows as the text says: creates, drops, alters. What stays keeps its
-/// number. On an error the catalogue is as it was.
+/// Applies DDL to a catalog that already has data and returns any warnings. Table IDs stay stable.
+///
+/// # Errors
+///
+/// Fails if the DDL is invalid, modifies a system table, or makes the schema larger than [`DDL_BYTES_MAX`].
+/// The catalog is then unchanged.
 pub fn change(catalog: &mut Catalog, text: &str) -> Result<Vec<DdlWarning>, DdlError> {
     let (statements, mut warnings) = read::script(text, false)?;
     check_alter_count(catalog, text, &statements)?;
-    let mut builder = check::Builder::changing(catalog.clone());
+    let mut builder = check::Builder::for_schema_change(catalog.clone());
     for statement in &statements {
-        if let Some(name) = written(statement).filter(|name| name.text.starts_with(INTERNAL_PREFIX)) {
+        if let Some(name) = target_name(statement).filter(|name| name.text.starts_with(INTERNAL_PREFIX)) {
             let message =
-                format!("{}: names that begin with {INTERNAL_PREFIX} are the server's own", name.text);
+                format!("{}: the name prefix {INTERNAL_PREFIX} is reserved for system tables", name.text);
             return Err(DdlError::at(name.at, message));
         }
         builder.apply(statement)?;
     }
     warnings.append(&mut builder.warnings);
     let changed = builder.finish();
-    // It has to be read again when the server starts.
+    // The rendered catalog must fit within the parser's limit, because it is parsed again at startup.
     if render(&changed).len() > DDL_BYTES_MAX {
         let at = Position { line: 1, column: 1 };
         return Err(DdlError::at(
             at,
-            format!("with this the whole schema would be longer than {DDL_BYTES_MAX} bytes"),
+            format!("this change would make the schema larger than the limit of {DDL_BYTES_MAX} bytes"),
         ));
     }
     *catalog = changed;
     Ok(warnings)
 }
 
-/// What a text of DDL says in vain whatever catalogue it is for, so that whoever sends it can say so, too.
+/// Returns the warnings that do not depend on a catalog, so that a client can display them.
 pub fn warnings(text: &str) -> Vec<DdlWarning> {
     let Ok((statements, mut warnings)) = read::script(text, false) else { return Vec::new() };
     warnings.extend(statements.iter().filter_map(|statement| match statement {
@@ -123,8 +129,8 @@ pub fn warnings(text: &str) -> Vec<DdlWarning> {
     warnings
 }
 
-/// The topics of a catalogue that a text of DDL drops, by their names or with their streams, in upper case;
-/// also if it makes them anew.
+/// Returns the uppercase names of the topics that `text` drops, directly or by dropping their streams.
+/// Includes topics that it then recreates.
 pub fn dropped_topics(catalog: &Catalog, text: &str) -> Vec<String> {
     let [topics, streams] = [DropKind::Topic, DropKind::Stream].map(|kind| {
         names_in(text, |statement| match statement {
@@ -140,7 +146,7 @@ pub fn dropped_topics(catalog: &Catalog, text: &str) -> Vec<String> {
     dropped.collect()
 }
 
-/// The topics that a text of DDL makes, in upper case.
+/// Returns the uppercase names of the topics that `text` creates.
 pub fn created_topics(text: &str) -> Vec<String> {
     names_in(text, |statement| match statement {
         Statement::CreateTopic(create) => Some(create.name),
@@ -153,8 +159,8 @@ fn names_in(text: &str, name_of: impl Fn(Statement) -> Option<Name>) -> Vec<Stri
     statements.into_iter().filter_map(name_of).map(|name| name.text.to_ascii_uppercase()).collect()
 }
 
-/// The table, stream or view that a statement makes or changes.
-fn written(statement: &Statement) -> Option<&Name> {
+/// Returns the name of the table, stream or view that a statement creates or modifies.
+fn target_name(statement: &Statement) -> Option<&Name> {
     match statement {
         Statement::CreateTable(create) => Some(&create.name),
         Statement::CreateStream(create) => Some(&create.name),

@@ -1,4 +1,4 @@
-//! A catalogue as canonical DDL: reading it back gives the same catalogue.
+//! Renders a catalog as canonical DDL. Parsing the output produces the same catalog.
 
 use std::fmt::{self, Write};
 
@@ -15,41 +15,43 @@ use crate::{
     value::{Value, timestamp},
 };
 
-/// One statement a line, each ended by a semicolon: tables, streams and views in their order, each with its
-/// partitioning and indexes, then views that are not stored, topics, procedures, packs, roles and tasks.
+/// Renders the whole catalog, ending each statement with a semicolon and a newline.
+///
+/// Tables, streams and materialized views come first, in ID order, each with its partitioning and indexes.
+/// Virtual views, topics, procedures, packs, roles and tasks follow.
 pub fn render(catalog: &Catalog) -> String {
-    written(|out| write_catalog(out, catalog))
+    render_to_string(|out| write_catalog(out, catalog))
 }
 
-/// A table, stream or view of the catalogue, or one that might be, without its indexes.
+/// Renders a table, stream or view without its indexes. `table` does not have to be in `catalog`.
 pub fn table_text(catalog: &Catalog, table: &TableDef) -> String {
-    written(|out| write_any_table(out, catalog, table))
+    render_to_string(|out| write_any_table(out, catalog, table))
 }
 
-/// The same with its indexes.
-pub(super) fn whole_table_text(catalog: &Catalog, table: &TableDef) -> String {
-    written(|out| {
+/// Renders a table, stream or view with its indexes.
+pub(super) fn table_text_with_indexes(catalog: &Catalog, table: &TableDef) -> String {
+    render_to_string(|out| {
         write_any_table(out, catalog, table)?;
         write_indexes(out, table)
     })
 }
 
 pub(super) fn topic_text(catalog: &Catalog, topic: &TopicDef) -> String {
-    written(|out| write_topic(out, topic, catalog))
+    render_to_string(|out| write_topic(out, topic, catalog))
 }
 
-/// The statement that makes a pack.
+/// Renders a `CREATE PACK` statement.
 pub fn pack_text(pack: &PackDef) -> String {
-    written(|out| write_pack(out, pack))
+    render_to_string(|out| write_pack(out, pack))
 }
 
 pub(super) fn procedure_text(catalog: &Catalog, procedure: &ProcedureDecl) -> String {
-    written(|out| write_procedure(out, catalog, procedure))
+    render_to_string(|out| write_procedure(out, catalog, procedure))
 }
 
-fn written(write: impl FnOnce(&mut String) -> fmt::Result) -> String {
+fn render_to_string(write: impl FnOnce(&mut String) -> fmt::Result) -> String {
     let mut text = String::new();
-    write(&mut text).expect("a String takes all that is written to it");
+    write(&mut text).expect("writing to a String cannot fail");
     text
 }
 
@@ -66,7 +68,8 @@ fn write_catalog(out: &mut String, catalog: &Catalog) -> fmt::Result {
     catalog.tasks.iter().try_for_each(|task| out.write_str(&task_text(task)))
 }
 
-/// It says VIRTUAL, for a later version that could store it would else give other numbers to the tables.
+/// Renders a virtual view. The VIRTUAL keyword prevents a future version from materializing the view, which
+/// would shift table IDs.
 pub(super) fn query_view_text(view: &QueryView) -> String {
     let columns =
         if view.columns.is_empty() { String::new() } else { format!(" ({})", view.columns.join(", ")) };
@@ -79,7 +82,7 @@ pub(super) fn role_text(role: &RoleDef) -> String {
 }
 
 pub(super) fn task_text(task: &TaskDef) -> String {
-    written(|out| {
+    render_to_string(|out| {
         write!(out, "CREATE TASK {} ON SCHEDULE {} PROCEDURE {}", task.name, task.schedule, task.procedure)?;
         for (position, value) in task.parameters.iter().enumerate() {
             out.write_str(if position == 0 { " WITH (" } else { ", " })?;
@@ -126,7 +129,7 @@ fn write_pack(out: &mut String, pack: &PackDef) -> fmt::Result {
 }
 
 /// Returns the key and DDL of every object that stores no rows, grouped by kind and in catalog order.
-pub(super) fn rowless(catalog: &Catalog) -> [Vec<(String, String)>; 6] {
+pub(super) fn non_table_objects(catalog: &Catalog) -> [Vec<(String, String)>; 6] {
     let Catalog { tables: _, query_views, topics, procedures, packs, roles, tasks } = catalog;
     [
         query_views.iter().map(|view| (format!("view {}", view.name), query_view_text(view))).collect(),
@@ -146,22 +149,22 @@ pub(super) fn create_topic_key(topic: &TopicDef) -> String {
     format!("topic {}", topic.name)
 }
 
-/// The statements of all that clients may know: not the server's own tables, and no packs.
+/// Returns the DDL of all objects visible to clients, which excludes system tables and packs.
 pub fn public_statements(catalog: &Catalog) -> Vec<String> {
     let tables = catalog.tables.iter().filter(|table| !table.is_internal());
-    let others = rowless(catalog)
+    let others = non_table_objects(catalog)
         .concat()
         .into_iter()
         .filter(|(key, text)| !key.starts_with("pack ") && !text.is_empty());
-    tables.map(|table| whole_table_text(catalog, table)).chain(others.map(|(_, text)| text)).collect()
+    tables.map(|table| table_text_with_indexes(catalog, table)).chain(others.map(|(_, text)| text)).collect()
 }
 
-/// What `CREATE TABLE` says besides the columns: keys and the TTL.
+/// Returns the key constraints and TTL clause of a table.
 pub fn table_clauses(table: &TableDef) -> Vec<String> {
     key_texts(table).into_iter().map(|(_, text)| text).chain(ttl_text(table)).collect()
 }
 
-/// The name and the clause of each key.
+/// Returns the name and constraint clause of each key.
 pub(super) fn key_texts(table: &TableDef) -> Vec<(String, String)> {
     let keys = table.primary_key.iter().map(|key| ("PRIMARY KEY", key));
     let uniques = table.uniques.iter().map(|key| {
@@ -175,7 +178,7 @@ pub(super) fn key_texts(table: &TableDef) -> Vec<(String, String)> {
 pub(super) fn ttl_text(table: &TableDef) -> Option<String> {
     const UNITS: [(i64, &str); 4] = [(1, "SECONDS"), (60, "MINUTES"), (3600, "HOURS"), (86_400, "DAYS")];
     let Ttl { period_us, column, unit_us, batch_size, max_frequency } = table.ttl.clone()?;
-    // A TIMESTAMP does not care in what unit the period is written.
+    // The unit matters only for integer columns. For a TIMESTAMP column, use seconds.
     let (seconds, unit) =
         UNITS.into_iter().find(|(seconds, _)| seconds * 1_000_000 == unit_us).unwrap_or(UNITS[0]);
     let (period, column) = (period_us / 1_000_000 / seconds, &table.columns[column].name);
@@ -185,7 +188,7 @@ pub(super) fn ttl_text(table: &TableDef) -> Option<String> {
 }
 
 pub(super) fn column_text(column: &ColumnDef) -> String {
-    written(|out| write_columns(out, std::slice::from_ref(column)))
+    render_to_string(|out| write_columns(out, std::slice::from_ref(column)))
 }
 
 fn write_table(out: &mut String, table: &TableDef) -> fmt::Result {
@@ -260,24 +263,25 @@ fn write_stream(out: &mut String, stream: &TableDef, key: &[usize], topic: Optio
     out.write_str(");\n")
 }
 
-/// Whether the topic was declared by its stream: a topic USING STREAM has its name.
+/// Returns whether the topic is rendered as `EXPORT TO TOPIC`. A `USING STREAM` topic always has the same
+/// name as its stream.
 pub(super) fn is_exported(stream: &TableDef, topic: &TopicDef) -> bool {
     !topic.name.eq_ignore_ascii_case(&stream.name)
 }
 
 fn write_view(out: &mut String, table: &TableDef, view: &ViewDef, source: &TableDef) -> fmt::Result {
-    let of = &|column| view_column(view, source, column);
+    let column_sql = &|column| view_column(view, source, column);
     let column_names: Vec<&str> = table.columns.iter().map(|column| column.name.as_str()).collect();
     write!(out, "CREATE VIEW {} ({}) AS SELECT ", table.name, column_names.join(", "))?;
-    write_groups(out, &view.groups, of)?;
+    write_groups(out, &view.groups, column_sql)?;
     for (position, aggregate) in view.aggregates.iter().enumerate() {
         out.write_str(separator(view.groups.len() + position))?;
-        write_aggregate(out, *aggregate, of)?;
+        write_aggregate(out, *aggregate, column_sql)?;
     }
     write!(out, " FROM {}", source.name)?;
     for (position, comparison) in view.filter.iter().enumerate() {
         let word = if position == 0 { "WHERE" } else { "AND" };
-        write!(out, " {word} {} {}", of(comparison.column), operator(comparison.op))?;
+        write!(out, " {word} {} {}", column_sql(comparison.column), operator(comparison.op))?;
         if !matches!(comparison.op, CompareOp::IsNull | CompareOp::IsNotNull) {
             out.write_char(' ')?;
             write_literal(out, &comparison.value)?;
@@ -285,44 +289,50 @@ fn write_view(out: &mut String, table: &TableDef, view: &ViewDef, source: &Table
     }
     if !view.groups.is_empty() {
         out.write_str(" GROUP BY ")?;
-        write_groups(out, &view.groups, of)?;
+        write_groups(out, &view.groups, column_sql)?;
     }
     out.write_str(";\n")
 }
 
-/// A column of the source, or the expression that is computed.
+/// Returns the name of a source column, or the SQL expression of a computed column.
 fn view_column(view: &ViewDef, source: &TableDef, column: usize) -> String {
     match column.checked_sub(source.columns.len()) {
         None => source.columns[column].name.clone(),
-        Some(computed) => written(|out| write_expression(out, &view.computed[computed].expression, source)),
+        Some(computed) => {
+            render_to_string(|out| write_expression(out, &view.computed[computed].expression, source))
+        }
     }
 }
 
-fn write_groups(out: &mut String, groups: &[GroupExpr], of: &dyn Fn(usize) -> String) -> fmt::Result {
+fn write_groups(out: &mut String, groups: &[GroupExpr], column_sql: &dyn Fn(usize) -> String) -> fmt::Result {
     for (position, group) in groups.iter().enumerate() {
         out.write_str(separator(position))?;
         match *group {
-            GroupExpr::Column(column) => out.write_str(&of(column))?,
+            GroupExpr::Column(column) => out.write_str(&column_sql(column))?,
             GroupExpr::Truncate { unit, column } => {
-                write!(out, "TRUNCATE({}, {})", unit_word(unit), of(column))?;
+                write!(out, "TRUNCATE({}, {})", unit_word(unit), column_sql(column))?;
             }
             GroupExpr::TimeWindow { unit, count, column, end } => {
                 let end = if end { "END" } else { "START" };
-                write!(out, "TIME_WINDOW({}, {count}, {}, {end})", unit_word(unit), of(column))?;
+                write!(out, "TIME_WINDOW({}, {count}, {}, {end})", unit_word(unit), column_sql(column))?;
             }
         }
     }
     Ok(())
 }
 
-fn write_aggregate(out: &mut String, aggregate: Aggregate, of: &dyn Fn(usize) -> String) -> fmt::Result {
+fn write_aggregate(
+    out: &mut String,
+    aggregate: Aggregate,
+    column_sql: &dyn Fn(usize) -> String,
+) -> fmt::Result {
     match aggregate {
         Aggregate::CountAll => out.write_str("COUNT(*)"),
-        Aggregate::Count(column) => write!(out, "COUNT({})", of(column)),
-        Aggregate::CountDistinct(column) => write!(out, "COUNT(DISTINCT {})", of(column)),
-        Aggregate::Sum(column) => write!(out, "SUM({})", of(column)),
-        Aggregate::Min(column) => write!(out, "MIN({})", of(column)),
-        Aggregate::Max(column) => write!(out, "MAX({})", of(column)),
+        Aggregate::Count(column) => write!(out, "COUNT({})", column_sql(column)),
+        Aggregate::CountDistinct(column) => write!(out, "COUNT(DISTINCT {})", column_sql(column)),
+        Aggregate::Sum(column) => write!(out, "SUM({})", column_sql(column)),
+        Aggregate::Min(column) => write!(out, "MIN({})", column_sql(column)),
+        Aggregate::Max(column) => write!(out, "MAX({})", column_sql(column)),
     }
 }
 
@@ -330,7 +340,7 @@ fn write_indexes(out: &mut String, table: &TableDef) -> fmt::Result {
     index_texts(table).iter().try_for_each(|(_, text)| out.write_str(text))
 }
 
-/// The name and the statement of each index. Those that find rows keep their order.
+/// Returns the name and DDL of each index, preserving the order of `table.indexes`.
 pub(super) fn index_texts(table: &TableDef) -> Vec<(String, String)> {
     let statement = |name: &String, unique: Option<&[usize]>, text: &str| {
         let kind = match unique.map(|columns| lacks_partition_column(table, columns)) {
@@ -340,12 +350,12 @@ pub(super) fn index_texts(table: &TableDef) -> Vec<(String, String)> {
         };
         (name.clone(), format!("CREATE {kind}INDEX {name} ON {} {text};\n", table.name))
     };
-    let of_expressions = |index: &ExpressionIndex| {
+    let expression_index_text = |index: &ExpressionIndex| {
         statement(&index.name, index.unique.as_ref().map(|_| index.unique_columns()).as_deref(), &index.text)
     };
     let plain = table.indexes.iter().map(|index| {
         match table.expression_indexes.iter().find(|known| known.name == index.name) {
-            Some(index) => of_expressions(index),
+            Some(index) => expression_index_text(index),
             None => statement(
                 &index.name,
                 index.unique.then_some(&index.columns),
@@ -353,8 +363,11 @@ pub(super) fn index_texts(table: &TableDef) -> Vec<(String, String)> {
             ),
         }
     });
-    let is_alone = |index: &&ExpressionIndex| table.indexes.iter().all(|known| known.name != index.name);
-    plain.chain(table.expression_indexes.iter().filter(is_alone).map(of_expressions)).collect()
+    let lacks_plain_index =
+        |index: &&ExpressionIndex| table.indexes.iter().all(|known| known.name != index.name);
+    plain
+        .chain(table.expression_indexes.iter().filter(lacks_plain_index).map(expression_index_text))
+        .collect()
 }
 
 fn write_topic(out: &mut String, topic: &TopicDef, catalog: &Catalog) -> fmt::Result {

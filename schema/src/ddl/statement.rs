@@ -1,4 +1,4 @@
-//! What a DDL statement says, as read: names are not looked up, rules not checked.
+//! The DDL syntax tree. Names are not yet resolved, and statements are not yet validated.
 
 use super::{DdlError, Position};
 use crate::{
@@ -40,7 +40,7 @@ pub(super) struct CreateTable {
     pub(super) columns: Vec<Column>,
     pub(super) keys: Vec<Key>,
     pub(super) ttl: Option<TtlClause>,
-    /// `MIGRATE TO`, which can't be had.
+    /// Whether the statement has the unsupported `MIGRATE TO` clause.
     pub(super) migrates: bool,
 }
 
@@ -50,11 +50,11 @@ pub(super) struct Column {
     pub(super) column_type: Type,
     pub(super) nullable: bool,
     pub(super) default: Option<Default>,
-    /// `HIDDEN`: ours, not VoltDB's.
+    /// `HIDDEN`, a Tollgate extension.
     pub(super) hidden: bool,
-    /// `PERSONAL`: ours, too.
+    /// `PERSONAL`, a Tollgate extension.
     pub(super) personal: bool,
-    /// `ADDED n`: ours too. 0: it came with its table.
+    /// `ADDED n`, a Tollgate extension. It is 0 for a column that was created with the table.
     pub(super) added: u16,
 }
 
@@ -73,7 +73,7 @@ pub(super) struct Literal {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum LiteralKind {
     Null,
-    /// With its sign.
+    /// The number's text, including its sign.
     Number(String),
     Text(String),
     Binary(Vec<u8>),
@@ -83,7 +83,7 @@ pub(super) enum LiteralKind {
 pub(super) enum KeyKind {
     Primary,
     Unique,
-    /// Held to be unique by the one who writes; checked only within a partition.
+    /// Enforced only within a partition. The application guarantees uniqueness across partitions.
     AssumeUnique,
 }
 
@@ -109,21 +109,21 @@ pub(super) struct TtlClause {
 pub(super) struct CreateIndex {
     pub(super) name: Name,
     pub(super) table: Name,
-    /// Those that it begins with, up to its first expression.
+    /// The leading plain columns, up to the first expression.
     pub(super) columns: Vec<Name>,
-    /// `None`: it is on columns, and of all rows.
+    /// Present for an expression index or a partial index.
     pub(super) expressions: Option<IndexExpressions>,
-    /// `None`: not unique.
+    /// The kind of uniqueness, or `None` for a non-unique index.
     pub(super) unique: Option<KeyKind>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct IndexExpressions {
-    /// All behind the table's name.
+    /// The DDL text that follows the table name.
     pub(super) text: String,
-    /// The columns that it names besides those that it begins with.
+    /// The referenced columns, other than the leading plain columns.
     pub(super) mentioned: Vec<Name>,
-    /// These two are read of a unique index only.
+    /// The key expressions. These and `filter` are parsed only for a unique index.
     pub(super) parts: Vec<Expr>,
     pub(super) filter: Option<Expr>,
 }
@@ -133,7 +133,7 @@ pub(super) struct CreateQueryView {
     pub(super) name: Name,
     pub(super) column_names: Vec<Name>,
     pub(super) sql: String,
-    /// Why it can't be stored. `None`: it says VIRTUAL.
+    /// The reason the view cannot be materialized, or `None` if it was declared VIRTUAL.
     pub(super) reason: Option<DdlError>,
 }
 
@@ -149,7 +149,7 @@ pub(super) struct CreateTask {
     pub(super) is_enabled: bool,
 }
 
-/// What is `None` stays.
+/// An `ALTER TASK` statement. Settings that are `None` are left unchanged.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct AlterTask {
     pub(super) name: Name,
@@ -182,17 +182,17 @@ pub(super) struct ExportTopic {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct CreateView {
     pub(super) name: Name,
-    /// Empty: named by the items.
+    /// The explicit column names. If empty, the names come from the SELECT items.
     pub(super) column_names: Vec<Name>,
     pub(super) items: Vec<Item>,
     pub(super) source: Name,
     pub(super) source_alias: Option<Name>,
-    /// All of these must hold.
+    /// The WHERE conditions, combined with AND.
     pub(super) filter: Vec<Expr>,
     pub(super) groups: Vec<Expr>,
     /// Whether the statement was sent to a running server instead of read from a schema file.
     pub(super) is_live: bool,
-    /// The SELECT as it was written.
+    /// The original text of the SELECT statement.
     pub(super) sql: String,
 }
 
@@ -202,19 +202,19 @@ pub(super) struct Item {
     pub(super) alias: Option<Name>,
 }
 
-/// A column, qualified or not.
+/// A column name with an optional table qualifier.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct ColumnRef {
     pub(super) table: Option<Name>,
     pub(super) column: Name,
 }
 
-/// A value or a condition, of a view.
+/// A scalar or boolean expression.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Expr {
     pub(super) kind: ExprKind,
     pub(super) at: Position,
-    /// How many expressions it is made of, itself among them.
+    /// The number of nodes in this subtree, including the root.
     pub(super) size: usize,
 }
 
@@ -222,9 +222,9 @@ pub(super) struct Expr {
 pub(super) enum ExprKind {
     Column(ColumnRef),
     Literal(LiteralKind),
-    /// `None`: COUNT(*).
+    /// An aggregate call. `of` is the argument, or `None` for `COUNT(*)`.
     Aggregate {
-        function: AggregateWord,
+        function: AggregateFunction,
         of: Option<Box<Expr>>,
     },
     Negate(Box<Expr>),
@@ -255,7 +255,7 @@ pub(super) enum ExprKind {
 }
 
 impl ExprKind {
-    /// The expressions that it is made of.
+    /// Returns the direct subexpressions.
     pub(super) fn parts(&self) -> Vec<&Expr> {
         match self {
             ExprKind::Column(_) | ExprKind::Literal(_) | ExprKind::Aggregate { of: None, .. } => Vec::new(),
@@ -276,7 +276,7 @@ impl ExprKind {
         }
     }
 
-    /// The first aggregate that stands within it.
+    /// Returns the first aggregate nested inside this expression.
     pub(super) fn inner_aggregate(&self) -> Option<&Expr> {
         self.parts().into_iter().find_map(|part| match &part.kind {
             ExprKind::Aggregate { .. } => Some(part),
@@ -286,7 +286,7 @@ impl ExprKind {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum AggregateWord {
+pub(super) enum AggregateFunction {
     Count,
     CountDistinct,
     Sum,
@@ -296,7 +296,7 @@ pub(super) enum AggregateWord {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct CreateTopic {
-    /// As written.
+    /// The name, with its original case.
     pub(super) name: Name,
     pub(super) opaque: bool,
     pub(super) partitioned: bool,
@@ -317,7 +317,7 @@ pub(super) struct Property {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct CreateProcedure {
-    /// As written; the class's last part when none was given.
+    /// The name, with its original case. Defaults to the unqualified class name.
     pub(super) name: Name,
     pub(super) directed: bool,
     pub(super) partition: Option<PartitionOn>,
@@ -328,9 +328,9 @@ pub(super) struct CreateProcedure {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct CreatePack {
-    /// As written.
+    /// The name, with its original case.
     pub(super) name: Name,
-    /// Names and texts.
+    /// `(file name, contents)` pairs.
     pub(super) files: Vec<(Name, String)>,
 }
 
@@ -382,7 +382,7 @@ pub(super) struct Drop {
 pub(super) struct AlterTable {
     pub(super) name: Name,
     pub(super) change: TableChange,
-    /// What depends on a column that goes, goes too.
+    /// Whether to drop dependent objects that the change invalidates.
     pub(super) cascade: bool,
 }
 
@@ -390,13 +390,13 @@ pub(super) struct AlterTable {
 pub(super) enum TableChange {
     AddColumn {
         column: Column,
-        /// Those it declares inline.
+        /// The column's inline key constraints.
         keys: Vec<Key>,
-        /// The column that it is to stand before; `None`: behind all that clients know.
+        /// The column to insert before. By default, the new column follows the last visible one.
         before: Option<Name>,
     },
     DropColumn(Name),
-    /// A column's type, default and whether it may be NULL, all anew.
+    /// Replaces a column's type, default and nullability.
     AlterColumn(Column),
     SetDefault {
         column: Name,
@@ -411,10 +411,10 @@ pub(super) enum TableChange {
         nullable: bool,
     },
     AddKey(Key),
-    /// `None`: the primary key.
+    /// Drops the named key, or the primary key if `None`.
     DropKey(Option<Name>),
-    /// `None`: rows stay.
+    /// Sets the TTL, or removes it if `None`.
     SetTtl(Option<TtlClause>),
-    /// A constraint that is passed over.
+    /// No change, because the statement adds an unsupported constraint.
     Nothing,
 }

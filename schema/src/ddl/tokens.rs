@@ -1,16 +1,16 @@
-//! A cursor over the tokens of a DDL text. Knows no statement.
+//! The token cursor used by the DDL parser.
 
 use sqlparser::tokenizer::{Token, Word};
 
 use super::{DdlError, DdlWarning, Position, statement::Name};
 use crate::lexer::{Lexer, Locator};
 
-/// The maximum length of a DDL text.
+/// The maximum size of the DDL in one script, in bytes.
 pub const DDL_BYTES_MAX: usize = 1 << 20;
 
 pub(super) const NAME_BYTES_MAX: usize = 128;
 
-/// Memory for the operands that IN, BETWEEN and CASE repeat, in all expressions of one text.
+/// The memory limit per script for operands that are copied when IN, BETWEEN and CASE are expanded.
 const COPIED_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Debug)]
@@ -22,7 +22,7 @@ struct Spanned {
     end: usize,
 }
 
-/// The tokens of a text, and how far they are read. The last one is always `EOF`.
+/// A token list with a read position. The last token is always `EOF`.
 #[derive(Debug)]
 pub(super) struct Tokens<'a> {
     text: &'a str,
@@ -30,7 +30,7 @@ pub(super) struct Tokens<'a> {
     next: usize,
     warnings: Vec<DdlWarning>,
     copied_bytes: usize,
-    /// Whether the text changes a running server, as opposed to being a schema file or a stored catalog.
+    /// Whether the DDL was sent to a running server, rather than read from a schema file or a stored catalog.
     pub(super) is_live: bool,
     /// The last construct that a materialized view would evaluate differently from a query.
     pub(super) query_mismatch: Option<DdlError>,
@@ -58,7 +58,7 @@ impl<'a> Tokens<'a> {
         })
     }
 
-    /// Accounts for a copy of an operand.
+    /// Charges a copied operand to the script's memory limit, and fails if the limit is exceeded.
     pub(super) fn count_copy(&mut self, bytes: usize) -> Result<(), DdlError> {
         self.copied_bytes += bytes;
         if self.copied_bytes > COPIED_BYTES_MAX {
@@ -86,18 +86,18 @@ impl<'a> Tokens<'a> {
         &self.current().token
     }
 
-    /// The token after the next one.
+    /// Returns the token after the next one.
     pub(super) fn peek_second(&self) -> &Token {
         self.tokens.get(self.next + 1).map_or(&Token::EOF, |spanned| &spanned.token)
     }
 
-    /// The tokens of the statement that comes next.
+    /// Returns the remaining tokens of the current statement.
     pub(super) fn statement(&self) -> impl Iterator<Item = &Token> {
         let tokens = self.tokens[self.next..].iter().map(|spanned| &spanned.token);
         tokens.take_while(|token| !matches!(token, Token::SemiColon | Token::EOF))
     }
 
-    /// Where the next token stands.
+    /// Returns the position of the next token.
     pub(super) fn at(&self) -> Position {
         self.current().at
     }
@@ -106,19 +106,19 @@ impl<'a> Tokens<'a> {
         *self.peek() == Token::EOF
     }
 
-    /// Steps over one token; the end stays the end.
+    /// Consumes one token, unless it is `EOF`.
     pub(super) fn skip(&mut self) {
         if !self.at_end() {
             self.next += 1;
         }
     }
 
-    /// Steps up to the semicolon that ends the statement.
+    /// Advances to the semicolon that ends the statement.
     pub(super) fn skip_statement(&mut self) {
         self.next += self.statement().count();
     }
 
-    /// How far the tokens are read, to go back there.
+    /// Returns the read position, for use with `rewind`.
     pub(super) fn mark(&self) -> usize {
         self.next
     }
@@ -127,43 +127,45 @@ impl<'a> Tokens<'a> {
         self.next = mark;
     }
 
-    /// The tokens that were read since the mark, in one spelling whatever blanks, comments and case they had.
-    pub(super) fn normal_text_from(&self, mark: usize) -> String {
+    /// Returns the text consumed since `mark`, with normalized whitespace and case, and without comments.
+    pub(super) fn normalized_text_from(&self, mark: usize) -> String {
         let (mut text, mut before) = (String::new(), &Token::LParen);
         for Spanned { token, start, end, .. } in &self.tokens[mark..self.next] {
             let is_joined = matches!(before, Token::LParen | Token::Period)
                 || matches!(token, Token::RParen | Token::Comma | Token::Period)
                 || matches!((before, token), (Token::Word(_), Token::LParen));
             text.push_str(if is_joined { "" } else { " " });
-            let written = &self.text[*start..*end];
+            let source = &self.text[*start..*end];
             text.push_str(&if let Token::Word(_) = token {
-                written.to_ascii_uppercase()
+                source.to_ascii_uppercase()
             } else {
-                written.to_string()
+                source.to_string()
             });
             before = token;
         }
         text
     }
 
-    /// The same for a text that is stored and read again. Tokens that would run together are refused, for
-    /// they could begin a string, and make statements of what is in the next one.
+    /// Returns normalized text that is safe to store and parse again.
+    ///
+    /// Fails if normalization would merge adjacent tokens. Merged tokens could change where a string literal
+    /// starts, and cause its contents to be parsed as statements.
     pub(super) fn stored_text_from(&self, mark: usize) -> Result<String, DdlError> {
-        let text = self.normal_text_from(mark);
+        let text = self.normalized_text_from(mark);
         let spelling = |token: &Token| token.to_string().to_ascii_uppercase();
         let read = self.tokens[mark..self.next].iter().map(|read| &read.token).chain([&Token::EOF]);
-        match read.map(spelling).eq(words_of(&text).iter().map(spelling)) {
+        match read.map(spelling).eq(tokenize(&text).iter().map(spelling)) {
             true => Ok(text),
-            false => Err(DdlError::at(self.tokens[mark].at, "a point stands beside a number: take it out")),
+            false => Err(DdlError::at(self.tokens[mark].at, "unexpected `.` next to a number; remove it")),
         }
     }
 
-    /// Where the next token begins, in bytes.
+    /// Returns the byte offset of the next token.
     pub(super) fn start_byte(&self) -> usize {
         self.current().start
     }
 
-    /// The text from that byte to the end of the last token read.
+    /// Returns the source text from byte `start` through the last consumed token.
     pub(super) fn text_from(&self, start: usize) -> &'a str {
         let end = self.tokens[..self.next].last().map_or(start, |spanned| spanned.end);
         self.text.get(start..end).unwrap_or_default()
@@ -205,33 +207,33 @@ impl<'a> Tokens<'a> {
         if self.accept(token) { Ok(()) } else { Err(self.expected(&format!("`{token}`"))) }
     }
 
-    /// A name of something, folded to upper case.
-    pub(super) fn name(&mut self, of_what: &str) -> Result<Name, DdlError> {
-        let written = self.name_as_written(of_what)?;
-        Ok(Name { text: written.text.to_ascii_uppercase(), at: written.at })
+    /// Parses an identifier and folds it to upper case.
+    pub(super) fn name(&mut self, description: &str) -> Result<Name, DdlError> {
+        let source = self.name_as_written(description)?;
+        Ok(Name { text: source.text.to_ascii_uppercase(), at: source.at })
     }
 
-    /// A name whose case is kept.
-    pub(super) fn name_as_written(&mut self, of_what: &str) -> Result<Name, DdlError> {
+    /// Parses an identifier, preserving its case.
+    pub(super) fn name_as_written(&mut self, description: &str) -> Result<Name, DdlError> {
         let at = self.at();
         let Token::Word(Word { value, .. }) = self.peek() else {
-            return Err(self.expected(of_what));
+            return Err(self.expected(description));
         };
         check_name(value).map_err(|rule| {
-            DdlError::at(at, format!("expected {of_what}, found {}; {rule}", self.found()))
+            DdlError::at(at, format!("expected {description}, found {}; {rule}", self.found()))
         })?;
         let text = value.clone();
         self.skip();
         Ok(Name { text, at })
     }
 
-    /// Names joined by points, each as written: a class, a default procedure, a property. Comments between
-    /// them are left out, for the name is written into DDL again.
-    pub(super) fn dotted_name(&mut self, of_what: &str) -> Result<Name, DdlError> {
+    /// Parses a dot-separated name, such as a class or property name, preserving its case. Comments between
+    /// the parts are dropped, because the name is later rendered as DDL.
+    pub(super) fn dotted_name(&mut self, description: &str) -> Result<Name, DdlError> {
         let (at, mut text) = (self.at(), String::new());
         loop {
             if !matches!(self.peek(), Token::Word(_)) {
-                return Err(self.expected(of_what));
+                return Err(self.expected(description));
             }
             let start = self.start_byte();
             self.skip();
@@ -243,22 +245,22 @@ impl<'a> Tokens<'a> {
         }
     }
 
-    /// A whole number.
-    pub(super) fn number(&mut self, of_what: &str) -> Result<u64, DdlError> {
+    /// Parses an unsigned integer.
+    pub(super) fn number(&mut self, description: &str) -> Result<u64, DdlError> {
         match self.peek() {
             Token::Number(digits, _) => match digits.parse() {
                 Ok(number) => {
                     self.skip();
                     Ok(number)
                 }
-                Err(_) => Err(self.expected(of_what)),
+                Err(_) => Err(self.expected(description)),
             },
-            _ => Err(self.expected(of_what)),
+            _ => Err(self.expected(description)),
         }
     }
 
-    /// `( item, … )` with at least one item; a comma before the closing bracket is let pass.
-    pub(super) fn bracketed<T>(
+    /// Parses `( item, … )` with at least one item. A trailing comma is allowed.
+    pub(super) fn parenthesized_list<T>(
         &mut self,
         mut item: impl FnMut(&mut Self) -> Result<T, DdlError>,
     ) -> Result<Vec<T>, DdlError> {
@@ -278,23 +280,23 @@ impl<'a> Tokens<'a> {
         }
     }
 
-    /// The error that says what should stand where the next token stands.
-    pub(super) fn expected(&self, what: &str) -> DdlError {
-        DdlError::at(self.at(), format!("expected {what}, found {}", self.found()))
+    /// Creates an "expected …, found …" error at the next token.
+    pub(super) fn expected(&self, description: &str) -> DdlError {
+        DdlError::at(self.at(), format!("expected {description}, found {}", self.found()))
     }
 
-    /// The error that names what is not supported.
-    pub(super) fn unsupported(&self, what: &str) -> DdlError {
-        DdlError::at(self.at(), format!("{what} is not supported"))
+    /// Creates a "… is not supported" error at the next token.
+    pub(super) fn unsupported(&self, description: &str) -> DdlError {
+        DdlError::at(self.at(), format!("{description} is not supported"))
     }
 
-    /// The next token as a message shows it.
+    /// Formats the next token for use in a message.
     pub(super) fn found(&self) -> String {
         const SHOWN_CHARACTERS_MAX: usize = 40;
         let Spanned { start, end, .. } = *self.current();
         let text = self.text.get(start..end).unwrap_or_default();
         if self.at_end() {
-            "the end of the text".to_owned()
+            "end of input".to_owned()
         } else if text.chars().count() > SHOWN_CHARACTERS_MAX {
             format!("`{}…`", text.chars().take(SHOWN_CHARACTERS_MAX).collect::<String>())
         } else {
@@ -303,31 +305,34 @@ impl<'a> Tokens<'a> {
     }
 }
 
-/// The tokens of some SQL that was read before.
-pub(super) fn words_of(sql: &str) -> Vec<Token> {
+/// Tokenizes SQL that has already been parsed once. Returns an empty list if it is invalid.
+pub(super) fn tokenize(sql: &str) -> Vec<Token> {
     Tokens::new(sql)
         .map(|read| read.tokens.into_iter().map(|spanned| spanned.token).collect())
         .unwrap_or_default()
 }
 
-/// Names are written into DDL without quotes, so nothing in one may mean anything there. An error: the rule.
+/// Checks that a name is safe to render as DDL without quotes. The error describes the naming rule.
 pub(super) fn check_name(text: &str) -> Result<(), String> {
     let plain = |c: char| c.is_ascii_alphanumeric() || c == '_';
-    let starts_well = text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
-    match starts_well && text.chars().all(plain) && text.len() <= NAME_BYTES_MAX {
+    let has_valid_start = text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
+    match has_valid_start && text.chars().all(plain) && text.len() <= NAME_BYTES_MAX {
         true => Ok(()),
-        false => Err(format!("a name is at most {NAME_BYTES_MAX} letters, digits and `_`, no digit first")),
+        false => Err(format!(
+            "a name must consist of at most {NAME_BYTES_MAX} letters, digits and underscores, and cannot \
+             start with a digit"
+        )),
     }
 }
 
-/// Quoted words are names, never keywords.
+/// Returns whether `token` is the keyword `wanted`. Quoted identifiers never match.
 pub(super) fn is_word(token: &Token, wanted: &str) -> bool {
     matches!(token, Token::Word(Word { value, quote_style: None, .. }) if value.eq_ignore_ascii_case(wanted))
 }
 
 pub(super) fn check_length(text: &str) -> Result<(), DdlError> {
     if text.len() > DDL_BYTES_MAX {
-        let message = format!("the text is {} bytes long; {DDL_BYTES_MAX} are allowed", text.len());
+        let message = format!("the DDL is {} bytes long; the limit is {DDL_BYTES_MAX}", text.len());
         return Err(DdlError::at(Position { line: 1, column: 1 }, message));
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! Parts of a date and time, in UTC. Pure arithmetic.
+//! Implements `EXTRACT` for timestamps, in UTC.
 
 use super::time_window::truncate;
 use crate::{
@@ -9,29 +9,29 @@ use crate::{
     },
 };
 
-/// What EXTRACT takes out of a timestamp.
+/// A date or time field that `EXTRACT` can return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DatePart {
     Year,
     Quarter,
     Month,
     Day,
-    /// From 1, for Sunday.
+    /// The day of the week, from 1 (Sunday) to 7.
     DayOfWeek,
     DayOfYear,
-    /// ISO 8601's: a week belongs to the year of its Thursday.
+    /// The ISO 8601 week number. A week belongs to the year that contains its Thursday.
     Week,
-    /// From 0, for Monday.
+    /// The day of the week, from 0 (Monday) to 6.
     Weekday,
     Hour,
     Minute,
-    /// With its fraction.
+    /// The seconds, including the fractional part.
     Second,
 }
 
 impl DatePart {
-    /// A DECIMAL for seconds, else an INTEGER.
-    pub fn of(self, time_us: i64) -> Value {
+    /// Extracts this field from a timestamp. Returns a DECIMAL for `Second` and an INTEGER otherwise.
+    pub fn extract(self, time_us: i64) -> Value {
         let date = date_of(time_us);
         let in_day = time_us.rem_euclid(MICROS_PER_DAY);
         let weekday = days_since(time_us, TimeUnit::Week);
@@ -56,7 +56,7 @@ impl DatePart {
     }
 }
 
-/// Whole days since the unit began.
+/// Returns the number of whole days since the start of the enclosing `unit`.
 fn days_since(time_us: i64, unit: TimeUnit) -> i32 {
     let days = |time_us: i64| time_us.div_euclid(MICROS_PER_DAY);
     (days(time_us) - days(truncate(unit, time_us))) as i32
@@ -68,21 +68,21 @@ mod tests {
     use crate::value::timestamp::parse_timestamp;
 
     #[test]
-    fn parts_are_those_of_the_calendar() {
+    fn extracts_date_parts() {
         let check = |text: &str, expected: [i32; 10]| {
             let time_us = parse_timestamp(text).expect("a timestamp");
             use DatePart::{Day, DayOfWeek, DayOfYear, Hour, Minute, Month, Quarter, Week, Weekday, Year};
             let parts = [Year, Quarter, Month, Day, DayOfWeek, DayOfYear, Week, Weekday, Hour, Minute];
-            assert_eq!(parts.map(|part| part.of(time_us)), expected.map(Value::Integer), "{text}");
+            assert_eq!(parts.map(|part| part.extract(time_us)), expected.map(Value::Integer), "{text}");
         };
         check("2024-05-06 07:08:09", [2024, 2, 5, 6, 2, 127, 19, 0, 7, 8]);
         check("2023-01-01 23:59:59", [2023, 1, 1, 1, 1, 1, 52, 6, 23, 59]);
         check("2020-12-31 00:00:00", [2020, 4, 12, 31, 5, 366, 53, 3, 0, 0]);
         check("2019-12-30 00:00:00", [2019, 4, 12, 30, 2, 364, 1, 0, 0, 0]);
         check("1969-12-31 23:00:00", [1969, 4, 12, 31, 4, 365, 1, 2, 23, 0]);
-        assert_eq!(DatePart::Second.of(-1), Value::Decimal("59.999999".parse().expect("a number")));
+        assert_eq!(DatePart::Second.extract(-1), Value::Decimal("59.999999".parse().expect("a number")));
         for time_us in [i64::MIN + 1, i64::MAX] {
-            assert!(matches!(DatePart::Week.of(time_us), Value::Integer(1..=53)));
+            assert!(matches!(DatePart::Week.extract(time_us), Value::Integer(1..=53)));
         }
     }
 }

@@ -10,7 +10,8 @@ use crate::{
     value::Value,
 };
 
-/// Bytes that the expressions may compute for a row whose strings are empty, and for the widest row.
+/// Limits on the bytes computed per row: the first for a row with empty strings, the second for a row with
+/// strings of maximum length.
 const ROW_BYTES_MAX: [u64; 2] = [256 << 10, 32 << 20];
 
 /// The cost of a value apart from its string content.
@@ -104,7 +105,7 @@ mod tests {
     use crate::ddl;
 
     #[test]
-    fn amplifying_views_and_indexes_are_rejected_unless_they_already_exist() {
+    fn rejects_new_expensive_views_and_indexes() {
         let schema =
             |more: &str| ddl::parse(&format!("CREATE TABLE t (s VARCHAR(1000000 BYTES)); {more}")).unwrap();
         let literal = format!("UPPER(LOWER('{}'))", "x".repeat(100_000));

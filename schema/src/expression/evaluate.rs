@@ -1,4 +1,4 @@
-//! The value of an expression for a row. NULL in, NULL out, but where SQL says otherwise.
+//! Evaluates expressions against a row, with SQL's NULL semantics.
 
 use std::cmp::Ordering;
 
@@ -11,7 +11,7 @@ use crate::{
     value::{ArithmeticError, ArithmeticOp, Value, arithmetic, compare, convert},
 };
 
-/// Why an expression has no value for a row.
+/// An error in evaluating an expression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ExpressionError {
     #[error(transparent)]
@@ -36,10 +36,10 @@ impl std::fmt::Debug for RowContext<'_> {
 /// The rules for comparisons and casts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Semantics {
-    /// The rules of queries.
+    /// The same rules that SQL queries use.
     Query,
-    /// The rules under which earlier versions accepted rows, which recovery must still accept: a FLOAT is
-    /// compared exactly with other numbers, and strings are parsed only in VoltDB's formats.
+    /// The rules of earlier versions, needed to recover the rows that they accepted. A FLOAT is compared
+    /// exactly with other numbers, and strings are parsed only in VoltDB's formats.
     Legacy,
 }
 
@@ -51,6 +51,7 @@ impl Semantics {
         }
     }
 
+    /// Casts `value` to the type `to` under these rules.
     pub fn cast(self, value: &Value, to: Type) -> Result<Value, ExpressionError> {
         let result = match (self, value) {
             (Semantics::Legacy, Value::Varchar(_)) => convert(value, to),
@@ -61,7 +62,11 @@ impl Semantics {
 }
 
 impl Expression {
-    /// Its value for a row.
+    /// Evaluates the expression for `row`.
+    ///
+    /// # Errors
+    ///
+    /// Fails on overflow, division by zero or an invalid cast.
     pub fn value(&self, row: &RowContext<'_>) -> Result<Value, ExpressionError> {
         match self {
             Expression::Column(column) => Ok((row.column)(*column)),
@@ -87,7 +92,7 @@ impl Expression {
 }
 
 impl Condition {
-    /// `None` when it is unknown.
+    /// Evaluates the condition for `row`. Returns `None` for SQL's UNKNOWN.
     pub fn holds(&self, row: &RowContext<'_>) -> Result<Option<bool>, ExpressionError> {
         Ok(match self {
             Condition::Compare { op, left, right } => {
@@ -97,15 +102,15 @@ impl Condition {
             }
             Condition::IsNull(of) => Some(of.value(row)? == Value::Null),
             Condition::Not(of) => of.holds(row)?.map(|holds| !holds),
-            Condition::And(all) => first(all, false, row)?,
-            Condition::Or(any) => first(any, true, row)?,
+            Condition::And(all) => short_circuit(all, false, row)?,
+            Condition::Or(any) => short_circuit(any, true, row)?,
         })
     }
 }
 
-/// `wanted` once one of the conditions is, else unknown if one is, else the other. Later conditions are not
-/// looked at.
-fn first(
+/// Evaluates AND (`wanted` is `false`) or OR (`wanted` is `true`) in three-valued logic. Stops at the first
+/// condition that equals `wanted`.
+fn short_circuit(
     conditions: &[Condition],
     wanted: bool,
     row: &RowContext<'_>,
@@ -123,7 +128,7 @@ fn first(
 
 impl Function {
     fn value(self, arguments: &[Expression], row: &RowContext<'_>) -> Result<Value, ExpressionError> {
-        let of_time = |result: &dyn Fn(i64) -> Value| {
+        let map_timestamp = |result: &dyn Fn(i64) -> Value| {
             Ok(match arguments[0].value(row)? {
                 Value::Timestamp(time_us) => result(time_us),
                 _ => Value::Null,
@@ -141,13 +146,13 @@ impl Function {
                 Ok(Value::Null)
             }
             Function::Decode => decode(arguments, row),
-            Function::Truncate(unit) => of_time(&|time_us| Value::Timestamp(truncate(unit, time_us))),
+            Function::Truncate(unit) => map_timestamp(&|time_us| Value::Timestamp(truncate(unit, time_us))),
             Function::TimeWindow { unit, count, end } => {
-                of_time(&|time_us| Value::Timestamp(time_window(unit, count, time_us, end)))
+                map_timestamp(&|time_us| Value::Timestamp(time_window(unit, count, time_us, end)))
             }
-            Function::Extract(part) => of_time(&|time_us| part.of(time_us)),
+            Function::Extract(part) => map_timestamp(&|time_us| part.extract(time_us)),
             Function::SinceEpoch(unit) => {
-                of_time(&|time_us| Value::BigInt(scalar::since_epoch(time_us, unit_length(unit).1)))
+                map_timestamp(&|time_us| Value::BigInt(scalar::since_epoch(time_us, unit_length(unit).1)))
             }
             Function::ToTimestamp(unit) => {
                 let Some(count) = arguments[0].value(row)?.as_integer() else { return Ok(Value::Null) };
@@ -171,7 +176,7 @@ impl Function {
 }
 
 impl Function {
-    /// What a function of texts gives; `None` of a NULL.
+    /// Evaluates a string function. Returns `None` if any argument is NULL.
     fn text(self, values: &[Value]) -> Option<String> {
         let text =
             |at: usize| if let Value::Varchar(text) = &values[at] { Some(text.as_str()) } else { None };

@@ -1,5 +1,4 @@
-//! `TRUNCATE` and `TIME_WINDOW`: the calendar unit, or the run of units, that a time falls into, in UTC. Pure
-//! arithmetic.
+//! Calendar arithmetic for `TRUNCATE`, `TIME_WINDOW` and `DATEADD`, in UTC.
 
 use crate::{
     catalog::TimeUnit,
@@ -15,7 +14,7 @@ const DAY_US: i128 = MICROS_PER_DAY as i128;
 /// Monday, 1969-12-29: three days before the epoch's Thursday.
 const FIRST_MONDAY_US: i128 = -3 * DAY_US;
 
-/// How long a unit is.
+/// The length of a time unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Length {
     Fixed { us: i128, origin_us: i128 },
@@ -46,14 +45,16 @@ pub fn unit_length(unit: TimeUnit) -> (i32, i64) {
     }
 }
 
-/// The start of the unit that a time in microseconds falls into. NULL of NULL.
+/// Truncates a timestamp to the start of its `unit`. NULL is returned unchanged.
 pub fn truncate(unit: TimeUnit, time_us: i64) -> i64 {
     time_window(unit, 1, time_us, false)
 }
 
-/// The start of the window of `count` units that a time in microseconds falls into, or its `end`, which is
-/// the start of the next one. Windows are counted from 1970-01-01, those in weeks from Monday, 1969-12-29.
-/// NULL of NULL. A `count` of 0 counts as 1.
+/// Returns the start of the window of `count` units that contains `time_us`, or its exclusive end if `end` is
+/// set.
+///
+/// Windows are aligned to 1970-01-01, except that weeks are aligned to Monday, 1969-12-29. NULL is returned
+/// unchanged, and a `count` of 0 is treated as 1.
 pub fn time_window(unit: TimeUnit, count: u32, time_us: i64, end: bool) -> i64 {
     if time_us == NULL_BIGINT {
         return NULL_BIGINT;
@@ -70,7 +71,7 @@ pub fn time_window(unit: TimeUnit, count: u32, time_us: i64, end: bool) -> i64 {
             days_before_month(window * width) * DAY_US
         }
     };
-    // The first and the last window reach beyond what a timestamp holds; the lowest value is the null.
+    // The first and last windows extend beyond the TIMESTAMP range, whose lowest value is reserved for NULL.
     window.clamp(i128::from(NULL_BIGINT) + 1, i128::from(i64::MAX)) as i64
 }
 
@@ -106,7 +107,7 @@ mod tests {
     const DAY: i64 = 86_400 * SECOND;
 
     #[test]
-    fn months_agree_with_a_calendar_counted_day_by_day() {
+    fn months_match_reference_calendar() {
         let (mut year, mut month, mut day) = (1600i64, 1, 1);
         // 1600-01-01 is 135140 days before the epoch.
         for n in -135_140..150_000i64 {
@@ -129,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn units_begin_where_the_calendar_says() {
+    fn truncates_to_start_of_unit() {
         // 2024-02-29 13:45:56.789012, a Thursday.
         let time = 19_782 * DAY + (13 * 3600 + 45 * 60 + 56) * SECOND + 789_012;
         let check = |unit, expected| assert_eq!(truncate(unit, time), expected, "{unit:?}");
@@ -146,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn windows_are_counted_from_the_epoch_in_both_directions() {
+    fn windows_align_to_epoch() {
         let check = |unit, count, time, start, end| {
             assert_eq!(time_window(unit, count, time, false), start);
             assert_eq!(time_window(unit, count, time, true), end);
@@ -165,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ends_of_time_stay_in_range() {
+    fn extreme_timestamps_are_clamped() {
         for unit in [TimeUnit::Second, TimeUnit::Week, TimeUnit::Month, TimeUnit::Year] {
             assert_eq!(truncate(unit, NULL_BIGINT), NULL_BIGINT);
             assert_eq!(time_window(unit, u32::MAX, i64::MIN + 1, false), i64::MIN + 1);

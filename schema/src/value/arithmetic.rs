@@ -1,4 +1,4 @@
-//! Arithmetic of SQL on single values. NULL in, NULL out; what a type can't hold is an error.
+//! SQL arithmetic on values. A NULL operand produces NULL, and overflow is an error.
 
 use super::{
     Decimal, NULL_FLOAT, Value,
@@ -15,19 +15,25 @@ pub enum ArithmeticOp {
     Remainder,
 }
 
-/// Why there is no result.
+/// An error in an arithmetic operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ArithmeticError {
     #[error("division by zero")]
     DividedByZero,
-    #[error("the result of a computation is too large for {0}")]
+    #[error("arithmetic result is too large for {0}")]
     TooLarge(Type),
 }
 
-/// Integers give BIGINT, a DECIMAL makes the result DECIMAL, a FLOAT makes it FLOAT.
+/// Applies an operator to two values. The result is FLOAT if either operand is FLOAT, otherwise DECIMAL if
+/// either is DECIMAL, and otherwise BIGINT.
+///
+/// # Errors
+///
+/// Fails on overflow and on division by zero.
 ///
 /// # Panics
-/// When a value is neither a number nor NULL.
+///
+/// Panics if an operand is neither a number nor NULL.
 pub fn arithmetic(op: ArithmeticOp, left: &Value, right: &Value) -> Result<Value, ArithmeticError> {
     if *left == Value::Null || *right == Value::Null {
         return Ok(Value::Null);
@@ -57,7 +63,7 @@ pub fn integer_arithmetic(op: ArithmeticOp, left: i64, right: i64) -> Result<i64
         ArithmeticOp::Divide => left.checked_div(right),
         ArithmeticOp::Remainder => left.checked_rem(right),
     };
-    // The smallest BIGINT is NULL's.
+    // `i64::MIN` is reserved for NULL.
     result.filter(|result| *result != i64::MIN).ok_or(ArithmeticError::TooLarge(Type::BigInt))
 }
 
@@ -76,43 +82,47 @@ fn floats(op: ArithmeticOp, left: f64, right: f64) -> Result<Value, ArithmeticEr
     if is_value { Ok(Value::Float(result)) } else { Err(ArithmeticError::TooLarge(Type::Float)) }
 }
 
-/// Of numbers times 10^12.
+/// Applies an operator to two unscaled DECIMAL values (the numbers multiplied by 10^12).
 fn decimals(op: ArithmeticOp, left: i128, right: i128) -> Result<Value, ArithmeticError> {
     let result = match op {
         ArithmeticOp::Add => left.checked_add(right),
         ArithmeticOp::Subtract => left.checked_sub(right),
-        ArithmeticOp::Multiply => product_over(left, right, DECIMAL_ONE),
+        ArithmeticOp::Multiply => mul_div(left, right, DECIMAL_ONE),
         ArithmeticOp::Divide | ArithmeticOp::Remainder if right == 0 => {
             return Err(ArithmeticError::DividedByZero);
         }
-        ArithmeticOp::Divide => product_over(left, DECIMAL_ONE, right),
+        ArithmeticOp::Divide => mul_div(left, DECIMAL_ONE, right),
         ArithmeticOp::Remainder => left.checked_rem(right),
     };
     let result = result.and_then(Decimal::from_unscaled).map(Value::Decimal);
     result.ok_or(ArithmeticError::TooLarge(Type::Decimal))
 }
 
-/// `left * right / divisor`, towards zero. The divisor is not 0.
-fn product_over(left: i128, right: i128, divisor: i128) -> Option<i128> {
+/// Computes `left * right / divisor`, rounding toward zero. The divisor must not be 0.
+fn mul_div(left: i128, right: i128, divisor: i128) -> Option<i128> {
     let is_negative = (left < 0) ^ (right < 0) ^ (divisor < 0);
     let (magnitude, _) = ratio(left.unsigned_abs(), right.unsigned_abs(), divisor.unsigned_abs())?;
     let magnitude = i128::try_from(magnitude).ok()?;
     Some(if is_negative { -magnitude } else { magnitude })
 }
 
-/// The number of a value that is one.
+/// Converts a numeric value to `f64`.
+///
+/// # Panics
+///
+/// Panics if the value is not a number.
 pub fn float(value: &Value) -> f64 {
     match value {
         Value::Float(number) => *number,
         Value::Decimal(number) => number.to_f64(),
-        other => other.as_integer().expect("only numbers are computed with") as f64,
+        other => other.as_integer().expect("the operand is numeric") as f64,
     }
 }
 
 fn unscaled(value: &Value) -> i128 {
     match value {
         Value::Decimal(number) => number.0,
-        other => Decimal::from_integer(other.as_integer().expect("only numbers are computed with")).0,
+        other => Decimal::from_integer(other.as_integer().expect("the operand is numeric")).0,
     }
 }
 
@@ -125,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn decimals_are_computed_without_loss_on_the_way() {
+    fn decimal_intermediates_keep_full_precision() {
         let check = |op, left: &str, right: &str, expected: &str| {
             assert_eq!(arithmetic(op, &decimal(left), &decimal(right)), Ok(decimal(expected)));
         };
@@ -135,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_result_is_an_error() {
+    fn overflow_and_division_by_zero_are_errors() {
         let check =
             |op, left: Value, right: Value, error| assert_eq!(arithmetic(op, &left, &right), Err(error));
         let (largest, zero) = (Value::BigInt(i64::MAX), Value::TinyInt(0));

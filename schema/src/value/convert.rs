@@ -1,26 +1,33 @@
-//! VoltDB's conversions of a value to a column's or a parameter's type. Never knows rows.
+//! Implicit conversions to column and parameter types, following VoltDB's rules.
 
 use super::{Decimal, NULL_FLOAT, Value, timestamp};
 use crate::types::{Type, VALUE_BYTES_MAX};
 
-/// Why a value can't be had as a type. `value` is its text, cut short.
+/// An error in converting a value. `value` is the input as text, truncated if it is long.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConvertError {
     #[error("{value} is out of range for {wanted}")]
     OutOfRange { value: String, wanted: Type },
-    #[error("'{value}' can't be read as {wanted}")]
+    #[error("cannot convert '{value}' to {wanted}")]
     Malformed { value: String, wanted: Type },
-    #[error("'{value}' can't be read as TIMESTAMP, expected YYYY-MM-DD[ hh:mm:ss[.ffffff]]")]
+    #[error("cannot convert '{value}' to TIMESTAMP: expected YYYY-MM-DD[ hh:mm:ss[.ffffff]]")]
     NotATimestamp { value: String },
     #[error("a value of {length} {unit} is too long for {wanted}")]
     TooLong { length: usize, unit: &'static str, wanted: Type },
-    #[error("{from} does not convert to {wanted}")]
+    #[error("cannot convert {from} to {wanted}")]
     Unsupported { from: &'static str, wanted: Type },
 }
 
-/// The value as `wanted`: NULL is of every type; integers go to any number in range, numbers without a
-/// fraction to integers, strings are parsed, and hexadecimal for VARBINARY; integers are microseconds to
-/// TIMESTAMP; anything prints to VARCHAR. Lengths are checked.
+/// Converts `value` to the type `wanted`.
+///
+/// - NULL converts to every type, and every type converts to VARCHAR.
+/// - Integers convert to any numeric type, and to TIMESTAMP as microseconds.
+/// - Other numbers convert to integers only if they have no fractional part.
+/// - Strings are parsed. VARBINARY expects hexadecimal digits.
+///
+/// # Errors
+///
+/// Fails if the value is malformed, out of range or too long, or if the types are incompatible.
 pub fn convert(value: &Value, wanted: Type) -> Result<Value, ConvertError> {
     if *value == Value::Null {
         return Ok(Value::Null);
@@ -31,7 +38,7 @@ pub fn convert(value: &Value, wanted: Type) -> Result<Value, ConvertError> {
         Type::Decimal => decimal(value),
         Type::Varchar { max, in_bytes } => varchar(value, max, in_bytes),
         Type::Varbinary { max } => varbinary(value, max),
-        Type::Timestamp => moment(value),
+        Type::Timestamp => to_timestamp(value),
     }
 }
 
@@ -47,7 +54,7 @@ fn integer(value: &Value, wanted: Type) -> Result<Value, ConvertError> {
             value.as_integer().map(i128::from).ok_or_else(|| unsupported(value, wanted))?
         }
     };
-    // The smallest number of each width is its NULL, and so no value of it.
+    // The minimum value of each integer type is reserved for NULL.
     let converted = match wanted {
         Type::TinyInt => i8::try_from(number).ok().filter(|n| *n != i8::MIN).map(Value::TinyInt),
         Type::SmallInt => i16::try_from(number).ok().filter(|n| *n != i16::MIN).map(Value::SmallInt),
@@ -67,7 +74,7 @@ fn float(value: &Value) -> Result<Value, ConvertError> {
         },
         other => other.as_integer().ok_or_else(|| unsupported(value, Type::Float))? as f64,
     };
-    // The smallest numbers are its NULL, and so no values of it.
+    // Values at or below the sentinel would be read back as NULL.
     if number <= NULL_FLOAT { Err(out_of_range(value, Type::Float)) } else { Ok(Value::Float(number)) }
 }
 
@@ -92,11 +99,11 @@ fn decimal(value: &Value) -> Result<Value, ConvertError> {
     })
 }
 
-fn moment(value: &Value) -> Result<Value, ConvertError> {
+fn to_timestamp(value: &Value) -> Result<Value, ConvertError> {
     let micros = match value {
         Value::Timestamp(micros) => *micros,
         Value::Varchar(text) => timestamp::parse_timestamp(text.trim())
-            .ok_or_else(|| ConvertError::NotATimestamp { value: shown(value) })?,
+            .ok_or_else(|| ConvertError::NotATimestamp { value: abbreviate(value) })?,
         other => other.as_integer().ok_or_else(|| unsupported(value, Type::Timestamp))?,
     };
     if micros == i64::MIN {
@@ -116,14 +123,14 @@ fn varchar(value: &Value, max: u32, in_bytes: bool) -> Result<Value, ConvertErro
     Ok(Value::Varchar(text))
 }
 
-/// Whether the text fits VARCHAR(max), in characters or in bytes.
+/// Checks that `text` fits in `VARCHAR(max)`, measured in bytes if `in_bytes` and in characters otherwise.
 #[inline]
 pub fn check_text_length(text: &str, max: u32, in_bytes: bool) -> Result<(), ConvertError> {
     let wanted = Type::Varchar { max, in_bytes };
     if text.len() > VALUE_BYTES_MAX as usize {
         return Err(ConvertError::TooLong { length: text.len(), unit: "bytes", wanted });
     }
-    // No text has more characters than bytes: the count is spared where it can't matter.
+    // A string has no more characters than bytes, so there is no need to count them if the bytes fit.
     if text.len() <= max as usize {
         return Ok(());
     }
@@ -131,7 +138,7 @@ pub fn check_text_length(text: &str, max: u32, in_bytes: bool) -> Result<(), Con
     if length > max as usize { Err(ConvertError::TooLong { length, unit, wanted }) } else { Ok(()) }
 }
 
-/// Whether the bytes fit VARBINARY(max).
+/// Checks that `bytes` fits in `VARBINARY(max)`.
 pub fn check_binary_length(bytes: &[u8], max: u32) -> Result<(), ConvertError> {
     if bytes.len() > max.min(VALUE_BYTES_MAX) as usize {
         let wanted = Type::Varbinary { max };
@@ -144,15 +151,15 @@ fn varbinary(value: &Value, max: u32) -> Result<Value, ConvertError> {
     let wanted = Type::Varbinary { max };
     let bytes = match value {
         Value::Varbinary(bytes) => bytes.clone(),
-        Value::Varchar(text) => bytes_of_hex(text).ok_or_else(|| malformed(value, wanted))?,
+        Value::Varchar(text) => decode_hex(text).ok_or_else(|| malformed(value, wanted))?,
         _ => return Err(unsupported(value, wanted)),
     };
     check_binary_length(&bytes, max)?;
     Ok(Value::Varbinary(bytes))
 }
 
-/// Two hexadecimal digits a byte, in either case.
-pub fn bytes_of_hex(text: &str) -> Option<Vec<u8>> {
+/// Decodes uppercase or lowercase hexadecimal digits. Returns `None` if the input is malformed.
+pub fn decode_hex(text: &str) -> Option<Vec<u8>> {
     let nibble = |b: u8| char::from(b).to_digit(16).map(|digit| digit as u8);
     let (pairs, rest) = text.as_bytes().as_chunks::<2>();
     if !rest.is_empty() {
@@ -161,8 +168,8 @@ pub fn bytes_of_hex(text: &str) -> Option<Vec<u8>> {
     pairs.iter().map(|[high, low]| Some(nibble(*high)? << 4 | nibble(*low)?)).collect()
 }
 
-/// A value's text in an error, cut to a length that a line of log can bear.
-fn shown(value: &Value) -> String {
+/// Formats a value for an error message, truncating it if it is long.
+fn abbreviate(value: &Value) -> String {
     const SHOWN_CHARACTERS_MAX: usize = 40;
     let text = value.to_string();
     if text.chars().count() <= SHOWN_CHARACTERS_MAX {
@@ -172,11 +179,11 @@ fn shown(value: &Value) -> String {
 }
 
 fn malformed(value: &Value, wanted: Type) -> ConvertError {
-    ConvertError::Malformed { value: shown(value), wanted }
+    ConvertError::Malformed { value: abbreviate(value), wanted }
 }
 
 fn out_of_range(value: &Value, wanted: Type) -> ConvertError {
-    ConvertError::OutOfRange { value: shown(value), wanted }
+    ConvertError::OutOfRange { value: abbreviate(value), wanted }
 }
 
 fn unsupported(value: &Value, wanted: Type) -> ConvertError {
@@ -207,12 +214,12 @@ mod tests {
         check(Value::Integer(-128), Type::TinyInt, Err("-128 is out of range for TINYINT"));
         check(Value::Integer(32_768), Type::SmallInt, Err("32768 is out of range for SMALLINT"));
         check(text(" 42 "), Type::Integer, Ok(Value::Integer(42)));
-        check(text("4x"), Type::Integer, Err("'4x' can't be read as INTEGER"));
+        check(text("4x"), Type::Integer, Err("cannot convert '4x' to INTEGER"));
         check(Value::Float(3.0), Type::BigInt, Ok(Value::BigInt(3)));
-        check(Value::Float(3.5), Type::BigInt, Err("'3.5' can't be read as BIGINT"));
+        check(Value::Float(3.5), Type::BigInt, Err("cannot convert '3.5' to BIGINT"));
         check(Value::Float(1e300), Type::BigInt, Err("1E300 is out of range for BIGINT"));
         check(Value::Timestamp(9), Type::BigInt, Ok(Value::BigInt(9)));
-        check(Value::Varbinary(vec![1]), Type::BigInt, Err("VARBINARY does not convert to BIGINT"));
+        check(Value::Varbinary(vec![1]), Type::BigInt, Err("cannot convert VARBINARY to BIGINT"));
         check(Value::Null, Type::BigInt, Ok(Value::Null));
     }
 
@@ -220,7 +227,7 @@ mod tests {
     fn fractions() {
         check(Value::Integer(2), Type::Float, Ok(Value::Float(2.0)));
         check(text("1e3"), Type::Float, Ok(Value::Float(1000.0)));
-        check(text("inf"), Type::Float, Err("'inf' can't be read as FLOAT"));
+        check(text("inf"), Type::Float, Err("cannot convert 'inf' to FLOAT"));
         check(Value::Float(-1.7e308), Type::Float, Err("-1.7E308 is out of range for FLOAT"));
         check(text("-1.75e308"), Type::Float, Err("-1.75e308 is out of range for FLOAT"));
         check(Value::Float(f64::NEG_INFINITY), Type::Float, Err("-inf is out of range for FLOAT"));
@@ -235,10 +242,10 @@ mod tests {
     }
 
     #[test]
-    fn moments() {
+    fn timestamps() {
         check(Value::Integer(7), Type::Timestamp, Ok(Value::Timestamp(7)));
         check(text("1970-01-02"), Type::Timestamp, Ok(Value::Timestamp(86_400_000_000)));
-        let expected = "'soon' can't be read as TIMESTAMP, expected YYYY-MM-DD[ hh:mm:ss[.ffffff]]";
+        let expected = "cannot convert 'soon' to TIMESTAMP: expected YYYY-MM-DD[ hh:mm:ss[.ffffff]]";
         check(text("soon"), Type::Timestamp, Err(expected));
     }
 
@@ -256,13 +263,13 @@ mod tests {
         );
         let binary = Type::Varbinary { max: 2 };
         check(text("0aFF"), binary, Ok(Value::Varbinary(vec![10, 255])));
-        check(text("0a0"), binary, Err("'0a0' can't be read as VARBINARY(2)"));
+        check(text("0a0"), binary, Err("cannot convert '0a0' to VARBINARY(2)"));
         check(text("0a0a0a"), binary, Err("a value of 3 bytes is too long for VARBINARY(2)"));
     }
 
     proptest! {
         #[test]
-        fn any_text_to_any_type(text in ".{0,30}") {
+        fn arbitrary_strings_do_not_panic(text in ".{0,30}") {
             for wanted in [Type::TinyInt, Type::Float, Type::Decimal, Type::Timestamp, Type::Varbinary { max: 9 }] {
                 let _ = convert(&Value::Varchar(text.clone()), wanted);
             }

@@ -1,4 +1,4 @@
-//! Text form and range of [`Decimal`]. Never knows columns.
+//! Construction, parsing and formatting of [`Decimal`].
 
 pub(super) mod arithmetic;
 
@@ -6,21 +6,21 @@ use std::{fmt, str::FromStr};
 
 use super::Decimal;
 
-/// Digits after the point.
+/// The number of digits after the decimal point.
 pub const DECIMAL_SCALE: u32 = 12;
-/// Digits before the point, at most.
+/// The maximum number of digits before the decimal point.
 pub const DECIMAL_INTEGER_DIGITS_MAX: usize = 26;
-/// `10^12`: what the number 1 is stored as.
+/// The unscaled representation of 1, which is `10^12`.
 pub const DECIMAL_ONE: i128 = 10_i128.pow(DECIMAL_SCALE);
-/// The largest unscaled magnitude is one less than this.
+/// The exclusive upper bound on the unscaled magnitude.
 const MAGNITUDE_LIMIT: i128 = 10_i128.pow(38);
 
-/// Why a text is not a DECIMAL.
+/// An error in parsing a DECIMAL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecimalError {
     #[error("not a decimal number")]
     Malformed,
-    #[error("more than {DECIMAL_INTEGER_DIGITS_MAX} digits before the point")]
+    #[error("more than {DECIMAL_INTEGER_DIGITS_MAX} digits before the decimal point")]
     OutOfRange,
 }
 
@@ -30,37 +30,42 @@ impl Decimal {
     pub const MAX: Decimal = Decimal(MAGNITUDE_LIMIT - 1);
     pub const MIN: Decimal = Decimal(1 - MAGNITUDE_LIMIT);
 
-    /// `digits / 10^places`: `Decimal::new(25, 2)` is 0.25. For constants.
+    /// Creates the number `digits / 10^places`. For example, `Decimal::new(25, 2)` is 0.25.
     ///
     /// # Panics
-    /// If there are more than 12 places.
+    ///
+    /// Panics if `places` is greater than 12.
     pub const fn new(digits: i64, places: u32) -> Decimal {
-        assert!(places <= DECIMAL_SCALE, "a DECIMAL has 12 places");
+        assert!(places <= DECIMAL_SCALE, "DECIMAL supports at most 12 decimal places");
         Decimal(digits as i128 * 10_i128.pow(DECIMAL_SCALE - places))
     }
 
-    /// From the unscaled number, when it has at most 38 digits.
+    /// Creates the number `unscaled / 10^12`, or returns `None` if it has more than 38 digits.
     pub fn from_unscaled(unscaled: i128) -> Option<Decimal> {
         (-MAGNITUDE_LIMIT < unscaled && unscaled < MAGNITUDE_LIMIT).then_some(Decimal(unscaled))
     }
 
-    /// Every 64-bit integer is a DECIMAL.
+    /// Converts an integer. Every `i64` is in range.
     pub const fn from_integer(integer: i64) -> Decimal {
         Decimal::new(integer, 0)
     }
 
-    /// The integer it equals, when it has no fraction.
+    /// Returns the value as an integer, or `None` if it has a fractional part.
     pub fn to_integer(self) -> Option<i128> {
         (self.0 % DECIMAL_ONE == 0).then_some(self.0 / DECIMAL_ONE)
     }
 
-    /// The nearest double.
+    /// Converts the value to `f64`, which may lose precision.
     pub fn to_f64(self) -> f64 {
-        // The whole part and the fraction apart: each is exact, or nearly, where the unscaled number is not.
+        // Converting the integer and fractional parts separately loses less precision.
         (self.0 / DECIMAL_ONE) as f64 + (self.0 % DECIMAL_ONE) as f64 / DECIMAL_ONE as f64
     }
 
-    /// Rounded half up at the twelfth place, as VoltDB does.
+    /// Converts a float, rounding half away from zero to 12 decimal places, as VoltDB does.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the number is not finite or is out of range.
     pub fn from_f64(number: f64) -> Result<Decimal, DecimalError> {
         if !number.is_finite() {
             return Err(DecimalError::Malformed);
@@ -70,7 +75,7 @@ impl Decimal {
 }
 
 impl fmt::Display for Decimal {
-    /// With all twelve places, as VoltDB prints it; `{:.2}` prints two, rounded half up.
+    /// Prints all 12 decimal places, as VoltDB does. A precision such as `{:.2}` rounds half away from zero.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let magnitude = self.0.unsigned_abs();
         if f.precision().is_some() || f.width().is_some() || f.sign_plus() {
@@ -91,7 +96,7 @@ impl fmt::Display for Decimal {
 impl FromStr for Decimal {
     type Err = DecimalError;
 
-    /// `[+|-]digits[.digits]`; further places are rounded half up.
+    /// Parses `[+|-]digits[.digits]`, rounding half away from zero to 12 decimal places.
     fn from_str(text: &str) -> Result<Decimal, DecimalError> {
         let (negative, digits) = match text.as_bytes().first() {
             Some(b'-') => (true, &text[1..]),
@@ -126,7 +131,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn text() {
+    fn parses_and_formats() {
         let check = |text: &str, unscaled: i128| assert_eq!(text.parse(), Ok(Decimal(unscaled)), "{text}");
         check("1", DECIMAL_ONE);
         check("-1.5", -1_500_000_000_000);
@@ -148,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn text_in_a_format() {
+    fn honors_format_options() {
         let price = Decimal::new(-12_345, 3);
         assert_eq!(
             format!("{price:.2}|{price:9.1}|{price:<5.0}|{price:.99}"),
@@ -169,7 +174,7 @@ mod tests {
         }
 
         #[test]
-        fn any_text(text in ".{0,40}") {
+        fn arbitrary_strings_do_not_panic(text in ".{0,40}") {
             let _ = text.parse::<Decimal>();
         }
     }

@@ -1,12 +1,11 @@
-//! How a value prints: as VoltDB prints it in CSV and in conversions to VARCHAR.
+//! Formats values as VoltDB does in CSV output and in conversions to VARCHAR.
 
 use std::fmt;
 
 use super::{Value, timestamp};
 
 impl fmt::Display for Value {
-    /// NULL prints as `NULL`, binary as upper-case hexadecimal, FLOAT in the shortest form that reads back as
-    /// the same.
+    /// Prints NULL as `NULL`, binary as uppercase hexadecimal, and FLOAT in its shortest round-trip form.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Value::Null => f.write_str("NULL"),
@@ -23,13 +22,13 @@ impl fmt::Display for Value {
     }
 }
 
-/// With an exponent outside of 0.001 to 10^7, so that no number prints as hundreds of digits.
+/// Writes a FLOAT, using scientific notation outside the range 0.001 to 10^7 to keep the output short.
 fn write_float(number: f64, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     let magnitude = number.abs();
     if magnitude != 0.0 && number.is_finite() && !(1e-3..1e7).contains(&magnitude) {
         return write!(f, "{number:E}");
     }
     write!(f, "{number}")?;
-    // A FLOAT is told from an integer by its point.
+    // The decimal point distinguishes a FLOAT from an integer.
     if number.is_finite() && number.fract() == 0.0 { f.write_str(".0") } else { Ok(()) }
 }

@@ -1,11 +1,13 @@
-//! The order of values, across types where they compare: for ad hoc queries and for naive models in tests.
+//! A total order over values of all types, used by ad hoc queries and by reference models in tests.
 
 use std::cmp::Ordering;
 
 use super::{Decimal, Value};
 
-/// A total order: NULL first, then numbers (of any type, by magnitude; a TIMESTAMP is its microseconds), then
-/// text by bytes, then binary.
+/// Compares two values. NULL sorts first, followed by numbers, strings and binary values.
+///
+/// Numbers of different types compare numerically, and a TIMESTAMP compares as microseconds. Strings compare
+/// bytewise.
 pub fn compare(left: &Value, right: &Value) -> Ordering {
     use Value::{Decimal as D, Float as F};
     match (left, right) {
@@ -36,7 +38,7 @@ fn is_number(value: &Value) -> bool {
     rank(value) == 1
 }
 
-/// An integer's or a TIMESTAMP's number.
+/// Returns the value of an integer or TIMESTAMP.
 fn exact(value: &Value) -> Option<i64> {
     match value {
         Value::Timestamp(micros) => Some(*micros),
@@ -47,9 +49,7 @@ fn exact(value: &Value) -> Option<i64> {
 fn unscaled(value: &Value) -> Decimal {
     match value {
         Value::Decimal(decimal) => *decimal,
-        other => {
-            Decimal::from_integer(exact(other).expect("a number that is no FLOAT and no DECIMAL is exact"))
-        }
+        other => Decimal::from_integer(exact(other).expect("the value is an integer or a timestamp")),
     }
 }
 
@@ -63,10 +63,10 @@ pub fn compare_floats(left: f64, right: f64) -> Ordering {
     left.partial_cmp(&right).unwrap_or_else(|| left.is_nan().cmp(&right.is_nan()))
 }
 
-/// A FLOAT against a number of another type, without the loss that making the other a FLOAT would bring.
+/// Compares a FLOAT with an exact number, without losing precision by converting that number to FLOAT.
 fn compare_float(left: f64, right: &Value) -> Ordering {
     let right = unscaled(right).0;
-    // Beyond every DECIMAL on either side, and not a number: above all.
+    // NaN sorts last, and a magnitude of 1e27 is outside the range of every exact type.
     if left.is_nan() || left >= 1e27 {
         return Ordering::Greater;
     }
@@ -112,9 +112,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_total_order(mut values in proptest::collection::vec(any_value(), 3)) {
+        fn order_is_total(mut values in proptest::collection::vec(any_value(), 3)) {
             values.sort_by(compare);
-            let [a, b, c] = &values[..] else { unreachable!("three were asked for") };
+            let [a, b, c] = &values[..] else { unreachable!("the strategy generates three values") };
             prop_assert_ne!(compare(a, b), Ordering::Greater);
             prop_assert_ne!(compare(b, c), Ordering::Greater);
             prop_assert_ne!(compare(a, c), Ordering::Greater);

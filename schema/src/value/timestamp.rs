@@ -1,5 +1,5 @@
-//! TIMESTAMP's text form and the calendar behind it: UTC, proleptic Gregorian, microseconds since 1970.
-//! Never knows what time it is.
+//! Parsing, formatting and calendar arithmetic for TIMESTAMP values. A timestamp is a number of microseconds
+//! since the Unix epoch, and dates use the proleptic Gregorian calendar in UTC.
 
 use std::fmt;
 
@@ -10,20 +10,20 @@ const MICROS_PER_MINUTE: i64 = 60 * MICROS_PER_SECOND;
 /// The calendar repeats after an era of 400 years.
 const DAYS_PER_ERA: i64 = 146_097;
 
-/// A day of the calendar.
+/// A calendar date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Date {
     pub year: i32,
-    /// From 1.
+    /// The month, from 1 to 12.
     pub month: u32,
-    /// From 1.
+    /// The day of the month, starting at 1.
     pub day: u32,
 }
 
 impl Date {
-    /// Of a count of days since 1970-01-01. Every day that a TIMESTAMP can hold fits.
+    /// Converts a number of days since 1970-01-01 to a date. Supports the full TIMESTAMP range.
     pub fn from_days(days: i64) -> Date {
-        // Counted from 0000-03-01, so that a leap day ends its year, in eras of 400 years.
+        // Count 400-year eras from 0000-03-01, so that each leap day falls at the end of a year.
         let days = days + 719_468;
         let era = days.div_euclid(DAYS_PER_ERA);
         let day_of_era = days.rem_euclid(DAYS_PER_ERA);
@@ -37,7 +37,7 @@ impl Date {
         Date { year: year as i32, month: month as u32, day: day as u32 }
     }
 
-    /// Days since 1970-01-01.
+    /// Returns the number of days since 1970-01-01.
     pub fn to_days(self) -> i64 {
         let year = i64::from(self.year) - i64::from(self.month <= 2);
         let era = year.div_euclid(400);
@@ -64,7 +64,7 @@ impl Date {
         self.to_days() - Date { month: 1, day: 1, ..self }.to_days()
     }
 
-    /// Whether the calendar has this day.
+    /// Returns whether this is a valid calendar date.
     pub fn exists(self) -> bool {
         (1..=12).contains(&self.month) && self.day >= 1 && Date::from_days(self.to_days()) == self
     }
@@ -82,12 +82,12 @@ pub fn days_since_sunday(days: i64) -> i64 {
     days_since_monday(days + 1)
 }
 
-/// The day a moment falls on.
+/// Returns the UTC date of a timestamp.
 pub fn date_of(timestamp_us: i64) -> Date {
     Date::from_days(timestamp_us.div_euclid(MICROS_PER_DAY))
 }
 
-/// Prints a moment as VoltDB does: `yyyy-MM-dd hh:mm:ss.ffffff`.
+/// A wrapper that formats a timestamp as VoltDB does: `yyyy-MM-dd hh:mm:ss.ffffff`.
 #[derive(Clone, Copy, Debug)]
 pub struct Display(pub i64);
 
@@ -98,7 +98,7 @@ impl fmt::Display for Display {
         let seconds = micros / MICROS_PER_SECOND;
         let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
         let fraction = micros % MICROS_PER_SECOND;
-        // Each answer of a policy has a time, and `write!` is slow at padding numbers.
+        // Every policy response contains a timestamp, and zero-padding with `write!` is slow.
         let mut text = *b"-00-00 00:00:00.000000";
         let parts =
             [(3, month.into()), (6, day.into()), (9, hour), (12, minute), (15, second), (22, fraction)];
@@ -114,11 +114,13 @@ impl fmt::Display for Display {
     }
 }
 
-/// Reads `YYYY-MM-DD[ hh:mm:ss[.fraction]]`, `T` for the space and `Z` at the end allowed, as microseconds
-/// since 1970. `None` for anything else, for days that don't exist, and for a fraction finer than a
-/// microsecond: VoltDB refuses it, too.
+/// Parses `YYYY-MM-DD[ hh:mm:ss[.fraction]]` into microseconds since the Unix epoch. A `T` separator and a
+/// trailing `Z` are allowed.
+///
+/// Returns `None` for other formats and invalid dates. Like VoltDB, it also rejects sub-microsecond
+/// precision.
 pub fn parse_timestamp(text: &str) -> Option<i64> {
-    ParsedTimestamp::parse(text).filter(|moment| moment.is_plain).map(ParsedTimestamp::utc_us)
+    ParsedTimestamp::parse(text).filter(|parsed| parsed.is_plain).map(ParsedTimestamp::utc_us)
 }
 
 /// Parses like [`parse_timestamp`], but also accepts the negative and long years that [`Display`] prints.
@@ -147,10 +149,9 @@ pub fn parse_any_year(text: &str) -> Option<i64> {
     i64::try_from(micros).ok()
 }
 
-/// Reads a moment as programs write it (ISO 8601), as microseconds since 1970: besides what
-/// [`parse_timestamp`] takes, it may have an offset from UTC, no seconds, and a finer fraction, which is cut
-/// off.
-pub fn parse_moment(text: &str) -> Option<i64> {
+/// Parses an ISO 8601 timestamp into microseconds since the Unix epoch. Unlike [`parse_timestamp`], it
+/// accepts a UTC offset and omitted seconds, and truncates sub-microsecond digits.
+pub fn parse_iso8601(text: &str) -> Option<i64> {
     ParsedTimestamp::parse(text).map(ParsedTimestamp::utc_us)
 }
 
@@ -161,11 +162,12 @@ pub struct ParsedTimestamp {
     local_us: i64,
     /// The offset ahead of UTC in microseconds, if the text specifies one.
     offset_us: Option<i64>,
-    /// Whether nothing was truncated, omitted or converted.
+    /// Whether the text is in the strict format that `parse_timestamp` accepts.
     is_plain: bool,
 }
 
 impl ParsedTimestamp {
+    /// Parses an ISO 8601 date or timestamp. Returns `None` if the text is malformed.
     pub fn parse(text: &str) -> Option<ParsedTimestamp> {
         let (date, rest) = text.as_bytes().split_at_checked(10)?;
         if date[4] != b'-' || date[7] != b'-' {
@@ -195,7 +197,7 @@ impl ParsedTimestamp {
                 let (fraction_us, is_exact, zone) = fraction(rest)?;
                 (second * MICROS_PER_SECOND + fraction_us, is_exact, zone)
             }
-            // Java leaves out seconds that are 0.
+            // Java omits the seconds when they are zero.
             zone => (0, false, zone),
         };
         let offset_us = match zone {
@@ -209,18 +211,18 @@ impl ParsedTimestamp {
         Some(ParsedTimestamp { local_us: midnight + minute_us + second_us, offset_us, is_plain })
     }
 
-    /// Whether it is the same moment at every place.
+    /// Returns whether the text specified `Z` or a UTC offset.
     pub fn has_zone(self) -> bool {
         self.offset_us.is_some()
     }
 
-    /// Microseconds since 1970; without a zone it is UTC.
+    /// Returns microseconds since the Unix epoch, assuming UTC if the text had no offset.
     pub fn utc_us(self) -> i64 {
         self.local_us - self.offset_us.unwrap_or(0)
     }
 }
 
-/// Of `hh:mm`, `hhmm` or `hh`.
+/// Parses `hh:mm`, `hhmm` or `hh` into minutes.
 fn minute_of_day(text: &[u8]) -> Option<i64> {
     let (hour, minute) = match text {
         [_, _] => (text, &b"00"[..]),
@@ -231,7 +233,8 @@ fn minute_of_day(text: &[u8]) -> Option<i64> {
     (hour <= 23 && minute <= 59).then_some(hour * 60 + minute)
 }
 
-/// Microseconds of a fraction, if the text begins with one, whether they are all of it, and what follows.
+/// Parses an optional fraction of a second. Returns the microseconds, whether they are exact, and the
+/// remaining text.
 fn fraction(text: &[u8]) -> Option<(i64, bool, &[u8])> {
     let [b'.', text @ ..] = text else { return Some((0, true, text)) };
     let length = text.iter().take_while(|byte| byte.is_ascii_digit()).count();
@@ -254,7 +257,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn text() {
+    fn parses_and_formats() {
         let check = |text: &str, expected: Option<i64>| assert_eq!(parse_timestamp(text), expected, "{text}");
         check("1970-01-01", Some(0));
         check("1970-01-01 00:00:00.000001", Some(1));
@@ -262,7 +265,7 @@ mod tests {
         check("2024-02-29T12:00:00", Some(1_709_208_000 * MICROS_PER_SECOND));
         check("2024-02-29T12:00:00Z", Some(1_709_208_000 * MICROS_PER_SECOND));
         check("2024-02-29 12:00:00.123456000", Some(1_709_208_000_123_456));
-        for wrong in [
+        for invalid in [
             "",
             "2023-02-29",
             "2024-13-01",
@@ -278,13 +281,13 @@ mod tests {
             "2024-01-01 23:00:00+01:00",
             "2024/01/01",
         ] {
-            check(wrong, None);
+            check(invalid, None);
         }
         assert_eq!(Display(1_709_208_000_123_456).to_string(), "2024-02-29 12:00:00.123456");
     }
 
     #[test]
-    fn moments_as_programs_write_them() {
+    fn parses_iso8601_variants() {
         let nine = parse_timestamp("2026-03-02 09:00:00");
         assert!(nine.is_some());
         for text in [
@@ -296,10 +299,10 @@ mod tests {
             "2026-03-02T04:30-04:30",
             "2026-03-01T23:00:00-10:00",
         ] {
-            assert_eq!(parse_moment(text), nine, "{text}");
+            assert_eq!(parse_iso8601(text), nine, "{text}");
             assert_eq!(parse_timestamp(text), None, "{text}");
         }
-        for wrong in [
+        for invalid in [
             "+01:00",
             "2026-03-02+01:00",
             "2026-03-02T1000",
@@ -310,18 +313,18 @@ mod tests {
             "2026-03-02T10:00:00.Z",
             "é-03-02T10:00:00é01:00",
         ] {
-            assert_eq!(parse_moment(wrong), None, "{wrong}");
+            assert_eq!(parse_iso8601(invalid), None, "{invalid}");
         }
     }
 
     #[test]
-    fn the_extremes_print() {
+    fn formats_extreme_values() {
         assert_eq!(Display(i64::MIN).to_string(), "-290308-12-21 19:59:05.224192");
         assert_eq!(Display(i64::MAX).to_string(), "294247-01-10 04:00:54.775807");
     }
 
     #[test]
-    fn days_follow_each_other() {
+    fn consecutive_days_round_trip() {
         let mut last = Date { year: 1599, month: 12, day: 31 };
         for days in last.to_days() + 1..(Date { year: 2405, month: 1, day: 1 }).to_days() {
             let date = Date::from_days(days);
@@ -341,8 +344,8 @@ mod tests {
         }
 
         #[test]
-        fn any_text(text in "[0-9: .TZ+-]{0,30}|.{0,30}") {
-            let _ = parse_moment(&text);
+        fn arbitrary_strings_do_not_panic(text in "[0-9: .TZ+-]{0,30}|.{0,30}") {
+            let _ = parse_iso8601(&text);
         }
     }
 }

@@ -1,14 +1,14 @@
-//! How far the demo's export to another cluster is.
+//! Configuration and progress of the demo's export to an external Kafka cluster.
 
 use crate::cli::output::grouped;
 use serde_json::{Value as Json, json};
 use tollgate_config::export::ExportConfig;
 use tollgate_services::export::stats::{ExportState, PartitionExportStatus};
 
-/// Rows waiting for a cluster that is away, at most: the demo need not fill the memory.
+/// Backlog limit, lower than the default to bound memory use while Kafka is unreachable.
 const BACKLOG_ROWS_MAX: u64 = 1_000_000;
 
-/// What leaves, at least once.
+/// Returns an at-least-once export of the metro streams.
 pub(super) fn config(brokers: &str) -> ExportConfig {
     ExportConfig {
         name: "demo".to_string(),
@@ -19,18 +19,18 @@ pub(super) fn config(brokers: &str) -> ExportConfig {
     }
 }
 
-/// All streams together.
+/// Export progress, summed over all streams.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Exported {
+pub(super) struct ExportProgress {
     pub(super) rows: u64,
     pub(super) lag_rows: u64,
     pub(super) state: &'static str,
 }
 
-impl Exported {
-    /// `None`: the demo has no export.
-    pub(super) fn of(lanes: &[PartitionExportStatus]) -> Option<Exported> {
-        let is_any = |state| lanes.iter().any(|lane| lane.state == state);
+impl ExportProgress {
+    /// Sums the progress of all partitions. Returns `None` if the demo has no export.
+    pub(super) fn from_partitions(partitions: &[PartitionExportStatus]) -> Option<ExportProgress> {
+        let is_any = |state| partitions.iter().any(|partition| partition.state == state);
         let state = if is_any(ExportState::Stopped) {
             "stopped"
         } else if is_any(ExportState::Waiting) {
@@ -40,9 +40,9 @@ impl Exported {
         } else {
             "running"
         };
-        (!lanes.is_empty()).then(|| Exported {
-            rows: lanes.iter().map(|lane| lane.rows).sum(),
-            lag_rows: lanes.iter().map(|lane| lane.lag_rows).sum(),
+        (!partitions.is_empty()).then(|| ExportProgress {
+            rows: partitions.iter().map(|partition| partition.rows).sum(),
+            lag_rows: partitions.iter().map(|partition| partition.lag_rows).sum(),
             state,
         })
     }

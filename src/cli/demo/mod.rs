@@ -1,6 +1,7 @@
-//! `tollgate demo`: a server in this process and the metro's simulators against its Volt and Kafka ports,
-//! with a live table. [`payments`] has payments and rules that can be changed in place of the metro,
-//! [`cluster`] several nodes. [`simulate`] and [`replay`] send load to a server that is already running.
+//! `tollgate demo`: runs the metro simulators against an in-process server and shows live statistics.
+//!
+//! `payments` is an alternative demo with editable rules, and `cluster` runs several nodes. `simulate` and
+//! `replay` send load to a server that is already running.
 
 mod cluster;
 mod exported;
@@ -67,51 +68,50 @@ impl DemoCommand {
     }
 }
 
-/// Start a server on ./tollgate-demo and run a metro against it, with a live table
+/// Run the metro example with simulated traffic and live statistics
 #[derive(Args)]
 #[command(after_help = EXAMPLES, args_conflicts_with_subcommands = true)]
 pub(super) struct Demo {
     #[command(subcommand)]
     other: Option<OtherDemo>,
-    /// Run a cluster of so many processes, each time a new one; the keys k, p and s kill, pause and slow its
-    /// leader
+    /// Run a temporary cluster of 3 to 7 nodes; press k, p or s to kill, pause or slow the leader
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(3..=7), conflicts_with_all = ["kafka", "window"])]
     nodes: Option<u8>,
-    /// Have that happen by itself, every few seconds
+    /// Inject a leader fault automatically every few seconds
     #[arg(long, requires = "nodes")]
     chaos: bool,
-    /// Entries a second, or max
+    /// Entry taps per second, or `max`
     #[arg(long, value_name = "N", default_value = "5000", value_parser = workload::rate)]
     rate: Rate,
-    /// How many cards there are
+    /// Number of cards
     #[arg(long, value_name = "N", default_value_t = CARDS, value_parser = clap::value_parser!(i32).range(1..))]
     cards: i32,
-    /// Where the log and the snapshots are; a second run on the same directory goes on with what is there
+    /// Data directory; existing data is reused
     #[arg(long, value_name = "DIR", default_value = "tollgate-demo", value_parser = options::path())]
     data_dir: PathBuf,
     #[command(flatten)]
     seconds: Seconds,
     #[command(flatten)]
     ports: Ports,
-    /// Also export FRAUD, TRIPS and CARD_ALERT_EXPORT to the Kafka cluster there
+    /// Also export the FRAUD, TRIPS and CARD_ALERT_EXPORT streams to this Kafka cluster
     #[arg(long, value_name = "HOST:PORT")]
     kafka: Option<String>,
-    /// Calls that may wait for their reply, for each simulator
+    /// Maximum in-flight calls per simulator
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     window: u32,
-    /// Print the summary as one line of JSON, the only one on standard output
+    /// Print only the summary to standard output, as one line of JSON
     #[arg(long)]
     json: bool,
 }
 
-/// What runs in place of the metro.
+/// Alternatives to the metro demo.
 #[derive(Subcommand)]
 enum OtherDemo {
     Payments(payments::PaymentsDemo),
 }
 
 const EXAMPLES: &str = "\
-Ctrl-C or SIGTERM ends it cleanly, with a summary. The seconds count from when the riders begin.
+Ctrl-C or SIGTERM stops the demo and prints a summary. --seconds does not include the setup time.
 Examples:
   tollgate demo
   tollgate demo payments
@@ -120,8 +120,7 @@ Examples:
   tollgate demo --rate 50000 --seconds 30 --json
   tollgate demo --data-dir /tmp/metro --volt-port 0 --http-port 0 --kafka-port 0 --cards 10000";
 
-/// How often the live table is drawn.
-const DRAW_EVERY: Duration = Duration::from_secs(1);
+const REDRAW_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Demo {
     fn run(self) -> Result<ExitCode> {
@@ -133,7 +132,7 @@ impl Demo {
         if let Some(OtherDemo::Payments(payments)) = self.other {
             return payments.run(tollgate_metro::registry());
         }
-        // The table shows that an export waits.
+        // The live table already shows a stalled export, so suppress those warnings.
         start_logging("warn,tollgate_services::export::stats=error")?;
         let stop = StopSignal::on_signals()?;
         let is_new = !self.data_dir.exists();
@@ -142,22 +141,22 @@ impl Demo {
         let node = Node::start(self.config(listen), Arc::new(tollgate_metro::registry()))?;
         announce(&node, &self.data_dir, is_new);
         let outcome = self.simulate(&node, &stop);
-        // Whatever happened, what was acknowledged is kept in order.
-        let facts = DemoStats::of(&node.status());
+        // Shut the node down cleanly even if the simulation failed.
+        let stats = DemoStats::from_status(&node.status());
         eprintln!("stopping the server");
         node.stop();
-        let (view, failed) = outcome?;
+        let (view, run_result) = outcome?;
         if self.json {
             let mut line = view.report().json();
-            line.extend(facts.json());
+            line.extend(stats.json());
             line.insert("fraud_read".to_string(), json!(view.fraud_read()));
             line.insert("cards".to_string(), json!(self.cards));
             print_json(&Json::Object(line))?;
         } else {
             let read = format!("fraud read over Kafka: {}\n", grouped(view.fraud_read()));
-            print_line((view.report().text() + &read + &facts.text()).trim_end())?;
+            print_line((view.report().text() + &read + &stats.text()).trim_end())?;
         }
-        failed?;
+        run_result?;
         Ok(ExitCode::SUCCESS)
     }
 
@@ -169,10 +168,10 @@ impl Demo {
         config
     }
 
-    /// What the run came to, and the error that ended it, if one did.
+    /// Runs the simulators. Returns the statistics and the error that ended the run, if any.
     fn simulate(&self, node: &Node, stop: &Arc<StopSignal>) -> Result<(View, Result<()>)> {
         let server = node.volt_address.into();
-        drive::line::create(&server).context("stations and trains")?;
+        drive::line::create(&server).context("cannot create stations and trains")?;
         let mut drive = DriverContext { server, stop: stop.clone(), end: None, window: self.window };
         let created = create_cards(&drive, self.cards);
         if stop.is_stopped() {
@@ -187,37 +186,42 @@ impl Demo {
         let mut console = format!("the console is at http://{}/", node.http_address);
         if self.cards >= COPIED_CARD {
             drive::riders::copied_card(&drive, &view.tallies().rides)?;
-            console += &format!(": ask it why card {COPIED_CARD} was refused");
+            console += &format!(" (look up card {COPIED_CARD} to see why it was declined)");
         }
         eprintln!("{console}");
         let simulators = Simulators::start(&drive, &kafka, self.rate, self.cards, view.tallies())?;
         let mut next = began;
         loop {
-            next += DRAW_EVERY;
-            let told = stop.wait_until(stop::earlier(next, drive.end));
-            if told || stop::has_passed(drive.end) {
+            next += REDRAW_INTERVAL;
+            let stopped = stop.wait_until(stop::earlier(next, drive.end));
+            if stopped || stop::has_passed(drive.end) {
                 break;
             }
-            view.draw(&DemoStats::of(&node.status()), reader.read());
+            view.draw(&DemoStats::from_status(&node.status()), reader.read());
         }
         view.end();
         stop.stop();
-        let failed = simulators.join();
+        let run_result = simulators.join();
         view.close();
-        view.fraud_was_read(reader.finish(view.frauds()));
-        Ok((view, failed))
+        view.set_fraud_read(reader.finish(view.frauds()));
+        Ok((view, run_result))
     }
 }
 
-/// Says where the node is and what it found.
+/// Prints the node's addresses and recovery statistics.
 fn announce(node: &Node, data_dir: &Path, is_new: bool) {
     eprintln!(
-        "serving VoltDB clients at {}, HTTP at {}, Kafka clients at {}, PostgreSQL clients at {}; data in {}, {}",
+        "serving VoltDB clients at {}, HTTP at {}, Kafka clients at {}, PostgreSQL clients at {}; data in \
+         {}, {}",
         node.volt_address,
         node.http_address,
         node.kafka_address,
         node.postgres_address,
         data_dir.display(),
-        if is_new { "which is new".to_string() } else { NodeStats::of(&node.status()).recovery_text() }
+        if is_new {
+            "newly created".to_string()
+        } else {
+            NodeStats::from_status(&node.status()).recovery_text()
+        }
     );
 }

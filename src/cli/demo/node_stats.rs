@@ -19,7 +19,7 @@ pub(super) struct NodeStats {
 }
 
 impl NodeStats {
-    pub(super) fn of(status: &NodeStatus) -> NodeStats {
+    pub(super) fn from_status(status: &NodeStatus) -> NodeStats {
         let tables = status.storage.partitions.iter().flat_map(|partition| &partition.tables);
         NodeStats {
             resident_bytes: status.process.resident_bytes,
@@ -35,11 +35,7 @@ impl NodeStats {
     }
 
     pub(super) fn recovery_text(&self) -> String {
-        format!(
-            "recovered {} blocks of the log in {} ms",
-            grouped(self.recovered_blocks),
-            grouped(self.recovery_ms)
-        )
+        format!("recovered {} WAL blocks in {} ms", grouped(self.recovered_blocks), grouped(self.recovery_ms))
     }
 
     pub(super) fn log_text(&self) -> String {
@@ -58,13 +54,13 @@ impl NodeStats {
         format!("{} resident, {} rows", bytes_text(self.resident_bytes), grouped(self.rows))
     }
 
-    /// The end of a summary.
+    /// Formats the node's lines of the final summary.
     pub(super) fn text(&self) -> String {
         format!("log: {}\nmemory: {}\n", self.log_text(), self.memory_text())
     }
 
     pub(super) fn json(&self) -> Map<String, Json> {
-        let Json::Object(facts) = json!({
+        let Json::Object(fields) = json!({
             "resident_bytes": self.resident_bytes,
             "rows": self.rows,
             "log_bytes": self.log_bytes,
@@ -76,6 +72,6 @@ impl NodeStats {
         }) else {
             unreachable!("the literal is an object")
         };
-        facts
+        fields
     }
 }

@@ -1,5 +1,5 @@
-//! Where the demo listens: at the product's own ports, or at free ones where these are taken. A port that the
-//! user names is not replaced.
+//! Port selection for the demos. A default port that is in use is replaced with a free one. An explicitly
+//! requested port is never replaced.
 
 use anyhow::{Result, ensure};
 use clap::Args;
@@ -12,53 +12,54 @@ use tollgate_config::Listen;
 /// Ports on the loopback address.
 #[derive(Args, Default)]
 pub(super) struct Ports {
-    /// Port for VoltDB clients, on loopback; 0 picks a free one [default: 21212, or a free one]
+    /// Loopback port for VoltDB clients; 0 picks a free port [default: 21212 if available]
     #[arg(long, value_name = "PORT")]
     volt_port: Option<u16>,
-    /// Port for HTTP, on loopback; 0 picks a free one [default: 8080, or a free one]
+    /// Loopback port for HTTP; 0 picks a free port [default: 8080 if available]
     #[arg(long, value_name = "PORT")]
     http_port: Option<u16>,
-    /// Port for Kafka clients, on loopback; 0 picks a free one [default: 9092, or a free one]
+    /// Loopback port for Kafka clients; 0 picks a free port [default: 9092 if available]
     #[arg(long, value_name = "PORT")]
     kafka_port: Option<u16>,
-    /// Port for PostgreSQL clients, on loopback; 0 picks a free one [default: 5432, or a free one]
+    /// Loopback port for PostgreSQL clients; 0 picks a free port [default: 5432 if available]
     #[arg(long, value_name = "PORT")]
     postgres_port: Option<u16>,
 }
 
 impl Ports {
-    /// Where to listen, and a line for each port that was replaced. `own`: the ports if nobody names others.
-    pub(super) fn choose(&self, own: Listen) -> Result<(Listen, Vec<String>)> {
+    /// Returns the listen addresses and a notice for each default port that was replaced.
+    pub(super) fn choose(&self, defaults: Listen) -> Result<(Listen, Vec<String>)> {
         let mut replaced = Vec::new();
-        let mut choose = |mut address: SocketAddr, named: Option<u16>, option: &str, who: &str| {
-            address.set_port(named.unwrap_or(address.port()));
-            if is_taken(address) {
+        let mut choose = |mut address: SocketAddr, explicit: Option<u16>, option: &str, clients: &str| {
+            address.set_port(explicit.unwrap_or(address.port()));
+            if is_in_use(address) {
                 ensure!(
-                    named.is_none(),
-                    "{address} is taken: stop what listens there, or leave {option} out for a free port"
+                    explicit.is_none(),
+                    "{address} is in use; stop the process that listens on it, or omit {option} to use a \
+                     free port"
                 );
-                replaced.push(format!("{address} is taken: {who} get a free port"));
+                replaced.push(format!("{address} is in use; using a free port for {clients}"));
                 address.set_port(0);
             }
             Ok(address)
         };
         let listen = Listen {
-            volt: choose(own.volt, self.volt_port, "--volt-port", "VoltDB clients")?,
-            http: choose(own.http, self.http_port, "--http-port", "HTTP clients")?,
-            kafka: choose(own.kafka, self.kafka_port, "--kafka-port", "Kafka clients")?,
-            // The server itself replaces this one, unless it is named.
+            volt: choose(defaults.volt, self.volt_port, "--volt-port", "VoltDB clients")?,
+            http: choose(defaults.http, self.http_port, "--http-port", "HTTP clients")?,
+            kafka: choose(defaults.kafka, self.kafka_port, "--kafka-port", "Kafka clients")?,
+            // The server has its own fallback for the default PostgreSQL port.
             postgres: (self.postgres_port)
                 .map(|port| {
-                    choose(own.postgres_address(), Some(port), "--postgres-port", "PostgreSQL clients")
+                    choose(defaults.postgres_address(), Some(port), "--postgres-port", "PostgreSQL clients")
                 })
                 .transpose()?,
-            names: own.names,
+            names: defaults.names,
         };
         Ok((listen, replaced))
     }
 }
 
-fn is_taken(address: SocketAddr) -> bool {
+fn is_in_use(address: SocketAddr) -> bool {
     TcpListener::bind(address).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse)
 }
 
@@ -67,16 +68,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn taken_ports_are_replaced_unless_they_are_named() {
+    fn only_default_ports_are_replaced_when_in_use() {
         let holder = TcpListener::bind("127.0.0.1:0").unwrap();
         let taken = holder.local_addr().unwrap();
         let free = SocketAddr::from(([127, 0, 0, 1], 0));
-        let own = Listen { volt: taken, http: free, kafka: free, ..Listen::default() };
-        let (listen, replaced) = Ports::default().choose(own.clone()).unwrap();
+        let defaults = Listen { volt: taken, http: free, kafka: free, ..Listen::default() };
+        let (listen, replaced) = Ports::default().choose(defaults.clone()).unwrap();
         assert_eq!((listen.volt, listen.http), (free, free));
-        assert_eq!(replaced, [format!("{taken} is taken: VoltDB clients get a free port")]);
-        let named = Ports { kafka_port: Some(taken.port()), ..Ports::default() };
-        let error = named.choose(Listen { volt: free, ..own }).unwrap_err().to_string();
+        assert_eq!(replaced, [format!("{taken} is in use; using a free port for VoltDB clients")]);
+        let explicit = Ports { kafka_port: Some(taken.port()), ..Ports::default() };
+        let error = explicit.choose(Listen { volt: free, ..defaults }).unwrap_err().to_string();
         assert!(error.contains(&taken.to_string()) && error.contains("--kafka-port"), "{error}");
         drop(holder);
     }

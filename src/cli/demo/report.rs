@@ -1,11 +1,11 @@
-//! What a run came to: for people, and as one line of JSON.
+//! Formats the results of a metro run as text or JSON.
 
 use crate::cli::output::{Grid, grouped};
 use serde_json::{Map, Value as Json, json};
 use tollgate_client::latency::LatencySummary;
 use tollgate_loadgen::simulate::tally::{CallTally, Failures, Outcome, TapTally};
 
-/// The numbers of a run with decisions.
+/// The call statistics of a run.
 pub(super) struct Report<'a> {
     pub(super) seconds: f64,
     pub(super) entries: &'a TapTally,
@@ -24,7 +24,7 @@ impl Report<'_> {
         if self.seconds > 0.0 { self.entries.decisions() as f64 / self.seconds } else { 0.0 }
     }
 
-    /// One object; more is put in by the caller.
+    /// Returns the report as a JSON object that the caller can extend.
     pub(super) fn json(&self) -> Map<String, Json> {
         let latency = self.entries.latency.summary();
         let by_rule = Outcome::ALL
@@ -54,7 +54,7 @@ impl Report<'_> {
 
     pub(super) fn text(&self) -> String {
         let mut out = format!(
-            "{} decisions in {:.1} s, {} a second\n",
+            "{} decisions in {:.1} s, {} per second\n",
             grouped(self.entries.decisions()),
             self.seconds,
             grouped(self.per_second() as u64)
@@ -79,12 +79,12 @@ impl Report<'_> {
 
 pub(super) fn latency_text(latency: &LatencySummary) -> String {
     format!(
-        "p50 {:.3} ms, p99 {:.3} ms, p99.9 {:.3} ms, longest {:.3} ms\n",
+        "p50 {:.3} ms, p99 {:.3} ms, p99.9 {:.3} ms, max {:.3} ms\n",
         latency.p50_ms, latency.p99_ms, latency.p999_ms, latency.max_ms
     )
 }
 
-/// A line for each reason, none without failures.
+/// Formats one line per failure reason.
 pub(super) fn failures_text(failures: &Failures) -> String {
     let mut text = String::new();
     for (reason, count) in &failures.reasons {
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_has_what_was_promised() {
+    fn json_report_has_documented_fields() {
         let (entries, exits, trains) = (TapTally::default(), CallTally::default(), CallTally::default());
         let others = vec![("train_events", &trains)];
         let report = Report { seconds: 2.0, entries: &entries, exits: &exits, others };
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_are_told() {
+    fn failures_are_listed_by_reason() {
         let mut failures = Failures::default();
         assert_eq!(failures_text(&failures), "");
         failures.add("no such station");

@@ -1,4 +1,4 @@
-//! `tollgate simulate`: the metro's trains, recharges and riders against a server.
+//! `tollgate simulate`: sends simulated train events, recharges and taps to a running server.
 
 use super::{
     report::{Report, failures_text, latency_text},
@@ -23,22 +23,24 @@ use tollgate_loadgen::simulate::{
 };
 use tollgate_sys::{clock, stop::StopSignal};
 
-/// Drive the metro's simulators against a server
+/// Send simulated metro traffic to a running server
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Simulate {
     #[command(subcommand)]
-    which: Command,
+    command: Command,
 }
 
 const EXAMPLES: &str = "\
 The server must run the metro example (`tollgate init --example metro`).
-Stations and trains are created first if they are missing. Examples:
-  tollgate simulate cards --seconds 10          create the cards, then recharge some
-  tollgate simulate trains --rate 10            trains, ten times as fast as real ones
-  tollgate simulate trains --kafka 127.0.0.1:9092  as records for the topic TRAINTOPIC
+Stations and trains are created first if they are missing.
+
+Examples:
+  tollgate simulate cards --seconds 10             create the cards, then recharge some
+  tollgate simulate trains --rate 10               run trains at ten times real speed
+  tollgate simulate trains --kafka 127.0.0.1:9092  produce events to the topic TRAINTOPIC
   tollgate simulate riders --rate 20000 --seconds 30
-  tollgate simulate riders --rate max --json    as fast as the server answers";
+  tollgate simulate riders --rate max --json       send taps as fast as the server responds";
 
 #[derive(Subcommand)]
 enum Command {
@@ -47,41 +49,41 @@ enum Command {
     Riders(RidersCommand),
 }
 
-/// Eight trains over seventeen stations: TRAIN_EVENTS.insert for each arrival and departure
+/// Simulate 8 trains on 17 stations, calling `TRAIN_EVENTS.insert` for each arrival and departure
 #[derive(Args)]
 struct Trains {
     #[command(flatten)]
     common: Common,
-    /// How many times as fast as real trains
+    /// Speed as a multiple of real time
     #[arg(long, value_name = "FACTOR", default_value_t = 1.0, value_parser = options::positive)]
     rate: f64,
     #[command(flatten)]
     kafka: KafkaPort,
 }
 
-/// Create the cards unless they are there, then recharge them: RechargeCard
+/// Create any missing cards, then call `RechargeCard` at a fixed rate
 #[derive(Args)]
 struct Cards {
     #[command(flatten)]
     common: Common,
-    /// Recharges a second
+    /// Recharges per second
     #[arg(long, value_name = "N", default_value_t = 1e3 / RECHARGE_EVERY_MS, value_parser = options::positive)]
     rate: f64,
     #[command(flatten)]
     kafka: KafkaPort,
     #[command(flatten)]
     cards: CardCount,
-    /// Create the cards and end
+    /// Exit after creating the cards
     #[arg(long)]
     create_only: bool,
 }
 
-/// Riders: ValidateEntry at a rate, and ProcessExit about a second after each accepted one
+/// Call `ValidateEntry` at a fixed rate, and `ProcessExit` about a second after each accepted entry
 #[derive(Args)]
 struct RidersCommand {
     #[command(flatten)]
     common: Common,
-    /// Entries a second, or max
+    /// Entry taps per second, or `max`
     #[arg(long, value_name = "N", default_value = "5000", value_parser = workload::rate)]
     rate: Rate,
     #[command(flatten)]
@@ -94,27 +96,27 @@ struct Common {
     server: Server,
     #[command(flatten)]
     seconds: Seconds,
-    /// Calls that may wait for their reply
+    /// Maximum in-flight calls
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     window: u32,
-    /// The seed of what is random; without it, another one each time
+    /// Random seed [default: different for each run]
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// Print one line of JSON
+    /// Print the result as one line of JSON
     #[arg(long)]
     json: bool,
 }
 
 #[derive(Args)]
 struct KafkaPort {
-    /// Send to the server's Kafka port there, not by calls over the Volt port
+    /// Produce records to the server's Kafka port at this address instead of calling the VoltDB port
     #[arg(long, value_name = "HOST:PORT")]
     kafka: Option<String>,
 }
 
 #[derive(Args)]
 struct CardCount {
-    /// How many cards there are, numbered from 1
+    /// Number of cards; IDs start at 1
     #[arg(long, value_name = "N", default_value_t = CARDS, value_parser = clap::value_parser!(i32).range(1..))]
     cards: i32,
 }
@@ -122,15 +124,15 @@ struct CardCount {
 impl Simulate {
     pub(super) fn run(self) -> Result<ExitCode> {
         let stop = StopSignal::on_signals()?;
-        if let Command::Trains(Trains { kafka, .. }) | Command::Cards(Cards { kafka, .. }) = &self.which
+        if let Command::Trains(Trains { kafka, .. }) | Command::Cards(Cards { kafka, .. }) = &self.command
             && kafka.kafka.is_some()
         {
             drive::kafka::credentials()?;
         }
-        workload::require_metro(&self.which.common().server.server)?;
-        drive::line::create(&self.which.common().server.server)?;
+        workload::require_metro(&self.command.common().server.server)?;
+        drive::line::create(&self.command.common().server.server)?;
         let started = clock::now();
-        match self.which {
+        match self.command {
             Command::Trains(command) => command.run(stop, started),
             Command::Cards(command) => command.run(stop, started),
             Command::Riders(command) => command.run(stop, started),
@@ -162,12 +164,18 @@ impl Common {
         SmallRng::seed_from_u64(self.seed.unwrap_or_else(clock::entropy))
     }
 
-    /// Prints what the calls came to, then gives the error if there was one.
-    fn tell(&self, what: &str, tally: &CallTally, started: Instant, driven: Result<()>) -> Result<ExitCode> {
+    /// Prints the call statistics, then propagates any error in `result`.
+    fn print_report(
+        &self,
+        label: &str,
+        tally: &CallTally,
+        started: Instant,
+        result: Result<()>,
+    ) -> Result<ExitCode> {
         let latency = tally.latency.summary();
         if self.json {
             let line = json!({
-                what.replace(' ', "_"): tally.done,
+                label.replace(' ', "_"): tally.done,
                 "errors": tally.failures.count,
                 "seconds": started.elapsed().as_secs_f64(),
                 "p50_ms": latency.p50_ms,
@@ -177,10 +185,10 @@ impl Common {
             print_json(&line)?;
         } else {
             let head =
-                format!("{} {what} in {:.1} s\n", grouped(tally.done), started.elapsed().as_secs_f64());
+                format!("{} {label} in {:.1} s\n", grouped(tally.done), started.elapsed().as_secs_f64());
             print_line((head + &latency_text(&latency) + &failures_text(&tally.failures)).trim_end())?;
         }
-        driven?;
+        result?;
         Ok(exit_code(tally.failures.count))
     }
 }
@@ -193,11 +201,11 @@ impl Trains {
     fn run(self, stop: Arc<StopSignal>, started: Instant) -> Result<ExitCode> {
         let tally = Arc::new(Mutex::new(CallTally::default()));
         let drive = self.common.drive(stop);
-        let driven = match &self.kafka.kafka {
+        let result = match &self.kafka.kafka {
             Some(kafka) => drive::kafka::trains(&drive, kafka, self.rate, &tally),
             None => drive::trains::trains(&drive, self.rate, &tally).map_err(Into::into),
         };
-        self.common.tell("train events", &tally.lock(), started, driven)
+        self.common.print_report("train events", &tally.lock(), started, result)
     }
 }
 
@@ -209,26 +217,26 @@ impl Cards {
         if self.create_only {
             return Ok(ExitCode::SUCCESS);
         }
-        // The time is for the recharges.
+        // `--seconds` does not include the time to create the cards.
         drive.end = self.common.seconds.end();
         let tally = Arc::new(Mutex::new(CallTally::default()));
         let random = self.common.random();
-        let driven = match &self.kafka.kafka {
+        let result = match &self.kafka.kafka {
             Some(kafka) => drive::kafka::recharges(&drive, kafka, self.rate, count, random, &tally),
             None => drive::cards::recharges(&drive, self.rate, count, random, &tally).map_err(Into::into),
         };
-        self.common.tell("recharges", &tally.lock(), started, driven)
+        self.common.print_report("recharges", &tally.lock(), started, result)
     }
 }
 
-/// Creates the cards that are missing, behind a progress bar on stderr.
+/// Creates the missing cards and shows a progress bar on standard error.
 pub(super) fn create_cards(drive: &DriverContext, count: i32) -> Result<()> {
     let style = ProgressStyle::with_template("creating cards {bar:40} {pos}/{len} {per_sec} {eta}");
     let bar = ProgressBar::new(u64::from(count.unsigned_abs()));
-    bar.set_style(style.expect("the template is a constant that indicatif takes"));
+    bar.set_style(style.expect("the progress template should be valid"));
     let created = drive::cards::create(drive, count, |sent| bar.set_position(u64::from(sent.unsigned_abs())));
     bar.finish_and_clear();
-    let text = if created? { "cards created" } else { "cards are there" };
+    let text = if created? { "cards created" } else { "cards already exist" };
     eprintln!("{} {text}", grouped(u64::from(count.unsigned_abs())));
     Ok(())
 }
@@ -237,13 +245,13 @@ impl RidersCommand {
     fn run(self, stop: Arc<StopSignal>, started: Instant) -> Result<ExitCode> {
         let cards = self.cards.cards;
         ensure!(
-            drive::cards::are_there(&self.common.server.server, cards)?,
-            "card {cards} is not there, and a rider without a card is only turned away: create the cards first, with \
-             `tollgate simulate cards --create-only --cards {cards}`, or say with --cards how many there are"
+            drive::cards::all_exist(&self.common.server.server, cards)?,
+            "card {cards} does not exist; create the cards with `tollgate simulate cards --create-only \
+             --cards {cards}`, or set --cards to the number of existing cards"
         );
         let tallies = RideTallies::default();
         let riders = Riders::new(cards, self.common.random());
-        let driven = drive::riders::riders(&self.common.drive(stop), self.rate, riders, &tallies);
+        let result = drive::riders::riders(&self.common.drive(stop), self.rate, riders, &tallies);
         let (entries, exits) = (tallies.entries.lock(), tallies.exits.lock());
         let seconds = started.elapsed().as_secs_f64();
         let report = Report { seconds, entries: &entries, exits: &exits, others: Vec::new() };
@@ -252,7 +260,7 @@ impl RidersCommand {
         } else {
             print_line(report.text().trim_end())?;
         }
-        driven?;
+        result?;
         Ok(exit_code(report.errors()))
     }
 }

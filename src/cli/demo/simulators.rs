@@ -1,4 +1,4 @@
-//! The threads of the simulators.
+//! Runs each simulator on its own thread.
 
 use anyhow::{Context, Result};
 use parking_lot::Mutex;
@@ -12,7 +12,7 @@ use tollgate_loadgen::simulate::{
 };
 use tollgate_sys::clock;
 
-/// What all simulators' calls came to.
+/// The call statistics of all simulators.
 #[derive(Clone, Default)]
 pub(super) struct Tallies {
     pub(super) rides: RideTallies,
@@ -20,15 +20,14 @@ pub(super) struct Tallies {
     pub(super) recharges: Arc<Mutex<CallTally>>,
 }
 
-/// The running threads. When one fails, the others are told to stop.
+/// The running simulator threads. If one fails, all of them stop.
 #[derive(Default)]
 pub(super) struct Simulators {
     threads: Vec<(&'static str, JoinHandle<Result<()>>)>,
 }
 
 impl Simulators {
-    /// Those of the metro: riders call over the Volt port; trains and recharges are records for the Kafka
-    /// port at `kafka`.
+    /// Starts the metro simulators. Riders use the VoltDB port. Trains and recharges use the Kafka port.
     pub(super) fn start(
         drive: &DriverContext,
         kafka: &str,
@@ -69,16 +68,16 @@ impl Simulators {
             }
             outcome
         });
-        self.threads.push((name, thread.with_context(|| format!("the {name} could not be started"))?));
+        self.threads.push((name, thread.with_context(|| format!("cannot start the {name} simulator"))?));
         Ok(())
     }
 
-    /// Waits for all of them; the first error.
+    /// Waits for all threads and returns the first error.
     pub(super) fn join(self) -> Result<()> {
         let mut outcome = Ok(());
         for (name, thread) in self.threads {
             let ended = match thread.join() {
-                Ok(ended) => ended.with_context(|| format!("the {name} simulator")),
+                Ok(ended) => ended.with_context(|| format!("the {name} simulator failed")),
                 Err(panic) => std::panic::resume_unwind(panic),
             };
             outcome = outcome.and(ended);

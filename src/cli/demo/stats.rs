@@ -1,6 +1,6 @@
 //! Statistics of the in-process server and of the metro rules.
 
-use super::{exported::Exported, node_stats::NodeStats};
+use super::{exported::ExportProgress, node_stats::NodeStats};
 use crate::cli::output::grouped;
 use serde_json::{Map, Value as Json, json};
 use tollgate_services::status::{calls::CallStatus, node_status::NodeStatus};
@@ -11,21 +11,21 @@ pub(super) struct DemoStats {
     pub(super) node: NodeStats,
     /// The hit count of each rule that evaluates entries.
     pub(super) fraud_by_rule: Vec<(String, u64)>,
-    pub(super) exported: Option<Exported>,
+    pub(super) exported: Option<ExportProgress>,
 }
 
-/// The rules that the metro's procedures ask.
+/// Returns the hit count of each rule that the metro procedures evaluate.
 fn fraud_by_rule(calls: &CallStatus) -> Vec<(String, u64)> {
     let rules = calls.procedures.iter().flat_map(|procedure| &procedure.rules);
     rules.map(|rule| (rule.rule.clone(), rule.hits)).collect()
 }
 
 impl DemoStats {
-    pub(super) fn of(status: &NodeStatus) -> DemoStats {
+    pub(super) fn from_status(status: &NodeStatus) -> DemoStats {
         DemoStats {
-            node: NodeStats::of(status),
+            node: NodeStats::from_status(status),
             fraud_by_rule: fraud_by_rule(&status.calls),
-            exported: Exported::of(&status.exports),
+            exported: ExportProgress::from_partitions(&status.exports),
         }
     }
 
@@ -36,7 +36,7 @@ impl DemoStats {
         texts.join(", ")
     }
 
-    /// The end of the summary.
+    /// Formats the rule, node and export lines of the final summary.
     pub(super) fn text(&self) -> String {
         let mut text = format!("fraud by rule: {}\n{}", self.rules_text(), self.node.text());
         if let Some(exported) = &self.exported {
@@ -48,11 +48,11 @@ impl DemoStats {
     pub(super) fn json(&self) -> Map<String, Json> {
         let rules = self.fraud_by_rule.iter();
         let rules: Map<String, Json> = rules.map(|(name, count)| (name.clone(), json!(count))).collect();
-        let mut facts = Map::from_iter([("fraud_by_rule".to_string(), Json::Object(rules))]);
-        facts.extend(self.node.json());
+        let mut fields = Map::from_iter([("fraud_by_rule".to_string(), Json::Object(rules))]);
+        fields.extend(self.node.json());
         if let Some(exported) = &self.exported {
-            facts.insert("export".to_string(), exported.json());
+            fields.insert("export".to_string(), exported.json());
         }
-        facts
+        fields
     }
 }

@@ -1,4 +1,4 @@
-//! A consumer group that reads a topic over the Kafka port while a demo runs. Never knows: the tables.
+//! A background consumer that reads a topic from the Kafka port during a demo.
 
 use anyhow::{Context, Result, ensure};
 use parking_lot::Mutex;
@@ -12,31 +12,31 @@ use std::{sync::Arc, thread::JoinHandle, time::Duration};
 use tollgate_loadgen::simulate::drive::kafka;
 use tollgate_sys::{clock, stop::StopSignal};
 
-const REQUEST_MAX: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(100);
-/// The last records are waited for this long when the simulators have stopped.
-const CATCH_UP_MAX: Duration = Duration::from_secs(10);
+/// Time to wait for the remaining records after the simulators stop.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What has been read.
+/// The consumer's progress.
 #[derive(Clone, Debug, Default)]
-pub(super) struct TopicRead {
-    /// Records of this run; those that an earlier run left are read, too, and not counted.
+pub(super) struct ReadProgress {
+    /// Number of records from this run. Records from earlier runs are consumed but not counted.
     pub(super) records: u64,
     pub(super) last: Option<String>,
 }
 
-/// The thread that reads.
+/// A handle to the consumer thread.
 pub(super) struct TopicReader {
-    read: Arc<Mutex<TopicRead>>,
+    read: Arc<Mutex<ReadProgress>>,
     stop: Arc<StopSignal>,
-    /// How many to wait for at the end.
+    /// Number of records to wait for at shutdown.
     expected: Arc<Mutex<u64>>,
     thread: JoinHandle<()>,
 }
 
-struct Quiet;
+struct QuietContext;
 
-impl ClientContext for Quiet {
+impl ClientContext for QuietContext {
     fn log(&self, level: RDKafkaLogLevel, facility: &str, message: &str) {
         kafka::log(level, facility, message);
     }
@@ -46,42 +46,44 @@ impl ClientContext for Quiet {
     }
 }
 
-impl ConsumerContext for Quiet {}
+impl ConsumerContext for QuietContext {}
 
-type Consumer = BaseConsumer<Quiet>;
+type Consumer = BaseConsumer<QuietContext>;
 
 impl TopicReader {
-    /// Begins to read as a member of that group; what is written from now on is counted, and given to `each`.
+    /// Starts consuming as a member of `group`. New records are counted and passed to `on_value`.
     pub(super) fn start(
         kafka: &str,
         topic: &'static str,
         group: &str,
-        each: impl Fn(&[u8]) + Send + 'static,
+        on_value: impl Fn(&[u8]) + Send + 'static,
     ) -> Result<TopicReader> {
         let failed = || format!("{topic} cannot be read");
         let mut config = kafka::client_config(kafka)?;
         config.set("client.id", "tollgate-demo").set("group.id", group);
-        // The group's positions are kept: another run goes on behind them.
+        // Commit offsets so that the next run resumes where this one stopped.
         config.set("auto.offset.reset", "earliest").set("session.timeout.ms", "10000");
         config.set("enable.auto.commit", "true").set("auto.commit.interval.ms", "1000");
-        let consumer = Consumer::from_config_and_context(&config, Quiet).with_context(failed)?;
-        let begin = ends(&consumer, topic).with_context(failed)?;
+        let consumer = Consumer::from_config_and_context(&config, QuietContext).with_context(failed)?;
+        let start_offsets = end_offsets(&consumer, topic).with_context(failed)?;
         consumer.subscribe(&[topic]).with_context(failed)?;
         let (read, stop, expected) = (Arc::default(), Arc::new(StopSignal::default()), Arc::default());
-        let (each, read_by, told) = (Box::new(each), Arc::clone(&read), Arc::clone(&stop));
-        let reading = Reading { consumer, topic, begin, each, read: read_by, stop: told };
-        let wanted = Arc::clone(&expected);
+        let (on_value, worker_progress, worker_stop) =
+            (Box::new(on_value), Arc::clone(&read), Arc::clone(&stop));
+        let worker =
+            Worker { consumer, topic, start_offsets, on_value, read: worker_progress, stop: worker_stop };
+        let worker_expected = Arc::clone(&expected);
         let thread = std::thread::Builder::new().name("topic-reader".to_string());
-        let thread = thread.spawn(move || reading.run(&wanted)).with_context(failed)?;
+        let thread = thread.spawn(move || worker.run(&worker_expected)).with_context(failed)?;
         Ok(TopicReader { read, stop, expected, thread })
     }
 
-    pub(super) fn read(&self) -> TopicRead {
+    pub(super) fn read(&self) -> ReadProgress {
         self.read.lock().clone()
     }
 
-    /// Reads until `expected` records have been read, but not for long; then what was read.
-    pub(super) fn finish(self, expected: u64) -> TopicRead {
+    /// Waits until `expected` records are consumed or the timeout expires, then returns the final progress.
+    pub(super) fn finish(self, expected: u64) -> ReadProgress {
         *self.expected.lock() = expected;
         self.stop.stop();
         if let Err(panic) = self.thread.join() {
@@ -91,66 +93,66 @@ impl TopicReader {
     }
 }
 
-/// The next offset of each partition.
-fn ends(consumer: &Consumer, topic: &str) -> Result<Vec<i64>> {
-    let metadata = consumer.fetch_metadata(Some(topic), REQUEST_MAX)?;
+/// Returns the next offset of each partition.
+fn end_offsets(consumer: &Consumer, topic: &str) -> Result<Vec<i64>> {
+    let metadata = consumer.fetch_metadata(Some(topic), REQUEST_TIMEOUT)?;
     let partitions = metadata.topics().iter().flat_map(|topic| topic.partitions());
-    let mut ends = Vec::new();
+    let mut end_offsets = Vec::new();
     for partition in 0..partitions.count() {
-        ends.push(consumer.fetch_watermarks(topic, i32::try_from(partition)?, REQUEST_MAX)?.1);
+        end_offsets.push(consumer.fetch_watermarks(topic, i32::try_from(partition)?, REQUEST_TIMEOUT)?.1);
     }
-    ensure!(!ends.is_empty(), "there is no such topic");
-    Ok(ends)
+    ensure!(!end_offsets.is_empty(), "the topic does not exist");
+    Ok(end_offsets)
 }
 
-/// Gets the value of each record.
-type EachValue = Box<dyn Fn(&[u8]) + Send>;
+/// A callback that receives each record's value.
+type ValueCallback = Box<dyn Fn(&[u8]) + Send>;
 
-struct Reading {
+struct Worker {
     consumer: Consumer,
     topic: &'static str,
-    /// Where each partition's records of this run begin.
-    begin: Vec<i64>,
-    each: EachValue,
-    read: Arc<Mutex<TopicRead>>,
+    /// The first offset of this run in each partition.
+    start_offsets: Vec<i64>,
+    on_value: ValueCallback,
+    read: Arc<Mutex<ReadProgress>>,
     stop: Arc<StopSignal>,
 }
 
-impl Reading {
+impl Worker {
     fn run(self, expected: &Mutex<u64>) {
         let mut deadline = None;
         loop {
             if self.stop.is_stopped() {
                 let now = clock::now();
-                let deadline = *deadline.get_or_insert(now + CATCH_UP_MAX);
+                let deadline = *deadline.get_or_insert(now + CATCH_UP_TIMEOUT);
                 if self.read.lock().records >= *expected.lock() || now >= deadline {
                     break;
                 }
             }
             match self.consumer.poll(POLL) {
                 Some(Ok(message)) => self.count(message.partition(), message.offset(), message.payload()),
-                // The library tries again.
-                Some(Err(error)) => tracing::debug!("{} cannot be read for now: {error}", self.topic),
+                // librdkafka retries automatically.
+                Some(Err(error)) => tracing::debug!("cannot read {}, retrying: {error}", self.topic),
                 None => {}
             }
         }
-        if let Err(error) = self.keep() {
-            tracing::debug!("the group's positions were not kept: {error}");
+        if let Err(error) = self.commit_offsets() {
+            tracing::debug!("cannot commit consumer offsets: {error}");
         }
     }
 
     fn count(&self, partition: i32, offset: i64, value: Option<&[u8]>) {
-        let begin = usize::try_from(partition).ok().and_then(|partition| self.begin.get(partition));
-        if begin.is_some_and(|begin| offset < *begin) {
+        let start = usize::try_from(partition).ok().and_then(|partition| self.start_offsets.get(partition));
+        if start.is_some_and(|start| offset < *start) {
             return;
         }
-        value.into_iter().for_each(&self.each);
+        value.into_iter().for_each(&self.on_value);
         let mut read = self.read.lock();
         read.records += 1;
         read.last = value.map(|value| String::from_utf8_lossy(value).into_owned());
     }
 
-    fn keep(&self) -> Result<(), KafkaError> {
+    fn commit_offsets(&self) -> Result<(), KafkaError> {
         let positions = self.consumer.position()?;
         if positions.elements().iter().any(|element| matches!(element.offset(), Offset::Offset(_))) {
             self.consumer.commit_consumer_state(CommitMode::Sync)?;

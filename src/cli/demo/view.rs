@@ -1,9 +1,9 @@
-//! The live table: drawn in place on a terminal, a line a second elsewhere. To stderr.
+//! Live metro statistics on standard error: a table on a terminal, otherwise one line per second.
 
-use super::{simulators::Tallies, stats::DemoStats, topic_reader::TopicRead};
+use super::{simulators::Tallies, stats::DemoStats, topic_reader::ReadProgress};
 use crate::cli::{
     demo::report::Report,
-    output::{Grid, bytes_text, grouped, shown},
+    output::{Grid, bytes_text, grouped, sanitized},
 };
 use indicatif::{ProgressBar, ProgressStyle};
 use std::time::Instant;
@@ -11,20 +11,20 @@ use tollgate_client::latency::LatencySummary;
 use tollgate_loadgen::simulate::tally::{CallTally, Outcome, TapTally};
 use tollgate_sys::clock;
 
-/// The table of a running demo, and what it showed last.
+/// The live display and the statistics of its last frame.
 pub(super) struct View {
     tallies: Tallies,
     began: Instant,
-    /// How long the simulators ran, once they have ended.
+    /// Duration of the run, set when it ends.
     seconds: Option<f64>,
     last: Counts,
     bar: ProgressBar,
-    /// Taken when the table is drawn, so that a report can borrow them.
+    /// Copies of the shared counters, refreshed for each frame so that a report can borrow them.
     entries: TapTally,
     exits: CallTally,
     train_events: CallTally,
     recharges: CallTally,
-    fraud_read: TopicRead,
+    fraud_read: ReadProgress,
 }
 
 /// A sample of the counters, from which the next frame computes the increase.
@@ -43,17 +43,15 @@ struct Frame<'a> {
     exits: u64,
     train_events: u64,
     recharges: u64,
-    fraud_read: &'a TopicRead,
+    fraud_read: &'a ReadProgress,
     errors: u64,
-    facts: &'a DemoStats,
+    stats: &'a DemoStats,
 }
 
 impl View {
     pub(super) fn new(began: Instant) -> View {
         let bar = ProgressBar::new_spinner();
-        bar.set_style(
-            ProgressStyle::with_template("{msg}").expect("the template is a constant that indicatif takes"),
-        );
+        bar.set_style(ProgressStyle::with_template("{msg}").expect("the progress template should be valid"));
         View {
             tallies: Tallies::default(),
             began,
@@ -64,16 +62,16 @@ impl View {
             exits: CallTally::default(),
             train_events: CallTally::default(),
             recharges: CallTally::default(),
-            fraud_read: TopicRead::default(),
+            fraud_read: ReadProgress::default(),
         }
     }
 
-    /// Where the simulators count.
+    /// Returns the counters that the simulators update.
     pub(super) fn tallies(&self) -> &Tallies {
         &self.tallies
     }
 
-    fn take(&mut self) -> LatencySummary {
+    fn refresh(&mut self) -> LatencySummary {
         let interval = {
             let mut entries = self.tallies.rides.entries.lock();
             let interval = entries.take_interval().summary();
@@ -86,14 +84,14 @@ impl View {
         interval
     }
 
-    pub(super) fn draw(&mut self, facts: &DemoStats, fraud_read: TopicRead) {
+    pub(super) fn draw(&mut self, stats: &DemoStats, fraud_read: ReadProgress) {
         self.fraud_read = fraud_read;
-        let interval = self.take();
+        let interval = self.refresh();
         let now = Counts { seconds: self.began.elapsed().as_secs_f64(), decisions: self.entries.decisions() };
         let since = now.seconds - self.last.seconds;
         let added = now.decisions - self.last.decisions;
         self.last = now;
-        let drawing = Frame {
+        let frame = Frame {
             seconds: now.seconds,
             now_per_second: if since > 0.0 { (added as f64 / since).round() as u64 } else { 0 },
             interval,
@@ -103,23 +101,23 @@ impl View {
             recharges: self.recharges.done,
             fraud_read: &self.fraud_read,
             errors: self.report().errors(),
-            facts,
+            stats,
         };
         if self.bar.is_hidden() {
-            eprintln!("{}", drawing.line());
+            eprintln!("{}", frame.line());
         } else {
-            self.bar.set_message(drawing.table());
+            self.bar.set_message(frame.table());
             self.bar.tick();
         }
     }
 
-    /// The simulators have been told to stop.
+    /// Clears the display and records the duration of the run.
     pub(super) fn end(&mut self) {
         self.bar.finish_and_clear();
         self.seconds = Some(self.began.elapsed().as_secs_f64());
     }
 
-    /// All that was counted up to the last drawing, or by now if there are no more.
+    /// Returns the statistics as of the last call to `draw` or `close`.
     pub(super) fn report(&self) -> Report<'_> {
         Report {
             seconds: self.seconds.unwrap_or_else(|| clock::now().duration_since(self.began).as_secs_f64()),
@@ -129,18 +127,17 @@ impl View {
         }
     }
 
-    /// Counts the last replies in.
+    /// Refreshes the counters to include the final responses.
     pub(super) fn close(&mut self) {
-        self.take();
+        self.refresh();
     }
 
-    /// How many entries were fraud.
+    /// Returns the number of entries flagged as fraud.
     pub(super) fn frauds(&self) -> u64 {
         self.entries.count(Outcome::Fraud)
     }
 
-    /// All that was read.
-    pub(super) fn fraud_was_read(&mut self, fraud_read: TopicRead) {
+    pub(super) fn set_fraud_read(&mut self, fraud_read: ReadProgress) {
         self.fraud_read = fraud_read;
     }
 
@@ -149,7 +146,7 @@ impl View {
     }
 }
 
-/// More of an alert would break the table.
+/// Length at which an alert is truncated to fit the display.
 const ALERT_CHARS_MAX: usize = 100;
 
 impl Frame<'_> {
@@ -177,15 +174,15 @@ impl Frame<'_> {
             "{}\n{:.0} s   fraud: {}\nlog      {}\nmemory   {}",
             grid.render(),
             self.seconds,
-            self.facts.rules_text(),
-            self.facts.node.log_text(),
-            self.facts.node.memory_text()
+            self.stats.rules_text(),
+            self.stats.node.log_text(),
+            self.stats.node.memory_text()
         );
         if let Some(last) = &self.fraud_read.last {
             let alert: String = last.chars().take(ALERT_CHARS_MAX).collect();
-            text.push_str(&format!("\nalert    {}", shown(&alert)));
+            text.push_str(&format!("\nalert    {}", sanitized(&alert)));
         }
-        if let Some(exported) = &self.facts.exported {
+        if let Some(exported) = &self.stats.exported {
             text.push_str(&format!("\nexport   {}", exported.text()));
         }
         text
@@ -213,8 +210,8 @@ impl Frame<'_> {
 
     fn line(&self) -> String {
         let mut line = format!(
-            "{:.0} s: {} decisions/s, p50 {:.3} p99 {:.3} p99.9 {:.3} ms, accepted {}, rejected {}, fraud {}, \
-             fraud read {}, errors {}, log {}, resident {}",
+            "{:.0} s: {} decisions/s, p50 {:.3} p99 {:.3} p99.9 {:.3} ms, accepted {}, rejected {}, fraud \
+             {}, fraud read {}, errors {}, log {}, resident {}",
             self.seconds,
             grouped(self.now_per_second),
             self.interval.p50_ms,
@@ -225,10 +222,10 @@ impl Frame<'_> {
             grouped(self.entries.count(Outcome::Fraud)),
             grouped(self.fraud_read.records),
             grouped(self.errors),
-            bytes_text(self.facts.node.log_bytes),
-            bytes_text(self.facts.node.resident_bytes)
+            bytes_text(self.stats.node.log_bytes),
+            bytes_text(self.stats.node.resident_bytes)
         );
-        if let Some(exported) = &self.facts.exported {
+        if let Some(exported) = &self.stats.exported {
             line.push_str(&format!(", export {}", exported.text()));
         }
         line
@@ -238,11 +235,11 @@ impl Frame<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::demo::{exported::Exported, node_stats::NodeStats};
+    use crate::cli::demo::{exported::ExportProgress, node_stats::NodeStats};
     use expect_test::expect;
 
     #[test]
-    fn a_table_for_terminals_and_a_line_for_files() {
+    fn renders_table_and_single_line() {
         let node = NodeStats {
             resident_bytes: 300 << 20,
             rows: 1_234,
@@ -252,14 +249,14 @@ mod tests {
             sync_us: 250_000,
             ..NodeStats::default()
         };
-        let facts = DemoStats {
+        let stats = DemoStats {
             node,
             fraud_by_rule: [("double_tap", 1), ("many_stations", 2), ("many_entries", 0)]
                 .map(|(name, hits)| (name.to_string(), hits))
                 .to_vec(),
-            exported: Some(Exported { rows: 3_000, lag_rows: 4, state: "waiting" }),
+            exported: Some(ExportProgress { rows: 3_000, lag_rows: 4, state: "waiting" }),
         };
-        let drawing = Frame {
+        let frame = Frame {
             seconds: 10.0,
             now_per_second: 5_000,
             interval: LatencySummary { p50_ms: 0.5, p99_ms: 1.0, p999_ms: 2.0, ..LatencySummary::default() },
@@ -267,9 +264,9 @@ mod tests {
             exits: 4,
             train_events: 5,
             recharges: 6,
-            fraud_read: &TopicRead { records: 7, last: Some("17,\u{1b}[2J".to_string()) },
+            fraud_read: &ReadProgress { records: 7, last: Some("17,\u{1b}[2J".to_string()) },
             errors: 0,
-            facts: &facts,
+            stats: &stats,
         };
         expect![[r#"
                             now  since the start
@@ -292,8 +289,8 @@ mod tests {
             memory   300.0 MiB resident, 1,234 rows
             alert    17,\u{1b}[2J
             export   3,000 rows, 4 behind, waiting"#]]
-        .assert_eq(&drawing.table());
+        .assert_eq(&frame.table());
         expect![[r#"10 s: 5,000 decisions/s, p50 0.500 p99 1.000 p99.9 2.000 ms, accepted 0, rejected 0, fraud 0, fraud read 7, errors 0, log 65.0 MiB, resident 300.0 MiB, export 3,000 rows, 4 behind, waiting"#]]
-            .assert_eq(&drawing.line());
+            .assert_eq(&frame.line());
     }
 }

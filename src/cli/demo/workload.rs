@@ -28,7 +28,7 @@ pub(super) fn rate(text: &str) -> Result<Rate, String> {
     if text.eq_ignore_ascii_case("max") {
         return Ok(Rate::Max);
     }
-    positive(text).map(Rate::PerSecond).map_err(|reason| format!("{reason}, nor `max`"))
+    positive(text).map(Rate::PerSecond).map_err(|reason| format!("{reason}; use `max` for no limit"))
 }
 
 /// Checks that the server runs the metro example, so that user tables with the same names are not modified.
@@ -36,8 +36,8 @@ pub(super) fn require_metro(server: &ServerAddress) -> Result<()> {
     let procedures = catalog::catalog(&mut Connection::open(server)?, "PROCEDURES")?;
     ensure!(
         procedures.rows.iter().any(|row| procedures.text(row, "PROCEDURE_NAME") == Some("ValidateEntry")),
-        "this command requires the metro example, but the server has no procedure ValidateEntry; create a node \
-         with `tollgate init --example metro`, or set `compiled_schemas = true` and restart the server"
+        "this command requires the metro example, but the server has no procedure ValidateEntry; create a \
+         node with `tollgate init --example metro`, or set `compiled_schemas = true` and restart the server"
     );
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Which field of a line is which column, and a line's fields as the columns' values. Pure.
+//! Maps the fields of an input file to table columns and converts their values.
 
 use crate::cli::csv_reader;
 use anyhow::{Result, bail, ensure};
@@ -12,17 +12,17 @@ use tollgate_schema::{
 /// Whether the first line names the columns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Header {
-    /// If its fields look like names, and one of them is a column's.
+    /// Treat it as a header if all fields look like names and at least one matches a column.
     Auto,
     Yes,
     No,
 }
 
-/// What stands between fields, the likelier first.
+/// Supported field separators, most common first.
 pub(super) const SEPARATORS: [(u8, &str); 4] =
     [(b',', "commas"), (b'\t', "tabs"), (b';', "semicolons"), (b'|', "vertical bars")];
 
-/// Where each column's value comes from, in the table's order.
+/// The source of each column's value, in table order.
 #[derive(Debug)]
 pub(super) struct ColumnMap {
     columns: Vec<(DeclaredField, Origin)>,
@@ -39,17 +39,17 @@ fn position(columns: &[DeclaredField], field: &str) -> Option<usize> {
     columns.iter().position(|column| column.name.eq_ignore_ascii_case(field.trim()))
 }
 
-/// The separator by which the first line names most columns, or else has as many fields as the table has
-/// columns, or else has fields at all.
-pub(super) fn separator_of(beginning: &[u8], columns: &[DeclaredField]) -> u8 {
-    let likeness = |separator: u8| {
-        let first = csv_reader::first_of(beginning, separator);
+/// Detects the separator from the first line. Candidates are ranked by the number of column names they
+/// produce, then by whether the field count matches the table, then by whether they split the line at all.
+pub(super) fn detect_separator(beginning: &[u8], columns: &[DeclaredField]) -> u8 {
+    let score = |separator: u8| {
+        let first = csv_reader::first_record(beginning, separator);
         let named = first.iter().filter(|field| position(columns, field).is_some()).count();
         (named, first.len() == columns.len(), first.len() > 1)
     };
     let mut best = SEPARATORS[0].0;
     for (separator, _) in SEPARATORS {
-        if likeness(separator) > likeness(best) {
+        if score(separator) > score(best) {
             best = separator;
         }
     }
@@ -57,8 +57,8 @@ pub(super) fn separator_of(beginning: &[u8], columns: &[DeclaredField]) -> u8 {
 }
 
 impl ColumnMap {
-    /// From the first line; says whether that line was a header. `now_us`: what a column gets whose default
-    /// is the time.
+    /// Builds the mapping from the first line and returns whether that line is a header. `now_us` is the
+    /// value for missing columns that default to the current time.
     pub(super) fn new(
         table: &DeclaredTable,
         first: &StringRecord,
@@ -69,7 +69,7 @@ impl ColumnMap {
         let named: Vec<Option<usize>> = first.iter().map(|field| position(columns, field)).collect();
         let is_header = match header {
             Header::No => false,
-            Header::Auto => named.iter().any(Option::is_some) && first.iter().all(is_like_a_name),
+            Header::Auto => named.iter().any(Option::is_some) && first.iter().all(looks_like_name),
             Header::Yes => true,
         };
         if !is_header {
@@ -82,7 +82,7 @@ impl ColumnMap {
         let origin = |(column, declared): (usize, &DeclaredField)| -> Result<(DeclaredField, Origin)> {
             let mut fields = (0..named.len()).filter(|&field| named[field] == Some(column));
             let field = fields.next();
-            ensure!(fields.next().is_none(), "the header names {} twice", declared.name);
+            ensure!(fields.next().is_none(), "duplicate column {} in the header", declared.name);
             let origin = field.map_or_else(|| Origin::Default(default_of(declared, now_us)), Origin::Field);
             Ok((declared.clone(), origin))
         };
@@ -90,20 +90,20 @@ impl ColumnMap {
         Ok((ColumnMap { columns: origins, fields: named.len() }, true))
     }
 
-    /// Columns that the file does not have.
+    /// Returns the columns that are missing from the file.
     pub(super) fn missing(&self) -> Vec<&str> {
         let missing = self.columns.iter().filter(|(_, origin)| matches!(origin, Origin::Default(_)));
         missing.map(|(declared, _)| declared.name.as_str()).collect()
     }
 
-    /// The column that a field is for, or the field's number.
+    /// Returns the column name for a field, or the field's number if it has no column.
     pub(super) fn name_of(&self, field: usize) -> String {
         let column =
             self.columns.iter().find(|(_, origin)| matches!(origin, Origin::Field(f) if *f == field));
         column.map_or_else(|| format!("field {}", field + 1), |(declared, _)| declared.name.clone())
     }
 
-    /// A line's values in the table's order, or what is wrong with it.
+    /// Parses a record into values in table order.
     pub(super) fn values(&self, record: &StringRecord) -> Result<Vec<Value>, String> {
         if record.len() != self.fields {
             return Err(format!("{} fields, {} expected", record.len(), self.fields));
@@ -118,7 +118,7 @@ impl ColumnMap {
         self.columns.iter().map(value).collect()
     }
 
-    /// The same of a row whose values have types. An empty text is no NULL here.
+    /// Converts a typed row into values in table order. Unlike in CSV, an empty string is not NULL.
     pub(super) fn convert(&self, row: &[Value]) -> Result<Vec<Value>, String> {
         let value = |(declared, origin): &(DeclaredField, Origin)| match origin {
             Origin::Default(value) => Ok(value.clone()),
@@ -129,7 +129,7 @@ impl ColumnMap {
     }
 }
 
-fn is_like_a_name(field: &str) -> bool {
+fn looks_like_name(field: &str) -> bool {
     let field = field.trim();
     field.starts_with(|c: char| c.is_alphabetic() || c == '_')
         && field.chars().all(|c| c.is_alphanumeric() || matches!(c, '_' | '-' | ' '))
@@ -148,8 +148,9 @@ fn unknown_column(table: &DeclaredTable, name: &str, header: Header) -> String {
         hint if hint.is_empty() => format!("; its columns are {}", names.join(", ")),
         hint => hint,
     };
-    let otherwise = if header == Header::Auto { " (--header no, if the first line is a row)" } else { "" };
-    format!("the header names {name:?}, which is no column of {}{hint}{otherwise}", table.name)
+    let header_hint =
+        if header == Header::Auto { " (use --header no if the first line is data)" } else { "" };
+    format!("header field {name:?} is not a column of {}{hint}{header_hint}", table.name)
 }
 
 #[cfg(test)]
@@ -182,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_is_told_from_a_row() {
+    fn detects_header() {
         let is_header = |fields: &[&str], header| map(fields, header).unwrap().1;
         assert!(is_header(&["name", " Station_ID "], Header::Auto));
         assert!(!is_header(&["1", "Alewife", "250"], Header::Auto));
@@ -192,22 +193,22 @@ mod tests {
     }
 
     #[test]
-    fn a_header_with_other_names_is_refused() {
-        let refused = |fields: &[&str], header| map(fields, header).unwrap_err();
+    fn rejects_unknown_and_duplicate_header_fields() {
+        let error_for = |fields: &[&str], header| map(fields, header).unwrap_err();
         assert_eq!(
-            refused(&["station_id", "fares"], Header::Auto),
-            "the header names \"fares\", which is no column of STATIONS; did you mean FARE? (--header no, if the \
-             first line is a row)"
+            error_for(&["station_id", "fares"], Header::Auto),
+            "header field \"fares\" is not a column of STATIONS; did you mean FARE? (use --header no if \
+             the first line is data)"
         );
         assert_eq!(
-            refused(&["1", "Alewife"], Header::Yes),
-            "the header names \"1\", which is no column of STATIONS; its columns are STATION_ID, NAME, FARE, SINCE"
+            error_for(&["1", "Alewife"], Header::Yes),
+            "header field \"1\" is not a column of STATIONS; its columns are STATION_ID, NAME, FARE, SINCE"
         );
-        assert_eq!(refused(&["name", "NAME"], Header::Auto), "the header names NAME twice");
+        assert_eq!(error_for(&["name", "NAME"], Header::Auto), "duplicate column NAME in the header");
     }
 
     #[test]
-    fn separators_are_found_by_the_first_line() {
+    fn detects_separator() {
         for (line, separator) in [
             ("station_id,name\n1,a\n", b','),
             ("station_id;name\n", b';'),
@@ -219,7 +220,7 @@ mod tests {
             ("1,\"a;b;c;d\",2,", b','),
             ("", b','),
         ] {
-            assert_eq!(separator_of(line.as_bytes(), &stations().columns), separator, "{line}");
+            assert_eq!(detect_separator(line.as_bytes(), &stations().columns), separator, "{line}");
         }
     }
 

@@ -1,4 +1,4 @@
-//! How far a load is: a bar on a terminal, a line now and then elsewhere. To stderr.
+//! Load progress on standard error: a progress bar on a terminal, otherwise a periodic line.
 
 use crate::cli::output::grouped;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -11,13 +11,13 @@ use std::{
 };
 use tollgate_sys::clock;
 
-/// How often a line is written where there is no terminal.
-const LINE_EVERY: Duration = Duration::from_secs(10);
+/// Interval between progress lines when standard error is not a terminal.
+const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Shows how much of the file has been read.
+/// The progress display of a load.
 pub(super) struct Progress {
     bar: ProgressBar,
-    /// Of the file, as it lies there.
+    /// Bytes read from the file, before decompression.
     read_bytes: Arc<AtomicU64>,
     total_bytes: Option<u64>,
     next_line: Instant,
@@ -30,8 +30,8 @@ impl Progress {
             None => (ProgressBar::no_length(), "{spinner} {bytes}  {msg}"),
         };
         let style = ProgressStyle::with_template(template);
-        let bar = bar.with_style(style.expect("the template is a constant that indicatif takes"));
-        Progress { bar, read_bytes, total_bytes, next_line: clock::now() + LINE_EVERY }
+        let bar = bar.with_style(style.expect("the progress template should be valid"));
+        Progress { bar, read_bytes, total_bytes, next_line: clock::now() + LINE_INTERVAL }
     }
 
     pub(super) fn show(&mut self, loaded: u64, failed: u64) {
@@ -40,7 +40,7 @@ impl Progress {
             self.bar.set_position(read);
             self.bar.set_message(counts(loaded, failed));
         } else if clock::now() >= self.next_line {
-            self.next_line = clock::now() + LINE_EVERY;
+            self.next_line = clock::now() + LINE_INTERVAL;
             eprintln!("{}", line(read, self.total_bytes, loaded, failed));
         }
     }
@@ -55,8 +55,8 @@ fn counts(loaded: u64, failed: u64) -> String {
 }
 
 fn line(read: u64, total: Option<u64>, loaded: u64, failed: u64) -> String {
-    let part = total.and_then(|total| (read.min(total) * 100).checked_div(total));
-    part.map_or_else(String::new, |part| format!("{part} %: ")) + &counts(loaded, failed)
+    let percent = total.and_then(|total| (read.min(total) * 100).checked_div(total));
+    percent.map_or_else(String::new, |percent| format!("{percent} %: ")) + &counts(loaded, failed)
 }
 
 #[cfg(test)]
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_for_files() {
+    fn formats_progress_line() {
         assert_eq!(line(500, Some(1_000), 1_234, 5), "50 %: 1,234 rows loaded, 5 failed");
         assert_eq!(line(500, None, 1, 0), "1 rows loaded, 0 failed");
         assert_eq!(line(0, Some(0), 0, 0), "0 rows loaded, 0 failed");

@@ -1,4 +1,5 @@
-//! Rows that failed: a CSV file of line, reason and the fields as they were. Made when the first one fails.
+//! The rejects file: a CSV file with the line number, error and original fields of each failed row. It is
+//! created on the first failure.
 
 use crate::cli::output::grouped;
 use anyhow::{Context, Result};
@@ -8,28 +9,28 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The file of rows that failed, with a count for each reason.
+/// A writer for the rejects file that also counts failures by reason.
 pub(super) struct Rejects {
     path: PathBuf,
     writer: Option<csv::Writer<File>>,
-    /// Why the file is not complete.
-    failed: Option<anyhow::Error>,
+    /// The first error from writing the file.
+    write_error: Option<anyhow::Error>,
     pub(super) count: u64,
     reasons: Vec<Reason>,
 }
 
-/// Why rows failed.
+/// A distinct failure reason.
 struct Reason {
     text: String,
-    /// The first of them.
+    /// The first line that failed for this reason.
     line: u64,
     count: u64,
 }
 
-/// More different reasons are only counted in [`Rejects::count`], and are in the file.
+/// Maximum distinct reasons in the summary. The rejects file contains all of them.
 const REASONS_MAX: usize = 10;
 
-/// Where rejects go when nobody says: in the current directory, named after the file.
+/// Returns the default rejects path: the input's file name plus `.rejects.csv`, in the current directory.
 pub(super) fn default_path(file: &Path) -> PathBuf {
     let name =
         file.file_name().filter(|name| *name != "-").map_or("stdin".into(), |name| name.to_string_lossy());
@@ -38,14 +39,14 @@ pub(super) fn default_path(file: &Path) -> PathBuf {
 
 impl Rejects {
     pub(super) fn new(path: PathBuf) -> Rejects {
-        Rejects { path, writer: None, failed: None, count: 0, reasons: Vec::new() }
+        Rejects { path, writer: None, write_error: None, count: 0, reasons: Vec::new() }
     }
 
     pub(super) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// A line for each of the first different reasons, in the order of the file.
+    /// Returns one summary line per distinct reason, in file order.
     pub(super) fn reasons(&self) -> Vec<String> {
         let mut reasons: Vec<&Reason> = self.reasons.iter().collect();
         reasons.sort_by_key(|reason| reason.line);
@@ -53,8 +54,9 @@ impl Rejects {
             1 => format!("line {}: {}", reason.line, reason.text),
             count => format!("line {} and {} more: {}", reason.line, grouped(count - 1), reason.text),
         };
-        let told: u64 = reasons.iter().map(|reason| reason.count).sum();
-        let others = (told < self.count).then(|| format!("{} for other reasons", grouped(self.count - told)));
+        let listed: u64 = reasons.iter().map(|reason| reason.count).sum();
+        let others =
+            (listed < self.count).then(|| format!("{} for other reasons", grouped(self.count - listed)));
         reasons.into_iter().map(text).chain(others).collect()
     }
 
@@ -66,10 +68,10 @@ impl Rejects {
         } else if self.reasons.len() < REASONS_MAX {
             self.reasons.push(Reason { text: reason.to_string(), line, count: 1 });
         }
-        if self.failed.is_none()
+        if self.write_error.is_none()
             && let Err(error) = self.write(line, reason, record)
         {
-            self.failed = Some(error);
+            self.write_error = Some(error);
         }
     }
 
@@ -78,7 +80,7 @@ impl Rejects {
             Some(writer) => writer,
             None => {
                 let file = File::create(&self.path)
-                    .with_context(|| format!("{} could not be made", self.path.display()))?;
+                    .with_context(|| format!("cannot create {}", self.path.display()))?;
                 self.writer.insert(csv::WriterBuilder::new().flexible(true).from_writer(file))
             }
         };
@@ -87,9 +89,9 @@ impl Rejects {
         Ok(())
     }
 
-    /// Writes out what is left; an error if the file is not complete.
+    /// Flushes the file. Fails if any rejected row could not be written.
     pub(super) fn finish(&mut self) -> Result<()> {
-        if let Some(error) = self.failed.take() {
+        if let Some(error) = self.write_error.take() {
             return Err(error);
         }
         if let Some(writer) = &mut self.writer {
@@ -104,12 +106,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_reasons_and_fields() {
+    fn writes_line_reason_and_fields() {
         let temporary = tempfile::tempdir().unwrap();
         let path = temporary.path().join("r.csv");
         let mut rejects = Rejects::new(path.clone());
         rejects.finish().unwrap();
-        assert!(!path.exists(), "nothing failed, nothing is made");
+        assert!(!path.exists(), "the file should not exist without failures");
         rejects.add(3, "bad, very", &StringRecord::from(vec!["a\"b", "c"]));
         rejects.add(9, "bad, very", &StringRecord::from(vec!["d"]));
         rejects.finish().unwrap();
@@ -124,14 +126,14 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_cannot_be_made_is_told_at_the_end() {
+    fn finish_reports_file_creation_error() {
         let mut rejects = Rejects::new("/no/such/place/r.csv".into());
         rejects.add(1, "bad", &StringRecord::new());
         assert!(rejects.finish().unwrap_err().to_string().contains("/no/such/place/r.csv"));
     }
 
     #[test]
-    fn named_after_the_file() {
+    fn default_path_derives_from_input_name() {
         assert_eq!(default_path(Path::new("/data/cards.csv")), Path::new("cards.csv.rejects.csv"));
         assert_eq!(default_path(Path::new("-")), Path::new("stdin.rejects.csv"));
     }

@@ -1,4 +1,4 @@
-//! Loading CSV files: what is sent, what is rejected and why.
+//! Tests that load CSV files into a mock server.
 
 use super::*;
 use std::{
@@ -19,7 +19,7 @@ use tollgate_schema::{
     value::Value,
 };
 
-/// A server with a table of stations.
+/// A mock server with a STATIONS table.
 struct Stations {
     rows: Arc<Mutex<BTreeMap<i64, Vec<Value>>>>,
     address: ServerAddress,
@@ -41,7 +41,7 @@ fn stations() -> Stations {
     let address = testing::serve_many(2, move |call, out| {
         if call.name == "@SystemCatalog" {
             let selector = catalog::Selector::read(call.params).unwrap();
-            let answer = catalog::answer(selector, &schema, &procedures, &[]);
+            let answer = catalog::respond(selector, &schema, &procedures, &[]);
             response::write_success(out, call.handle, answer.tables());
             return true;
         }
@@ -51,8 +51,8 @@ fn stations() -> Stations {
             params.map(|p: Result<RawParam<'_>, _>| p.unwrap().to_value().unwrap()).collect();
         let id = row[0].as_integer().unwrap();
         match inserted.lock().entry(id) {
-            Entry::Vacant(place) => {
-                place.insert(row);
+            Entry::Vacant(slot) => {
+                slot.insert(row);
                 response::write_success(out, call.handle, Tables::default());
             }
             Entry::Occupied(_) => {
@@ -64,7 +64,7 @@ fn stations() -> Stations {
     Stations { rows, address }
 }
 
-/// Loads a text; whether that succeeded, and the rejects file.
+/// Loads `text`. Returns whether all rows were loaded, and the contents of the rejects file.
 fn load(stations: &Stations, text: &str, change: impl FnOnce(&mut Load)) -> (Result<bool>, Option<String>) {
     let temporary = tempfile::tempdir().unwrap();
     let file = temporary.path().join("some.csv");
@@ -102,43 +102,43 @@ fn rows_with_a_header() {
 }
 
 #[test]
-fn failed_rows_are_told_with_line_and_reason_and_the_others_are_loaded() {
+fn failed_rows_are_reported_and_others_are_loaded() {
     let stations = stations();
     let text = "# stations\n1,Alewife,250\nx,Davis,250\n1,Again,250\n3,\"two\nlines\",250\n4,Porter,250\n5\n6,Kendall,\n";
     let (loaded, rejects) = load(&stations, text, |load| load.skip = 1);
-    assert!(!loaded.unwrap(), "the exit code says that rows are missing");
+    assert!(!loaded.unwrap(), "failed rows should cause a nonzero exit code");
     let rows = stations.rows.lock();
     assert_eq!(rows.keys().copied().collect::<Vec<_>>(), [1, 3, 4, 6]);
-    let rejects = rejects.expect("a file of rejects");
+    let rejects = rejects.expect("the rejects file should exist");
     let mut lines: Vec<&str> = rejects.lines().collect();
     lines.sort_unstable();
     assert_eq!(lines.len(), 3, "{rejects}");
     assert!(lines[0].starts_with("3,STATION_ID: ") && lines[0].ends_with(",x,Davis,250"), "{}", lines[0]);
     assert_eq!(lines[1], "4,GRACEFUL_FAILURE: there is such a station,1,Again,250");
-    assert_eq!(lines[2], "8,\"1 fields, 3 expected\",5", "a text of two lines counts as two");
+    assert_eq!(lines[2], "8,\"1 fields, 3 expected\",5", "a two-line field should count as two lines");
 }
 
 #[test]
-fn too_many_errors_stop_it() {
+fn max_errors_stops_load() {
     let stations = stations();
     let mut text = "x,y,z\n".repeat(600);
     text.push_str("1,Alewife,250\n");
     let (loaded, rejects) = load(&stations, &text, |load| load.max_errors = 2);
     let error = loaded.unwrap_err().to_string();
-    assert_eq!(error, "more than 2 rows failed (--max-errors); nothing behind line 256 was sent");
-    let rejected = rejects.expect("a file of rejects").lines().count();
+    assert_eq!(error, "more than 2 rows failed (--max-errors); stopped after line 256");
+    let rejected = rejects.expect("the rejects file should exist").lines().count();
     assert!((3..600).contains(&rejected), "{rejected}");
     assert!(stations.rows.lock().is_empty());
 }
 
 #[test]
-fn an_unknown_table_is_told_with_those_there_are() {
+fn unknown_table_error_lists_tables() {
     let (loaded, _) = load(&stations(), "1\n", |load| load.table = "moon".to_string());
-    assert_eq!(loaded.unwrap_err().to_string(), "there is no table moon; there are STATIONS");
+    assert_eq!(loaded.unwrap_err().to_string(), "unknown table moon; available: STATIONS");
 }
 
 #[test]
-fn files_of_other_programs_are_understood() {
+fn accepts_common_csv_dialects() {
     for text in [
         "station_id;NAME\r\n1;Alewife\r\n",
         "\u{feff}name\tStation_Id\nAlewife\t1",
@@ -156,36 +156,36 @@ fn files_of_other_programs_are_understood() {
 }
 
 #[test]
-fn an_open_quote_ends_the_load_where_it_began() {
+fn unclosed_quote_aborts_load() {
     let stations = stations();
     let text = "station_id,name\n1,Alewife\n2,\"Davis\n3,Porter\n";
     let (loaded, _) = load(&stations, text, |_| ());
     assert_eq!(
         loaded.unwrap_err().to_string(),
-        "line 3, NAME: a quote begins here that is never closed; nothing from line 3 on was loaded"
+        "line 3, NAME: quoted field is never closed; line 3 and later lines were not loaded"
     );
-    assert_eq!(stations.rows.lock().keys().copied().collect::<Vec<_>>(), [1], "what was before is counted");
+    assert_eq!(stations.rows.lock().keys().copied().collect::<Vec<_>>(), [1], "earlier rows should load");
 }
 
 #[test]
-fn rows_that_exist_lose_no_columns() {
+fn upsert_requires_all_columns() {
     let stations = stations();
     let (loaded, _) = load(&stations, "station_id,name\n1,Alewife\n", |load| load.upsert = true);
     let error = loaded.unwrap_err().to_string();
-    assert!(error.starts_with("the file has no FARE: --upsert"), "{error}");
+    assert!(error.starts_with("the file is missing FARE: --upsert"), "{error}");
     assert!(stations.rows.lock().is_empty());
 }
 
 #[test]
-fn a_file_is_not_overwritten_by_its_rejects() {
+fn rejects_file_cannot_be_the_input() {
     let (loaded, _) = load(&stations(), "x,y,z\n", |load| load.rejects = Some(load.file.clone()));
     assert!(loaded.unwrap_err().to_string().contains("--rejects"));
 }
 
 #[test]
-fn separators_as_options() {
+fn parses_separator_option() {
     assert_eq!((separator(";"), separator("tab"), separator("\\t")), (Ok(b';'), Ok(b'\t'), Ok(b'\t')));
-    for wrong in ["", "\"", ";;", "é"] {
-        assert!(separator(wrong).is_err(), "{wrong}");
+    for invalid in ["", "\"", ";;", "é"] {
+        assert!(separator(invalid).is_err(), "{invalid}");
     }
 }

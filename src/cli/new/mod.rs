@@ -1,4 +1,4 @@
-//! `tollgate new`: a small project with a procedure of its own, which builds and passes its test.
+//! `tollgate new`: creates a Cargo project with an example stored procedure and its test.
 
 use super::{options, output::print_line};
 use anyhow::{Context, Result, bail};
@@ -9,19 +9,18 @@ use std::{
     process::ExitCode,
 };
 
-/// Make a project with a schema, a procedure and its test, for a server of your own
+/// Create a Rust project for custom stored procedures
 #[derive(Args)]
 pub(super) struct New {
-    /// The project's directory; made if it is missing, and refused if anything is in it
+    /// Project directory; must be empty or not exist
     #[arg(value_name = "DIR", value_parser = options::path())]
     dir: PathBuf,
-    /// Where cargo finds Tollgate: a directory with its sources, or a git address; without it, the sources
-    /// this program was built from
+    /// Path or Git URL of the Tollgate source code [default: the directory this binary was built from]
     #[arg(long, value_name = "PATH")]
     tollgate: Option<String>,
 }
 
-/// What the project begins with: the example that the documentation shows.
+/// The project's initial `main.rs`, which is also the example in the documentation.
 const MAIN: &str = include_str!("../../../examples/own_procedure.rs");
 const README: &str = include_str!("README.md");
 const BUILT_FROM: &str = env!("CARGO_MANIFEST_DIR");
@@ -30,61 +29,63 @@ impl New {
     pub(super) fn run(self) -> Result<ExitCode> {
         let sources = Sources::find(self.tollgate.as_deref().unwrap_or(BUILT_FROM))?;
         let dir = &self.dir;
-        let shown = dir.display();
-        fs::create_dir_all(dir).with_context(|| format!("{shown} could not be made"))?;
-        let mut entries = fs::read_dir(dir).with_context(|| format!("{shown} could not be read"))?;
+        let display_path = dir.display();
+        fs::create_dir_all(dir).with_context(|| format!("cannot create {display_path}"))?;
+        let mut entries = fs::read_dir(dir).with_context(|| format!("{display_path} could not be read"))?;
         if entries.next().is_some() {
-            bail!("{shown} is not empty and is left as it is; name a new directory");
+            bail!("{display_path} is not empty; choose a new or empty directory");
         }
-        let path = dir.canonicalize().with_context(|| format!("{shown} could not be found"))?;
+        let path = dir.canonicalize().with_context(|| format!("{display_path} could not be found"))?;
         let name = package_name(&path.file_name().unwrap_or_default().to_string_lossy());
         let write = |file: &str, text: &str| {
-            fs::write(dir.join(file), text).with_context(|| format!("{shown}/{file} could not be written"))
+            fs::write(dir.join(file), text)
+                .with_context(|| format!("{display_path}/{file} could not be written"))
         };
-        fs::create_dir(dir.join("src")).with_context(|| format!("{shown}/src could not be made"))?;
+        fs::create_dir(dir.join("src")).with_context(|| format!("cannot create {display_path}/src"))?;
         write("Cargo.toml", &manifest(&name, &sources))?;
         write("src/main.rs", MAIN)?;
         write("README.md", &README.replace("PROJECT", &name))?;
         write(".gitignore", "/target\n/tollgate-data\n")?;
-        if let Some(versions) = sources.versions() {
-            write("Cargo.lock", &versions)?;
+        if let Some(lockfile) = sources.lockfile() {
+            write("Cargo.lock", &lockfile)?;
         }
         print_line(&format!(
-            "{shown} made, with a schema, a procedure and its test in src/main.rs\n\
-             Cargo.toml takes Tollgate from {sources}; --tollgate names another place\n\
-             next: cd {shown} && cargo test (the first build takes some minutes), then README.md"
+            "created {display_path} with a schema, a procedure and its test in src/main.rs\n\
+             Cargo.toml depends on Tollgate at {sources} (use --tollgate to change this)\n\
+             next: cd {display_path} && cargo test (the first build takes a few minutes), then read README.md"
         ))?;
         Ok(ExitCode::SUCCESS)
     }
 }
 
-/// Where a project's Tollgate comes from.
+/// The source of the project's Tollgate dependency.
 enum Sources {
     Directory(PathBuf),
     Git(String),
 }
 
 impl Sources {
-    /// An address has a scheme; anything else is a directory, which must have Tollgate in it.
-    fn find(place: &str) -> Result<Sources> {
-        if place.contains("://") {
-            return Ok(Sources::Git(place.to_string()));
+    /// Treats a URL as a Git repository. Anything else must be a directory with the Tollgate source code.
+    fn find(location: &str) -> Result<Sources> {
+        if location.contains("://") {
+            return Ok(Sources::Git(location.to_string()));
         }
-        let manifest = fs::read_to_string(Path::new(place).join("Cargo.toml")).unwrap_or_default();
+        let manifest = fs::read_to_string(Path::new(location).join("Cargo.toml")).unwrap_or_default();
         let package = manifest.parse::<toml::Table>().ok().and_then(|mut all| all.remove("package"));
         let name = package.as_ref().and_then(|package| package.get("name")?.as_str());
         if name != Some("tollgate") {
             bail!(
-                "Tollgate's sources are not in {place}: say with --tollgate where they are, \
-                 as a directory or as a git address"
+                "Tollgate source code not found in {location}; specify its directory or Git URL with \
+                 --tollgate"
             );
         }
-        let path = Path::new(place).canonicalize().with_context(|| format!("{place} could not be found"))?;
+        let path =
+            Path::new(location).canonicalize().with_context(|| format!("{location} could not be found"))?;
         Ok(Sources::Directory(path))
     }
 
-    /// The versions of everything that Tollgate was tested with, as cargo keeps them.
-    fn versions(&self) -> Option<String> {
+    /// Returns Tollgate's `Cargo.lock`, so that the project starts with tested dependency versions.
+    fn lockfile(&self) -> Option<String> {
         match self {
             Sources::Directory(path) => fs::read_to_string(path.join("Cargo.lock")).ok(),
             Sources::Git(_) => None,
@@ -92,11 +93,11 @@ impl Sources {
     }
 
     fn dependency(&self) -> String {
-        let (key, place) = match self {
+        let (key, location) = match self {
             Sources::Directory(path) => ("path", path.to_string_lossy().into_owned()),
             Sources::Git(address) => ("git", address.clone()),
         };
-        format!("{{ {key} = {}, default-features = false }}", toml::Value::String(place))
+        format!("{{ {key} = {}, default-features = false }}", toml::Value::String(location))
     }
 }
 
@@ -109,7 +110,7 @@ impl fmt::Display for Sources {
     }
 }
 
-/// A directory's name as one that cargo takes for a program that uses Tollgate.
+/// Converts a directory name to a valid Cargo package name.
 fn package_name(directory: &str) -> String {
     let letter = |letter: char| match letter.to_ascii_lowercase() {
         letter if letter.is_ascii_alphanumeric() || letter == '_' => letter,
@@ -117,9 +118,9 @@ fn package_name(directory: &str) -> String {
     };
     let name: String = directory.chars().map(letter).collect();
     let name = name.trim_matches('-');
-    let is_taken =
+    let is_reserved =
         ["", "tollgate", "test", "core", "std", "alloc", "build", "deps", "examples"].contains(&name);
-    if is_taken || name.starts_with(|first: char| first.is_ascii_digit()) {
+    if is_reserved || name.starts_with(|first: char| first.is_ascii_digit()) {
         return format!("my-{}", if name.is_empty() { "store" } else { name });
     }
     name.to_string()
@@ -150,7 +151,7 @@ debug = "line-tables-only"
 lto = "thin"
 codegen-units = 4
 
-# The project is one of its own, wherever its directory is.
+# Keeps this project out of any enclosing Cargo workspace.
 [workspace]
 "#,
         dependency = sources.dependency()
@@ -162,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_that_cargo_takes() {
+    fn package_names_are_valid_for_cargo() {
         for (directory, name) in [
             ("cafe", "cafe"),
             ("My Café", "my-caf"),
@@ -175,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_empty_directory_is_filled() {
+    fn requires_empty_directory() {
         let temporary = tempfile::tempdir().unwrap();
         let dir = temporary.path().join("a/cafe");
         let new = || New { dir: dir.clone(), tollgate: None };
@@ -184,14 +185,14 @@ mod tests {
         assert_eq!(manifest["package"]["name"].as_str(), Some("cafe"));
         assert_eq!(manifest["dependencies"]["tollgate"]["path"].as_str(), Some(BUILT_FROM));
         let error = new().run().unwrap_err();
-        assert!(error.to_string().contains("not empty and is left as it is"), "{error}");
+        assert!(error.to_string().contains("is not empty"), "{error}");
     }
 
     #[test]
-    fn sources_are_looked_at() {
+    fn validates_source_location() {
         let temporary = tempfile::tempdir().unwrap();
         let dir = temporary.path().join("cafe");
-        let new = |place: &str| New { dir: dir.clone(), tollgate: Some(place.to_string()) };
+        let new = |location: &str| New { dir: dir.clone(), tollgate: Some(location.to_string()) };
         let error = new(&temporary.path().to_string_lossy()).run().unwrap_err();
         assert!(error.to_string().contains("--tollgate"), "{error}");
         assert!(!dir.exists());

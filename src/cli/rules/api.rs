@@ -1,8 +1,8 @@
-//! How the commands about rules and users ask a server, and what all of them take.
+//! The HTTP client, common options and table formatting for commands that use the JSON API.
 
 use crate::cli::{
     options::Http,
-    output::{Grid, print_json, print_line, shown},
+    output::{Grid, print_json, print_line, sanitized},
 };
 use anyhow::{Context, Result, bail};
 use clap::Args;
@@ -15,49 +15,50 @@ use std::{
 };
 use tollgate_client::http;
 
+/// A client for the JSON API, configured by `--http` and `--json`.
 #[derive(Args)]
 pub(in crate::cli) struct Api {
-    /// Print the server's answer as one line of JSON
+    /// Print the server's response as one line of JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     http: Http,
 }
 
-/// Who does something, and why.
+/// The author and reason to record with a change.
 #[derive(Args)]
-pub(super) struct Signature {
-    /// Your name, for the record of a node without users [default: $USER]
+pub(super) struct Attribution {
+    /// Author to record if authentication is disabled [default: `$USER`]
     #[arg(long)]
     author: Option<String>,
-    /// Why, for the record
+    /// Reason to record with the change
     #[arg(long)]
     pub(super) reason: Option<String>,
 }
 
-impl Signature {
+impl Attribution {
     pub(super) fn author(&self) -> Option<String> {
         self.author.clone().or_else(|| std::env::var("USER").ok().filter(|user| !user.is_empty()))
     }
 }
 
-/// A policy or a ledger: `payments.assess`.
+/// A pack-qualified policy or ledger name, such as `payments.assess`.
 #[derive(Clone)]
-pub(super) struct Member {
+pub(super) struct QualifiedName {
     pack: String,
     name: String,
 }
 
-impl FromStr for Member {
+impl FromStr for QualifiedName {
     type Err = &'static str;
 
-    fn from_str(text: &str) -> Result<Member, &'static str> {
-        let (pack, name) = text.split_once('.').ok_or("name its pack too, as in payments.assess")?;
-        Ok(Member { pack: pack.to_string(), name: name.to_string() })
+    fn from_str(text: &str) -> Result<QualifiedName, &'static str> {
+        let (pack, name) = text.split_once('.').ok_or("expected PACK.NAME, such as payments.assess")?;
+        Ok(QualifiedName { pack: pack.to_string(), name: name.to_string() })
     }
 }
 
-impl Member {
+impl QualifiedName {
     pub(super) fn policy_path(&self, last: &str) -> String {
         path(&["packs", &self.pack, "policies", &self.name, last])
     }
@@ -67,70 +68,70 @@ impl Member {
     }
 }
 
-/// Below `/api/v1`, escaped.
+/// Builds a path under `/api/v1`, escaping each segment.
 pub(in crate::cli) fn path(parts: &[&str]) -> String {
     format!("/api/v1/{}", parts.iter().copied().map(escape).collect::<Vec<_>>().join("/"))
 }
 
-/// A text as a part of a path, or as a value of a query.
+/// Percent-encodes a path segment or query value.
 pub(super) fn escape(text: &str) -> String {
     form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>().replace('+', "%20")
 }
 
 impl Api {
     pub(in crate::cli) fn get(&self, path: &str) -> Result<Json> {
-        json_of(&http::get(&self.http.http, path)?)
+        parse_response(&http::get(&self.http.http, path)?)
     }
 
     pub(in crate::cli) fn delete(&self, path: &str) -> Result<Json> {
-        json_of(&http::delete(&self.http.http, path)?)
+        parse_response(&http::delete(&self.http.http, path)?)
     }
 
-    /// Shows the progress that the server tells before its answer.
+    /// Sends a POST request and displays any progress lines that precede the response.
     pub(in crate::cli) fn post(&self, path: &str, body: &Json) -> Result<Json> {
         let bar = progress_bar();
         for line in BufReader::new(http::post(&self.http.http, path, &serde_json::to_vec(body)?)?).lines() {
             let Ok(line) = serde_json::from_str::<Json>(&line?) else { continue };
-            let Some(what) = line["progress"].as_str() else { return unless_refused(line) };
+            let Some(phase) = line["progress"].as_str() else { return check_error(line) };
             let done = line["done"].as_u64().unwrap_or(0);
-            bar.set_message(what.to_string());
+            bar.set_message(if phase == "judging" { "evaluating" } else { phase }.to_string());
             bar.set_length(line["of"].as_u64().unwrap_or(done));
             bar.set_position(done);
         }
-        bail!("the server's answer is cut short")
+        bail!("the server's response is truncated")
     }
 
     pub(in crate::cli) fn print(
         &self,
-        answer: &Json,
+        response: &Json,
         text: impl FnOnce(&Json) -> String,
     ) -> Result<ExitCode> {
-        if self.json { print_json(answer) } else { print_line(text(answer).trim_end()) }?;
+        if self.json { print_json(response) } else { print_line(text(response).trim_end()) }?;
         Ok(ExitCode::SUCCESS)
     }
 }
 
-/// It is shown on a terminal only, and goes when it is dropped.
+/// Returns a progress bar that is shown only on a terminal and is cleared when dropped.
 pub(in crate::cli) fn progress_bar() -> ProgressBar {
     let style = ProgressStyle::with_template("{bar:40} {percent:>3} %  {msg}");
-    ProgressBar::no_length().with_style(style.expect("the template is a constant that indicatif takes"))
+    ProgressBar::no_length().with_style(style.expect("the progress template should be valid"))
 }
 
-fn json_of(answer: &http::HttpResponse) -> Result<Json> {
-    unless_refused(serde_json::from_slice(&answer.body).context("the answer is no JSON")?)
+fn parse_response(response: &http::HttpResponse) -> Result<Json> {
+    check_error(serde_json::from_slice(&response.body).context("the response is not valid JSON")?)
 }
 
-fn unless_refused(answer: Json) -> Result<Json> {
-    match answer["error"]["message"].as_str() {
+fn check_error(response: Json) -> Result<Json> {
+    match response["error"]["message"].as_str() {
         Some(message) => bail!("{message}"),
-        None => Ok(answer),
+        None => Ok(response),
     }
 }
 
-/// A part of an answer for a terminal.
+/// Formats a JSON value for display.
 pub(in crate::cli) fn cell(json: &Json) -> String {
     match json {
-        Json::String(text) => shown(text).into_owned(),
+        Json::String(text) => sanitized(text).into_owned(),
         Json::Array(all) => all.iter().map(cell).collect::<Vec<_>>().join(", "),
         Json::Null => String::new(),
         other => other.to_string(),
@@ -141,8 +142,8 @@ pub(in crate::cli) fn items(json: &Json) -> &[Json] {
     json.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// Objects as rows. `columns`: members, or paths to them with `/`; `>` before one aligns it to the right.
-/// Columns in which nothing stands are left out.
+/// Formats JSON objects as a table and omits empty columns. Each column is a field name or a `/`-separated
+/// path. A `>` prefix right-aligns it.
 pub(in crate::cli) fn table(rows: &[Json], columns: &[&str]) -> String {
     let value = |row: &Json, column: &str| {
         cell(column.trim_start_matches('>').split('/').fold(row, |json, member| &json[member]))

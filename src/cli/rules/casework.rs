@@ -1,53 +1,57 @@
-//! What people do about one customer or one event: suppressions, ledgers, reviews, erasure.
+//! The `tollgate rules` commands for individual entities and events: suppressions, ledgers, reviews, erasure.
 
-use super::api::{Api, Member, Signature, cell, escape, items, path, table};
+use super::api::{Api, Attribution, QualifiedName, cell, escape, items, path, table};
 use anyhow::{Context, Result};
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, builder::PossibleValue};
 use serde_json::{Value as Json, json};
 use std::process::ExitCode;
 
 #[derive(Subcommand)]
 pub(super) enum Casework {
-    /// Let one customer past rules for a while, in place of the suppression that the customer has
+    /// Temporarily exempt an entity from rules, replacing any existing suppression
     Suppress {
         #[command(flatten)]
         policy: Policy,
-        /// The key of the policy's first entity
+        /// Key of the policy's first entity, such as a customer ID
         holder: String,
-        /// How long: 30m. 0s ends a suppression
-        #[arg(long = "for", value_name = "TIME")]
+        /// Duration of the suppression, such as 30m; 0s ends an existing suppression
+        #[arg(long = "for", value_name = "DURATION")]
         lasts: String,
-        /// Only this rule; may be repeated
+        /// Suppress only this rule; can be repeated
         #[arg(long)]
         rule: Vec<String>,
         #[command(flatten)]
-        signature: Signature,
+        attribution: Attribution,
     },
-    /// Show who is let past rules now, and by whom
+    /// List active suppressions
     Suppressions {
         #[command(flatten)]
         policy: Policy,
-        /// Only this customer
+        /// Show only the suppressions for this entity key
         holder: Option<String>,
     },
-    /// Penalties, rewards and tags, and appeals against them
+    /// Manage penalties, rewards, tags and appeals
     #[command(subcommand)]
     Ledger(Ledger),
-    /// Work through the decisions that a person has to look at
+    /// Manage the manual review queue
     #[command(subcommand)]
     Review(Review),
-    /// Run a policy with `every` now
+    /// Run a scheduled policy (one that sets `every`) immediately
     Run(Policy),
-    /// Delete all that a pack has about somebody, for good
+    /// Permanently erase a pack's data about an entity
     Erase {
+        /// Pack name
         pack: String,
-        /// As [entities] calls it: account
+        /// Entity type as declared in `[entities]`, such as `account`
         entity: String,
+        /// Key of the entity to erase
         key: String,
-        /// Streams drop all rows up to the last one about them, others' rows too, once exports have them
+        /// Also trim streams through the entity's last row, if already exported; this drops other entities'
+        /// rows too
         #[arg(long)]
         trim_streams: bool,
-        /// Leave the log and the snapshots as they are: for all but the last of many erasures
+        /// Skip rewriting the write-ahead log and snapshots; use it for all but the last of a series of
+        /// erasures
         #[arg(long)]
         keep_files: bool,
         #[command(flatten)]
@@ -57,50 +61,53 @@ pub(super) enum Casework {
 
 #[derive(Args)]
 pub(super) struct Policy {
-    /// payments.assess
+    /// Qualified policy name, such as `payments.assess`
     #[arg(value_name = "PACK.POLICY")]
-    pub(super) policy: Member,
+    pub(super) policy: QualifiedName,
     #[command(flatten)]
     pub(super) api: Api,
 }
 
 #[derive(Subcommand)]
 pub(super) enum Ledger {
-    /// Show a holder's balance and entries
+    /// Show an entity's balance and ledger entries
     Show(Holding),
-    /// Give points, or a tag
+    /// Add points or a tag to an entity
     Give {
         #[command(flatten)]
         holding: Holding,
+        /// Number of points; omit it for a tag
         #[arg(value_parser = clap::value_parser!(u32).range(1..))]
         points: Option<u32>,
-        /// How long it counts, if not as the ledger says: 7d
-        #[arg(long = "for", value_name = "TIME")]
+        /// Lifetime of the entry, such as 7d [default: the ledger's setting]
+        #[arg(long = "for", value_name = "DURATION")]
         lasts: Option<String>,
         #[command(flatten)]
-        signature: Signature,
+        attribution: Attribution,
     },
-    /// Note that the holder objects; the entries count until somebody rules on them
+    /// Record an appeal; the entries remain active until it is resolved
     Appeal(Dispute),
-    /// Show the appeals that wait
+    /// List pending appeals
     Appeals {
+        /// Qualified ledger name, such as `payments.strikes`
         #[arg(value_name = "PACK.LEDGER")]
-        ledger: Member,
+        ledger: QualifiedName,
         #[command(flatten)]
         api: Api,
     },
-    /// Turn an appeal down
+    /// Reject an appeal and keep the entries
+    #[command(name = "reject-appeal", alias = "uphold")]
     Uphold(Dispute),
-    /// Forgive a penalty, or take a reward or a tag away
+    /// Revoke a penalty, reward or tag
     Revoke(Dispute),
 }
 
 #[derive(Args)]
 pub(super) struct Holding {
-    /// payments.strikes
+    /// Qualified ledger name, such as `payments.strikes`
     #[arg(value_name = "PACK.LEDGER")]
-    ledger: Member,
-    /// The entity's key
+    ledger: QualifiedName,
+    /// Entity key, such as a customer ID
     holder: String,
     #[command(flatten)]
     api: Api,
@@ -110,31 +117,38 @@ pub(super) struct Holding {
 pub(super) struct Dispute {
     #[command(flatten)]
     holding: Holding,
-    /// Only this one of the holder's entries
+    /// Apply only to the entry with this ID
     #[arg(long)]
     entry: Option<String>,
     #[command(flatten)]
-    signature: Signature,
+    attribution: Attribution,
 }
 
 #[derive(Subcommand)]
 pub(super) enum Review {
-    /// Show the oldest hundred reviews
+    /// List the 100 oldest reviews
     List {
         #[command(flatten)]
         policy: Policy,
-        #[arg(long, default_value = "open", value_parser = ["open", "claimed", "closed"])]
+        /// Show reviews in this state
+        #[arg(long, default_value = "open", value_parser = [
+            PossibleValue::new("open").help("Waiting for a reviewer"),
+            PossibleValue::new("claimed").help("Assigned to a reviewer"),
+            PossibleValue::new("closed").help("Completed with a verdict"),
+        ])]
         state: String,
     },
-    /// Take a review: without an id the one that you have, else the oldest open one
+    /// Claim a review
+    ///
+    /// Without an ID, returns the review you have already claimed, or claims the oldest open one.
     Claim(ReviewStep),
-    /// Give a review back
+    /// Return a claimed review to the queue
     Release(ReviewStep),
-    /// Close a review
+    /// Close a review with a verdict
     Close {
         #[command(flatten)]
         step: ReviewStep,
-        /// It becomes the event's label: fraud, genuine
+        /// Verdict, such as `fraud` or `genuine`; it becomes the event's label
         #[arg(long)]
         verdict: String,
     },
@@ -144,17 +158,17 @@ pub(super) enum Review {
 pub(super) struct ReviewStep {
     #[command(flatten)]
     policy: Policy,
-    /// Of the event, or of its decision
+    /// Event ID or decision ID
     id: Option<String>,
     #[command(flatten)]
-    signature: Signature,
+    attribution: Attribution,
 }
 
 impl Casework {
     pub(super) fn run(self) -> Result<ExitCode> {
         match self {
-            Casework::Suppress { policy: Policy { policy, api }, holder, lasts, rule, signature } => {
-                let body = json!({ "holder": holder, "rules": rule, "lasts": lasts, "author": signature.author(), "reason": signature.reason });
+            Casework::Suppress { policy: Policy { policy, api }, holder, lasts, rule, attribution } => {
+                let body = json!({ "holder": holder, "rules": rule, "lasts": lasts, "author": attribution.author(), "reason": attribution.reason });
                 api.print(&api.post(&policy.policy_path("suppress"), &body)?, suppression)
             }
             Casework::Suppressions { policy: Policy { policy, api }, holder } => {
@@ -169,14 +183,14 @@ impl Casework {
             Casework::Review(Review::Release(step)) => step.run("open", None),
             Casework::Review(Review::Close { step, verdict }) => step.run("closed", Some(verdict)),
             Casework::Run(Policy { policy, api }) => api
-                .print(&api.post(&policy.policy_path("run"), &json!({}))?, |answer| {
-                    format!("{} judged, {} changed", answer["entities"], answer["changed"])
+                .print(&api.post(&policy.policy_path("run"), &json!({}))?, |response| {
+                    format!("{} evaluated, {} changed", response["entities"], response["changed"])
                 }),
             Casework::Erase { pack, entity, key, trim_streams, keep_files, api } => {
-                let whom = json!({ "entity": entity, "key": key, "trim_streams": trim_streams, "keep_files": keep_files });
-                let answer = api.post(&path(&["packs", &pack, "erase"]), &whom);
-                let answer = answer.context("the erasure is not complete")?;
-                api.print(&answer, |answer| erasure(answer, trim_streams))
+                let body = json!({ "entity": entity, "key": key, "trim_streams": trim_streams, "keep_files": keep_files });
+                let response = api.post(&path(&["packs", &pack, "erase"]), &body);
+                let response = response.context("the erasure is not complete")?;
+                api.print(&response, |response| erasure(response, trim_streams))
             }
         }
     }
@@ -184,119 +198,122 @@ impl Casework {
 
 impl Ledger {
     fn run(self) -> Result<ExitCode> {
-        let dispute = |what, Dispute { holding, entry, signature }| {
-            (what, holding, signature, json!({ "entry": entry }))
+        let dispute = |action, Dispute { holding, entry, attribution }| {
+            (action, holding, attribution, json!({ "entry": entry }))
         };
-        let (what, Holding { ledger, holder, api }, signature, mut body) = match self {
+        let (action, Holding { ledger, holder, api }, attribution, mut body) = match self {
             Ledger::Show(Holding { ledger, holder, api }) => {
                 return api.print(&api.get(&ledger.ledger_path(&[&holder]))?, statement);
             }
             Ledger::Appeals { ledger, api } => {
                 let columns = ["holder", "entry", "at", ">worth", "reason", "appeal"];
-                return api.print(&api.get(&ledger.ledger_path(&[]))?, |answer| {
-                    table(items(&answer["entries"]), &columns)
+                return api.print(&api.get(&ledger.ledger_path(&[]))?, |response| {
+                    table(items(&response["entries"]), &columns)
                 });
             }
-            Ledger::Give { holding, points, lasts, signature } => {
-                ("give", holding, signature, json!({ "points": points, "lasts": lasts }))
+            Ledger::Give { holding, points, lasts, attribution } => {
+                ("give", holding, attribution, json!({ "points": points, "lasts": lasts }))
             }
-            Ledger::Appeal(wanted) => dispute("appeal", wanted),
-            Ledger::Uphold(wanted) => dispute("uphold", wanted),
-            Ledger::Revoke(wanted) => dispute("revoke", wanted),
+            Ledger::Appeal(args) => dispute("appeal", args),
+            Ledger::Uphold(args) => dispute("uphold", args),
+            Ledger::Revoke(args) => dispute("revoke", args),
         };
-        (body["author"], body["reason"]) = (json!(signature.author()), json!(signature.reason));
-        api.print(&api.post(&ledger.ledger_path(&[&holder, what]), &body)?, statement)
+        (body["author"], body["reason"]) = (json!(attribution.author()), json!(attribution.reason));
+        api.print(&api.post(&ledger.ledger_path(&[&holder, action]), &body)?, statement)
     }
 }
 
 impl ReviewStep {
     fn run(self, state: &str, verdict: Option<String>) -> Result<ExitCode> {
-        let ReviewStep { policy: Policy { policy, api }, id, signature } = self;
-        let body = json!({ "id": id, "state": state, "reviewer": signature.author(), "verdict": verdict, "note": signature.reason });
+        let ReviewStep { policy: Policy { policy, api }, id, attribution } = self;
+        let body = json!({ "id": id, "state": state, "reviewer": attribution.author(), "verdict": verdict, "note": attribution.reason });
         api.print(&api.post(&policy.policy_path("reviews"), &body)?, reviews)
     }
 }
 
-fn statement(answer: &Json) -> String {
+fn statement(response: &Json) -> String {
     let columns = [
         "entry", "until", ">points", ">worth", "state", "rule", "author", "reason", "appeal", "ruling",
         "ruled_by", "decision",
     ];
-    let entries = Some(items(&answer["entries"])).filter(|entries| !entries.is_empty());
+    let entries = Some(items(&response["entries"])).filter(|entries| !entries.is_empty());
     format!(
-        "{} has {}\n{}",
-        cell(&answer["holder"]),
-        answer["balance"],
+        "{} has a balance of {}\n{}",
+        cell(&response["holder"]),
+        response["balance"],
         entries.map(|entries| table(entries, &columns)).unwrap_or_default()
     )
 }
 
-fn suppression(answer: &Json) -> String {
+fn suppression(response: &Json) -> String {
     let names = |rules: &Json| match items(rules) {
-        [] | [Json::Null] => "all rules that are not final".to_string(),
+        [] | [Json::Null] => "all non-final rules".to_string(),
         _ => cell(rules),
     };
-    let (holder, until) = (cell(&answer["holder"]), cell(&answer["until"]));
-    let text = match answer["until"] == answer["at"] {
-        true => format!("{holder} is let past no rule"),
-        false => format!("{holder} is let past {} until {until}", names(&answer["rules"])),
+    let (holder, until) = (cell(&response["holder"]), cell(&response["until"]));
+    let text = match response["until"] == response["at"] {
+        true => format!("{holder} has no active suppression"),
+        false => format!("{holder} is exempt from {} until {until}", names(&response["rules"])),
     };
-    match items(&answer["ended"]) {
+    match items(&response["ended"]) {
         [] => text,
-        _ => format!("{text}\nthis ends the suppression of {}", names(&answer["ended"])),
+        _ => format!("{text}\nthis ends the suppression of {}", names(&response["ended"])),
     }
 }
 
-fn suppressions(answer: &Json) -> String {
-    let (count, shown) = (&answer["count"], items(&answer["suppressions"]));
-    let lines = table(shown, &["holder", "rule", "at", "until", "author", "reason"]);
-    match shown.len() {
-        0 => "none is in force".to_string(),
+fn suppressions(response: &Json) -> String {
+    let (count, listed) = (&response["count"], items(&response["suppressions"]));
+    let lines = table(listed, &["holder", "rule", "at", "until", "author", "reason"]);
+    match listed.len() {
+        0 => "no active suppressions".to_string(),
         all if *count == all => lines,
-        some => format!("{count} are in force, and these {some} last longest\n{lines}"),
+        some => format!("{count} active suppressions; showing the {some} that expire last\n{lines}"),
     }
 }
 
-fn reviews(answer: &Json) -> String {
+fn reviews(response: &Json) -> String {
     table(
-        items(&answer["reviews"]),
+        items(&response["reviews"]),
         &["id", "decision/event", "at", "state", "reviewer", "verdict", "note", "decision/reasons"],
     )
 }
 
-fn erasure(answer: &Json, trims_streams: bool) -> String {
-    let counts = |member: &str| answer[member].as_object().into_iter().flatten();
+fn erasure(response: &Json, trims_streams: bool) -> String {
+    let counts = |member: &str| response[member].as_object().into_iter().flatten();
     let mut text: String =
         counts("deleted").map(|(table, rows)| format!("{table}: {rows} deleted\n")).collect();
     text += match text.is_empty() {
         true => {
-            "NOTHING was found in the pack's tables: it is erased already, or the key is spelt otherwise\n"
+            "NO rows found in the pack's tables: the entity is already erased, or the key is misspelled\n"
         }
-        false => "a search of the pack's tables finds nothing more\n",
+        false => "verified that no matching rows remain in the pack's tables\n",
     };
-    if answer["trimmed_from_streams"] != 0 {
-        text += &format!("streams have dropped their oldest {} rows\n", answer["trimmed_from_streams"]);
+    if response["trimmed_from_streams"] != 0 {
+        text += &format!("trimmed the oldest {} rows from streams\n", response["trimmed_from_streams"]);
     }
-    text.extend(counts("left_in_streams").map(|(stream, rows)| format!("{stream}: {rows} stay\n")));
+    text.extend(counts("left_in_streams").map(|(stream, rows)| format!("{stream}: {rows} remaining\n")));
     if counts("left_in_streams").next().is_some() {
         text += match trims_streams {
-            true => "an export has yet to take those of a stream: erase again when it has",
-            false => "--trim-streams drops those of a stream",
+            true => "some stream rows are not exported yet, so erase again after the export catches up",
+            false => "use --trim-streams to remove stream rows",
         };
-        text += "; those of a view go only with the view\n";
+        text += "; view rows can only be removed by dropping the view\n";
     }
-    if answer["left_in_audit_trail"] != 0 {
+    if response["left_in_audit_trail"] != 0 {
         text += &format!(
-            "the audit trail: {} stay and name the key; declare its column PERSONAL, and later ones will not\n",
-            answer["left_in_audit_trail"]
+            "audit log: {} rows still contain the key; declare its column PERSONAL to keep it out of \
+             future rows\n",
+            response["left_in_audit_trail"]
         );
     }
-    let nodes = answer["left_on_nodes"].as_array().into_iter().flatten().filter_map(Json::as_str);
-    text.extend(nodes.map(|node| format!("node {node} is away, and replaces its files when it is back\n")));
-    text + match answer["are_files_replaced"] == true {
+    let nodes = response["left_on_nodes"].as_array().into_iter().flatten().filter_map(Json::as_str);
+    text.extend(
+        nodes.map(|node| format!("node {node} is unreachable and will rewrite its files when it rejoins\n")),
+    );
+    text + match response["are_files_replaced"] == true {
         true => {
-            "what was deleted has left the log and the snapshots; backups and exports keep what they have"
+            "the deleted data was purged from the log and snapshots; backups and exports are not affected"
         }
-        false => "the log and the snapshots keep what was deleted, until an erasure without --keep-files",
+        false => "the deleted data remains in the log and snapshots until an erasure without --keep-files",
     }
 }

@@ -1,7 +1,7 @@
-//! The way of a change on a running server: diff, back-test, shadow, deployment, report, rollback.
+//! The `tollgate rules` commands for the rule lifecycle: diff, backtest, shadow, deploy, report and rollback.
 
 use super::{
-    api::{Api, Signature, cell, items, path, table},
+    api::{Api, Attribution, cell, items, path, table},
     pull, reports,
 };
 use crate::cli::{options, time};
@@ -19,52 +19,55 @@ use tollgate_sys::clock;
 
 #[derive(Subcommand)]
 pub(super) enum Change {
-    /// Say what a pack's folder says otherwise than the rules in force
-    Diff(Folder),
-    /// Say what a pack's folder would have decided in the past, and about whom
+    /// Compare a local pack with the deployed version
+    Diff(LocalPack),
+    /// Evaluate a local pack against past events and show which decisions would change
     Backtest {
         #[command(flatten)]
-        folder: Folder,
+        local: LocalPack,
         #[command(flatten)]
         period: Period,
-        /// Let demoted rules count, as `deploy --reinstate` would
+        /// Include demoted rules, as `deploy --reinstate` would
         #[arg(long)]
         reinstate: bool,
     },
-    /// Judge the past again, each event by the rules of its time; fails if a decision differs
+    /// Check that past decisions are reproducible
+    ///
+    /// Re-evaluates each event with the rules that were active at the time. Exits with code 1 if a decision
+    /// differs.
     Verify {
         #[command(flatten)]
         pack: Pack,
         #[command(flatten)]
         period: Period,
     },
-    /// Let a pack's folder judge every event beside the rules in force, and change nothing
+    /// Run a local pack in shadow mode, evaluating live events without affecting decisions
     Shadow {
         #[command(flatten)]
-        folder: Folder,
-        /// End the pack's shadow instead; its name will do for DIR
+        local: LocalPack,
+        /// Stop shadow mode; DIR can be just the pack name
         #[arg(long)]
         end: bool,
         #[command(flatten)]
-        signature: Signature,
+        attribution: Attribution,
     },
-    /// Put a pack in force on a running server, in the place of the one of that name
+    /// Deploy a pack to a running server, replacing any pack with the same name
     Deploy(Deploy),
     /// Update a local pack from the deployed version, preserving local edits
     Pull(pull::Pull),
-    /// Go back to the rules before; tables stay as they are
+    /// Roll back to the previous ruleset without changing tables
     Rollback {
         #[command(flatten)]
         pack: Pack,
-        /// Go back to this one, from `rules history`
+        /// Ruleset to roll back to, as listed by `rules history`
         #[arg(long, value_name = "RULESET")]
         to: Option<String>,
         #[command(flatten)]
-        signature: Signature,
+        attribution: Attribution,
     },
-    /// Say who did what with the rules of a pack
+    /// Show a pack's change history
     History(Pack),
-    /// Say what each rule has caught and missed, what the shadow would have done, and how reviews go
+    /// Show rule performance, shadow results and review statistics
     Report {
         #[command(flatten)]
         pack: Pack,
@@ -74,17 +77,17 @@ pub(super) enum Change {
 }
 
 #[derive(Args)]
-pub(super) struct Folder {
-    /// The pack's folder
+pub(super) struct LocalPack {
+    /// Pack directory
     #[arg(value_name = "DIR", value_parser = options::path())]
-    folder: PathBuf,
+    directory: PathBuf,
     #[command(flatten)]
     api: Api,
 }
 
 #[derive(Args)]
 pub(super) struct Pack {
-    /// The pack's name
+    /// Pack name
     pack: String,
     #[command(flatten)]
     api: Api,
@@ -92,32 +95,33 @@ pub(super) struct Pack {
 
 #[derive(Args)]
 pub(super) struct Period {
-    /// Count events from this moment on: `30d ago`, 2026-11-01T00:00:00Z
-    #[arg(long, value_name = "MOMENT", value_parser = moment)]
+    /// Include only events at or after this time, such as `30d ago` or `2026-11-01T00:00:00Z`
+    #[arg(long, value_name = "TIME", value_parser = parse_timestamp)]
     since: Option<String>,
-    /// Count events before this moment, such as those whose labels had time to come
-    #[arg(long, value_name = "MOMENT", value_parser = moment)]
+    /// Include only events before this time, for example to exclude events that are not labeled yet
+    #[arg(long, value_name = "TIME", value_parser = parse_timestamp)]
     until: Option<String>,
 }
 
 #[derive(Args)]
 pub(super) struct Deploy {
     #[command(flatten)]
-    folder: Folder,
-    /// Back-test it first, and for so long demote a changed rule that declines much more than that said: 1d
-    #[arg(long, value_name = "TIME")]
+    local: LocalPack,
+    /// Backtest first; during this period (such as 1d), demote changed rules that decline far more than
+    /// predicted
+    #[arg(long, value_name = "DURATION")]
     guard: Option<String>,
-    /// Overwrite changes made on the server since this folder was last deployed or pulled
+    /// Overwrite changes made on the server since this directory was last deployed or pulled
     #[arg(long)]
     force: bool,
-    /// Let rules count again that a guard has demoted
+    /// Reactivate rules that a guard has demoted
     #[arg(long)]
     reinstate: bool,
     #[command(flatten)]
-    signature: Signature,
+    attribution: Attribution,
 }
 
-fn moment(text: &str) -> Result<String, String> {
+fn parse_timestamp(text: &str) -> Result<String, String> {
     time::parse(text, clock::wall_us()).map(iso)
 }
 
@@ -127,116 +131,129 @@ impl Period {
     }
 }
 
-impl Folder {
-    /// Sends the pack's files with the body.
-    fn post(&self, what: &[&str], mut body: Json) -> Result<Json> {
-        let pack = packs::read(&self.folder)?;
+impl LocalPack {
+    /// Adds the pack's files to `body` and posts it to one of the pack's endpoints.
+    fn post(&self, endpoint: &[&str], mut body: Json) -> Result<Json> {
+        let pack = packs::read(&self.directory)?;
         body["files"] = json!(pack.files.into_iter().collect::<BTreeMap<_, _>>());
-        self.api.post(&path(&[&["packs", &pack.name], what].concat()), &body)
+        self.api.post(&path(&[&["packs", &pack.name], endpoint].concat()), &body)
     }
 }
 
 impl Pack {
-    fn path(&self, what: &str) -> String {
-        path(&["packs", &packs::name_of(Path::new(&self.pack)), what])
+    fn path(&self, endpoint: &str) -> String {
+        path(&["packs", &packs::name_of(Path::new(&self.pack)), endpoint])
     }
 }
 
-fn signed(signature: &Signature) -> Json {
-    json!({ "author": signature.author(), "note": signature.reason })
+fn attribution_body(attribution: &Attribution) -> Json {
+    json!({ "author": attribution.author(), "note": attribution.reason })
 }
 
 impl Change {
     pub(super) fn run(self) -> Result<ExitCode> {
         match self {
-            Change::Diff(folder) => folder.api.print(&folder.post(&["diff"], json!({}))?, differences),
-            Change::Backtest { folder, period, reinstate } => {
+            Change::Diff(local) => local.api.print(&local.post(&["diff"], json!({}))?, differences),
+            Change::Backtest { local, period, reinstate } => {
                 let mut body = period.body();
                 body["reinstate"] = json!(reinstate);
-                folder.api.print(&folder.post(&["backtest"], body)?, reports::backtest)
+                local.api.print(&local.post(&["backtest"], body)?, reports::backtest)
             }
             Change::Verify { pack, period } => {
                 let result = pack.api.post(&pack.path("backtest"), &period.body())?;
                 pack.api.print(&result, reports::verification)?;
-                Ok(super::code(items(&result["policies"]).iter().all(|policy| policy["differing"] == 0)))
+                Ok(super::exit_code(items(&result["policies"]).iter().all(|policy| policy["differing"] == 0)))
             }
-            Change::Shadow { folder, end: false, signature } => {
-                folder.api.print(&folder.post(&["shadow"], signed(&signature))?, |answer| {
-                    let [pack, ruleset] = ["pack", "ruleset"].map(|member| cell(&answer[member]));
-                    warn(answer);
-                    format!("{pack}: ruleset {ruleset} is in the shadow; `rules report {pack}` says what it would do")
+            Change::Shadow { local, end: false, attribution } => {
+                local.api.print(&local.post(&["shadow"], attribution_body(&attribution))?, |response| {
+                    let [pack, ruleset] = ["pack", "ruleset"].map(|member| cell(&response[member]));
+                    print_warnings(response);
+                    format!(
+                        "{pack}: ruleset {ruleset} is running in shadow mode; see `tollgate rules report \
+                         {pack}` for results"
+                    )
                 })
             }
-            Change::Shadow { folder: Folder { folder, api }, end: true, signature } => {
-                let pack = packs::name_of(&folder);
-                api.print(&api.post(&path(&["packs", &pack, "shadow"]), &signed(&signature))?, |_| format!("{pack} has no shadow any more"))
+            Change::Shadow { local: LocalPack { directory, api }, end: true, attribution } => {
+                let pack = packs::name_of(&directory);
+                api.print(
+                    &api.post(&path(&["packs", &pack, "shadow"]), &attribution_body(&attribution))?,
+                    |_| format!("{pack}: shadow mode ended"),
+                )
             }
             Change::Deploy(deploy) => deploy.run(),
             Change::Pull(pull) => pull.run(),
-            Change::Rollback { pack, to, signature } => {
-                let mut body = signed(&signature);
+            Change::Rollback { pack, to, attribution } => {
+                let mut body = attribution_body(&attribution);
                 body["to"] = json!(to);
-                pack.api.print(&pack.api.post(&pack.path("rollback"), &body)?, receipt)
+                pack.api.print(&pack.api.post(&pack.path("rollback"), &body)?, deployment_text)
             }
-            Change::History(pack) => pack.api.print(&pack.api.get(&pack.path("history"))?, |answer| {
-                table(items(&answer["history"]), &["at", "kind", "ruleset", "author", "terms/command", "note"]) + &guards(answer)
+            Change::History(pack) => pack.api.print(&pack.api.get(&pack.path("history"))?, |response| {
+                table(
+                    items(&response["history"]),
+                    &["at", "kind", "ruleset", "author", "terms/command", "note"],
+                ) + &guards(response)
             }),
-            Change::Report { pack, period } => pack.api.print(&pack.api.post(&pack.path("report"), &period.body())?, reports::report),
+            Change::Report { pack, period } => {
+                pack.api.print(&pack.api.post(&pack.path("report"), &period.body())?, reports::report)
+            }
         }
     }
 }
 
 impl Deploy {
     fn run(self) -> Result<ExitCode> {
-        let mut body = signed(&self.signature);
+        let mut body = attribution_body(&self.attribution);
         body["reinstate"] = json!(self.reinstate);
-        body["bases"] = json!(pull::bases(&self.folder.folder)?);
+        body["bases"] = json!(pull::bases(&self.local.directory)?);
         body["force"] = json!(self.force);
         if let Some(lasts) = self.guard {
-            let result = self.folder.post(&["backtest"], json!({ "reinstate": self.reinstate }))?;
-            let has_past = items(&result["policies"]).iter().any(|policy| policy["after"]["decisions"] != 0);
-            ensure!(has_past, "there is no decision yet, so a guard would not know what to expect");
+            let result = self.local.post(&["backtest"], json!({ "reinstate": self.reinstate }))?;
+            let has_history =
+                items(&result["policies"]).iter().any(|policy| policy["after"]["decisions"] != 0);
+            ensure!(has_history, "--guard requires past decisions as a baseline, but there are none");
             ensure!(
                 result["guards"] != json!({}),
-                "a guard would watch nothing: no rule that has a past and can be demoted is new or changed"
+                "--guard has nothing to monitor: no new or changed rule both has history and can be demoted"
             );
             body["guard"] = json!({ "lasts": lasts, "rules": result["guards"] });
         }
-        let answer = self.folder.post(&[], body)?;
-        if let Err(error) = pull::record_base(&self.folder.folder, &cell(&answer["ruleset"])) {
+        let response = self.local.post(&[], body)?;
+        if let Err(error) = pull::record_base(&self.local.directory, &cell(&response["ruleset"])) {
             eprintln!(
                 "warning: {error:#}; the next deployment cannot distinguish your changes from those of others"
             );
         }
-        self.folder.api.print(&answer, receipt)
+        self.local.api.print(&response, deployment_text)
     }
 }
 
-fn warn(answer: &Json) {
-    for warning in items(&answer["warnings"]).iter().filter_map(Json::as_str) {
+fn print_warnings(response: &Json) {
+    for warning in items(&response["warnings"]).iter().filter_map(Json::as_str) {
         let lines: Vec<_> = warning.lines().map(|line| cell(&line.into())).collect();
         eprintln!("warning: {}", lines.join("\n"));
     }
 }
 
-fn receipt(answer: &Json) -> String {
-    warn(answer);
-    let [pack, ruleset] = ["pack", "ruleset"].map(|member| cell(&answer[member]));
-    let state = match answer["before"].as_str() {
-        _ if answer["proposal"] == true => {
+fn deployment_text(response: &Json) -> String {
+    print_warnings(response);
+    let [pack, ruleset] = ["pack", "ruleset"].map(|member| cell(&response[member]));
+    let state = match response["before"].as_str() {
+        _ if response["proposal"] == true => {
             return format!(
-                "{pack}: ruleset {ruleset} is proposed, and NOT in force until a second person asks for the same"
+                "{pack}: ruleset {ruleset} is proposed and NOT active until a second user submits the \
+                 same change"
             );
         }
-        Some(before) if before == ruleset => "was in force already".to_string(),
-        Some(before) => format!("is in force, in the place of {before}"),
-        None => "is in force".to_string(),
+        Some(before) if before == ruleset => "was already active".to_string(),
+        Some(before) => format!("is active, replacing {before}"),
+        None => "is active".to_string(),
     };
-    format!("{pack}: ruleset {ruleset} {state}\n{}", guards(answer))
+    format!("{pack}: ruleset {ruleset} {state}\n{}", guards(response))
 }
 
-fn guards(answer: &Json) -> String {
-    match items(&answer["guards"]) {
+fn guards(response: &Json) -> String {
+    match items(&response["guards"]) {
         [] => String::new(),
         guards => format!(
             "\n{}",
@@ -245,9 +262,9 @@ fn guards(answer: &Json) -> String {
     }
 }
 
-fn differences(answer: &Json) -> String {
+fn differences(response: &Json) -> String {
     let mut text = String::new();
-    for difference in items(&answer["differences"]) {
+    for difference in items(&response["differences"]) {
         text += &format!("{} {}\n", cell(&difference["file"]), cell(&difference["key"]));
         for (sign, side) in [('-', "before"), ('+', "after")] {
             text.extend(

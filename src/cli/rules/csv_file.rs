@@ -10,29 +10,29 @@ use std::{
     path::Path,
 };
 
-/// Lines of one request. For a list that is one transaction, which all partitions wait for.
-const LINES_AT_ONCE: usize = 400;
+/// Lines per request. For a list, each request is one transaction that blocks all partitions.
+const BATCH_LINES: usize = 400;
 
 const SEPARATORS: [u8; 3] = *b",;\t";
 
-/// The cells that are wanted of a line.
+/// The selected fields of a line.
 type Line = Vec<String>;
 
-/// Which cells are wanted. Only they have to be UTF-8.
+/// The columns to select. Only these must be valid UTF-8.
 pub(super) enum Columns {
     First,
-    /// The file has these two and no others: a guess would take an amount for a label.
+    /// Exactly two columns. With more, guessing could mistake an amount for a label.
     IdAndLabel,
-    /// The first line names the columns.
+    /// Columns selected by their names in the header.
     Headings(Vec<String>),
 }
 
 impl Columns {
-    /// The [`first_separator`], unless the wanted headings are only found by another.
+    /// Returns the first separator in the file, unless only another one yields the requested column names.
     fn separator(&self, beginning: &[u8]) -> u8 {
         let first = first_separator(beginning);
         let fits = |separator: &u8| {
-            self.places(csv_reader::first_of(beginning, *separator).as_byte_record()).is_ok()
+            self.indexes(csv_reader::first_record(beginning, *separator).as_byte_record()).is_ok()
         };
         match self {
             Columns::Headings(_) => [first].into_iter().chain(SEPARATORS).find(fits).unwrap_or(first),
@@ -40,29 +40,29 @@ impl Columns {
         }
     }
 
-    fn places(&self, first_line: &ByteRecord) -> Result<Vec<usize>> {
-        let place = |heading: &String| {
+    fn indexes(&self, first_line: &ByteRecord) -> Result<Vec<usize>> {
+        let index_of = |heading: &String| {
             let found = first_line.iter().position(|known| known.trim_ascii() == heading.as_bytes());
             let known = || first_line.iter().take(20).map(String::from_utf8_lossy).collect::<Vec<_>>();
-            found.with_context(|| format!("the first line has no {heading}; it begins with {:?}", known()))
+            found.with_context(|| format!("the header has no column {heading}; it begins with {:?}", known()))
         };
         match self {
             Columns::First => Ok(vec![0]),
             Columns::IdAndLabel => {
                 ensure!(
                     first_line.len() == 2 || first_line.is_empty(),
-                    "a line is not just an id and a label: give all one label with --as, or name the \
-                     columns with --ids and --labels"
+                    "expected exactly two columns, ID and label; use --as to apply one label to all \
+                     events, or select the columns with --id-column and --label-column"
                 );
                 Ok(vec![0, 1])
             }
-            Columns::Headings(headings) => headings.iter().map(place).collect(),
+            Columns::Headings(headings) => headings.iter().map(index_of).collect(),
         }
     }
 }
 
-/// Calls `send` with some lines at a time, and shows the progress.
-pub(super) fn in_pieces(
+/// Calls `send` with batches of lines and shows a progress bar.
+pub(super) fn send_in_batches(
     path: &Path,
     columns: &Columns,
     mut send: impl FnMut(&[Line]) -> Result<()>,
@@ -75,17 +75,18 @@ pub(super) fn in_pieces(
     });
     let has_footer = outcome.with_context(|| match sent {
         0 => path.display().to_string(),
-        _ => format!("at least {sent} lines of {} are in, and it is safe to send it again", path.display()),
+        _ => format!(
+            "at least {sent} lines of {} were uploaded; it is safe to upload the file again",
+            path.display()
+        ),
     })?;
     if has_footer {
-        bar.suspend(|| {
-            eprintln!("warning: the last line has fewer columns than the others, and is left out")
-        });
+        bar.suspend(|| eprintln!("warning: skipped the last line, which has fewer columns than the header"));
     }
     Ok(())
 }
 
-/// Answers whether the last line is left out for being short, as the total of a table with headings is.
+/// Sends the lines in batches. Returns whether a short last line, such as a totals row, was skipped.
 fn read(
     mut file: impl BufRead,
     columns: &Columns,
@@ -96,13 +97,13 @@ fn read(
     let separator = columns.separator(file.fill_buf()?);
     let mut reader = Records::new(file, separator);
     let first = next_line(&mut reader)?.unwrap_or_default();
-    let (places, width) = (columns.places(&first.fields)?, first.fields.len());
-    let (mut piece, mut has_footer) = (Vec::new(), false);
+    let (indexes, width) = (columns.indexes(&first.fields)?, first.fields.len());
+    let (mut batch, mut has_footer) = (Vec::new(), false);
     let rest = std::iter::from_fn(|| next_line(&mut reader).transpose());
     let mut records = std::iter::once(Ok(first)).chain(rest).skip(usize::from(has_headings)).peekable();
     while let Some(record) = records.next() {
         let Record { line: number, fields: record, .. } = record?;
-        let place = || format!("line {number}");
+        let line_context = || format!("line {number}");
         if record.as_slice().trim_ascii().is_empty() {
             continue;
         }
@@ -110,27 +111,27 @@ fn read(
             has_footer = true;
             break;
         }
-        let line = cells(&record, &places, width).with_context(place)?;
+        let line = cells(&record, &indexes, width).with_context(line_context)?;
         if matches!(columns, Columns::IdAndLabel) {
-            check_label(&line[1]).with_context(place)?;
+            check_label(&line[1]).with_context(line_context)?;
         }
-        piece.push(line);
-        if piece.len() == LINES_AT_ONCE {
-            send(&std::mem::take(&mut piece))?;
+        batch.push(line);
+        if batch.len() == BATCH_LINES {
+            send(&std::mem::take(&mut batch))?;
         }
     }
-    if !piece.is_empty() {
-        send(&piece)?;
+    if !batch.is_empty() {
+        send(&batch)?;
     }
     Ok(has_footer)
 }
 
-/// For a column that nobody has named. A single digit is a label, as the 0 and 1 of published data are.
+/// Rejects values that look like amounts. A single digit is allowed because public datasets use 0 and 1.
 fn check_label(label: &str) -> Result<()> {
     ensure!(
         label.matches(char::is_numeric).count() < 2 || label.contains(char::is_alphabetic),
-        "{label} looks like an amount: give all one label with --as, or name the columns with --ids and \
-         --labels"
+        "{label} looks like an amount; use --as to apply one label to all events, or select the columns \
+         with --id-column and --label-column"
     );
     Ok(())
 }
@@ -141,34 +142,36 @@ fn next_line(reader: &mut Records<impl BufRead>) -> Result<Option<Record<ByteRec
     let Some(record) = reader.next_raw_record()? else { return Ok(None) };
     let line = record.line;
     let is_one_line = !record.fields.as_slice().iter().any(|byte| b"\r\n".contains(byte));
-    ensure!(is_one_line, "line {line}: a quote is not closed on its line: close it, or take it out");
-    if let Some((field, reason)) = &record.wrong {
+    ensure!(
+        is_one_line,
+        "line {line}: quoted field is not closed on the same line; close or remove the quote"
+    );
+    if let Some((field, reason)) = &record.malformed {
         bail!("line {line}: column {}: {reason}", field + 1);
     }
     Ok(Some(record))
 }
 
-fn cells(record: &ByteRecord, places: &[usize], width: usize) -> Result<Line> {
-    ensure!(record.len() == width, "it has {} columns, and the first line has {width}", record.len());
-    let cell = |place: &usize| {
-        let (text, column) = (str::from_utf8(&record[*place]).ok(), place + 1);
-        // ASCII that is saved as UTF-16 is valid UTF-8, with a NUL beside each letter.
+fn cells(record: &ByteRecord, indexes: &[usize], width: usize) -> Result<Line> {
+    ensure!(record.len() == width, "found {} columns, but the first line has {width}", record.len());
+    let cell = |index: &usize| {
+        let (text, column) = (str::from_utf8(&record[*index]).ok(), index + 1);
+        // ASCII text saved as UTF-16 passes UTF-8 validation, so check for its NUL bytes.
         let text = text
             .filter(|text| !text.contains('\0'))
             .with_context(|| format!("column {column} is not UTF-8: save the file in that encoding"))?;
-        // Files that were joined have a byte order mark in the middle.
+        // Concatenated files can have a byte order mark in the middle.
         let value = text.trim_start_matches('\u{feff}').trim();
         ensure!(
             text.starts_with('"') || !value.starts_with('"'),
-            "column {column} has a space before its quote: take it out"
+            "column {column} has a space before its opening quote; remove the space"
         );
         Ok(value.to_string())
     };
-    places.iter().map(cell).collect()
+    indexes.iter().map(cell).collect()
 }
 
-/// What stands between the columns of a file that begins so: its first comma, semicolon or tab. Where numbers
-/// have a decimal comma, banks write semicolons.
+/// Returns the first unquoted comma, semicolon or tab. Locales with a decimal comma use semicolons.
 fn first_separator(beginning: &[u8]) -> u8 {
     let mut is_quoted = false;
     let mut outside_quotes = beginning.iter().copied().filter(|byte| {
@@ -182,7 +185,7 @@ fn first_separator(beginning: &[u8]) -> u8 {
 mod tests {
     use super::*;
 
-    /// The lines that are sent, with `…` for one that is left out; or the error.
+    /// Returns the lines that would be sent, with `…` for a skipped footer, or the error message.
     fn sent(file: &[u8], columns: &Columns) -> String {
         let mut all = Vec::new();
         let outcome = read(file, columns, |lines| {
@@ -196,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_a_bank_is_read_or_refused_but_never_misread() {
+    fn bank_files_are_parsed_correctly_or_rejected() {
         let named = &Columns::Headings(vec!["Ref".to_string(), "Kind".to_string()]);
         assert_eq!(
             sent(b"Kind;Name;Ref\r\nfraud;M\xFCller;j1\r\n;\"a;b\";j2\r\nTotal;2\r\n", named),
@@ -209,22 +212,22 @@ mod tests {
         assert_eq!(sent(b"", &Columns::IdAndLabel), "");
         assert_eq!(sent(&b"j,1\n".repeat(801), &Columns::First).matches('j').count(), 801);
         for (file, columns, error) in [
-            (&b"j1,6000.00,EUR\n"[..], &Columns::IdAndLabel, "a line is not just an id and a label"),
+            (&b"j1,6000.00,EUR\n"[..], &Columns::IdAndLabel, "expected exactly two columns"),
             (b"j1;60,00\n", &Columns::IdAndLabel, "line 1: 60,00 looks like an amount"),
             (b"id,amount\nj1,1\nj2,$60\n", &Columns::IdAndLabel, "line 3: $60 looks like an amount"),
-            (b"Ref,Kind\nj1,\"Bob\nj2,x\n", named, "line 2: a quote"),
-            (b"Ref,Kind\n\"j1,x\nj2,x\n", named, "line 2: a quote"),
-            (b"Ref,Kind,\"Name\nj1,x,y\n", named, "line 1: a quote"),
-            (b"j1,x\nj2,\"\nj3,y\n", &Columns::First, "line 2: a quote"),
-            (b"Ref,Kind\nj1\nj2,x\n", named, "line 2: it has 1 columns"),
+            (b"Ref,Kind\nj1,\"Bob\nj2,x\n", named, "line 2: quoted field"),
+            (b"Ref,Kind\n\"j1,x\nj2,x\n", named, "line 2: quoted field"),
+            (b"Ref,Kind,\"Name\nj1,x,y\n", named, "line 1: quoted field"),
+            (b"j1,x\nj2,\"\nj3,y\n", &Columns::First, "line 2: quoted field"),
+            (b"Ref,Kind\nj1\nj2,x\n", named, "line 2: found 1 columns"),
             (b"j1\nj\xFC\n", &Columns::First, "line 2: column 1 is not UTF-8"),
             (b"j\0k\0", &Columns::First, "line 1: column 1 is not UTF-8"),
-            (b"u1,why\nu2\n", &Columns::First, "line 2: it has 1 columns"),
-            (b"d1\nd2;stolen\n", &Columns::First, "line 2: it has 2 columns"),
+            (b"u1,why\nu2\n", &Columns::First, "line 2: found 1 columns"),
+            (b"d1\nd2;stolen\n", &Columns::First, "line 2: found 2 columns"),
             (b"j1, \"fraud\"", &Columns::IdAndLabel, "line 1: column 2 has a space"),
-            (b"j1\n\n\"j\"2\n", &Columns::First, "line 3: column 1: text follows"),
-            (b"\"j1\nj2\"\n", &Columns::First, "line 1: a quote"),
-            (b"Ref\nj1\n", named, "the first line has no Kind"),
+            (b"j1\n\n\"j\"2\n", &Columns::First, "line 3: column 1: unexpected text"),
+            (b"\"j1\nj2\"\n", &Columns::First, "line 1: quoted field"),
+            (b"Ref\nj1\n", named, "the header has no column Kind"),
         ] {
             assert!(sent(file, columns).starts_with(error), "{error}: {}", sent(file, columns));
         }

@@ -1,5 +1,5 @@
-//! `tollgate rules`: packs of rules, checked and tested here without a server. On a running one they go
-//! through [`changes`], get [`uploads`], and have [`casework`].
+//! `tollgate rules`. This module checks and tests rule packs offline. The submodules implement the commands
+//! that need a running server.
 
 pub(super) mod api;
 mod casework;
@@ -25,7 +25,7 @@ use tollgate_registry::{Registry, pack_tests, registry::check_pack};
 use tollgate_rules::{Diagnostic, compile::costs};
 use tollgate_schema::catalog::PackDef;
 
-/// Check, test and deploy rules of your own: packs, which docs/guides/rules.md describes
+/// Check, test, deploy and operate rule packs
 #[derive(Args)]
 pub(super) struct Rules {
     #[command(subcommand)]
@@ -34,10 +34,10 @@ pub(super) struct Rules {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Say what is wrong with packs, each error with its place, and what each rule costs
-    Check(Folders),
-    /// Run the test cases of packs, from their files *.test.toml
-    Test(Folders),
+    /// Validate packs and estimate the cost of each rule, without a server
+    Check(LocalPacks),
+    /// Run the test cases in the packs' `*.test.toml` files, without a server
+    Test(LocalPacks),
     #[command(flatten)]
     Change(changes::Change),
     #[command(flatten)]
@@ -47,16 +47,16 @@ enum Command {
 }
 
 #[derive(Args)]
-struct Folders {
-    /// The folders of the packs that one server is to have
+struct LocalPacks {
+    /// Directories of the packs that will run on the same server
     #[arg(value_name = "DIR", required = true, value_parser = options::path())]
-    folders: Vec<PathBuf>,
+    directories: Vec<PathBuf>,
     /// Include the tables, procedures and rules of an example application
     #[arg(long, value_name = "NAME")]
     example: Option<Example>,
 }
 
-impl Folders {
+impl LocalPacks {
     /// Returns the registry of a new database, to which the packs are added.
     fn registry(&self, program: Program) -> Result<Registry> {
         let is_enabled = program.enables_compiled_schemas(self.example)?;
@@ -67,8 +67,8 @@ impl Folders {
 impl Rules {
     pub(super) fn run(self, program: Program) -> Result<ExitCode> {
         match self.command {
-            Command::Check(packs) => check_together(&packs.registry(program)?, &packs.folders),
-            Command::Test(packs) => test(&packs.registry(program)?, &packs.folders),
+            Command::Check(packs) => check_together(&packs.registry(program)?, &packs.directories),
+            Command::Test(packs) => test(&packs.registry(program)?, &packs.directories),
             Command::Change(change) => change.run(),
             Command::Upload(upload) => upload.run(),
             Command::Casework(casework) => casework.run(),
@@ -76,30 +76,30 @@ impl Rules {
     }
 }
 
-fn code(is_fine: bool) -> ExitCode {
-    if is_fine { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+fn exit_code(succeeded: bool) -> ExitCode {
+    if succeeded { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Checks each pack beside those before it.
-fn check_together(registry: &Registry, folders: &[PathBuf]) -> Result<ExitCode> {
+/// Checks each pack in a registry that contains the preceding packs.
+fn check_together(registry: &Registry, directories: &[PathBuf]) -> Result<ExitCode> {
     let mut with_packs = None;
-    let mut is_fine = true;
-    for folder in folders {
-        match check(with_packs.as_ref().unwrap_or(registry), folder)? {
+    let mut succeeded = true;
+    for directory in directories {
+        match check(with_packs.as_ref().unwrap_or(registry), directory)? {
             Some((checked, pack)) => {
                 print_costs(&checked, &pack)?;
-                print_line(&format!("{}: no error", folder.display()))?;
+                print_line(&format!("{}: no errors", directory.display()))?;
                 with_packs = Some(checked);
             }
-            None => is_fine = false,
+            None => succeeded = false,
         }
     }
-    Ok(code(is_fine))
+    Ok(exit_code(succeeded))
 }
 
 fn print_costs(registry: &Registry, pack: &PackDef) -> Result<()> {
     for policy in registry.policies().of_pack(&pack.name) {
-        print_line(&format!("what the rules of {} cost:", policy.id.name))?;
+        print_line(&format!("rule costs for {}:", policy.id.name))?;
         for cost in costs::rule_costs(policy) {
             print_line(&format!("  {}: {}", cost.rules.join(", "), cost.text))?;
         }
@@ -107,35 +107,35 @@ fn print_costs(registry: &Registry, pack: &PackDef) -> Result<()> {
     Ok(())
 }
 
-/// Tells what is found. `None`: there is an error among it.
-fn check(registry: &Registry, folder: &Path) -> Result<Option<(Registry, PackDef)>> {
-    let pack = packs::read(folder)?;
-    let (checked, found) = match check_pack(registry, &pack) {
+/// Checks a pack and prints its diagnostics. Returns `None` if it has errors.
+fn check(registry: &Registry, directory: &Path) -> Result<Option<(Registry, PackDef)>> {
+    let pack = packs::read(directory)?;
+    let (checked, diagnostics) = match check_pack(registry, &pack) {
         Ok((registry, warnings)) => (Some(registry), warnings),
-        Err(found) => (None, found),
+        Err(diagnostics) => (None, diagnostics),
     };
-    for finding in found {
-        let file = folder.join(&finding.file).display().to_string();
-        print_line(&Diagnostic { file, ..finding }.to_string())?;
+    for diagnostic in diagnostics {
+        let file = directory.join(&diagnostic.file).display().to_string();
+        print_line(&Diagnostic { file, ..diagnostic }.to_string())?;
     }
     Ok(checked.map(|registry| (registry, pack)))
 }
 
-fn test(registry: &Registry, folders: &[PathBuf]) -> Result<ExitCode> {
+fn test(registry: &Registry, directories: &[PathBuf]) -> Result<ExitCode> {
     let (mut with_packs, mut packs, mut outcomes) = (None, Vec::new(), Vec::new());
-    for folder in folders {
-        let Some((checked, pack)) = check(with_packs.as_ref().unwrap_or(registry), folder)? else {
+    for directory in directories {
+        let Some((checked, pack)) = check(with_packs.as_ref().unwrap_or(registry), directory)? else {
             return Ok(ExitCode::FAILURE);
         };
         packs.push(pack);
         with_packs = Some(checked);
     }
-    // Packs may share lists, so each is tested beside all.
+    // Packs can share lists, so each is tested with all of them loaded.
     for pack in &packs {
         outcomes.extend(pack_tests::run(with_packs.as_ref().unwrap_or(registry), pack)?);
     }
-    if let ([], [.., folder]) = (&outcomes[..], folders) {
-        bail!("{} has no test case: assess.test.toml has those of assess.toml", folder.display());
+    if let ([], [.., directory]) = (&outcomes[..], directories) {
+        bail!("{} has no test cases; put the tests for NAME.toml in NAME.test.toml", directory.display());
     }
     for outcome in &outcomes {
         let result =
@@ -144,5 +144,5 @@ fn test(registry: &Registry, folders: &[PathBuf]) -> Result<ExitCode> {
     }
     let failed = outcomes.iter().filter(|outcome| outcome.failure.is_some()).count();
     print_line(&format!("{} cases, {failed} failed", outcomes.len()))?;
-    Ok(code(failed == 0))
+    Ok(exit_code(failed == 0))
 }

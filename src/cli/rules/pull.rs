@@ -1,4 +1,4 @@
-//! `tollgate rules pull`, and the file in which a pack's folder records the versions it is based on.
+//! `tollgate rules pull`, and the file in which a pack directory records the versions it is based on.
 
 use super::api::{Api, cell, items, path};
 use crate::cli::options;
@@ -17,7 +17,7 @@ use tollgate_rules::model::Ruleset;
 use tollgate_schema::catalog::PackDef;
 
 const BASE_FILE: &str = ".tollgate-base";
-const BASE_HEADER: &str = "# Rulesets that this folder was deployed as or pulled from, oldest first.";
+const BASE_HEADER: &str = "# Rulesets that this pack was deployed as or pulled from, oldest first.";
 
 type Contents = BTreeMap<String, Vec<u8>>;
 
@@ -29,14 +29,15 @@ fn read_if_exists(file: &Path) -> Result<Option<Vec<u8>>> {
 }
 
 /// Replaces a file atomically.
-fn replace(folder: &Path, name: &str, bytes: &[u8]) -> Result<()> {
-    let (temporary, file) = (folder.join(format!(".tollgate-{}", std::process::id())), folder.join(name));
+fn replace(directory: &Path, name: &str, bytes: &[u8]) -> Result<()> {
+    let (temporary, file) =
+        (directory.join(format!(".tollgate-{}", std::process::id())), directory.join(name));
     let written = fs::write(&temporary, bytes).and_then(|()| fs::rename(&temporary, &file));
     written.with_context(|| format!("cannot write {}", file.display()))
 }
 
-fn recorded_bases(folder: &Path) -> Result<Vec<String>> {
-    let bytes = read_if_exists(&folder.join(BASE_FILE))?.unwrap_or_default();
+fn recorded_bases(directory: &Path) -> Result<Vec<String>> {
+    let bytes = read_if_exists(&directory.join(BASE_FILE))?.unwrap_or_default();
     Ok(String::from_utf8_lossy(&bytes)
         .lines()
         .filter_map(Ruleset::parse)
@@ -44,27 +45,27 @@ fn recorded_bases(folder: &Path) -> Result<Vec<String>> {
         .collect())
 }
 
-/// Returns the rulesets that a folder may be based on, in ascending priority. The first is its current
+/// Returns the rulesets that a directory may be based on, in ascending priority. The first is its current
 /// content, which identifies an unmodified copy that has no record.
-pub(super) fn bases(folder: &Path) -> Result<Vec<String>> {
-    let current = packs::read(folder).ok().map(|pack| tollgate_rules::ruleset(&pack).to_string());
-    Ok(current.into_iter().chain(recorded_bases(folder)?).collect())
+pub(super) fn bases(directory: &Path) -> Result<Vec<String>> {
+    let current = packs::read(directory).ok().map(|pack| tollgate_rules::ruleset(&pack).to_string());
+    Ok(current.into_iter().chain(recorded_bases(directory)?).collect())
 }
 
-/// Records that a folder was deployed as, or pulled from, a ruleset.
-pub(super) fn record_base(folder: &Path, ruleset: &str) -> Result<()> {
-    let mut bases = recorded_bases(folder)?;
+/// Records that a directory was deployed as, or pulled from, a ruleset.
+pub(super) fn record_base(directory: &Path, ruleset: &str) -> Result<()> {
+    let mut bases = recorded_bases(directory)?;
     bases.retain(|base| base != ruleset);
     bases.push(ruleset.to_string());
     let recent = bases[bases.len().saturating_sub(limits::PACK_BASES_MAX)..].join("\n");
-    replace(folder, BASE_FILE, format!("{BASE_HEADER}\n{recent}\n").as_bytes())
+    replace(directory, BASE_FILE, format!("{BASE_HEADER}\n{recent}\n").as_bytes())
 }
 
 #[derive(Args)]
 pub(super) struct Pull {
-    /// The pack's folder, named after the pack; it is created if it does not exist
+    /// The pack directory, named after the pack; it is created if it does not exist
     #[arg(value_name = "DIR", value_parser = options::path())]
-    folder: PathBuf,
+    directory: PathBuf,
     /// Replace files that changed both locally and on the server, saving your version as FILE.orig
     #[arg(long)]
     force: bool,
@@ -80,16 +81,18 @@ struct Deployed {
     base_files: BTreeMap<String, String>,
 }
 
-/// Decodes the files that belong in a pack's folder, and returns the names of the others. Anyone who can
+/// Decodes the files that belong in a pack directory, and returns the names of the others. Anyone who can
 /// deploy chooses these names, so they must not reach other directories or other kinds of files.
 fn decode(files: BTreeMap<String, String>) -> Result<(Contents, Vec<String>)> {
     let pack = PackDef { name: String::new(), files: files.into_iter().collect() };
     let (models, mut contents, mut skipped) =
         (tollgate_rules::model_files(&pack), Contents::new(), Vec::new());
     for (name, text) in &pack.files {
-        let is_plain =
+        let is_safe_name =
             !name.starts_with('.') && !name.contains(['/', '\\']) && !name.contains(char::is_control);
-        if is_plain && (models.contains(name) || packs::ENDINGS.iter().any(|ending| name.ends_with(ending))) {
+        if is_safe_name
+            && (models.contains(name) || packs::EXTENSIONS.iter().any(|extension| name.ends_with(extension)))
+        {
             contents.insert(
                 name.clone(),
                 tollgate_cel::models::file_bytes(name, text).map_err(|error| anyhow!("{name}: {error}"))?,
@@ -103,27 +106,27 @@ fn decode(files: BTreeMap<String, String>) -> Result<(Contents, Vec<String>)> {
 
 impl Pull {
     pub(super) fn run(self) -> Result<ExitCode> {
-        let name = packs::name_of(&self.folder.canonicalize().unwrap_or_else(|_| self.folder.clone()));
+        let name = packs::name_of(&self.directory.canonicalize().unwrap_or_else(|_| self.directory.clone()));
         let response =
-            self.api.post(&path(&["packs", &name, "pull"]), &json!({ "bases": bases(&self.folder)? }))?;
+            self.api.post(&path(&["packs", &name, "pull"]), &json!({ "bases": bases(&self.directory)? }))?;
         let Deployed { pack, ruleset, files, base_files } = serde_json::from_value(response)?;
         let (remote, skipped) = decode(files)?;
         for name in skipped {
-            eprintln!("warning: skipped {name:?}, which is not a valid name for a file in a pack's folder");
+            eprintln!("warning: skipped {name:?}, which is not a valid name for a file in a pack directory");
         }
         let changes = self.update(&decode(base_files)?.0, &remote)?;
-        record_base(&self.folder, &ruleset)?;
+        record_base(&self.directory, &ruleset)?;
         self.api.print(&json!({ "pack": pack, "ruleset": ruleset, "changes": changes }), |result| {
             let changes: String = items(&result["changes"]).iter().map(|line| cell(line) + "\n").collect();
             format!("{changes}{pack}: pulled ruleset {ruleset}")
         })
     }
 
-    /// Applies the changes from `base` to `remote` to the folder, and describes them.
+    /// Applies the changes from `base` to `remote` to the directory, and describes them.
     fn update(&self, base: &Contents, remote: &Contents) -> Result<Vec<String>> {
         let (mut outdated, mut conflicts, mut report) = (Vec::new(), Vec::new(), Vec::new());
         for name in base.keys().chain(remote.keys()).map(String::as_str).collect::<BTreeSet<_>>() {
-            let local = read_if_exists(&self.folder.join(name))?;
+            let local = read_if_exists(&self.directory.join(name))?;
             if local.as_ref() == remote.get(name) {
                 continue;
             }
@@ -138,27 +141,29 @@ impl Pull {
         }
         ensure!(
             self.force || conflicts.is_empty(),
-            "pulling would overwrite your changes to {}, so no file was changed. Merge by hand with the help of \
-             `tollgate rules diff`, or use --force to take the server's version and save yours as FILE.orig",
+            "pulling would overwrite your changes to {}, so no file was changed. Merge by hand with the \
+             help of `tollgate rules diff`, or use --force to take the server's version and save yours as \
+             FILE.orig",
             conflicts.join(", ")
         );
-        fs::create_dir_all(&self.folder)
-            .with_context(|| format!("cannot create {}", self.folder.display()))?;
+        fs::create_dir_all(&self.directory)
+            .with_context(|| format!("cannot create {}", self.directory.display()))?;
         for name in conflicts {
             let mut backup = format!("{name}.orig");
-            while self.folder.join(&backup).exists() {
+            while self.directory.join(&backup).exists() {
                 backup += ".orig";
             }
-            fs::copy(self.folder.join(name), self.folder.join(&backup))
+            fs::copy(self.directory.join(name), self.directory.join(&backup))
                 .with_context(|| format!("cannot write {backup}"))?;
             report.push(format!("saved your version of {name} as {backup}"));
         }
         for name in outdated {
             if let Some(bytes) = remote.get(name) {
-                replace(&self.folder, name, bytes)?;
+                replace(&self.directory, name, bytes)?;
                 report.push(format!("updated {name}"));
             } else {
-                fs::remove_file(self.folder.join(name)).with_context(|| format!("cannot remove {name}"))?;
+                fs::remove_file(self.directory.join(name))
+                    .with_context(|| format!("cannot remove {name}"))?;
                 report.push(format!("removed {name}"));
             }
         }
@@ -171,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_pack_files_inside_the_folder_are_written() {
+    fn only_pack_files_inside_the_directory_are_written() {
         let policy = "policy = 'p'\nmodels.a = { file = 'a.onnx', inputs = [] }";
         let hostile = ["../x.toml", ".mise.toml", "/x.sql", "Makefile"];
         let files =

@@ -3,7 +3,7 @@
 use super::api::{cell, items, table};
 use serde_json::{Value as Json, json};
 
-const RULE: [&str; 9] = [
+const RULE_COLUMNS: [&str; 9] = [
     "rule",
     ">hits",
     ">money",
@@ -15,25 +15,23 @@ const RULE: [&str; 9] = [
     ">recall",
 ];
 
-fn each_policy(answer: &Json, text: impl Fn(&Json) -> String) -> String {
-    let policies = items(&answer["policies"]).iter();
+fn each_policy(response: &Json, text: impl Fn(&Json) -> String) -> String {
+    let policies = items(&response["policies"]).iter();
     policies
-        .map(|policy| format!("{}.{}: {}", cell(&answer["pack"]), cell(&policy["policy"]), text(policy)))
+        .map(|policy| format!("{}.{}: {}", cell(&response["pack"]), cell(&policy["policy"]), text(policy)))
         .collect::<Vec<_>>()
         .join("\n")
 }
 
-pub(super) fn backtest(answer: &Json) -> String {
-    each_policy(answer, |policy| comparison(policy, &policy["review_capacity"]))
+pub(super) fn backtest(response: &Json) -> String {
+    each_policy(response, |policy| comparison(policy, &policy["review_capacity"]))
 }
 
-pub(super) fn verification(answer: &Json) -> String {
-    each_policy(answer, |policy| {
+pub(super) fn verification(response: &Json) -> String {
+    each_policy(response, |policy| {
         let cause = match policy["differing"] == 0 {
             true => "",
-            false => {
-                "The usual cause: rows that were added, changed or deleted since, and not by the policy.\n"
-            }
+            false => "This usually means that rows were added, changed or deleted outside the policy.\n",
         };
         format!(
             "{} decisions, {} differ in their action, score, rules or reasons\n{cause}{}",
@@ -44,13 +42,13 @@ pub(super) fn verification(answer: &Json) -> String {
     })
 }
 
-pub(super) fn report(answer: &Json) -> String {
-    each_policy(answer, |policy| {
+pub(super) fn report(response: &Json) -> String {
+    each_policy(response, |policy| {
         let (all, capacity) = (&policy["all"], &policy["review_capacity"]);
         if all["decisions"] == 0 {
-            return extent(all);
+            return period_summary(all);
         }
-        let mut text = scorecard(all) + &overload(all, capacity);
+        let mut text = scorecard(all) + &capacity_warning(all, capacity);
         if all["declined"]["frauds_missed"] != 0 {
             text += &format!("frauds that were accepted: {}\n", examples(&all["missed"]));
         }
@@ -59,8 +57,7 @@ pub(super) fn report(answer: &Json) -> String {
                 &format!("rules that caught no fraud in the last 90 days: {}\n", cell(&policy["idle_rules"]));
         }
         if !items(&policy["later_rules"]).is_empty() {
-            text +=
-                &format!("not counted, for they run after the decision: {}\n", cell(&policy["later_rules"]));
+            text += &format!("asynchronous rules (not counted): {}\n", cell(&policy["later_rules"]));
         }
         if let versions @ [_, _, ..] = items(&policy["versions"]) {
             text.extend(versions.iter().map(|version| {
@@ -68,11 +65,8 @@ pub(super) fn report(answer: &Json) -> String {
             }));
         }
         for shadow in items(&policy["shadows"]) {
-            text += &format!(
-                "\nruleset {} in the shadow: {}",
-                cell(&shadow["ruleset"]),
-                comparison(shadow, capacity)
-            );
+            text +=
+                &format!("\nshadow ruleset {}: {}", cell(&shadow["ruleset"]), comparison(shadow, capacity));
         }
         if let reviews @ Json::Object(_) = &policy["reviews"] {
             text += &format!(
@@ -90,7 +84,7 @@ pub(super) fn report(answer: &Json) -> String {
     })
 }
 
-fn extent(scorecard: &Json) -> String {
+fn period_summary(scorecard: &Json) -> String {
     let [decisions, from, to, frauds] =
         ["decisions", "from", "to", "frauds"].map(|member| cell(&scorecard[member]));
     match from.is_empty() {
@@ -99,7 +93,7 @@ fn extent(scorecard: &Json) -> String {
     }
 }
 
-/// The row for all rules together.
+/// Returns the totals row for all rules combined.
 fn total(scorecard: &Json, name: &str) -> Json {
     let mut row = scorecard["declined"].clone();
     row["rule"] = json!(name);
@@ -107,29 +101,33 @@ fn total(scorecard: &Json, name: &str) -> Json {
 }
 
 fn scorecard(scorecard: &Json) -> String {
-    extent(scorecard)
-        + &table(&[items(&scorecard["rules"]), &[total(scorecard, "(not accepted)")]].concat(), &RULE)
+    period_summary(scorecard)
+        + &table(&[items(&scorecard["rules"]), &[total(scorecard, "(not accepted)")]].concat(), &RULE_COLUMNS)
 }
 
 fn comparison(comparison: &Json, capacity: &Json) -> String {
     let (before, after) = (&comparison["before"], &comparison["after"]);
     if after["decisions"] == 0 {
-        return extent(after);
+        return period_summary(after);
     }
     let rows =
-        [items(&after["rules"]), &[total(after, "(not accepted)"), total(before, "(as it was)")]].concat();
+        [items(&after["rules"]), &[total(after, "(not accepted)"), total(before, "(baseline)")]].concat();
     let changes = Some(changes(comparison))
         .filter(|text| !text.is_empty())
         .unwrap_or("no action would change\n".to_string());
     let reviews =
-        format!("reviews a day: {} instead of {}\n", after["reviews_a_day"], before["reviews_a_day"]);
-    extent(after) + &changes + &table(&rows, &RULE) + &reviews + &overload(after, capacity)
+        format!("reviews per day: {} instead of {}\n", after["reviews_a_day"], before["reviews_a_day"]);
+    period_summary(after)
+        + &changes
+        + &table(&rows, &RULE_COLUMNS)
+        + &reviews
+        + &capacity_warning(after, capacity)
 }
 
-fn overload(scorecard: &Json, capacity: &Json) -> String {
+fn capacity_warning(scorecard: &Json, capacity: &Json) -> String {
     let reviews = &scorecard["reviews_a_day"];
     match capacity.as_f64().is_some_and(|capacity| reviews.as_f64() > Some(capacity)) {
-        true => format!("{reviews} reviews a day are more than the {capacity} that there are people for\n"),
+        true => format!("{reviews} reviews per day exceed the review capacity of {capacity}\n"),
         false => String::new(),
     }
 }
@@ -140,12 +138,12 @@ fn changes(comparison: &Json) -> String {
         let [from, to, decisions, entities, money] =
             ["from", "to", "decisions", "entities", "money"].map(|member| cell(&change[member]));
         text += &format!(
-            "{from} would be {to}: {decisions} decisions about {entities} customers, money {money}\n"
+            "{from} would be {to}: {decisions} decisions for {entities} customers, amount {money}\n"
         );
         for part in items(&change["labels"]) {
             let label =
                 if part["label"].is_null() { "without a label".to_string() } else { cell(&part["label"]) };
-            text += &format!("  {} {label}, money {}\n", part["decisions"], cell(&part["money"]));
+            text += &format!("  {} {label}, amount {}\n", part["decisions"], cell(&part["money"]));
         }
         text += &format!("  {}\n", examples(&change["examples"]));
     }
@@ -153,8 +151,8 @@ fn changes(comparison: &Json) -> String {
 }
 
 fn examples(examples: &Json) -> String {
-    let each = items(examples)
+    let formatted = items(examples)
         .iter()
         .map(|example| format!("{} ({})", cell(&example["id"]), cell(&example["about"])));
-    format!("for example {}", each.collect::<Vec<_>>().join(", "))
+    format!("for example {}", formatted.collect::<Vec<_>>().join(", "))
 }

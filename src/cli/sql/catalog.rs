@@ -1,4 +1,4 @@
-//! SHOW and DESCRIBE, answered from the server's schema as DDL and from its list of procedures.
+//! The shell's SHOW and DESCRIBE commands, implemented on top of `@SystemCatalog`.
 
 use super::{super::output::print_line, session::Session};
 use anyhow::{Context, Result, bail, ensure};
@@ -11,36 +11,39 @@ use tollgate_schema::{
     value::Value,
 };
 
-/// What the server has, without its own tables and without packs.
-pub(in super::super) fn schema_of(connection: &mut Connection) -> Result<Catalog> {
-    let answer = connection.call("@SystemCatalog", &["SCHEMA".into()])?;
-    ensure!(answer.is_success(), "{}", answer.status_text);
-    let table = answer.into_first_table();
+/// Fetches the server's schema, excluding system tables and packs.
+pub(in super::super) fn fetch_schema(connection: &mut Connection) -> Result<Catalog> {
+    let response = connection.call("@SystemCatalog", &["SCHEMA".into()])?;
+    ensure!(response.is_success(), "{}", response.status_text);
+    let table = response.into_first_table();
     let text: String = table.rows.iter().filter_map(|row| table.text(row, "DDL")).collect();
-    ddl::parse(&text).context("the server's schema is of a newer version than this program")
+    ddl::parse(&text).context("cannot parse the server's schema; the server may be newer than this client")
 }
 
-/// The names of what clients can call, those that tables have by themselves among them.
+/// Returns the names of all callable procedures, including the tables' default procedures.
 pub(super) fn procedure_names(session: &mut Session) -> Result<Vec<String>> {
     let table = session.call("@SystemCatalog", &["PROCEDURES".into()])?.pop().unwrap_or_default();
     Ok(table.rows.iter().filter_map(|row| table.text(row, "PROCEDURE_NAME")).map(String::from).collect())
 }
 
-fn texts<const N: usize>(headings: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> ResultTable {
+fn string_table<const N: usize>(
+    headings: [&str; N],
+    rows: impl IntoIterator<Item = [String; N]>,
+) -> ResultTable {
     ResultTable {
         columns: headings.map(|heading| (heading.to_string(), code::STRING)).to_vec(),
         rows: rows.into_iter().map(|row| row.map(Value::Varchar).to_vec()).collect(),
     }
 }
 
-pub(super) fn show(session: &mut Session, what: &str) -> Result<()> {
-    let catalog = session.connected(schema_of)?;
-    let mut table = match what.to_ascii_uppercase().as_str() {
+pub(super) fn show(session: &mut Session, kind: &str) -> Result<()> {
+    let catalog = session.with_connection(fetch_schema)?;
+    let mut table = match kind.to_ascii_uppercase().as_str() {
         "TABLES" => tables(&catalog, ""),
         "STREAMS" => tables(&catalog, "stream"),
         "VIEWS" => tables(&catalog, "view"),
         "PROCEDURES" | "PROC" => procedures(session)?,
-        "TASKS" => texts(
+        "TASKS" => string_table(
             ["NAME", "SCHEDULE", "PROCEDURE", "RUN ON", "ON ERROR", "STATE"],
             catalog.tasks.iter().map(|task| {
                 let state = if task.is_enabled { "enabled" } else { "disabled" };
@@ -49,44 +52,44 @@ pub(super) fn show(session: &mut Session, what: &str) -> Result<()> {
                     .map(String::from)
             }),
         ),
-        "ROLES" => texts(
+        "ROLES" => string_table(
             ["NAME", "PERMISSIONS"],
             catalog.roles.iter().map(|role| [role.name.clone(), role.permissions.join(", ")]),
         ),
         "TOPICS" => session.call("@SystemCatalog", &["TOPICS".into()])?.pop().unwrap_or_default(),
         "SCHEMA" => return print_line(ddl::render(&catalog).trim_end()),
-        "CLASSES" | "FUNCTIONS" => texts(["NAME"], []),
+        "CLASSES" | "FUNCTIONS" => string_table(["NAME"], []),
         _ => bail!("SHOW takes TABLES, STREAMS, VIEWS, PROCEDURES, TASKS, TOPICS, ROLES or SCHEMA"),
     };
     table.rows.sort_by_key(|row| row[0].to_string().to_uppercase());
     session.print(&table)
 }
 
-/// Those whose kind begins so.
+/// Lists the tables, streams and views whose kind starts with `kind`.
 fn tables(catalog: &Catalog, kind: &str) -> ResultTable {
     let stored = catalog.tables.iter().map(|table| {
         let column = table.partition_column.map_or("", |column| &table.columns[column].name);
         [&table.name, table.kind_word(), column]
     });
     let all = stored.chain(catalog.query_views.iter().map(|view| [&view.name, "view, not stored", ""]));
-    texts(
+    string_table(
         ["NAME", "KIND", "PARTITIONED ON"],
         all.filter(|row| row[1].starts_with(kind)).map(|row| row.map(String::from)),
     )
 }
 
-/// Without those that every table has.
+/// Lists procedures and their parameter types, excluding the tables' default procedures.
 fn procedures(session: &mut Session) -> Result<ResultTable> {
     let mut parameters =
         session.call("@SystemCatalog", &["PROCEDURECOLUMNS".into()])?.pop().unwrap_or_default();
     let mut rows = std::mem::take(&mut parameters.rows);
     rows.sort_by_key(|row| parameters.integer(row, "ORDINAL_POSITION"));
     let names = procedure_names(session)?.into_iter().filter(|name| !name.contains('.'));
-    Ok(texts(
+    Ok(string_table(
         ["NAME", "PARAMETERS"],
         names.map(|name| {
-            let own = rows.iter().filter(|row| parameters.text(row, "PROCEDURE_NAME") == Some(&name));
-            let types: Vec<&str> = own.filter_map(|row| parameters.text(row, "TYPE_NAME")).collect();
+            let matching = rows.iter().filter(|row| parameters.text(row, "PROCEDURE_NAME") == Some(&name));
+            let types: Vec<&str> = matching.filter_map(|row| parameters.text(row, "TYPE_NAME")).collect();
             let types = types.join(", ");
             [name, types]
         }),
@@ -94,34 +97,38 @@ fn procedures(session: &mut Session) -> Result<ResultTable> {
 }
 
 pub(super) fn describe(session: &mut Session, name: &str) -> Result<()> {
-    let catalog = session.connected(schema_of)?;
+    let catalog = session.with_connection(fetch_schema)?;
     let procedures = procedure_names(session)?;
     let (table, key) = if let Some(id) = catalog.find(name) {
         (columns(catalog.table(id)), format!("table {name}"))
     } else if catalog.query_view(name).is_some() {
         let query = format!("SELECT * FROM {name} LIMIT 0");
         let result = session.call("@AdHoc", &[query.as_str().into()])?.pop().unwrap_or_default();
-        let columns = result.columns.into_iter().map(|(name, of)| [name, code::name(of).to_string()]);
-        (texts(["COLUMN", "TYPE"], columns), format!("view {name}"))
+        let columns =
+            result.columns.into_iter().map(|(name, type_code)| [name, code::name(type_code).to_string()]);
+        (string_table(["COLUMN", "TYPE"], columns), format!("view {name}"))
     } else if procedures.iter().any(|known| known.eq_ignore_ascii_case(name)) {
-        let parameters = session.connected(|connection| catalog::procedure(connection, name))?.parameters;
+        let parameters =
+            session.with_connection(|connection| catalog::procedure(connection, name))?.parameters;
         let rows =
             parameters.into_iter().map(|parameter| [parameter.name, parameter.declared_type.to_string()]);
-        (texts(["PARAMETER", "TYPE"], rows), format!("procedure {name}"))
+        (string_table(["PARAMETER", "TYPE"], rows), format!("procedure {name}"))
     } else {
         let tables = catalog.tables.iter().map(|table| &table.name);
         let known = tables.chain(catalog.query_views.iter().map(|view| &view.name)).chain(&procedures);
-        bail!("there is no table, view or procedure {name}{}", did_you_mean(name, known.map(String::as_str)));
+        bail!("unknown table, view or procedure {name}{}", did_you_mean(name, known.map(String::as_str)));
     };
     session.print(&table)?;
-    // The columns of a table were just shown, so its own statement says nothing new but its keys and its TTL.
+    // The columns are already shown, so print only the keys and TTL of a CREATE TABLE statement.
     let declared =
         ddl::declarations(&catalog).into_iter().find(|(known, _)| known.eq_ignore_ascii_case(&key));
     for line in declared.iter().flat_map(|(_, text)| text.lines()) {
         match line.starts_with("CREATE TABLE ") {
-            true => ddl::table_clauses(catalog.table(catalog.find(name).expect("it is declared")))
-                .iter()
-                .try_for_each(|clause| print_line(clause))?,
+            true => ddl::table_clauses(
+                catalog.table(catalog.find(name).expect("a declared table is in the catalog")),
+            )
+            .iter()
+            .try_for_each(|clause| print_line(clause))?,
             false => print_line(line)?,
         }
     }
@@ -137,8 +144,8 @@ fn columns(table: &TableDef) -> ResultTable {
         };
         let remarks = [(!column.nullable, "NOT NULL"), (column.personal, "PERSONAL")];
         let remarks: Vec<&str> =
-            remarks.into_iter().filter_map(|(is_so, word)| is_so.then_some(word)).collect();
+            remarks.into_iter().filter_map(|(applies, word)| applies.then_some(word)).collect();
         [column.name.clone(), column.column_type.to_string(), remarks.join(" "), default]
     });
-    texts(["COLUMN", "TYPE", "REMARKS", "DEFAULT"], rows)
+    string_table(["COLUMN", "TYPE", "REMARKS", "DEFAULT"], rows)
 }

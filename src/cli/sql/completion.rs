@@ -1,21 +1,20 @@
-//! What the beginning of a word may become, by the word before it and by the tables that the statement names.
-//! Pure.
+//! Tab completion for the SQL shell, based on the preceding word and the tables in the statement.
 
 use tollgate_schema::{catalog::Catalog, lexer::Lexer};
 
-const KEYWORDS: &str = "ALTER AND AS ASC AVG BEGIN BETWEEN BIGINT BY CASCADE CASE CAST COALESCE COLUMN COUNT CREATE \
-    DECIMAL DEFAULT DELETE DESC DISTINCT DROP ELSE END EXISTS FLOAT FROM GROUP HAVING IN INDEX INNER INSERT INTEGER \
-    INTO IS JOIN KEY LEFT LIKE LIMIT MAX MIN NOT NOW NULL OFFSET ON OR ORDER PARTITION PRIMARY PROCEDURE ROLE SCHEDULE \
-    SELECT SET SMALLINT STREAM SUM TABLE TASK THEN TIMESTAMP TINYINT TRUNCATE UNION UNIQUE UPDATE UPSERT VALUES \
-    VARBINARY VARCHAR VIEW WHEN WHERE WITH";
-const BEGINNINGS: &str = "ALTER CREATE DELETE DESCRIBE DROP ECHO EXEC EXIT EXPLAIN FILE HELP INSERT PARTITION SELECT \
-    SHOW TRUNCATE UPDATE UPSERT WITH \\EXPORT \\IMPORT \\TIMING";
-const SHOWN: &str = "PROCEDURES ROLES SCHEMA STREAMS TABLES TASKS TOPICS VIEWS";
+const KEYWORDS: &str = "ALTER AND AS ASC AVG BEGIN BETWEEN BIGINT BY CASCADE CASE CAST COALESCE COLUMN COUNT CREATE DECIMAL \
+     DEFAULT DELETE DESC DISTINCT DROP ELSE END EXISTS FLOAT FROM GROUP HAVING IN INDEX INNER INSERT \
+     INTEGER INTO IS JOIN KEY LEFT LIKE LIMIT MAX MIN NOT NOW NULL OFFSET ON OR ORDER PARTITION PRIMARY \
+     PROCEDURE ROLE SCHEDULE SELECT SET SMALLINT STREAM SUM TABLE TASK THEN TIMESTAMP TINYINT TRUNCATE \
+     UNION UNIQUE UPDATE UPSERT VALUES VARBINARY VARCHAR VIEW WHEN WHERE WITH";
+const STATEMENT_KEYWORDS: &str = "ALTER CREATE DELETE DESCRIBE DROP ECHO EXEC EXIT EXPLAIN FILE HELP INSERT PARTITION SELECT SHOW \
+     TRUNCATE UPDATE UPSERT WITH \\EXPORT \\IMPORT \\TIMING";
+const SHOW_TARGETS: &str = "PROCEDURES ROLES SCHEMA STREAMS TABLES TASKS TOPICS VIEWS";
 
-/// The names that a server has.
+/// The schema object names available for completion.
 #[derive(Default)]
 pub(super) struct Names {
-    /// With their columns.
+    /// Table and view names, each with its column names.
     tables: Vec<(String, Vec<String>)>,
     procedures: Vec<String>,
 }
@@ -33,7 +32,7 @@ impl Names {
         Names { tables: stored.chain(others).collect(), procedures }
     }
 
-    /// What may stand in the place of `word`, in order. `before` and `after`: the rest of the statement.
+    /// Returns the sorted completions of `word`. `before` and `after` are the text around it.
     pub(super) fn candidates(&self, before: &str, word: &str, after: &str) -> Vec<String> {
         let start = Lexer::new(before).filter(|token| token.is(";")).last().map_or(0, |token| token.end());
         let before = before[start..].to_uppercase();
@@ -42,10 +41,10 @@ impl Names {
             statement.split(|c| !is_word_part(c)).filter(|word| !word.is_empty()).collect();
         let tables = || self.tables.iter().map(|(name, _)| name.as_str());
         let procedures = || self.procedures.iter().map(String::as_str);
-        let (mut qualifier, mut beginning) = (String::new(), word);
+        let (mut qualifier, mut prefix) = (String::new(), word);
         let all: Vec<&str> = match before.split_whitespace().last() {
-            None => BEGINNINGS.split(' ').collect(),
-            Some("SHOW" | "LIST") => SHOWN.split(' ').collect(),
+            None => STATEMENT_KEYWORDS.split(' ').collect(),
+            Some("SHOW" | "LIST") => SHOW_TARGETS.split(' ').collect(),
             Some("EXEC" | "EXECUTE" | "PROCEDURE" | "EXPLAINPROC") => procedures().collect(),
             Some("DESCRIBE") => tables().chain(procedures().filter(|name| !name.contains('.'))).collect(),
             Some("FROM" | "JOIN" | "INTO" | "UPDATE" | "TABLE" | "VIEW" | "STREAM" | "\\IMPORT" | "\\D") => {
@@ -53,7 +52,7 @@ impl Names {
             }
             Some(_) => match word.rsplit_once('.') {
                 Some((table, column)) => {
-                    (qualifier, beginning) = (format!("{table}."), column);
+                    (qualifier, prefix) = (format!("{table}."), column);
                     let table = table.to_uppercase();
                     let has_alias = |name: &str| {
                         words.windows(2).any(|two| two == [name, &table])
@@ -68,22 +67,22 @@ impl Names {
                 }
             },
         };
-        // A name of one case follows what was typed; a procedure keeps its spelling.
+        // Match the case that the user typed, except for procedure names.
         let is_lower = !word.contains(char::is_uppercase) && (!word.is_empty() || before.trim().is_empty());
         let spell = |name: &str| match is_lower && !self.procedures.iter().any(|known| known == name) {
             true => format!("{qualifier}{}", name.to_lowercase()),
             false => format!("{qualifier}{name}"),
         };
-        let beginning = beginning.to_uppercase();
+        let prefix = prefix.to_uppercase();
         let mut found: Vec<String> =
-            all.into_iter().filter(|name| name.to_uppercase().starts_with(&beginning)).map(spell).collect();
+            all.into_iter().filter(|name| name.to_uppercase().starts_with(&prefix)).map(spell).collect();
         found.sort();
         found.dedup();
         found
     }
 
-    fn columns_of(&self, is_meant: impl Fn(&str) -> bool) -> Vec<&str> {
-        let tables = self.tables.iter().filter(|(name, _)| is_meant(name));
+    fn columns_of(&self, is_selected: impl Fn(&str) -> bool) -> Vec<&str> {
+        let tables = self.tables.iter().filter(|(name, _)| is_selected(name));
         tables.flat_map(|(_, columns)| columns).map(String::as_str).collect()
     }
 }
@@ -93,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_word_is_completed_by_where_it_stands() {
+    fn completion_depends_on_context() {
         let ddl = "CREATE TABLE shops (city INTEGER, cents INTEGER); CREATE TABLE shelves (colour INTEGER)";
         let names = Names::new(
             &tollgate_schema::ddl::parse(ddl).unwrap(),

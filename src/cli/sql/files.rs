@@ -1,6 +1,6 @@
-//! A result as CSV or Parquet, in the forms that `tollgate load` reads back.
+//! Writes query results as CSV or Parquet files that `tollgate load` can read.
 
-use super::super::output::{OutputError, grouped, print_line, shown, value_text};
+use super::super::output::{OutputError, grouped, print_line, sanitized, value_text};
 use anyhow::{Context, Result};
 use std::{
     fs::File,
@@ -22,8 +22,9 @@ fn csv(table: &ResultTable) -> Result<Vec<u8>> {
 }
 
 fn parquet(table: &ResultTable, out: impl Write + Send) -> Result<()> {
-    let field = |(name, of): &(String, i8)| -> Result<Field> {
-        let column_type = code::to_type(*of).with_context(|| format!("{name} is {}", code::name(*of)))?;
+    let field = |(name, type_code): &(String, i8)| -> Result<Field> {
+        let column_type = code::to_type(*type_code)
+            .with_context(|| format!("column {name} has unsupported type {}", code::name(*type_code)))?;
         Ok(Field::new(name.to_lowercase(), column_type))
     };
     let fields = table.columns.iter().map(field).collect::<Result<Vec<_>>>()?;
@@ -32,7 +33,7 @@ fn parquet(table: &ResultTable, out: impl Write + Send) -> Result<()> {
     Ok(writer.finish().map(drop)?)
 }
 
-/// A terminal gets it with what could steer the terminal escaped; a pipe gets it as it is.
+/// Prints a result as CSV. Control characters are escaped only if standard output is a terminal.
 pub(super) fn print_csv(table: &ResultTable) -> Result<()> {
     let bytes = csv(table)?;
     if io::stdout().is_terminal() {
@@ -52,6 +53,11 @@ pub(super) fn write(table: &ResultTable, path: &Path) -> Result<()> {
     };
     write().with_context(|| format!("{} could not be written", path.display()))?;
     let (rows, name) = (table.rows.len(), path.display().to_string());
-    eprintln!("{} row{} written to {}", grouped(rows as u64), if rows == 1 { "" } else { "s" }, shown(&name));
+    eprintln!(
+        "{} row{} written to {}",
+        grouped(rows as u64),
+        if rows == 1 { "" } else { "s" },
+        sanitized(&name)
+    );
     Ok(())
 }

@@ -1,7 +1,7 @@
-//! `tollgate sql`: statements and sqlcmd's commands from the command line, a file or a terminal.
+//! `tollgate sql`: runs SQL statements and sqlcmd commands from an argument, a file or a terminal.
 //!
-//! In reading order: `session` runs a script; `catalog` answers SHOW and DESCRIBE; `files` writes results;
-//! `terminal` reads from a person, with `completion` for names.
+//! `session` executes scripts, `catalog` implements SHOW and DESCRIBE, and `files` exports results.
+//! `terminal` and `completion` provide the interactive shell.
 
 mod catalog;
 mod completion;
@@ -9,7 +9,7 @@ mod files;
 mod session;
 mod terminal;
 
-pub(super) use catalog::schema_of;
+pub(super) use catalog::fetch_schema;
 
 use super::options::{self, Server};
 use anyhow::{Context, Result};
@@ -21,25 +21,25 @@ use std::{
     process::ExitCode,
 };
 
-/// Run SQL: a shell, single statements, or scripts for VoltDB's sqlcmd
+/// Run SQL statements, a VoltDB sqlcmd script or an interactive shell
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct Sql {
-    /// Statements with `;` between them; without any they are read from standard input
+    /// Statements separated by `;`; if omitted, reads standard input or starts the shell
     text: Option<String>,
-    /// A file of statements
+    /// Run the statements in this file
     #[arg(long, short, value_name = "FILE", conflicts_with = "text", value_parser = options::path())]
     file: Option<PathBuf>,
     /// Print results as CSV
     #[arg(long)]
     csv: bool,
-    /// Write the result into this file: Parquet if its name ends in .parquet, else CSV
+    /// Write the result to this file, as Parquet if the name ends in `.parquet` and as CSV otherwise
     #[arg(long, short, value_name = "FILE", conflicts_with = "csv", value_parser = options::path())]
     output: Option<PathBuf>,
-    /// Say how long each statement took, as the shell does
+    /// Print the execution time of each statement
     #[arg(long)]
     timing: bool,
-    /// Go on after a statement that fails; the exit code is 1 all the same
+    /// Continue after a failed statement; the exit code is still 1
     #[arg(long)]
     keep_going: bool,
     #[command(flatten)]
@@ -47,8 +47,8 @@ pub(super) struct Sql {
 }
 
 const EXAMPLES: &str = "\
-It stops at the first statement that fails. DDL statements that follow each other are one change: all or none.
-`tollgate sql help` lists the commands that may stand between statements.
+Execution stops at the first failed statement. Consecutive DDL statements are applied atomically.
+`tollgate sql help` lists the shell commands, which also work in scripts.
 Examples:
   tollgate sql
   tollgate sql \"SELECT * FROM cards WHERE card_id = 17\"
@@ -69,7 +69,7 @@ impl Sql {
             (Some(text), _) => session.run(&text, None)?,
             (None, Some(path)) => session.run_file(path)?,
             (None, None) if io::stdin().is_terminal() && io::stderr().is_terminal() => {
-                return terminal::converse(&mut session).map(|()| ExitCode::SUCCESS);
+                return terminal::run_shell(&mut session).map(|()| ExitCode::SUCCESS);
             }
             (None, None) => {
                 let mut text = String::new();

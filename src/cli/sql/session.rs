@@ -1,12 +1,11 @@
-//! Runs the statements and commands of scripts on one connection, and prints what comes of them. It never
-//! knows: whether a person has typed them.
+//! Executes SQL statements and shell commands on one connection and prints their results.
 
 use super::{
     super::{
         load::Load,
         options::Server,
-        output::{OutputError, print_error, print_line, shown, table_text},
-        source::beside,
+        output::{OutputError, print_error, print_line, sanitized, table_text},
+        source::resolve_include,
     },
     catalog, files,
 };
@@ -26,42 +25,42 @@ use tollgate_sys::{
 };
 
 const HELP: &str = "\
-A statement ends with `;` and may have several lines. A command ends with its line.
+Statements end with `;` and can span several lines. Commands end at the end of the line.
   SHOW TABLES | STREAMS | VIEWS | PROCEDURES | TASKS | TOPICS | ROLES | SCHEMA
-  DESCRIBE name              the columns and keys of a table, or what a procedure takes
+  DESCRIBE name              show a table's columns and keys, or a procedure's parameters
   EXEC procedure 1 'a' NULL; call a procedure
-  EXPLAIN statement;         how it would be run; also EXPLAINPROC name; and EXPLAINVIEW name;
+  EXPLAIN statement;         show the query plan; also EXPLAINPROC name; and EXPLAINVIEW name;
   FILE name                  run a script
   \\import TABLE FILE         load CSV or Parquet, with the options of `tollgate load`
-  \\export FILE query         write the result: Parquet if the name ends in .parquet, else CSV
-  \\timing                    say how long statements take, or no longer
+  \\export FILE query         write the result as Parquet (.parquet) or CSV
+  \\timing                    turn statement timing on or off
   ECHO text, HELP, EXIT
-In a terminal Tab completes names, the arrows go through the history, Ctrl-C clears and Ctrl-D ends.";
+Tab completes names, the arrow keys browse the history, Ctrl-C clears the input and Ctrl-D exits.";
 
-/// Files run each other at most this deep, which also ends a circle.
+/// Maximum nesting depth of FILE commands, which also stops include cycles.
 const NESTING_MAX: usize = 16;
 
-/// Where results go.
+/// The destination of query results.
 pub(super) enum Output {
     Table,
     Csv,
-    /// `None`: it has its result.
+    /// A file for a single result. The path is `None` once the result is written.
     File(Option<PathBuf>),
 }
 
 pub(super) struct Session {
     server: Server,
-    /// `None`: it was lost, and the next statement opens another.
+    /// `None` after a connection failure. The next statement reconnects.
     connection: Option<Connection>,
     pub(super) output: Output,
     pub(super) is_timing: bool,
     pub(super) keeps_going: bool,
     pub(super) has_failed: bool,
-    /// EXIT was read.
+    /// Whether an EXIT command was executed.
     pub(super) has_ended: bool,
-    /// Whether DDL was sent since somebody last took this.
+    /// Whether DDL has run since the shell last refreshed its completions.
     pub(super) has_new_schema: bool,
-    /// `None`: Ctrl-C ends the process.
+    /// The Ctrl-C handler. If `None`, Ctrl-C terminates the process.
     pub(super) interrupts: Option<Interrupts>,
     depth: usize,
 }
@@ -86,14 +85,17 @@ impl Session {
         Ok(self.connection.take().map_or_else(|| Connection::open(&self.server.server), Ok)?)
     }
 
-    /// What Ctrl-C tells from now on.
+    /// Returns a signal that the next Ctrl-C triggers.
     fn next_stop(&self) -> Result<Arc<StopSignal>> {
         let stop = self.interrupts.as_ref().map_or_else(|| Some(Arc::default()), Interrupts::next_stop);
-        stop.context("interrupted: the rest is not run")
+        stop.context("interrupted; skipping the remaining statements")
     }
 
-    /// Does something on the connection. One that fails is not used again.
-    pub(super) fn connected<T>(&mut self, work: impl FnOnce(&mut Connection) -> Result<T>) -> Result<T> {
+    /// Runs `work` on the connection, and discards the connection if it fails.
+    pub(super) fn with_connection<T>(
+        &mut self,
+        work: impl FnOnce(&mut Connection) -> Result<T>,
+    ) -> Result<T> {
         let mut connection = self.take_connection()?;
         let outcome = work(&mut connection)?;
         self.connection = Some(connection);
@@ -103,22 +105,23 @@ impl Session {
     pub(super) fn call(&mut self, procedure: &str, values: &[Value]) -> Result<Vec<ResultTable>> {
         let (procedure, values, stop) = (procedure.to_string(), values.to_vec(), self.next_stop()?);
         let mut connection = self.take_connection()?;
-        let ((sender, outcome), end, hang_up) = (mpsc::channel(), stop.clone(), connection.hang_up_handle()?);
-        // After Ctrl-C the thread is left to itself, with its connection.
+        let ((sender, outcome), end, hang_up) = (mpsc::channel(), stop.clone(), connection.cancel_handle()?);
+        // Call on a separate thread, which can be abandoned together with the connection on Ctrl-C.
         std::thread::spawn(move || {
-            let _ = sender.send(connection.call(&procedure, &values).map(|answer| (connection, answer)));
+            let _ = sender.send(connection.call(&procedure, &values).map(|response| (connection, response)));
             end.stop();
         });
         stop.wait();
-        let given_up = "interrupted: the answer is not waited for; a change may be made all the same";
-        let (connection, answer) = outcome.try_recv().inspect_err(|_| hang_up()).ok().context(given_up)??;
+        let interrupted = "interrupted while waiting for the response; the statement may still take effect";
+        let (connection, response) =
+            outcome.try_recv().inspect_err(|_| hang_up()).ok().context(interrupted)??;
         self.connection = Some(connection);
-        ensure!(answer.is_success(), "{}", answer.status_text);
-        Ok(answer.tables)
+        ensure!(response.is_success(), "{}", response.status_text);
+        Ok(response.tables)
     }
 
     pub(super) fn run_file(&mut self, path: &Path) -> Result<()> {
-        ensure!(self.depth < NESTING_MAX, "files run each other more than {NESTING_MAX} deep");
+        ensure!(self.depth < NESTING_MAX, "FILE commands are nested more than {NESTING_MAX} deep");
         let text =
             std::fs::read_to_string(path).with_context(|| format!("{} could not be read", path.display()))?;
         self.depth += 1;
@@ -127,7 +130,7 @@ impl Session {
         outcome
     }
 
-    /// Runs a script up to its first failure, which is printed. An error is one of standard output.
+    /// Runs a script and prints any statement errors. Returns an error only if standard output fails.
     pub(super) fn run(&mut self, text: &str, file: Option<&Path>) -> Result<()> {
         let pieces = ddl::pieces(text);
         for group in pieces.chunk_by(|left, right| [left.kind, right.kind] == [PieceKind::Ddl; 2]) {
@@ -148,7 +151,7 @@ impl Session {
                 (Ok(()), _) => continue,
                 (Err(error), _) if error.is::<OutputError>() => return Err(error),
                 (Err(error), None) => print_error(&format!("{error:#}")),
-                // The error of DDL has the line of the file.
+                // DDL errors already include the line number.
                 (Err(error), Some(file)) if piece.kind == PieceKind::Ddl => {
                     print_error(&format!("{}: {error:#}", file.display()))
                 }
@@ -162,7 +165,7 @@ impl Session {
     }
 
     fn change_schema(&mut self, statements: &[Piece<'_>], file: Option<&Path>) -> Result<()> {
-        let text = ddl::in_their_places(statements);
+        let text = ddl::join_preserving_positions(statements);
         self.call("@AdHoc", &[Value::from(text.as_str())])?;
         self.has_new_schema = true;
         let file = file.map_or(String::new(), |file| format!("{}: ", file.display()));
@@ -178,13 +181,13 @@ impl Session {
         let (word, rest) = (piece.word(), piece.rest());
         let tables = match word.as_str() {
             "EXEC" | "EXECUTE" => {
-                let (procedure, values) = ddl::call_of(rest).map_err(|reason| anyhow!(reason))?;
+                let (procedure, values) = ddl::parse_call(rest).map_err(|reason| anyhow!(reason))?;
                 self.call(procedure, &values)?
             }
             "EXPLAINPROC" => self.call("@ExplainProc", &[rest.into()])?,
             "EXPLAINVIEW" => self.call("@ExplainView", &[rest.into()])?,
             "SET" => {
-                warn("SET is passed over: the server's settings are in its configuration");
+                warn("SET is ignored; change server settings in the configuration file");
                 return Ok(());
             }
             _ => self.call("@AdHoc", &[piece.text.into()])?,
@@ -207,8 +210,9 @@ impl Session {
             Output::Table => print_line(table_text(table).trim_end()),
             Output::Csv => files::print_csv(table),
             Output::File(path) => {
-                let path =
-                    path.take().context("--output takes one result: write others by \\export FILE query")?;
+                let path = path.take().context(
+                    "--output supports only one result; use \\export FILE query for additional results",
+                )?;
                 files::write(table, &path)
             }
         }
@@ -223,12 +227,14 @@ impl Session {
             "DESCRIBE" | "DESC" | "\\D" => catalog::describe(self, name)?,
             "FILE" if piece.batch_end().is_some() => {}
             "FILE" => {
-                ensure!(!piece.files().is_empty(), "FILE needs a file's name");
-                piece.files().into_iter().try_for_each(|name| self.run_file(&beside(file, name)))?;
+                ensure!(!piece.files().is_empty(), "FILE requires a file name");
+                piece.files().into_iter().try_for_each(|name| self.run_file(&resolve_include(file, name)))?;
             }
-            "\\IMPORT" => Load::of_words(&words(name), &self.server)?.run_in_shell(&*self.next_stop()?)?,
+            "\\IMPORT" => {
+                Load::from_shell_args(&words(name), &self.server)?.run_in_shell(&*self.next_stop()?)?
+            }
             "\\EXPORT" => {
-                let path = *words(rest).first().context("\\export needs a file's name and a query")?;
+                let path = *words(rest).first().context("\\export requires a file name and a query")?;
                 let query = rest.trim_start_matches('\'')[path.len()..].trim_start_matches('\'');
                 let tables = self.call("@AdHoc", &[query.into()])?;
                 let [table] = &tables[..] else { bail!("\\export takes one query") };
@@ -240,24 +246,24 @@ impl Session {
                 eprintln!("timing is {}", if self.is_timing { "on" } else { "off" });
             }
             "ECHO" => print_line(rest)?,
-            "ECHOERROR" => eprintln!("{}", shown(rest)),
+            "ECHOERROR" => eprintln!("{}", sanitized(rest)),
             "HELP" | "\\" | "\\H" => print_line(HELP)?,
             "EXIT" | "QUIT" | "\\Q" => self.has_ended = true,
             "LOAD" | "REMOVE" => {
-                warn(&format!("{word} {rest} is passed over: procedures are written in SQL or Rust"))
+                warn(&format!("{word} {rest} is ignored; procedures must be written in SQL or Rust"))
             }
-            "QUERYTIMEOUT" => warn("QUERYTIMEOUT is passed over: the server has its own limit"),
-            _ => bail!("there is no command {}; HELP lists them", word.to_lowercase()),
+            "QUERYTIMEOUT" => warn("QUERYTIMEOUT is ignored; the server enforces its own time limit"),
+            _ => bail!("unknown command {}; use HELP to list the commands", word.to_lowercase()),
         }
         Ok(())
     }
 }
 
 fn warn(text: &str) {
-    eprintln!("warning: {}", shown(text));
+    eprintln!("warning: {}", sanitized(text));
 }
 
-/// Words between blanks; single quotes keep blanks in one.
+/// Splits `text` at whitespace, except inside single quotes.
 fn words(text: &str) -> Vec<&str> {
     let parts = text.split('\'').enumerate();
     parts

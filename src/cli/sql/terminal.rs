@@ -1,5 +1,4 @@
-//! The shell: reads statements from a person at a terminal, and keeps them for the next time. It never knows:
-//! what a statement means.
+//! The interactive SQL shell, with line editing and persistent history.
 
 use super::{
     catalog,
@@ -15,25 +14,26 @@ use std::{env, fs, io::Write, os::unix::fs::OpenOptionsExt, path::PathBuf};
 use tollgate_schema::ddl;
 use tollgate_sys::stop::Interrupts;
 
-/// The history keeps so many statements.
+/// Maximum number of statements in the history.
 const HISTORY_MAX: usize = 1000;
 
-pub(super) fn converse(session: &mut Session) -> Result<()> {
+/// Reads and executes statements until EXIT or end of input.
+pub(super) fn run_shell(session: &mut Session) -> Result<()> {
     let mut history = History::read();
     let mut editor = line_editor(&history)?;
     (session.is_timing, session.interrupts) = (true, Some(Interrupts::catch()?));
-    eprintln!("HELP lists the commands, Tab completes names, Ctrl-D ends.");
+    eprintln!("HELP lists the commands, Tab completes names, Ctrl-D exits.");
     while !session.has_ended {
-        session.interrupts.iter().for_each(Interrupts::forget);
-        let draft = editor.helper_mut().expect("it was set");
+        session.interrupts.iter().for_each(Interrupts::reset);
+        let draft = editor.helper_mut().expect("the editor has a helper");
         if std::mem::take(&mut session.has_new_schema) {
-            // Whoever may not read the schema has keywords completed, and procedures.
-            let catalog = session.connected(catalog::schema_of).unwrap_or_default();
+            // Users who cannot read the schema still get keyword and procedure completion.
+            let catalog = session.with_connection(catalog::fetch_schema).unwrap_or_default();
             draft.names = Names::new(&catalog, catalog::procedure_names(session).unwrap_or_default());
         }
         let prompt = if draft.lines.is_empty() { "sql> " } else { "...> " };
         let line = editor.readline(prompt);
-        let lines = &mut editor.helper_mut().expect("it was set").lines;
+        let lines = &mut editor.helper_mut().expect("the editor has a helper").lines;
         match line {
             Ok(line) => lines.extend([&line, "\n"]),
             Err(ReadlineError::Interrupted) => lines.clear(),
@@ -56,7 +56,7 @@ pub(super) fn converse(session: &mut Session) -> Result<()> {
 }
 
 fn line_editor(history: &History) -> Result<Editor<Draft, MemHistory>> {
-    // Results may go to a file while a person types.
+    // Use the terminal directly, because standard output may be redirected to a file.
     let config = Config::builder().behavior(Behavior::PreferTerm).completion_type(CompletionType::List);
     let config = config.max_history_size(HISTORY_MAX)?.build();
     let mut editor = Editor::with_history(config.clone(), MemHistory::with_config(&config))?;
@@ -70,7 +70,7 @@ fn line_editor(history: &History) -> Result<Editor<Draft, MemHistory>> {
 /// The statement that is being typed.
 #[derive(Default)]
 struct Draft {
-    /// Those before the one in the editor.
+    /// The lines entered before the current one.
     lines: String,
     names: Names,
 }
@@ -108,7 +108,7 @@ impl Validator for Draft {}
 
 impl Helper for Draft {}
 
-/// Statements, the newest last; in the file each is a line of JSON. A shell works without the file, too.
+/// The statement history, oldest first. It is stored as one JSON string per line, and I/O errors are ignored.
 struct History {
     path: Option<PathBuf>,
     entries: Vec<String>,
@@ -120,11 +120,11 @@ impl History {
         let path = env::var_os("TOLLGATE_HISTORY_FILE").map(PathBuf::from).or_else(in_home);
         let text = path.as_ref().and_then(|path| fs::read_to_string(path).ok()).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
-        let kept = &lines[lines.len().saturating_sub(HISTORY_MAX)..];
+        let recent = &lines[lines.len().saturating_sub(HISTORY_MAX)..];
         if let Some(path) = path.as_ref().filter(|_| lines.len() > 2 * HISTORY_MAX) {
-            let _ = fs::write(path, kept.join("\n") + "\n");
+            let _ = fs::write(path, recent.join("\n") + "\n");
         }
-        History { entries: kept.iter().filter_map(|line| serde_json::from_str(line).ok()).collect(), path }
+        History { entries: recent.iter().filter_map(|line| serde_json::from_str(line).ok()).collect(), path }
     }
 
     fn add(&mut self, text: &str) {
@@ -132,7 +132,7 @@ impl History {
             return;
         }
         self.entries.push(text.to_string());
-        // Statements may have personal values.
+        // Keep the file private, because statements can contain personal data.
         let open = |path| fs::OpenOptions::new().create(true).append(true).mode(0o600).open(path).ok();
         if let Some(mut file) = self.path.as_ref().and_then(open) {
             let _ = file.write_all(format!("{}\n", serde_json::Value::from(text)).as_bytes());
@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_word_is_completed_by_what_stands_before_it_in_any_line() {
+    fn completion_uses_previous_lines() {
         let complete = |lines: &str, line: &str, cursor| {
             let draft = Draft { lines: lines.to_string(), ..Draft::default() };
             draft.complete(line, cursor, &Context::new(&MemHistory::new())).unwrap()

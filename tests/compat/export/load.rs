@@ -1,4 +1,4 @@
-//! Recharges of cards, each of which is an alert, until they are enough or the server dies.
+//! Background load that recharges cards until it is stopped or the server dies. Each recharge emits an alert.
 
 use crate::support::{Server, wait};
 use std::{
@@ -13,29 +13,29 @@ use tollgate_client::{Pipeline, Reply};
 use tollgate_schema::value::Value;
 
 const WINDOW: u32 = 32;
-/// So many go at once. Rows have to be on their way at any moment, and all of them are read back in the end.
+/// Calls between pauses. The load must keep rows in flight, yet be small enough to read back in full.
 const BURST: i32 = 4;
 
 pub(super) struct Load {
-    made: Arc<AtomicU64>,
-    is_enough: Arc<AtomicBool>,
+    completed: Arc<AtomicU64>,
+    should_stop: Arc<AtomicBool>,
     thread: JoinHandle<()>,
 }
 
 impl Load {
     pub(super) fn start(server: &Server, cards: i32) -> Load {
-        let made = Arc::new(AtomicU64::new(0));
-        let counted = made.clone();
+        let completed = Arc::new(AtomicU64::new(0));
+        let counter = completed.clone();
         let on_reply = move |(): (), reply: Reply<'_>| {
-            counted.fetch_add(u64::from(reply.response.is_some()), Ordering::Relaxed);
+            counter.fetch_add(u64::from(reply.response.is_some()), Ordering::Relaxed);
         };
         let mut pipeline =
-            Pipeline::open(&server.volt.into(), WINDOW, on_reply).expect("the server is there");
-        let is_enough = Arc::new(AtomicBool::new(false));
-        let ends = is_enough.clone();
+            Pipeline::open(&server.volt.into(), WINDOW, on_reply).expect("cannot connect to the server");
+        let should_stop = Arc::new(AtomicBool::new(false));
+        let stop_flag = should_stop.clone();
         let thread = std::thread::spawn(move || {
             for n in 0.. {
-                if ends.load(Ordering::Relaxed) {
+                if stop_flag.load(Ordering::Relaxed) {
                     break;
                 }
                 let parameters = [Value::Integer(1 + n % cards), Value::Integer(100), Value::Integer(1)];
@@ -51,25 +51,25 @@ impl Load {
                     wait::pause(Duration::from_millis(15));
                 }
             }
-            // If the server is gone, nothing is answered any more.
-            let _ = pipeline.finish(wait::PATIENCE);
+            // This fails if the server was killed.
+            let _ = pipeline.finish(wait::TIMEOUT);
         });
-        Load { made, is_enough, thread }
+        Load { completed, should_stop, thread }
     }
 
-    /// Recharges that were answered.
-    pub(super) fn made(&self) -> u64 {
-        self.made.load(Ordering::Relaxed)
+    /// Returns the number of recharges that have received a response.
+    pub(super) fn completed(&self) -> u64 {
+        self.completed.load(Ordering::Relaxed)
     }
 
-    pub(super) fn wait_for(&self, made: u64) {
-        let reached = wait::until(|| (self.made() >= made).then_some(()));
-        assert!(reached.is_some(), "{made} recharges were not answered in time");
+    pub(super) fn wait_for(&self, completed: u64) {
+        let reached = wait::until(|| (self.completed() >= completed).then_some(()));
+        assert!(reached.is_some(), "timed out waiting for {completed} recharges");
     }
 
-    /// Waits for the answers to what was sent, if the server is still there.
+    /// Stops the load and waits for outstanding responses, unless the server has died.
     pub(super) fn finish(self) {
-        self.is_enough.store(true, Ordering::Relaxed);
-        self.thread.join().expect("the load ends");
+        self.should_stop.store(true, Ordering::Relaxed);
+        self.thread.join().expect("the load thread panicked");
     }
 }

@@ -1,9 +1,8 @@
-//! Streams leave for a real Apache Kafka broker while the server and the broker are killed at several
-//! moments: exactly once, or at least once and in order. [`load`] makes alerts, [`arrived`] is what a
-//! consumer finds.
+//! Tests exactly-once and at-least-once export to an Apache Kafka broker, while the server and the broker are
+//! killed at random times.
 
-mod arrived;
 mod load;
+mod reader;
 
 use crate::compat::tools::KafkaBroker;
 use crate::support::{
@@ -11,16 +10,16 @@ use crate::support::{
     cluster::{Cluster, failovers},
     http, line, stream, wait,
 };
-use arrived::{Arrived, arrived, committed};
 use load::Load;
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use reader::{ExportedRow, read_committed, read_topic};
 use serde_json::Value as Json;
 use std::time::Duration;
 use tollgate_schema::value::Value;
 
 const PARTITIONS: u16 = 3;
 const CARDS: i32 = 60;
-/// Each third of them kills something else.
+/// The number of crash iterations, which cycle through three failure patterns.
 const ROUNDS: u64 = 6;
 const STREAM: &str = "CARD_ALERT_EXPORT";
 const TOPIC: &str = "alerts";
@@ -31,7 +30,7 @@ fn settings(broker: &KafkaBroker, mode: &str) -> Settings {
          topics = {{ card_alert_export = \"{TOPIC}\" }}\nmode = \"{mode}\"\n",
         broker.address
     );
-    Settings { partitions: PARTITIONS, made: export, ..Settings::default() }
+    Settings { partitions: PARTITIONS, dynamic_sections: export, ..Settings::default() }
 }
 
 fn load_cards(server: &Server) {
@@ -46,10 +45,12 @@ fn start(broker: &KafkaBroker, mode: &str) -> Server {
     server
 }
 
+/// Returns the export status of each partition.
 fn lanes(server: &Server) -> Vec<Json> {
-    // A new leader answers once it has taken over.
-    let ask = || Some(http::get(server.http, "/api/v1/exports").expect("an answer"));
-    let reply = wait::until(|| ask().filter(|reply| reply.status != 503)).expect("somebody leads");
+    // A new leader responds with 503 until it has finished taking over.
+    let request = || Some(http::get(server.http, "/api/v1/exports").expect("HTTP request failed"));
+    let reply = wait::until(|| request().filter(|reply| reply.status != 503))
+        .expect("timed out waiting for a leader");
     assert_eq!(reply.status, 200, "{}", reply.body);
     let Json::Array(lanes) = reply.json()["exports"].take() else { panic!("no exports: {}", reply.body) };
     assert_eq!(lanes.len(), usize::from(PARTITIONS));
@@ -60,49 +61,49 @@ fn number(lane: &Json, name: &str) -> u64 {
     lane[name].as_u64().unwrap_or_else(|| panic!("no {name} in {lane}"))
 }
 
-fn is_even(server: &Server, rows: u64) -> bool {
+fn is_caught_up(server: &Server, rows: u64) -> bool {
     let lanes = lanes(server);
     let acknowledged: u64 = lanes.iter().map(|lane| number(lane, "acknowledged")).sum();
     acknowledged == rows && lanes.iter().all(|lane| number(lane, "lag_rows") == 0)
 }
 
-/// Waits until everything that was committed has left.
-fn wait_until_even(server: &Server, rows: u64) {
-    let even = wait::until(|| is_even(server, rows).then_some(()));
-    assert!(even.is_some(), "{rows} rows are to leave: {:#?}\n{}", lanes(server), server.log());
+/// Waits until the broker has acknowledged `rows` rows and the export has no lag.
+fn wait_until_caught_up(server: &Server, rows: u64) {
+    let caught_up = wait::until(|| is_caught_up(server, rows).then_some(()));
+    assert!(caught_up.is_some(), "expected {rows} exported rows: {:#?}\n{}", lanes(server), server.log());
 }
 
-/// Waits until rows arrive at the target that were not there before.
-fn wait_until_rows_leave(server: &Server) {
+/// Waits until more rows have been exported.
+fn wait_for_progress(server: &Server) {
     let rows = || lanes(server).iter().map(|lane| number(lane, "rows")).sum::<u64>();
     let before = rows();
-    let leave = wait::until(|| (rows() > before).then_some(()));
-    assert!(leave.is_some(), "no rows leave: {:#?}\n{}", lanes(server), server.log());
+    let progressed = wait::until(|| (rows() > before).then_some(()));
+    assert!(progressed.is_some(), "the export is stalled: {:#?}\n{}", lanes(server), server.log());
 }
 
-/// Kills one or the other under load, while rows leave, and waits until all is even.
-fn under_fire(mode: &str, rounds: u64) -> (KafkaBroker, Server) {
+/// Repeatedly kills the server and the broker under load, then waits for the export to catch up.
+fn run_with_crashes(mode: &str, rounds: u64) -> (KafkaBroker, Server) {
     let mut broker = KafkaBroker::start();
     let mut server = start(&broker, mode);
     let mut random = SmallRng::seed_from_u64(rounds);
     for round in 0..rounds {
         let load = Load::start(&server, CARDS);
-        wait_until_rows_leave(&server);
-        let moment = Duration::from_millis(random.random_range(0..200));
-        wait::pause(moment);
+        wait_for_progress(&server);
+        let delay = Duration::from_millis(random.random_range(0..200));
+        wait::pause(delay);
         match round % 3 {
             0 => server.kill(),
             1 => {
                 broker.kill();
-                load.wait_for(load.made() + random.random_range(20..400));
+                load.wait_for(load.completed() + random.random_range(20..400));
                 broker.restart();
-                wait_until_rows_leave(&server);
-                wait::pause(moment);
+                wait_for_progress(&server);
+                wait::pause(delay);
                 server.kill();
             }
             _ => {
                 broker.kill();
-                wait::pause(moment);
+                wait::pause(delay);
                 server.kill();
                 broker.restart();
             }
@@ -111,20 +112,20 @@ fn under_fire(mode: &str, rounds: u64) -> (KafkaBroker, Server) {
         server.restart();
     }
     let rows = stream::rows(&server, STREAM).len() as u64;
-    assert!(rows > rounds * 20, "there was load: {rows} rows");
-    wait_until_even(&server, rows);
+    assert!(rows > rounds * 20, "too little load: {rows} rows");
+    wait_until_caught_up(&server, rows);
     (broker, server)
 }
 
 fn check_committed(server: &Server, broker: &KafkaBroker) {
-    check(server, &committed(broker, TOPIC, stream::rows(server, STREAM).len()));
+    check(server, &read_committed(broker, TOPIC, stream::rows(server, STREAM).len()));
 }
 
-/// The rows of each partition are those of the stream, in order.
-fn check(server: &Server, arrived: &[Arrived]) {
+/// Asserts that the exported rows match the stream, in order within each partition.
+fn check(server: &Server, exported: &[ExportedRow]) {
     let rows = stream::rows(server, STREAM);
-    let mut in_order: Vec<&Arrived> = arrived.iter().collect();
-    // Stable: within a partition they stay as they came.
+    let mut in_order: Vec<&ExportedRow> = exported.iter().collect();
+    // The sort is stable, so it preserves the arrival order within a partition.
     in_order.sort_by_key(|message| message.partition);
     assert_eq!(in_order.len(), rows.len());
     let mut expected = (0, 0);
@@ -133,34 +134,38 @@ fn check(server: &Server, arrived: &[Arrived]) {
             assert!(message.partition > expected.0);
             expected = (message.partition, 0);
         }
-        assert_eq!((message.partition, message.offset), expected, "no gap, and none twice");
+        assert_eq!((message.partition, message.offset), expected, "missing or duplicate row");
         expected.1 += 1;
         let card = row["CARD_ID"].to_string();
-        assert!(message.value.starts_with(&format!("{card},")), "{} is not of card {card}", message.value);
+        assert!(
+            message.value.starts_with(&format!("{card},")),
+            "row {} does not belong to card {card}",
+            message.value
+        );
     }
 }
 
 #[test]
-fn exactly_once_is_once_whoever_is_killed() {
-    let (broker, mut server) = under_fire("exactly_once", ROUNDS);
+fn exactly_once_survives_crashes() {
+    let (broker, mut server) = run_with_crashes("exactly_once", ROUNDS);
     check_committed(&server, &broker);
     let progress = broker.consumer(&[]);
     let metadata = rdkafka::consumer::Consumer::fetch_metadata(
         &progress,
         Some("__tollgate_export_progress"),
-        wait::PATIENCE,
+        wait::TIMEOUT,
     );
     assert_eq!(metadata.unwrap().topics()[0].partitions().len(), 1);
     assert!(server.stop().success(), "{}", server.log());
 }
 
 #[test]
-fn at_least_once_has_no_gap_whoever_is_killed() {
-    let (broker, mut server) = under_fire("at_least_once", ROUNDS);
-    let arrived = arrived(&broker, TOPIC, "read_uncommitted");
+fn at_least_once_has_no_gaps_after_crashes() {
+    let (broker, mut server) = run_with_crashes("at_least_once", ROUNDS);
+    let exported = read_topic(&broker, TOPIC, "read_uncommitted");
     let mut next = vec![0; usize::from(PARTITIONS)];
-    let all = arrived.len();
-    let first_times: Vec<Arrived> = arrived
+    let all = exported.len();
+    let first_deliveries: Vec<ExportedRow> = exported
         .into_iter()
         .filter(|message| {
             let next = &mut next[usize::from(message.partition)];
@@ -169,31 +174,31 @@ fn at_least_once_has_no_gap_whoever_is_killed() {
             is_new
         })
         .collect();
-    let repeats = all - first_times.len();
-    println!("{} rows, {repeats} came again", first_times.len());
-    check(&server, &first_times);
+    let duplicates = all - first_deliveries.len();
+    println!("{} rows, {duplicates} duplicates", first_deliveries.len());
+    check(&server, &first_deliveries);
     assert!(server.stop().success(), "{}", server.log());
 }
 
 #[test]
-fn a_target_that_forgot_is_refused_until_it_is_said_to_be_meant() {
+fn missing_progress_on_target_requires_reset() {
     let broker = KafkaBroker::start();
     let mut server = start(&broker, "at_least_once");
     let load = Load::start(&server, CARDS);
     load.wait_for(50);
     load.finish();
-    // Nobody is killed here, for then rows might arrive twice, as they may in this mode.
+    // Stop cleanly, because a crash in at-least-once mode could cause duplicates.
     let rows = stream::rows(&server, STREAM).len() as u64;
-    wait_until_even(&server, rows);
+    wait_until_caught_up(&server, rows);
     assert!(server.stop().success());
-    // Positions are there, and the cluster remembers nothing of transactions.
+    // The server now has export positions, but the broker has no transactional progress records.
     server.change_config("at_least_once", "exactly_once");
     server.restart();
     let stopped = wait::until(|| {
         let lanes = lanes(&server);
         lanes.iter().all(|lane| lane["state"] == "stopped").then(|| lanes[0]["last_error"].to_string())
     });
-    let error = stopped.expect("it stops");
+    let error = stopped.expect("the export did not stop");
     assert!(error.contains("reset = true"), "{error}");
     assert!(server.stop().success());
     server.change_config("mode =", "reset = true\nmode =");
@@ -203,35 +208,36 @@ fn a_target_that_forgot_is_refused_until_it_is_said_to_be_meant() {
     server.kill();
     load.finish();
     server.restart();
-    wait_until_even(&server, stream::rows(&server, STREAM).len() as u64);
+    wait_until_caught_up(&server, stream::rows(&server, STREAM).len() as u64);
     check_committed(&server, &broker);
 }
 
-/// Two of the rows are more than the topic takes, though not more than the library sends.
-fn what_is_refused(mode: &str) {
+/// Checks that two rows become dead letters when they exceed the topic's size limit, but not librdkafka's.
+fn check_oversized_rows(mode: &str) {
     let broker = KafkaBroker::start();
-    broker.make_topic("fraud", i32::from(PARTITIONS), &[("max.message.bytes", "1500")]);
+    broker.create_topic("fraud", i32::from(PARTITIONS), &[("max.message.bytes", "1500")]);
     let export = format!(
         "[[export]]\nname = \"test\"\nbrokers = \"{}\"\nstreams = [\"fraud\"]\nmode = \"{mode}\"\n\
          format = \"json\"\ntopics = {{ FRAUD = \"fraud\" }}\nproperties = {{ \"batch.size\" = \"1000\" }}\n",
         broker.address
     );
-    let server = Server::with(&Settings { partitions: PARTITIONS, made: export, ..Settings::default() });
+    let server =
+        Server::with(&Settings { partitions: PARTITIONS, dynamic_sections: export, ..Settings::default() });
     let mut connection = server.connect();
     let mut rows = 0;
     for card in 0..300 {
-        let letters = if card == 77 || card == 200 { 1_600 } else { 10 };
-        let (id, time) = (Value::Varchar("x".repeat(letters)), Value::Timestamp(1_700_000_000_000_000));
+        let length = if card == 77 || card == 200 { 1_600 } else { 10 };
+        let (id, time) = (Value::Varchar("x".repeat(length)), Value::Timestamp(1_700_000_000_000_000));
         let rest = [Value::Integer(1), Value::TinyInt(1), Value::Integer(250)];
         let row = [vec![id, Value::Integer(card), time], rest.to_vec()].concat();
         line::succeed(&mut connection, "FRAUD.insert", &row);
         rows += 1;
     }
-    wait_until_even(&server, rows);
+    wait_until_caught_up(&server, rows);
     let dead: u64 = lanes(&server).iter().map(|lane| number(lane, "dead_letters")).sum();
     assert_eq!(dead, 2, "{:#?}", lanes(&server));
-    let arrived = committed(&broker, "fraud", (rows - dead) as usize);
-    let cards: std::collections::BTreeSet<i64> = arrived
+    let exported = read_committed(&broker, "fraud", (rows - dead) as usize);
+    let cards: std::collections::BTreeSet<i64> = exported
         .iter()
         .map(|message| {
             let value: Json = serde_json::from_str(&message.value).expect("JSON");
@@ -239,24 +245,24 @@ fn what_is_refused(mode: &str) {
         })
         .collect();
     if mode == "exactly_once" {
-        assert_eq!(arrived.len(), cards.len(), "none came twice");
+        assert_eq!(exported.len(), cards.len(), "duplicate rows");
     }
     let missing: Vec<i64> = (0..300).filter(|card| !cards.contains(card)).collect();
     assert_eq!(missing, [77, 200]);
 }
 
 #[test]
-fn rows_that_the_cluster_refuses_hold_nothing_up() {
-    what_is_refused("at_least_once");
+fn rejected_rows_do_not_block_at_least_once_export() {
+    check_oversized_rows("at_least_once");
 }
 
 #[test]
-fn rows_that_the_cluster_refuses_hold_no_transaction_up() {
-    what_is_refused("exactly_once");
+fn rejected_rows_do_not_block_exactly_once_export() {
+    check_oversized_rows("exactly_once");
 }
 
 #[test]
-fn whoever_is_fenced_stops() {
+fn fenced_exporter_stops() {
     let broker = KafkaBroker::start();
     let server = start(&broker, "exactly_once");
     let mut connection = server.connect();
@@ -265,46 +271,48 @@ fn whoever_is_fenced_stops() {
         line::succeed(&mut connection, "RechargeCard", &parameters);
     };
     (1..=CARDS).for_each(&mut recharge);
-    wait_until_even(&server, CARDS as u64);
-    let cluster = committed(&broker, TOPIC, 1)[0].cluster.clone();
-    // Somebody else is made the exporter of partition 1.
+    wait_until_caught_up(&server, CARDS as u64);
+    let cluster = read_committed(&broker, TOPIC, 1)[0].cluster.clone();
+    // Fence the exporter of partition 1 by reusing its transactional ID.
     let mut config = rdkafka::ClientConfig::new();
     config.set("bootstrap.servers", broker.address.to_string());
     config.set("transactional.id", format!("tollgate-{cluster}-test-{STREAM}-1"));
-    let rival: rdkafka::producer::BaseProducer = config.create().expect("a producer");
-    rdkafka::producer::Producer::init_transactions(&rival, wait::PATIENCE).expect("it takes over");
+    let other_producer: rdkafka::producer::BaseProducer = config.create().expect("cannot create a producer");
+    rdkafka::producer::Producer::init_transactions(&other_producer, wait::TIMEOUT)
+        .expect("cannot initialize transactions");
     (1..=CARDS).for_each(&mut recharge);
     let stopped = wait::until(|| (lanes(&server)[1]["state"] == "stopped").then(|| lanes(&server)));
-    let lanes = stopped.expect("it stops");
+    let lanes = stopped.expect("the export did not stop");
     let error = lanes[1]["last_error"].to_string();
     assert!(error.contains("another exporter has taken over"), "{error}");
     assert!(lanes[0]["state"] == "running" && lanes[2]["state"] == "running", "{lanes:#?}");
 }
 
 #[test]
-fn exactly_once_is_once_whichever_node_leads() {
+fn exactly_once_survives_failovers() {
     let broker = KafkaBroker::start();
     let mut cluster = Cluster::start(&settings(&broker, "exactly_once"));
     load_cards(&cluster.nodes[0]);
     for round in 0..failovers() {
         let leader = cluster.leader();
         let load = Load::start(&cluster.nodes[(leader + 1) % 3], CARDS);
-        wait_until_rows_leave(&cluster.nodes[leader]);
+        wait_for_progress(&cluster.nodes[leader]);
         if round % 2 == 1 {
             cluster.fail_over();
         } else {
-            // It wakes up amid a transaction, after its successor has begun.
+            // The old leader resumes in mid-transaction, after its successor has started exporting.
             cluster.nodes[leader].pause();
             cluster.wait_for_successor(leader);
-            wait_until_rows_leave(&cluster.nodes[(leader + 1) % 3]);
+            wait_for_progress(&cluster.nodes[(leader + 1) % 3]);
             cluster.nodes[leader].resume();
         }
         load.finish();
     }
     let leader = cluster.leader();
     let server = &cluster.nodes[leader];
-    // Calls that lay in the socket of the paused leader may still be passed on, so the rows are counted anew.
-    let has_sent_all = || is_even(server, stream::rows(server, STREAM).len() as u64);
+    // The old leader may still forward calls that were buffered during its pause, so recount the rows on
+    // every attempt.
+    let has_sent_all = || is_caught_up(server, stream::rows(server, STREAM).len() as u64);
     wait::until(|| has_sent_all().then_some(())).unwrap_or_else(|| panic!("{:#?}", lanes(server)));
     check_committed(server, &broker);
 }

@@ -1,4 +1,5 @@
-//! Each row of a stream is in the lake once, whatever is killed; a table is there as whole pictures.
+//! Tests the Parquet export. Stream rows are written exactly once despite crashes, and tables are exported in
+//! full.
 
 use super::*;
 use crate::{
@@ -8,8 +9,8 @@ use crate::{
 use std::fs;
 use tollgate_sys::clock;
 
-/// The path of a picture of a moment after this call.
-fn next_picture(server: &Server, lake: &Path, table: &str) -> String {
+/// Waits for a full table export that starts after this call, and returns its path.
+fn next_table_export(server: &Server, lake: &Path, table: &str) -> String {
     let files = |line: &Json| line["files"].as_u64().unwrap();
     let before = files(&wait_for(server, "local", table, |lines| !lines.is_empty()));
     let line = wait_for(server, "local", table, |lines| files(lines[0]) >= before + 2);
@@ -23,10 +24,10 @@ fn check_events(table: &Json, count: i64) {
         rows.iter().map(|row| row["id"].as_i64().unwrap()).collect::<Vec<_>>(),
         Vec::from_iter(0..count)
     );
-    assert_eq!(rows[7]["words"], "event 7", "an export masks nothing");
+    assert_eq!(rows[7]["words"], "event 7", "exports are not masked");
     for partition in 0..2 {
-        let of_partition = rows.iter().filter(|row| row["tollgate_partition"] == partition);
-        let offsets: Vec<_> = of_partition.map(|row| row["tollgate_offset"].as_u64().unwrap()).collect();
+        let partition_rows = rows.iter().filter(|row| row["tollgate_partition"] == partition);
+        let offsets: Vec<_> = partition_rows.map(|row| row["tollgate_offset"].as_u64().unwrap()).collect();
         assert_eq!(offsets, Vec::from_iter(0..offsets.len() as u64));
     }
     let time = tollgate_schema::value::timestamp::Display(rows[0]["tollgate_time"].as_i64().unwrap());
@@ -34,25 +35,25 @@ fn check_events(table: &Json, count: i64) {
 }
 
 #[test]
-fn a_bucket_has_each_row_once_after_kills_between_a_file_and_its_confirmation() {
+fn s3_export_is_exactly_once_after_unacknowledged_uploads() {
     let (mut pyarrow, store) = (pyarrow(), Service::start("object_store.py"));
-    let (folder, address) = (tempfile::tempdir().unwrap(), store.address);
+    let (directory, address) = (tempfile::tempdir().unwrap(), store.address);
     let (credentials, [key_id, secret]) =
-        (folder.path().join("credentials"), [0, 1].map(|at| &store.words[at]));
+        (directory.path().join("credentials"), [0, 1].map(|at| &store.startup_values[at]));
     fs::write(
         &credentials,
         format!("[default]\naws_access_key_id = {key_id}\naws_secret_access_key = {secret}"),
     )
     .unwrap();
     let s3 = format!("s3 = {{ endpoint = \"http://{address}\", credentials_file = {credentials:?} }}");
-    let made = format!("[limits]\nstream_rows = 1\n{}", export("remote", "s3://copies/lake", &s3));
-    let mut server = Server::with(&settings(made));
-    let gate = |order: &str| http::get(address, &format!("/_gate/{order}")).unwrap().body;
+    let config = format!("[limits]\nstream_rows = 1\n{}", export("remote", "s3://copies/lake", &s3));
+    let mut server = Server::with(&settings(config));
+    let gate = |action: &str| http::get(address, &format!("/_gate/{action}")).unwrap().body;
     for round in 0..2 {
         gate("hold/1");
         add_events(&server, round * 40..round * 40 + 20);
-        wait::until(|| (gate("holds") == "true").then_some(())).expect("a file is written");
-        // Whoever cut the files anew after the restart would put these rows into that file, too.
+        wait::until(|| (gate("holds") == "true").then_some(())).expect("timed out waiting for an upload");
+        // If the restarted server recomputed the file boundaries, it would add these rows to the held file.
         add_events(&server, round * 40 + 20..round * 40 + 40);
         server.kill();
         gate("open");
@@ -60,8 +61,9 @@ fn a_bucket_has_each_row_once_after_kills_between_a_file_and_its_confirmation() 
     }
     gate("away");
     add_events(&server, 80..100);
-    let is_away = |line: &&Json| line["state"] == "waiting" && line["last_error"].to_string().contains("503");
-    wait_for(&server, "remote", "EVENTS", |lines| lines.iter().any(is_away));
+    let is_unavailable =
+        |line: &&Json| line["state"] == "waiting" && line["last_error"].to_string().contains("503");
+    wait_for(&server, "remote", "EVENTS", |lines| lines.iter().any(is_unavailable));
     gate("open");
     wait_for_events(&server, "remote", 100);
     pyarrow.env("AWS_ACCESS_KEY_ID", key_id).env("AWS_SECRET_ACCESS_KEY", secret);
@@ -70,15 +72,15 @@ fn a_bucket_has_each_row_once_after_kills_between_a_file_and_its_confirmation() 
 }
 
 #[test]
-fn a_directory_has_each_row_once_and_whole_pictures_over_a_failover() {
+fn directory_export_of_streams_and_tables_survives_failover() {
     let pyarrow = pyarrow();
     let lake = tempfile::tempdir().unwrap();
     let (lake, tables) = (lake.path(), "tables = [\"things\", \"kinds\"]\ntables_every_ms = 200");
     let mut cluster = Cluster::start(&settings(export("local", lake.to_str().unwrap(), tables)));
-    let (leader, began_us) = (cluster.leader(), clock::wall_us());
+    let (leader, start_us) = (cluster.leader(), clock::wall_us());
     let other = (leader + 1) % 3;
     sql(&mut cluster.nodes[other].connect(), &format!("INSERT INTO kinds VALUES (5); {TWO_THINGS}"));
-    let things = next_picture(&cluster.nodes[other], lake, "THINGS");
+    let things = next_table_export(&cluster.nodes[other], lake, "THINGS");
     add_events(&cluster.nodes[other], 0..60);
     cluster.nodes[leader].kill();
     cluster.wait_for_successor(leader);
@@ -87,22 +89,22 @@ fn a_directory_has_each_row_once_and_whole_pictures_over_a_failover() {
     wait_for_events(server, "local", 100);
 
     sql(&mut server.connect(), "ALTER TABLE kinds ADD COLUMN name VARCHAR(8) DEFAULT 'new'");
-    let kinds = next_picture(server, lake, "KINDS");
+    let kinds = next_table_export(server, lake, "KINDS");
     for node in [other, (other + 1) % 3].map(|number| &cluster.nodes[number]) {
-        let answer = node.request(
+        let response = node.request(
             &node.credentials,
             "POST",
             "/api/v1/sql?format=csv",
             r#"{"sql": "SELECT * FROM kinds"}"#,
         );
-        assert_eq!(answer.unwrap().body, "id,name\r\n5,new\r\n", "the leader and its follower answer alike");
+        assert_eq!(response.unwrap().body, "id,name\r\n5,new\r\n", "same result on leader and follower");
     }
-    let refusal = server.connect().call("@AdHoc", &["DROP TABLE kinds".into()]).unwrap().status_text;
-    assert!(refusal.contains("export local: tables"), "{refusal}");
+    let error = server.connect().call("@AdHoc", &["DROP TABLE kinds".into()]).unwrap().status_text;
+    assert!(error.contains("export local: tables"), "{error}");
     let [events, things, kinds] = read(pyarrow, [lake.join("events").display().to_string(), things, kinds]);
     check_events(&events, 100);
     check_things(&things);
-    assert!(things["rows"][0]["tollgate_time"].as_i64() > Some(began_us));
-    let [kind] = &kinds["rows"].as_array().unwrap()[..] else { panic!("one copy of the table: {kinds}") };
+    assert!(things["rows"][0]["tollgate_time"].as_i64() > Some(start_us));
+    let [kind] = &kinds["rows"].as_array().unwrap()[..] else { panic!("expected one row: {kinds}") };
     assert_eq!((&kind["id"], &kind["name"]), (&5.into(), &"new".into()));
 }

@@ -1,22 +1,23 @@
-//! `tollgate load` reads Parquet as other programs write it.
+//! Tests `tollgate load` with Parquet files written by pyarrow.
 
 use super::*;
 use crate::support::Server;
 use tollgate_schema::value::{Decimal, timestamp::parse_timestamp};
 
 #[test]
-fn other_programs_parquet_is_loaded() {
+fn loads_third_party_parquet_files() {
     let mut pyarrow = pyarrow();
-    let (server, folder) = (Server::with(&settings(String::new())), tempfile::tempdir().unwrap());
-    programs::run(pyarrow.arg("write").arg(folder.path()));
+    let (server, directory) = (Server::with(&settings(String::new())), tempfile::tempdir().unwrap());
+    programs::run(pyarrow.arg("write").arg(directory.path()));
     let load = |name: &str| {
         let mut command = server.command(&["load", "things", "--server", &server.volt.to_string()]);
-        let output = command.arg(folder.path().join(name)).output().unwrap();
+        let output = command.arg(directory.path().join(name)).output().unwrap();
         assert_eq!(output.status.code(), Some(1));
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     };
-    let moment = Value::Timestamp(parse_timestamp("2026-03-01 12:00:00.000005").unwrap());
-    let first = vec![Value::Integer(1), "".into(), Value::TinyInt(1), Decimal::new(-125, 2).into(), moment];
+    let timestamp = Value::Timestamp(parse_timestamp("2026-03-01 12:00:00.000005").unwrap());
+    let first =
+        vec![Value::Integer(1), "".into(), Value::TinyInt(1), Decimal::new(-125, 2).into(), timestamp];
     let second = [vec![Value::Integer(2)], vec![Value::Null; 4]].concat();
     let mut connection = server.connect();
     for name in ["snappy.parquet", "zstd.parquet", "gzip.parquet"] {
@@ -29,6 +30,6 @@ fn other_programs_parquet_is_loaded() {
         assert_eq!(rows, [first.clone(), second.clone()], "{name}");
         sql(&mut connection, "DELETE FROM things");
     }
-    assert!(load("nested.parquet").contains("column id: it is nested"));
+    assert!(load("nested.parquet").contains("column id: nested columns are not supported"));
     assert!(load("corrupt.parquet").contains("checksum"));
 }

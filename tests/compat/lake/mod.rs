@@ -1,5 +1,4 @@
-//! Parquet and Arrow, judged by pyarrow: `export`, the lake under kills and failovers; `load`, other
-//! programs' files; `sql`, answers over HTTP.
+//! Verifies Parquet and Arrow support against pyarrow: exports, `tollgate load`, and SQL results over HTTP.
 
 mod export;
 mod load;
@@ -13,14 +12,14 @@ use tollgate_schema::value::Value;
 
 /// Returns a command that runs `pyarrow_files.py`.
 fn pyarrow() -> Command {
-    let mut command = tools::python_of(&tools::installed("pyarrow"));
+    let mut command = tools::venv_python(&tools::installed("pyarrow"));
     command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compat/lake/pyarrow_files.py"));
     command
 }
 
-/// The types and rows of each place, in the order of their `id`.
-fn read<const PLACES: usize>(mut pyarrow: Command, places: [String; PLACES]) -> [Json; PLACES] {
-    let printed = programs::run(pyarrow.arg("read").args(places));
+/// Returns the column types and the rows, sorted by `id`, of the data at each location.
+fn read<const N: usize>(mut pyarrow: Command, locations: [String; N]) -> [Json; N] {
+    let printed = programs::run(pyarrow.arg("read").args(locations));
     let table = |line: &str| {
         let mut table: Json = serde_json::from_str(line).unwrap();
         table["rows"].as_array_mut().unwrap().sort_by_key(|row| row["id"].as_i64());
@@ -29,7 +28,7 @@ fn read<const PLACES: usize>(mut pyarrow: Command, places: [String; PLACES]) -> 
     printed.lines().map(table).collect::<Vec<_>>().try_into().unwrap()
 }
 
-/// Checks what pyarrow has made of [`TWO_THINGS`].
+/// Asserts that `table`, as read by pyarrow, contains the rows of `TWO_THINGS`.
 #[track_caller]
 fn check_things(table: &Json) {
     let expected: [(&str, &str, Json); 8] = [

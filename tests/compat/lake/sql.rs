@@ -9,16 +9,16 @@ fn pyarrow_reads_query_results() {
     let server = Server::with(&settings(String::new()));
     sql(&mut server.connect(), TWO_THINGS);
     let pyarrow = pyarrow();
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let download = |name: &str, text: &str| {
         let path = format!("/api/v1/sql?format={}", name.rsplit('.').next().unwrap());
         let body = json!({ "sql": text }).to_string();
         let (address, credentials) = (server.http.into(), &server.credentials);
-        let answer = tollgate_client::http::request(&address, credentials, "POST", &path, body.as_bytes());
-        let answer = answer.unwrap();
-        assert_eq!(answer.status, 200, "{}", String::from_utf8_lossy(&answer.body));
-        std::fs::write(folder.path().join(name), answer.body).unwrap();
-        folder.path().join(name).display().to_string()
+        let response = tollgate_client::http::request(&address, credentials, "POST", &path, body.as_bytes());
+        let response = response.unwrap();
+        assert_eq!(response.status, 200, "{}", String::from_utf8_lossy(&response.body));
+        std::fs::write(directory.path().join(name), response.body).unwrap();
+        directory.path().join(name).display().to_string()
     };
     let things = "SELECT *, id = 1 AS is_first, CAST(moment AS DATE) AS on_day FROM things";
     let files = [

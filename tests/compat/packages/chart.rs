@@ -1,7 +1,7 @@
-//! The chart as Helm renders it. No Kubernetes runs here: plain processes stand for the pods, and this test
-//! does what the kubelet, the Service and the StatefulSet's controller would, by what the objects say.
+//! Tests the rendered Helm chart without Kubernetes. Pods run as local processes, and the test emulates the
+//! kubelet, the Service and the StatefulSet controller according to the rendered objects.
 
-use super::{read, released, source, write};
+use super::{artifact, read, source, write};
 use crate::{
     compat::tools,
     support::{Server, Settings, line, programs, server::free_address, wait},
@@ -20,7 +20,7 @@ use std::{
 
 const PODS: usize = 3;
 
-/// What `helm install` would hand to Kubernetes, and tell its user.
+/// The Kubernetes objects and release notes produced by `helm install`.
 struct Release {
     objects: Vec<Value>,
     notes: String,
@@ -28,19 +28,20 @@ struct Release {
 
 /// Returns a Helm command that renders the packaged chart.
 fn helm() -> Command {
-    let works = |program: &PathBuf| {
+    let is_helm_4 = |program: &PathBuf| {
         let version = Command::new(program).args(["version", "--short"]).output();
         version.is_ok_and(|version| version.stdout.starts_with(b"v4"))
     };
-    let found = [tools::directory().join("helm/environment/bin/helm"), "helm".into()].into_iter().find(works);
+    let found =
+        [tools::directory().join("helm/environment/bin/helm"), "helm".into()].into_iter().find(is_helm_4);
     let mut helm = Command::new(found.expect("Helm 4 is not installed; run `cargo xtask tools`"));
     helm.args(["install", "risk", "--namespace=bank", "--dry-run=client", "--output=json"])
-        .arg(released(".tgz"));
+        .arg(artifact(".tgz"));
     helm
 }
 
 impl Release {
-    /// Renders the released chart with these values, and decodes it strictly.
+    /// Renders the packaged chart with `values` and validates it against the Kubernetes schemas.
     fn render(values: &[&str]) -> Release {
         let (mut helm, mut python) = (helm(), tools::python());
         let rendered = programs::run(helm.args(values.iter().map(|value| format!("--set={value}"))));
@@ -65,19 +66,19 @@ impl Release {
         &self.pod()["spec"]["containers"][0]
     }
 
-    /// The first command of the notes, which is for the first pod.
-    fn founding_command(&self) -> impl Iterator<Item = &str> {
+    /// Returns the command from the release notes that initializes the cluster on the first pod.
+    fn init_command(&self) -> impl Iterator<Item = &str> {
         self.notes.lines().find_map(|line| line.split_once("exec risk-tollgate-0 -- ")).unwrap().1.split(' ')
     }
 
-    /// The name that Kubernetes' DNS gives a pod.
+    /// Returns a pod's DNS name in Kubernetes.
     fn host(&self, pod: usize) -> String {
         let service = text(&self.object("StatefulSet", "risk-tollgate")["spec"]["serviceName"]);
         assert_eq!(self.object("Service", service)["spec"]["publishNotReadyAddresses"], true);
         format!("risk-tollgate-{pod}.{service}.bank.svc.cluster.local")
     }
 
-    /// The files that are mounted into a pod: where, and what is in them.
+    /// Returns the path and contents of each file mounted into a pod.
     fn files(&self) -> Vec<(String, String)> {
         let mut files = Vec::new();
         for volume in list(&self.pod()["spec"]["volumes"]) {
@@ -98,17 +99,17 @@ impl Release {
 }
 
 fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_else(|| panic!("{value} is no text"))
+    value.as_str().unwrap_or_else(|| panic!("expected a string, found {value}"))
 }
 
 fn list(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().unwrap_or_else(|| panic!("{value} is no list")).iter()
+    value.as_array().unwrap_or_else(|| panic!("expected an array, found {value}")).iter()
 }
 
-/// A process in a pod's place. The pods share one address, so each has ports of its own.
+/// A local process that emulates a pod. All pods share one IP address, so they use different ports.
 struct Pod {
     server: Server,
-    /// What the chart says, and what that is here.
+    /// Substitutions from the chart's host names, ports and paths to their local equivalents.
     translations: Vec<(String, String)>,
     environment: Vec<(String, String)>,
 }
@@ -122,47 +123,49 @@ impl Pod {
             translations.push((format!("{}:3021", release.host(pod)), address.to_string()));
             translations.push((release.host(pod), address.ip().to_string()));
         }
-        for (usual, own) in [
+        for (default_port, local_address) in [
             (21212, server.volt),
             (8080, server.http),
             (9092, server.kafka),
             (5432, server.postgres),
             (3021, peers[number]),
         ] {
-            translations.push((format!(":{usual}\""), format!(":{}\"", own.port())));
+            translations.push((format!(":{default_port}\""), format!(":{}\"", local_address.port())));
         }
         translations.push(("=127.0.0.1:8080".to_string(), format!("={}", server.http)));
         translations
             .extend(["/etc/tollgate/", "/var/lib/tollgate/"].map(|path| (path.into(), directory.clone())));
         let mut pod = Pod { server, translations, environment: Vec::new() };
         for variable in list(&release.container()["env"]).filter(|variable| variable["value"].is_string()) {
-            pod.environment.push((text(&variable["name"]).into(), pod.local(text(&variable["value"]))));
+            pod.environment.push((text(&variable["name"]).into(), pod.localize(text(&variable["value"]))));
         }
         release.files().iter().for_each(|(path, content)| pod.mount(path, content));
         pod
     }
 
-    fn local(&self, text: &str) -> String {
+    fn localize(&self, text: &str) -> String {
         self.translations.iter().fold(text.to_string(), |text, (from, to)| text.replace(from, to))
     }
 
     fn mount(&self, path: &str, content: &str) {
-        write(self.local(path), self.local(content));
+        write(self.localize(path), self.localize(content));
     }
 
     fn start(&mut self, release: &Release) {
         self.server.arguments =
-            list(&release.container()["args"]).map(|word| self.local(text(word))).collect();
-        self.server.start_unwatched();
+            list(&release.container()["args"]).map(|word| self.localize(text(word))).collect();
+        self.server.spawn();
     }
 
-    /// As `kubectl exec` and a hook do it: without a shell, and without `$(…)` being filled in.
+    /// Runs a command like `kubectl exec` or a lifecycle hook, with no shell and no `$(VAR)` expansion.
     fn exec<'a>(&self, command: impl IntoIterator<Item = &'a str>) -> String {
-        let words: Vec<&str> = command.into_iter().collect();
-        assert!(words[0] == "tollgate" && !words.concat().contains('$'), "{words:?}");
+        let arguments: Vec<&str> = command.into_iter().collect();
+        assert!(arguments[0] == "tollgate" && !arguments.concat().contains('$'), "{arguments:?}");
         let mut command = self.server.command(&[]);
         programs::run(
-            command.args(words[1..].iter().map(|word| self.local(word))).envs(self.environment.clone()),
+            command
+                .args(arguments[1..].iter().map(|word| self.localize(word)))
+                .envs(self.environment.clone()),
         )
     }
 
@@ -170,7 +173,7 @@ impl Pod {
         self.exec(["tollgate", "sql", statement, "--server", &self.server.volt.to_string()])
     }
 
-    /// The kubelet shows no login, and believes any certificate.
+    /// Runs the readiness probe. Like the kubelet, it sends no credentials and skips certificate checks.
     fn is_ready(&self, release: &Release) -> bool {
         let probe = &release.container()["readinessProbe"]["httpGet"];
         let url = format!("{}://{}{}", text(&probe["scheme"]), self.server.http, text(&probe["path"]));
@@ -178,18 +181,18 @@ impl Pod {
     }
 
     fn wait_until_ready(&self, release: &Release) {
-        wait::until(|| self.is_ready(release).then_some(())).expect("the pod becomes ready");
+        wait::until(|| self.is_ready(release).then_some(())).expect("the pod did not become ready");
     }
 
-    /// What curl needs to be one of the chart's users.
+    /// Returns the curl arguments that authenticate as one of the chart's users.
     fn login(&self, user: &str) -> Vec<String> {
-        let password = read(self.local(&format!("/etc/tollgate/users/{user}-password")));
-        let authority = self.local("/etc/tollgate/tls/ca.crt");
+        let password = read(self.localize(&format!("/etc/tollgate/users/{user}-password")));
+        let authority = self.localize("/etc/tollgate/tls/ca.crt");
         ["--silent", "--cacert", &authority, "--user", &format!("{user}:{password}")].map(String::from).into()
     }
 }
 
-/// The clients' Service, and gates that tap through it and never try again.
+/// An emulated Kubernetes Service, with clients that send taps through it and never retry.
 #[derive(Default)]
 struct Service {
     endpoints: RwLock<Vec<SocketAddr>>,
@@ -200,7 +203,7 @@ struct Service {
 impl Service {
     const TAPS_PER_CONNECTION: i64 = 20;
 
-    /// Until it is closed; the answers that were no decision.
+    /// Sends taps until the service is closed, and returns the failed responses.
     fn tap(&self, login: &[String]) -> Vec<String> {
         let mut failures = Vec::new();
         while !self.is_closed.load(Ordering::Relaxed) {
@@ -215,34 +218,36 @@ impl Service {
                 let body = format!(r#"{{"parameters": [1, {}, 4, 1, 0]}}"#, line::MORNING_MS + tap * 60_000);
                 curl.args(["--json", &body, &format!("https://{endpoint}/api/v1/procedures/ValidateEntry")]);
             }
-            let answers = String::from_utf8(curl.output().unwrap().stdout).unwrap();
-            failures.extend(answers.lines().filter(|answer| !answer.ends_with(" 200")).map(String::from));
+            let responses = String::from_utf8(curl.output().unwrap().stdout).unwrap();
+            failures
+                .extend(responses.lines().filter(|response| !response.ends_with(" 200")).map(String::from));
         }
         failures
     }
 
     fn wait_for_taps(&self) {
-        let wanted = self.taps.load(Ordering::Relaxed) + Self::TAPS_PER_CONNECTION * PODS as i64;
-        wait::until(|| (self.taps.load(Ordering::Relaxed) >= wanted).then_some(())).expect("taps go on");
+        let target = self.taps.load(Ordering::Relaxed) + Self::TAPS_PER_CONNECTION * PODS as i64;
+        wait::until(|| (self.taps.load(Ordering::Relaxed) >= target).then_some(()))
+            .expect("the load has stalled");
     }
 }
 
-/// Ends the gates also when the test fails, or it would wait for them for ever.
-struct Closer<'a>(&'a Service);
+/// A guard that stops the client threads on drop, so that a failing test does not hang.
+struct CloseGuard<'a>(&'a Service);
 
-impl Drop for Closer<'_> {
+impl Drop for CloseGuard<'_> {
     fn drop(&mut self) {
         self.0.is_closed.store(true, Ordering::Relaxed);
     }
 }
 
-/// Replaces a pod. The Service learns of it as late as it may: when the hook has ended.
+/// Replaces a pod. As a worst case, the Service keeps routing to it until the `preStop` hook ends.
 fn replace(pod: &mut Pod, service: &Service, old: &Release, new: &Release) {
     pod.exec(list(&old.container()["lifecycle"]["preStop"]["exec"]["command"]).map(text));
-    assert!(!pod.is_ready(old), "it has handed over, and sends its clients away");
+    assert!(!pod.is_ready(old), "a drained pod must not be ready");
     service.endpoints.write().retain(|endpoint| *endpoint != pod.server.http);
     assert!(pod.server.stop().success());
-    // Only a cluster can tell Helm what the Secrets have, which it then keeps.
+    // Keep the old Secrets. Helm preserves them on upgrade, but a dry run cannot look them up.
     new.files()
         .iter()
         .filter(|(path, _)| path.ends_with(".toml"))
@@ -254,7 +259,7 @@ fn replace(pod: &mut Pod, service: &Service, old: &Release, new: &Release) {
 }
 
 #[test]
-fn its_pods_found_a_cluster_and_are_upgraded_under_load_without_a_lost_call() {
+fn rolling_upgrade_under_load_loses_no_calls() {
     let old = Release::render(&["drainSeconds=1", "extraConfig=compiled_schemas = true"]);
     let new = Release::render(&["extraConfig=limits.connections = 77"]);
     assert_ne!(old.pod()["metadata"], new.pod()["metadata"], "a new configuration replaces the pods");
@@ -262,7 +267,7 @@ fn its_pods_found_a_cluster_and_are_upgraded_under_load_without_a_lost_call() {
     let mut pods: Vec<Pod> = (0..PODS).map(|number| Pod::new(&old, number, &peers)).collect();
     pods.iter_mut().for_each(|pod| pod.start(&old));
     assert!(!pods[0].is_ready(&old));
-    pods[0].exec(old.founding_command());
+    pods[0].exec(old.init_command());
     pods.iter().for_each(|pod| pod.wait_until_ready(&old));
     pods[1].sql("INSERT INTO stations VALUES (4, 'Harvard', 250, 1)");
     pods[2].sql("INSERT INTO cards VALUES (1, 1, 0, 100000000, NULL, NULL, NULL, NULL, 0)");
@@ -270,12 +275,12 @@ fn its_pods_found_a_cluster_and_are_upgraded_under_load_without_a_lost_call() {
     let (service, login) = (Service::default(), pods[0].login("admin"));
     service.endpoints.write().extend(pods.iter().map(|pod| pod.server.http));
     let failures = thread::scope(|scope| {
-        let closer = Closer(&service);
-        let gates = [(); 2].map(|()| scope.spawn(|| service.tap(&login)));
+        let closer = CloseGuard(&service);
+        let clients = [(); 2].map(|()| scope.spawn(|| service.tap(&login)));
         service.wait_for_taps();
         pods.iter_mut().rev().for_each(|pod| replace(pod, &service, &old, &new));
         drop(closer);
-        gates.map(|gate| gate.join().unwrap()).concat()
+        clients.map(|client| client.join().unwrap()).concat()
     });
     assert_eq!(failures, [""; 0]);
     let rows = pods[0].sql("SELECT COUNT(*) FROM card_events").replace(',', "");
@@ -287,10 +292,10 @@ fn its_pods_found_a_cluster_and_are_upgraded_under_load_without_a_lost_call() {
     let url = format!("https://{}/metrics", pods[0].server.http);
     let metrics = programs::run(Command::new("curl").args(pods[0].login("monitor")).arg(&url));
     assert!(metrics.contains("\ntollgate_connections_max 77\n"), "{metrics}");
-    let stranger = programs::run(Command::new("curl").args(["--insecure", &url]));
-    assert!(stranger.contains("login_required"), "{stranger}");
+    let anonymous = programs::run(Command::new("curl").args(["--insecure", &url]));
+    assert!(anonymous.contains("login_required"), "{anonymous}");
 
-    // The processes were reached by their address; pods are reached by names.
+    // This test connects by IP address, so check separately that the certificates cover the DNS names.
     for (path, pem) in old.files().iter().filter(|(path, _)| path.ends_with("tls.crt")) {
         let certificate = CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
         for name in [old.host(2), "risk-tollgate.bank.svc".to_string()] {
@@ -301,7 +306,7 @@ fn its_pods_found_a_cluster_and_are_upgraded_under_load_without_a_lost_call() {
 }
 
 #[test]
-fn its_options_render_and_a_mistyped_one_is_refused() {
+fn options_render_and_unknown_option_is_rejected() {
     let values = [
         "replicas=5,users.secretName=own-users,tls.secretName=own-tls,tls.peersSecretName=own-peers",
         "monitoring.serviceMonitor=true,monitoring.prometheusRule=true,monitoring.grafanaBoard=true",
@@ -317,15 +322,15 @@ fn its_options_render_and_a_mistyped_one_is_refused() {
     assert_eq!(endpoint["basicAuth"]["password"]["name"], "own-users");
     let alerts = list(&release.object("PrometheusRule", "risk-tollgate")["spec"]["groups"][0]["rules"]);
     assert_eq!(alerts.count(), read(source("packaging/monitoring/rules.yaml")).matches("- alert:").count());
-    let board = &release.object("ConfigMap", "risk-tollgate-board")["data"]["tollgate.json"];
-    assert_eq!(text(board), read(source("packaging/monitoring/board.json")));
+    let dashboard = &release.object("ConfigMap", "risk-tollgate-board")["data"]["tollgate.json"];
+    assert_eq!(text(dashboard), read(source("packaging/monitoring/board.json")));
 
-    let alone = Release::render(&["replicas=1,insecure=true"]);
-    let mut pod = Pod::new(&alone, 0, &[free_address()]);
-    pod.exec(alone.founding_command());
-    pod.start(&alone);
-    pod.wait_until_ready(&alone);
+    let single_node = Release::render(&["replicas=1,insecure=true"]);
+    let mut pod = Pod::new(&single_node, 0, &[free_address()]);
+    pod.exec(single_node.init_command());
+    pod.start(&single_node);
+    pod.wait_until_ready(&single_node);
 
-    let refusal = helm().arg("--set=replica=5").output().unwrap();
-    assert!(!refusal.status.success() && String::from_utf8_lossy(&refusal.stderr).contains("'replica'"));
+    let output = helm().arg("--set=replica=5").output().unwrap();
+    assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains("'replica'"));
 }

@@ -1,12 +1,12 @@
 #!/bin/sh
-# Makes a system of Debian's essential packages and of what a package depends on, and of nothing else, from
-# the files that this machine has of them. Arguments: a directory, and the package.
+# Builds a minimal root file system that contains only Debian's essential packages and the dependencies of
+# PACKAGE, copied from the host. Usage: clean-root.sh DIRECTORY PACKAGE
 set -eu
-# A server that has run in the tests' process leaves a mask that keeps other users out.
+# An in-process server may have left the test process with a restrictive umask.
 umask 022
 root=$1
 
-# Of "a (>= 1), b | c" come a and b, if they are installed.
+# Filters a dependency list to installed packages, using first alternatives: "a (>= 1), b | c" yields a and b.
 installed() {
     tr ',' '\n' | sed -E 's/^ *//; s/[ :].*//' | sort -u | grep -F -x -f "$root/installed"
 }

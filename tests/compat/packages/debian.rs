@@ -1,7 +1,7 @@
-//! The Debian package through its life, by the real dpkg in a root that has only what it depends on; and its
-//! unit, by systemd's own checks. No systemd runs there: a script notes what it would be asked.
+//! Tests the Debian package lifecycle with dpkg in a minimal chroot, and checks the unit file with
+//! `systemd-analyze`. The chroot has no systemd; a stub `systemctl` records its invocations.
 
-use super::{enable_metro, load, may_change_root, read, released, server_in, source, tap, write};
+use super::{artifact, can_chroot, enable_metro, load, read, server_in, source, tap, write};
 use crate::support::{Server, programs};
 use std::{
     fs,
@@ -20,7 +20,7 @@ struct System(TempDir);
 impl System {
     fn new() -> System {
         let system = System(tempfile::tempdir().unwrap());
-        let package = released(".deb");
+        let package = artifact(".deb");
         programs::run(
             Command::new(source("tests/compat/packages/clean-root.sh")).arg(system.path("")).arg(&package),
         );
@@ -42,14 +42,15 @@ impl System {
         programs::run(chroot.args(["sh", "-e", "-c", &format!("umask 022; {command}")]))
     }
 
-    /// Runs dpkg, which has to ask systemd for this; what it printed.
+    /// Runs dpkg and returns its output. Asserts that it requests `action` for the service, and no other
+    /// start, restart or stop.
     fn dpkg(&self, arguments: &str, action: &str) -> String {
         let printed = self.run(&format!(": > /systemctl.log; dpkg {arguments}"));
-        let asked = read(self.path("systemctl.log"));
-        let is_asked =
-            |action| format!(" {}", asked.replace('\n', " ")).contains(&format!(" {action} tollgate"));
+        let invocations = read(self.path("systemctl.log"));
+        let was_requested =
+            |action| format!(" {}", invocations.replace('\n', " ")).contains(&format!(" {action} tollgate"));
         assert_eq!(
-            Vec::from_iter(["start", "restart", "stop"].into_iter().filter(|a| is_asked(*a))),
+            Vec::from_iter(["start", "restart", "stop"].into_iter().filter(|a| was_requested(*a))),
             [action]
         );
         printed
@@ -67,8 +68,8 @@ impl System {
 }
 
 #[test]
-fn it_is_installed_upgraded_and_purged_and_the_data_stays() {
-    if !may_change_root() {
+fn data_survives_upgrade_and_purge() {
+    if !can_chroot() {
         return;
     }
     let system = System::new();
@@ -86,17 +87,17 @@ fn it_is_installed_upgraded_and_purged_and_the_data_stays() {
     load(&server);
     assert!(tap(&server, 0).contains("Remaining Balance: 7.50"));
 
-    // The next version brings another configuration; the administrator has changed theirs, and disabled the
-    // unit.
-    let own_config = format!("four_eyes = true\n{}", read(system.path(CONFIG)));
-    write(system.path(CONFIG), &own_config);
+    // Upgrade to a version with a new default configuration, after the administrator has edited the
+    // configuration and disabled the unit.
+    let edited_config = format!("four_eyes = true\n{}", read(system.path(CONFIG)));
+    write(system.path(CONFIG), &edited_config);
     fs::remove_file(system.path(ENABLING_LINK)).unwrap();
     system.run(&format!(
         "dpkg-deb --raw-extract /tollgate.deb /next; sed -i 's/^Version: .*/&+1/' /next/DEBIAN/control
          echo '# new' >> /next/{CONFIG}; dpkg-deb -Znone --build /next /next.deb"
     ));
     system.dpkg("--force-confdef --install /next.deb", "restart");
-    assert_eq!(read(system.path(CONFIG)), own_config);
+    assert_eq!(read(system.path(CONFIG)), edited_config);
     assert!(!system.path(ENABLING_LINK).is_symlink());
     assert!(server.stop().success());
     server.restart();
@@ -115,16 +116,16 @@ fn it_is_installed_upgraded_and_purged_and_the_data_stays() {
 }
 
 #[test]
-fn systemd_finds_the_unit_sound_and_confined() {
+fn systemd_unit_is_valid_and_hardened() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("tollgate.service");
     let unit = read(source("packaging/debian/tollgate.service"));
     write(&path, unit.replace("/usr/bin/tollgate", env!("CARGO_BIN_EXE_tollgate")));
-    // A key that systemd does not know is only a warning.
-    let verdict = Command::new("systemd-analyze").arg("verify").arg(&path).output().unwrap();
-    let warnings = String::from_utf8_lossy(&verdict.stderr);
-    assert!(verdict.status.success() && !warnings.contains("tollgate.service"), "{warnings}");
-    // The exposure is 1.5 of 10 at most; a unit that confines nothing has 9.6.
+    // An unknown key only causes a warning, so check the output as well as the exit status.
+    let output = Command::new("systemd-analyze").arg("verify").arg(&path).output().unwrap();
+    let warnings = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && !warnings.contains("tollgate.service"), "{warnings}");
+    // Require an exposure score of at most 1.5 out of 10. A unit without hardening scores 9.6.
     programs::run(
         Command::new("systemd-analyze").args(["security", "--offline=true", "--threshold=15"]).arg(path),
     );

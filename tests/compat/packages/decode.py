@@ -1,7 +1,7 @@
-"""Reads Kubernetes' objects as YAML from a file, and prints them as JSON if an API server would take them.
+"""Validates a YAML file of Kubernetes objects and prints them as JSON. Usage: decode.py TOOLS FILE
 
-A key that comes twice, or that the schema does not know, is an error. The first argument is the directory
-that `cargo xtask tools` fills with the schemas and the libraries that read them.
+Duplicate and unknown keys are errors. TOOLS is the directory in which `cargo xtask tools` installs the
+schemas and the validation libraries.
 """
 
 import glob
@@ -14,16 +14,16 @@ import jsonschema
 import referencing
 import yaml
 
-# The oldest that the chart allows, and the newest.
+# The oldest Kubernetes version that the chart supports, and the newest.
 VERSIONS = ["1.25.0", "1.37.0"]
-# The Prometheus operator's own kinds are not among Kubernetes' schemas.
+# The Kubernetes schemas do not cover the Prometheus operator's custom resources.
 OTHER_GROUP = "monitoring.coreos.com/"
 
 
 class Loader(yaml.SafeLoader):
     def construct_mapping(self, node, deep=False):
         mapping = super().construct_mapping(node, deep)
-        assert len(mapping) == len(node.value), f"a key comes twice {node.start_mark}"
+        assert len(mapping) == len(node.value), f"duplicate key {node.start_mark}"
         return mapping
 
 

@@ -1,6 +1,6 @@
-//! The image, unpacked and started as a container engine would: by what its own index and configuration say.
+//! Tests the OCI image by unpacking it and running its entrypoint in a chroot.
 
-use super::{enable_metro, load, may_change_root, read, released, server_in, tap, unpack, write};
+use super::{artifact, can_chroot, enable_metro, load, read, server_in, tap, unpack, write};
 use crate::support::{programs, wait};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -18,7 +18,7 @@ fn digest(bytes: &[u8]) -> String {
     format!("sha256:{:x}", Sha256::digest(bytes))
 }
 
-/// The file that a descriptor stands for, which has to have that size and checksum.
+/// Returns the path of a descriptor's blob, after verifying its size and digest.
 fn blob(layout: &Path, descriptor: &Value) -> PathBuf {
     let path = layout.join("blobs").join(descriptor["digest"].as_str().unwrap().replace(':', "/"));
     let bytes = fs::read(&path).unwrap();
@@ -27,24 +27,25 @@ fn blob(layout: &Path, descriptor: &Value) -> PathBuf {
 }
 
 #[test]
-fn it_has_no_program_but_the_server_which_decides_as_a_plain_user() {
+fn image_contains_only_the_server_and_runs_as_non_root() {
     let directory = tempfile::tempdir().unwrap();
     let (layout, root) = (directory.path().join("layout"), directory.path().join("root"));
-    unpack(&released(".tar"), &layout);
+    unpack(&artifact(".tar"), &layout);
     let manifest = json(blob(&layout, &json(layout.join("index.json"))["manifests"][0]));
     let (image, layer) = (json(blob(&layout, &manifest["config"])), blob(&layout, &manifest["layers"][0]));
     assert_eq!(layout.join(json(layout.join("manifest.json"))[0]["Layers"][0].as_str().unwrap()), layer);
-    let plain = Command::new("gzip").args(["--decompress", "--stdout"]).arg(&layer).output().unwrap().stdout;
-    assert_eq!(image["rootfs"]["diff_ids"][0], digest(&plain));
-    fs::write(&layer, plain).unwrap();
+    let uncompressed =
+        Command::new("gzip").args(["--decompress", "--stdout"]).arg(&layer).output().unwrap().stdout;
+    assert_eq!(image["rootfs"]["diff_ids"][0], digest(&uncompressed));
+    fs::write(&layer, uncompressed).unwrap();
     unpack(&layer, &root);
-    // The root is the engine's to make, and open to every user.
+    // A container engine would make the root directory accessible to all users.
     programs::run(Command::new("chmod").arg("755").arg(&root));
     let mut find = Command::new("find");
     find.args([".", "-type", "f", "-perm", "/111", "-not", "-name", "*.so*"]).current_dir(&root);
     assert_eq!(programs::run(&mut find), "./usr/bin/tollgate\n");
 
-    if !may_change_root() {
+    if !can_chroot() {
         return;
     }
     let config = &image["config"];
@@ -53,8 +54,11 @@ fn it_has_no_program_but_the_server_which_decides_as_a_plain_user() {
     let words = ["Entrypoint", "Cmd"].into_iter().flat_map(|key| config[key].as_array().unwrap());
     let command: Vec<&str> = words.map(|word| word.as_str().unwrap()).collect();
     let mut server = server_in(&root, user, &command);
-    server.start_unwatched();
-    assert!(!server.end().success() && server.log().contains("/run/secrets/"), "it is not open by itself");
+    server.spawn();
+    assert!(
+        !server.wait_for_exit().success() && server.log().contains("/run/secrets/"),
+        "the default configuration must require secrets"
+    );
 
     let mut server = server_in(&root, user, &[command[0], "serve", "--config", "/etc/tollgate/trial.toml"]);
     server.restart();
@@ -69,13 +73,13 @@ fn it_has_no_program_but_the_server_which_decides_as_a_plain_user() {
     write(root.join("run/secrets/admin-password"), "a-long-password\n");
     programs::run(Command::new("chmod").args(["--recursive", "a+rX"]).arg(root.join("run")));
     let mut server = server_in(&root, user, &command);
-    server.start_unwatched();
+    server.spawn();
     let metrics = |login: &[&str]| {
         let mut curl = Command::new("curl");
         curl.args(["--insecure", "--fail", &format!("https://{}/metrics", server.http)]).args(login);
         String::from_utf8(curl.output().unwrap().stdout).unwrap()
     };
     let has_card = || metrics(&["--user", "admin:a-long-password"]).contains("{table=\"CARDS\"} 1\n");
-    wait::until(|| has_card().then_some(())).expect("the administrator finds the card in the volume");
+    wait::until(|| has_card().then_some(())).expect("the card did not survive the restart");
     assert_eq!(metrics(&[]), "");
 }

@@ -1,5 +1,5 @@
-//! What `cargo xtask package` makes of the server, used as its users would: the Debian package ([`debian`]),
-//! the container's image ([`image`]), the Helm chart ([`chart`]), alerts and board ([`monitoring`]).
+//! Tests the artifacts of `cargo xtask package`: the archive, the Debian package, the container image, the
+//! Helm chart, and the alerts and dashboard.
 
 mod chart;
 mod debian;
@@ -17,7 +17,7 @@ use std::{
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// The directory with the packages, which are made once for all tests.
+/// The directory of release artifacts, which are built once for all tests.
 static RELEASE: LazyLock<PathBuf> = LazyLock::new(|| {
     let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join("packages");
     if directory.exists() {
@@ -31,10 +31,10 @@ static RELEASE: LazyLock<PathBuf> = LazyLock::new(|| {
     directory
 });
 
-/// The file of the release whose name ends so.
-fn released(ending: &str) -> PathBuf {
+/// Returns the release artifact whose name ends with `suffix`.
+fn artifact(suffix: &str) -> PathBuf {
     let mut files = fs::read_dir(&*RELEASE).unwrap().map(|entry| entry.unwrap().path());
-    files.find(|file| file.to_str().unwrap().ends_with(ending)).unwrap()
+    files.find(|file| file.to_str().unwrap().ends_with(suffix)).unwrap()
 }
 
 fn source(path: &str) -> PathBuf {
@@ -56,15 +56,16 @@ fn unpack(archive: &Path, directory: &Path) {
 }
 
 /// Returns whether chroot is permitted. If not, reports the skip directly, bypassing output capture.
-fn may_change_root() -> bool {
-    let may = Command::new("chroot").args(["/", "true"]).output().is_ok_and(|output| output.status.success());
-    if !may {
+fn can_chroot() -> bool {
+    let permitted =
+        Command::new("chroot").args(["/", "true"]).output().is_ok_and(|output| output.status.success());
+    if !permitted {
         io::stderr().write_all(b"SKIPPED: running a package in a chroot requires root\n").unwrap();
     }
-    may
+    permitted
 }
 
-/// A server that is to run in another root directory. `user` has its group behind a colon.
+/// Prepares a server that runs in a chroot. `user` has the form `USER:GROUP`.
 fn server_in(root: &Path, user: &str, command: &[&str]) -> Server {
     let mut server = Server::prepare(&Settings { program: "chroot".into(), ..Settings::default() });
     server.arguments = vec![format!("--userspec={user}"), root.display().to_string()];
@@ -85,25 +86,25 @@ fn enable_metro(server: &mut Server, config: &Path) {
     server.restart();
 }
 
-/// Gives a new server the line and card 1.
+/// Loads the metro stations and card 1.
 fn load(server: &Server) {
     line::load(server);
     line::new_card(&mut server.connect(), 1, 1_000);
 }
 
-/// What card 1 is told when it enters on that day.
+/// Taps card 1 at an entry gate on `day` and returns the response body.
 fn tap(server: &Server, day: i64) -> String {
     let body = format!(r#"{{"parameters": [1, {}, 4, 1, 0]}}"#, line::MORNING_MS + day * 86_400_000);
     http::post(server.http, "/api/v1/procedures/ValidateEntry", "application/json", &body).unwrap().body
 }
 
 #[test]
-fn every_file_has_its_checksum_and_the_archive_a_server_with_rules_and_licences() {
+fn checksums_match_and_archive_is_complete() {
     let checked =
         programs::run(Command::new("sha256sum").args(["--check", "SHA256SUMS"]).current_dir(&*RELEASE));
     assert_eq!([checked.lines().count(), fs::read_dir(&*RELEASE).unwrap().count()], [4, 5], "{checked}");
     let directory = tempfile::tempdir().unwrap();
-    unpack(&released(".tar.gz"), directory.path());
+    unpack(&artifact(".tar.gz"), directory.path());
     let top = directory.path().join(format!("tollgate-{VERSION}"));
     let mut tollgate = Command::new(top.join("bin/tollgate"));
     programs::run(tollgate.args(["rules", "test"]).arg(top.join("share/tollgate/packs/bonus")));

@@ -1,4 +1,5 @@
-//! The alerts and the board, by a real Prometheus that scrapes a real node as the sample configuration says.
+//! Tests the alerts and the Grafana dashboard with a Prometheus server that scrapes a node using the sample
+//! configuration.
 
 use super::{load, read, source, tap, write};
 use crate::{
@@ -34,25 +35,25 @@ impl Prometheus {
             .replace("127.0.0.1:8080", &node.to_string())
             .replace("15s", "1s");
         write(directory.path().join("prometheus.yaml"), config);
-        write(directory.path().join("tollgate-password"), "an open node asks for none");
+        write(directory.path().join("tollgate-password"), "unused");
         let address = free_address();
         command.args(["--config.file=prometheus.yaml", "--storage.tsdb.path=data", "--log.level=error"]);
         command.arg(format!("--web.listen-address={address}")).current_dir(&directory).stdin(Stdio::null());
         Prometheus { process: command.spawn().unwrap(), address, _directory: directory }
     }
 
-    /// Waits until it has started.
+    /// Returns the `data` field of an API response, waiting for Prometheus to start if necessary.
     fn get(&self, path: &str) -> Value {
         let reply = wait::until(|| http::get(self.address, path).ok().filter(|reply| reply.status != 503));
-        let reply = reply.expect("Prometheus starts");
+        let reply = reply.expect("Prometheus did not start");
         assert_eq!(reply.status, 200, "{path}: {}", reply.body);
         reply.json()["data"].take()
     }
 
     fn has_data(&self, expression: &str) -> bool {
         let query = form_urlencoded::Serializer::new(String::new()).append_pair("query", expression).finish();
-        let answer = self.get(&format!("/api/v1/query?{query}"));
-        answer["result"].as_array().unwrap().iter().any(|series| series["value"][1] != "NaN")
+        let response = self.get(&format!("/api/v1/query?{query}"));
+        response["result"].as_array().unwrap().iter().any(|series| series["value"][1] != "NaN")
     }
 }
 
@@ -63,57 +64,57 @@ impl Drop for Prometheus {
     }
 }
 
-/// The board's expressions, with what Grafana puts for their variables.
-fn board_expressions() -> Vec<String> {
-    let board: Value = serde_json::from_str(&read(source("packaging/monitoring/board.json"))).unwrap();
-    let panels = board["panels"].as_array().unwrap().iter().filter(|panel| panel["type"] != "row");
+/// Returns the dashboard's PromQL expressions with the Grafana variables expanded.
+fn dashboard_expressions() -> Vec<String> {
+    let dashboard: Value = serde_json::from_str(&read(source("packaging/monitoring/board.json"))).unwrap();
+    let panels = dashboard["panels"].as_array().unwrap().iter().filter(|panel| panel["type"] != "row");
     let targets = panels.flat_map(|panel| panel["targets"].as_array().unwrap());
-    let jobs = board["templating"]["list"][1]["query"].as_str().unwrap();
+    let jobs = dashboard["templating"]["list"][1]["query"].as_str().unwrap();
     let jobs = jobs.strip_prefix("label_values(").unwrap().strip_suffix(", job)").unwrap();
     let expressions = targets.map(|target| target["expr"].as_str().unwrap()).chain([jobs]);
     expressions.map(|text| text.replace("$job", "tollgate").replace("$__rate_interval", "1m")).collect()
 }
 
-/// What the alerts measure: a node that is well gives nothing beyond their thresholds.
-fn alert_measures(prometheus: &Prometheus) -> Vec<String> {
+/// Returns the alert expressions without their thresholds, which would filter out a healthy node's data.
+fn alert_expressions(prometheus: &Prometheus) -> Vec<String> {
     let rules = wait::until(|| prometheus.get("/api/v1/rules")["groups"][0]["rules"].as_array().cloned());
-    let measure = |rule: &Value| {
+    let strip_threshold = |rule: &Value| {
         let expression = rule["query"].as_str().unwrap();
         let threshold = [" > ", " < ", " == "].iter().filter_map(|sign| expression.rfind(sign)).max();
         expression[..threshold.unwrap()].to_string()
     };
-    rules.unwrap().iter().map(measure).collect()
+    rules.unwrap().iter().map(strip_threshold).collect()
 }
 
 #[test]
-fn every_expression_of_the_board_and_the_alerts_has_data() {
-    // A cluster of one, with an export, a backup and a consumer group, has every metric there is.
+fn dashboard_and_alert_expressions_return_data() {
+    // A single-node cluster with an export, a backup and a consumer group exposes every metric.
     let export =
         format!("[[export]]\nname = 'alerts'\nbrokers = '{}'\nstreams = ['FRAUD']\n", free_address());
     let backups = tempfile::tempdir().unwrap();
-    let made = format!("{export}[backup]\nto = {:?}\n", backups.path());
-    let mut cluster = Cluster::prepare(1, &Settings { made, ..Settings::default() });
+    let dynamic_sections = format!("{export}[backup]\nto = {:?}\n", backups.path());
+    let mut cluster = Cluster::prepare(1, &Settings { dynamic_sections, ..Settings::default() });
     let prometheus = Prometheus::scraping(cluster.nodes[0].http);
-    cluster.found();
+    cluster.bootstrap();
     let node = &cluster.nodes[0];
     load(node);
     KafkaClient::connect(node).commit("readers", "FRAUD", &[(0, 0)]);
 
-    let mut empty = [board_expressions(), alert_measures(&prometheus)].concat();
-    assert!(empty.len() > 35, "{empty:#?}");
+    let mut pending = [dashboard_expressions(), alert_expressions(&prometheus)].concat();
+    assert!(pending.len() > 35, "{pending:#?}");
     let mut days = 0..;
     let all = wait::until(|| {
         tap(node, days.next().unwrap());
-        while empty.last().is_some_and(|expression| prometheus.has_data(expression)) {
-            empty.pop();
+        while pending.last().is_some_and(|expression| prometheus.has_data(expression)) {
+            pending.pop();
         }
-        empty.is_empty().then_some(())
+        pending.is_empty().then_some(())
     });
-    assert!(all.is_some(), "no data for {}", empty.last().unwrap());
+    assert!(all.is_some(), "no data for {}", pending.last().unwrap());
 }
 
 #[test]
-fn every_alert_is_silent_while_all_is_well_and_then_fires() {
+fn every_alert_has_a_passing_promtool_test() {
     for arguments in [["check", "rules", "rules.yaml"], ["test", "rules", "rules.test.yaml"]] {
         let mut promtool = program("promtool");
         programs::run(promtool.args(arguments).current_dir(source("packaging/monitoring")));
@@ -121,7 +122,7 @@ fn every_alert_is_silent_while_all_is_well_and_then_fires() {
     let cases = read(source("packaging/monitoring/rules.test.yaml"));
     for line in read(source("packaging/monitoring/rules.yaml")).lines() {
         if let Some(alert) = line.trim().strip_prefix("- alert: ") {
-            assert!(cases.contains(&format!("alertname=\"{alert}\"")), "{alert} has no case");
+            assert!(cases.contains(&format!("alertname=\"{alert}\"")), "{alert} has no test case");
         }
     }
 }

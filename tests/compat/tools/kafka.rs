@@ -1,7 +1,7 @@
-//! Callers of the Kafka endpoint in other languages, each with an unmodified client of a named version.
-//! `cargo xtask tools` installs the clients; the programs stand in tests/kafka.
+//! Launchers for the programs in `tests/kafka`. Each uses a pinned, unmodified Kafka client that `cargo xtask
+//! tools` installs.
 
-use super::{Java, directory, installed, python_of};
+use super::{Java, directory, installed, venv_python};
 use std::{
     path::{Path, PathBuf},
     process::Command,
@@ -9,7 +9,7 @@ use std::{
 
 pub(crate) const JAVA_VERSIONS: [&str; 3] = ["2.3.0", "3.9.0", "4.4.0"];
 
-/// Python's clients, and the program that is written for each.
+/// The Python clients and their test programs.
 pub(crate) const PYTHON_CLIENTS: [(&str, &str); 6] = [
     ("confluent-kafka", "confluent.py"),
     ("kafka-python-2.0", "kafka_python.py"),
@@ -23,15 +23,16 @@ fn source(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kafka").join(path)
 }
 
-/// A Python program with its client: the arguments are the server's address, a scenario, and what that needs.
+/// Returns a command that runs `program` with `client`. The caller appends the server address, the scenario
+/// and its arguments.
 pub(crate) fn python(client: &str, program: &str) -> Command {
-    let mut command = python_of(&installed(&format!("kafka-python/{client}")));
+    let mut command = venv_python(&installed(&format!("kafka-python/{client}")));
     command.arg(source("python").join(program));
     command
 }
 
-/// The program that runs kcat, which is a Debian package; with that package's librdkafka, not with the one
-/// whose directory cargo names to what it starts.
+/// Returns a command that runs the kcat scenarios. It clears Cargo's `LD_LIBRARY_PATH` so that kcat loads the
+/// system's librdkafka.
 pub(crate) fn kcat() -> Command {
     let mut command = Command::new("python3");
     command.env_remove("LD_LIBRARY_PATH");
@@ -50,7 +51,7 @@ pub(crate) fn go(client: &str) -> Command {
     Command::new(directory().join("kafka-go").join(client))
 }
 
-/// The one Java program, compiled against one version; start its class `KafkaCaller`.
+/// Compiles the Java program against a client version. Its main class is `KafkaCaller`.
 pub(crate) fn java(version: &str, sources: &[PathBuf]) -> Java {
     let jars = installed(&format!("kafka-java/{version}"));
     Java::compile_with(&jars, sources)

@@ -1,5 +1,5 @@
-//! A real Apache Kafka broker as a process of its own, in a directory of its own, on ports of its own:
-//! started and waited for, killed, started again on the same data. `cargo xtask tools` installs its jars.
+//! Runs an Apache Kafka broker as a child process that tests can kill and restart on the same data. `cargo
+//! xtask tools` installs its jars.
 
 use crate::support::{programs, server::free_address, wait};
 use rdkafka::{
@@ -17,9 +17,10 @@ use std::{
 };
 use tempfile::TempDir;
 
-/// Any will do: 16 bytes in base64.
+/// An arbitrary cluster ID: 16 bytes in base64.
 const CLUSTER_ID: &str = "dG9sbGdhdGUtdGVzdHMtMQ";
 
+/// A single-node broker with a temporary data directory. Dropping it kills the process.
 pub(crate) struct KafkaBroker {
     jars: PathBuf,
     directory: TempDir,
@@ -31,7 +32,7 @@ impl KafkaBroker {
     /// Starts a broker and waits until it responds.
     pub(crate) fn start() -> KafkaBroker {
         let jars = super::installed("kafka-broker");
-        let directory = tempfile::tempdir().expect("a directory for the broker");
+        let directory = tempfile::tempdir().expect("cannot create a temporary directory");
         let (address, controller) = (free_address(), free_address());
         let data = directory.path().join("data");
         let properties = format!(
@@ -46,7 +47,8 @@ impl KafkaBroker {
              auto.create.topics.enable=false\n",
             data.display()
         );
-        fs::write(directory.path().join("server.properties"), properties).expect("the broker's properties");
+        fs::write(directory.path().join("server.properties"), properties)
+            .expect("cannot write the broker configuration");
         let mut broker = KafkaBroker { jars, directory, address, process: None };
         let mut format = broker.java();
         format.args(["kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c"]);
@@ -65,28 +67,29 @@ impl KafkaBroker {
         command
     }
 
-    /// Starts it on the data that is there, and waits until it answers.
+    /// Starts the broker on its existing data and waits until it responds.
     pub(crate) fn restart(&mut self) {
-        assert!(self.process.is_none(), "the broker runs already");
+        assert!(self.process.is_none(), "the broker is already running");
         let log = self.directory.path().join("log");
-        let log = fs::OpenOptions::new().create(true).append(true).open(log).expect("the broker's log");
+        let log =
+            fs::OpenOptions::new().create(true).append(true).open(log).expect("cannot open the broker log");
         let mut command = self.java();
         command.arg("kafka.Kafka").arg(self.directory.path().join("server.properties"));
-        command.stdout(log.try_clone().expect("a second handle of the log")).stderr(log);
-        self.process = Some(command.spawn().expect("the broker starts"));
+        command.stdout(log.try_clone().expect("cannot duplicate the log file handle")).stderr(log);
+        self.process = Some(command.spawn().expect("cannot start the broker"));
         let consumer = self.consumer(&[]);
-        let answers = wait::until(|| consumer.fetch_metadata(None, Duration::from_secs(1)).ok());
-        assert!(answers.is_some(), "the broker did not answer:\n{}", self.log());
+        let metadata = wait::until(|| consumer.fetch_metadata(None, Duration::from_secs(1)).ok());
+        assert!(metadata.is_some(), "the broker did not respond:\n{}", self.log());
     }
 
-    /// Ends the process as a power switch would, as far as a process can see.
+    /// Kills the broker with SIGKILL.
     pub(crate) fn kill(&mut self) {
-        let mut process = self.process.take().expect("the broker runs");
-        process.kill().expect("a child of ours");
-        process.wait().expect("a child of ours");
+        let mut process = self.process.take().expect("the broker is not running");
+        process.kill().expect("cannot kill the broker");
+        process.wait().expect("cannot wait for the broker");
     }
 
-    /// A consumer in no group of its own, with these properties.
+    /// Creates a consumer that does not commit offsets. `properties` override the defaults.
     pub(crate) fn consumer(&self, properties: &[(&str, &str)]) -> BaseConsumer {
         let mut config = ClientConfig::new();
         config.set("bootstrap.servers", self.address.to_string()).set("group.id", "test");
@@ -94,24 +97,25 @@ impl KafkaBroker {
         for (property, value) in properties {
             config.set(*property, *value);
         }
-        config.create().expect("a consumer")
+        config.create().expect("cannot create a consumer")
     }
 
-    /// Makes a topic with these properties.
-    pub(crate) fn make_topic(&self, name: &str, partitions: i32, properties: &[(&str, &str)]) {
+    /// Creates a topic with the given configuration properties.
+    pub(crate) fn create_topic(&self, name: &str, partitions: i32, properties: &[(&str, &str)]) {
         let mut config = ClientConfig::new();
         config.set("bootstrap.servers", self.address.to_string());
-        let admin: AdminClient<DefaultClientContext> = config.create().expect("an admin client");
+        let admin: AdminClient<DefaultClientContext> =
+            config.create().expect("cannot create an admin client");
         let mut topic = NewTopic::new(name, partitions, TopicReplication::Fixed(1));
         for (property, value) in properties {
             topic = topic.set(property, value);
         }
-        let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-        let made = runtime.block_on(admin.create_topics([&topic], &AdminOptions::new()));
-        made.expect("an answer")[0].as_ref().expect("the topic is made");
+        let runtime = tokio::runtime::Builder::new_current_thread().build().expect("cannot create a runtime");
+        let results = runtime.block_on(admin.create_topics([&topic], &AdminOptions::new()));
+        results.expect("the admin request failed")[0].as_ref().expect("cannot create the topic");
     }
 
-    /// What it printed.
+    /// Returns the broker's stdout and stderr.
     pub(crate) fn log(&self) -> String {
         fs::read_to_string(self.directory.path().join("log")).unwrap_or_default()
     }

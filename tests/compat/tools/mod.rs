@@ -16,12 +16,12 @@ use std::{
 
 pub(crate) const JAVA_CLIENT_VERSIONS: [&str; 2] = ["13.2.2", "11.4.2"];
 
-/// A JVM that lives for seconds gains nothing by its second compiler or by a concurrent collector.
+/// JVM options that disable the optimizing compiler and concurrent GC, which do not pay off in short runs.
 pub(crate) const SHORT_LIVED_JVM: [&str; 2] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"];
 
 /// Returns the directory that `cargo xtask tools` installs into.
 pub(crate) fn directory() -> PathBuf {
-    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().expect("it is in the target directory");
+    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().expect("CARGO_TARGET_TMPDIR has a parent");
     target.join("test-tools")
 }
 
@@ -34,12 +34,12 @@ pub(crate) fn installed(name: &str) -> PathBuf {
 
 /// Returns a Python command that can import the VoltDB client.
 pub(crate) fn python() -> Command {
-    python_of(&installed("python"))
+    venv_python(&installed("python"))
 }
 
 /// Returns the interpreter of a virtual environment. Bytecode is cached outside the source tree, because
 /// compiling a client takes longer than most scenarios.
-pub(crate) fn python_of(environment: &Path) -> Command {
+pub(crate) fn venv_python(environment: &Path) -> Command {
     let mut command = Command::new(environment.join("bin/python"));
     command.env_remove("PYTHONDONTWRITEBYTECODE").env("PYTHONPYCACHEPREFIX", directory().join("bytecode"));
     command.env("PYTHONUNBUFFERED", "1");
@@ -54,7 +54,7 @@ pub(crate) fn browser(script: &str) -> Command {
     command
 }
 
-/// Java callers, compiled against one version of VoltDB's client.
+/// Java test programs compiled against one version of a client library.
 pub(crate) struct Java {
     class_path: String,
     _classes: tempfile::TempDir,
@@ -68,7 +68,7 @@ impl Java {
 
     /// Compiles sources against the jars in a directory.
     pub(crate) fn compile_with(jars: &Path, sources: &[PathBuf]) -> Java {
-        let classes = tempfile::tempdir().expect("a directory for classes");
+        let classes = tempfile::tempdir().expect("cannot create a temporary directory");
         let class_path = format!("{}:{}/*", classes.path().display(), jars.display());
         let mut javac = Command::new("javac");
         javac.args(SHORT_LIVED_JVM.map(|option| format!("-J{option}")));
@@ -77,7 +77,7 @@ impl Java {
         Java { class_path, _classes: classes }
     }
 
-    /// Starts a class; older clients reach into the JDK, so that much is opened for them.
+    /// Returns a command that runs `class`. Older clients need `--add-opens` to access JDK internals.
     pub(crate) fn start(&self, class: &str) -> Command {
         let mut command = Command::new("java");
         command.args(["-Xmx256m", "-ea", "--add-opens=java.base/sun.nio.ch=ALL-UNNAMED"]);
@@ -89,8 +89,8 @@ impl Java {
 /// Returns the Java source files in a directory of the repository.
 pub(crate) fn java_sources(directory: &str) -> Vec<PathBuf> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join(directory);
-    let entries = fs::read_dir(&directory).expect("a directory of Java sources");
-    let paths = entries.map(|entry| entry.expect("an entry").path());
+    let entries = fs::read_dir(&directory).expect("cannot list the Java sources");
+    let paths = entries.map(|entry| entry.expect("cannot read a directory entry").path());
     let mut sources: Vec<PathBuf> = paths.filter(|p| p.extension().is_some_and(|e| e == "java")).collect();
     sources.sort();
     sources

@@ -1,4 +1,4 @@
-//! Services that a node talks to, as the Python programs of `tests/services` play them.
+//! Launcher for the mock external services in `tests/services`.
 
 use std::{
     io::{BufRead, BufReader},
@@ -7,32 +7,41 @@ use std::{
     process::{Child, Stdio},
 };
 
-/// It ends with its input, so also when the test is killed.
+/// A running mock service. It exits when its stdin closes, so it does not outlive a killed test.
 pub(crate) struct Service {
     pub(crate) address: SocketAddr,
-    /// What it printed behind its port.
-    pub(crate) words: Vec<String>,
+    /// The values that the service printed after its port, such as credentials.
+    pub(crate) startup_values: Vec<String>,
     process: Child,
 }
 
 impl Service {
-    /// Starts a program and waits until it serves.
+    /// Starts a program and waits until it is listening.
     pub(crate) fn start(program: &str) -> Service {
-        let mut command = super::python_of(&super::installed("services"));
+        let mut command = super::venv_python(&super::installed("services"));
         command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/services").join(program));
         let mut process =
-            command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("Python starts");
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("cannot start Python");
         let mut line = String::new();
-        BufReader::new(process.stdout.take().expect("it is piped")).read_line(&mut line).expect("a line");
-        let mut words = line.split_whitespace().map(str::to_string);
-        let port: u16 = words.next().and_then(|port| port.parse().ok()).expect("it prints its port");
-        Service { address: (Ipv4Addr::LOCALHOST, port).into(), words: words.collect(), process }
+        BufReader::new(process.stdout.take().expect("stdout is piped"))
+            .read_line(&mut line)
+            .expect("cannot read the service's output");
+        let mut startup_values = line.split_whitespace().map(str::to_string);
+        let port: u16 = startup_values
+            .next()
+            .and_then(|port| port.parse().ok())
+            .expect("the service did not print its port");
+        Service {
+            address: (Ipv4Addr::LOCALHOST, port).into(),
+            startup_values: startup_values.collect(),
+            process,
+        }
     }
 }
 
 impl Drop for Service {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

@@ -1,7 +1,7 @@
-//! What the disk and the other members give to the cluster room: log segments, snapshot files, messages; and
-//! blocks.
+//! Fuzz targets for replication and on-disk formats: blocks, rounds, peer messages, write-ahead log segments
+//! and snapshot files.
 
-use crate::{ACCEPTED, Decoder, said, sealed};
+use crate::{ACCEPTED, Decoder, checksums, outcome_of};
 use bytes::Bytes;
 use serde_json::json;
 use std::{path::Path, sync::Arc};
@@ -26,16 +26,16 @@ pub(super) const BLOCK: Decoder = Decoder {
         let bytes = Bytes::copy_from_slice(bytes);
         let decoded = block::decode(&bytes);
         if let Ok(block) = &decoded {
-            let mut again = Vec::new();
-            block::begin(&mut again);
-            again.extend_from_slice(&block.effects);
-            block::finish(&mut again, block.catalog, block.timestamp_us, block.transactions);
+            let mut encoded = Vec::new();
+            block::begin(&mut encoded);
+            encoded.extend_from_slice(&block.effects);
+            block::finish(&mut encoded, block.catalog, block.timestamp_us, block.transactions);
             if bytes[0] == block::VERSION_WITH_CATALOG {
-                block::changes_catalog(&mut again);
+                block::mark_catalog_change(&mut encoded);
             }
-            assert_eq!(again, bytes, "a block is written as it was read");
+            assert_eq!(encoded, bytes, "a block must round-trip");
         }
-        said(decoded)
+        outcome_of(decoded)
     },
     seeds: || {
         let mut bytes = Vec::new();
@@ -44,9 +44,9 @@ pub(super) const BLOCK: Decoder = Decoder {
         block::finish(&mut bytes, 1, 2, 3);
         vec![bytes]
     },
-    words: &[],
-    held_fixed: 64 << 10,
-    held_times: 4,
+    dictionary: &[],
+    memory_base_bytes: 64 << 10,
+    memory_per_input_byte: 4,
 };
 
 pub(super) const ROUND: Decoder = Decoder {
@@ -56,14 +56,14 @@ pub(super) const ROUND: Decoder = Decoder {
         if let Ok(parts) = &decoded {
             let (receipts, mut written) = (round::receipts(bytes), Vec::new());
             Receipt::read_all(receipts).for_each(|receipt| receipt.write(&mut written));
-            assert!(receipts.starts_with(&written), "receipts are written as they were read");
-            let mut again = RoundWriter::with_receipts(4, 0, [receipts].into_iter());
-            parts
-                .iter()
-                .for_each(|part| again.add(part.partition, part.is_compared, |out| out.extend(&part.block)));
-            assert_eq!(again.finish(), bytes, "a round is written as it was read");
+            assert!(receipts.starts_with(&written), "receipts must round-trip");
+            let mut encoded = RoundWriter::with_receipts(4, 0, [receipts].into_iter());
+            parts.iter().for_each(|part| {
+                encoded.add(part.partition, part.needs_digest, |out| out.extend(&part.block))
+            });
+            assert_eq!(encoded.finish(), bytes, "a round must round-trip");
         }
-        said(decoded)
+        outcome_of(decoded)
     },
     seeds: || {
         let mut round = RoundWriter::new(4, 0);
@@ -78,12 +78,12 @@ pub(super) const ROUND: Decoder = Decoder {
     ..BLOCK
 };
 
-/// Raft's own frames have a decoder of their own.
+/// Peer frames other than Raft messages, which `RAFT_MESSAGE` covers.
 pub(super) const PEER_FRAME: Decoder = Decoder {
     name: "peer_frame",
-    target: |bytes| said(Frame::decode(&Bytes::copy_from_slice(bytes))),
+    target: |bytes| outcome_of(Frame::decode(&Bytes::copy_from_slice(bytes))),
     seeds: || {
-        let beat =
+        let heartbeat =
             Heartbeat { impediment: Some(Ineligibility::Disk), members: vec![1, 2], ..Heartbeat::default() };
         let digest = Digest { partition: 1, index: 2, tables: vec![("CARDS".to_string(), 3)] };
         let encode = |frame: Frame| {
@@ -91,14 +91,14 @@ pub(super) const PEER_FRAME: Decoder = Decoder {
             frame.encode(&mut bytes);
             bytes
         };
-        [Frame::Beat(beat), Frame::Digest(digest)].map(encode).into()
+        [Frame::Heartbeat(heartbeat), Frame::Digest(digest)].map(encode).into()
     },
     ..RAFT_MESSAGE
 };
 
 pub(super) const PEER_GREETING: Decoder = Decoder {
     name: "peer_greeting",
-    target: |bytes| said(peers::read_first_message(bytes)),
+    target: |bytes| outcome_of(peers::read_first_message(bytes)),
     seeds: || {
         let port = json!({ "host": "::1", "port": 3021 });
         let retention = json!({ "stream_rows": 1, "sessions_us": 2, "exports": [] });
@@ -117,38 +117,39 @@ pub(super) const PEER_GREETING: Decoder = Decoder {
             json!({ "cluster": 7, "service": "volt", "voucher": { "address": "[::1]:1", "user": null } });
         [greeting, opening].map(|message| message.to_string().into_bytes()).into()
     },
-    words: &[b"null", b"[]", b"{}", b"-1", b"18446744073709551615", b"\"frames\""],
-    held_fixed: 256 << 10,
-    held_times: 64,
+    dictionary: &[b"null", b"[]", b"{}", b"-1", b"18446744073709551615", b"\"frames\""],
+    memory_base_bytes: 256 << 10,
+    memory_per_input_byte: 64,
 };
 
 fn write_file(disk: &FaultyDisk, path: &str, bytes: &[u8]) {
-    let file = disk.create(Path::new(path)).expect("the disk has no faults yet");
-    file.write_at(0, bytes).expect("the disk has no faults yet");
+    let file = disk.create(Path::new(path)).expect("no disk faults are injected");
+    file.write_at(0, bytes).expect("no disk faults are injected");
 }
 
 fn read_file(disk: &FaultyDisk, path: &str) -> Vec<u8> {
-    disk.read(Path::new(path)).expect("the disk has no faults yet").to_vec()
+    disk.read(Path::new(path)).expect("no disk faults are injected").to_vec()
 }
 
 const LOG_CONFIG: LogConfig = LogConfig {
     segment_bytes: 1024,
     durability: log::Durability::Sync,
-    spares_kept: 0,
+    spares_max: 0,
     spares_at_open: 0,
     replicated_group: None,
     database: DatabaseId::UNKNOWN,
 };
 const SEGMENTS: [&str; 2] = ["log/0000000000000001.log", "log/0000000000000002.log"];
 
-/// Whether to seal (1), the length of the first segment (4, little-endian), both segments.
+/// Input: a flag byte that enables checksum repair, the length of the first segment (little-endian `u32`),
+/// and two segments.
 pub(super) const LOG_SEGMENTS: Decoder = Decoder {
     name: "log_segments",
     target: log_segments,
     seeds: log_seeds,
-    words: &[b"TOLLGLOG", b"TGLR", &[0xff; 8], &[0; 8], &[1, 0, 0, 0, 0, 0, 0, 0]],
-    held_fixed: 2 << 20,
-    held_times: 64,
+    dictionary: &[b"TOLLGLOG", b"TGLR", &[0xff; 8], &[0; 8], &[1, 0, 0, 0, 0, 0, 0, 0]],
+    memory_base_bytes: 2 << 20,
+    memory_per_input_byte: 64,
 };
 
 fn log_segments(input: &[u8]) -> String {
@@ -159,27 +160,28 @@ fn log_segments(input: &[u8]) -> String {
     for (path, bytes) in SEGMENTS.iter().zip([first, second]) {
         if !bytes.is_empty() {
             let chosen = [&head[..1], bytes].concat();
-            let segment = sealed::choose(&chosen, sealed::log_segment);
+            let segment = checksums::repair_if_flagged(&chosen, checksums::log_segment);
             write_file(&disk, path, &segment);
-            // As a backup has it; whether it takes the same depends on what stands behind the last record.
+            // Also exercise the backup reader. Its result is ignored because it may treat trailing bytes
+            // differently.
             let _ = copied.read(&Bytes::from(segment.to_vec()), &mut |_, _| ());
         }
     }
-    let verified = log::verify(&disk, Path::new("log")).map(|sound| sound.report);
+    let verified = log::verify(&disk, Path::new("log")).map(|verification| verification.report);
     let mut opened = match log::open(Arc::new(disk), Path::new("log"), LOG_CONFIG) {
         Ok(opened) => opened,
         Err(error) => {
             assert!(matches!(error, LogError::Corrupt { .. } | LogError::Version { .. }), "{error}");
-            assert!(verified.is_err(), "what is refused does not verify");
+            assert!(verified.is_err(), "`verify` accepted a log that `open` rejected");
             return error.to_string();
         }
     };
-    assert!(verified.is_ok(), "what opens verifies: {verified:?}");
+    assert!(verified.is_ok(), "`verify` rejected a log that `open` accepted: {verified:?}");
     for group in opened.groups() {
         let recovered = opened.take_group(group);
         let mut last = recovered.start().map_or(0, |start| start.index);
         for (index, _, _) in recovered.entries() {
-            assert_eq!(index, last + 1, "no entry is missing");
+            assert_eq!(index, last + 1, "gap in the recovered entries");
             last = index;
         }
         assert_eq!(last, recovered.last_index());
@@ -187,16 +189,18 @@ fn log_segments(input: &[u8]) -> String {
     ACCEPTED.to_string()
 }
 
-/// A log of two segments: entries, a replaced entry, a group that starts anew, compaction.
+/// Builds seeds from a two-segment log with an overwritten entry, a group reset and a compaction.
 fn log_seeds() -> Vec<Vec<u8>> {
     let disk = FaultyDisk::new(1);
-    let mut opened = log::open(Arc::new(disk.clone()), Path::new("log"), LOG_CONFIG).expect("it is empty");
-    let mut append = |groups| opened.writer.append(&LogBatch { groups }).expect("the disk has no faults");
-    let members = Membership::of_voters(&[1]);
+    let mut opened =
+        log::open(Arc::new(disk.clone()), Path::new("log"), LOG_CONFIG).expect("an empty log opens");
+    let mut append =
+        |groups| opened.writer.append(&LogBatch { groups }).expect("no disk faults are injected");
+    let members = Membership::from_voters(&[1]);
     let start = |index, reset| LogStart { reset, index, term: 1, members: members.clone() };
     let blocks = |group, first, blocks: &[&'static [u8]]| {
         let blocks = blocks.iter().map(|block| Bytes::from_static(block)).collect();
-        GroupAppend::of_blocks(group, 1, first, blocks)
+        GroupAppend::from_blocks(group, 1, first, blocks)
     };
     append(vec![blocks(1, 2, &[b"two", b"three", b""]).with_start(start(1, true))]);
     append(vec![blocks(2, 8, &[b"eight"]).with_start(start(7, true)), blocks(1, 4, &[b"four"])]);
@@ -204,32 +208,32 @@ fn log_seeds() -> Vec<Vec<u8>> {
     append(vec![blocks(1, 6, &[b"six"]).with_start(start(2, false))]);
     let [first, second] = SEGMENTS.map(|path| read_file(&disk, path));
     let golden = include_bytes!("../../../cluster/tests/golden/log-v1.segment").as_slice();
-    let lay_out = |sealed: u8, first: &[u8], second: &[u8]| {
-        [&[sealed], &(first.len() as u32).to_le_bytes()[..], first, second].concat()
+    let build_input = |repair_flag: u8, first: &[u8], second: &[u8]| {
+        [&[repair_flag], &(first.len() as u32).to_le_bytes()[..], first, second].concat()
     };
     vec![
-        lay_out(0, &first, &second),
-        lay_out(1, &first, &second),
-        lay_out(1, &first, &[]),
-        lay_out(1, golden, &[]),
+        build_input(0, &first, &second),
+        build_input(1, &first, &second),
+        build_input(1, &first, &[]),
+        build_input(1, golden, &[]),
     ]
 }
 
-/// Whether to seal (1), then a snapshot file.
+/// Input: a flag byte that enables checksum repair, followed by a snapshot file.
 pub(super) const SNAPSHOT_FILE: Decoder = Decoder {
     name: "snapshot_file",
     target: |input| {
         let disk = FaultyDisk::new(1);
-        let file = sealed::choose(input, sealed::snapshot);
+        let file = checksums::repair_if_flagged(input, checksums::snapshot);
         write_file(&disk, "snapshot", &file);
-        let checked = snapshot::check(&mut &file[..]).expect("memory has no faults");
+        let checked = snapshot::check(&mut &file[..]).expect("reading from memory cannot fail");
         let opened = snapshot::open_file(&disk, Path::new("snapshot"));
         assert_eq!(checked.is_ok(), opened.is_ok(), "{checked:?}, {opened:?}");
-        said(opened)
+        outcome_of(opened)
     },
     seeds: || {
         let disk = FaultyDisk::new(1);
-        let members = Membership { learners: vec![4], ..Membership::of_voters(&[1, 2, 3]) };
+        let members = Membership { learners: vec![4], ..Membership::from_voters(&[1, 2, 3]) };
         let head = SnapshotHeader {
             database: DatabaseId::UNKNOWN,
             group: 3,
@@ -240,19 +244,19 @@ pub(super) const SNAPSHOT_FILE: Decoder = Decoder {
         };
         let mut pace = |_| Ok(());
         let writer = SnapshotWriter::create(Arc::new(disk.clone()), Path::new("snapshots"), &head, &mut pace);
-        let mut writer = writer.expect("the disk has no faults");
+        let mut writer = writer.expect("no disk faults are injected");
         for kind in [1, 2] {
-            writer.section(kind).expect("the disk has no faults");
-            writer.write(b"some rows").expect("the disk has no faults");
+            writer.section(kind).expect("no disk faults are injected");
+            writer.write(b"some rows").expect("no disk faults are injected");
         }
-        let file = writer.finish().expect("the disk has no faults").path;
-        let file = read_file(&disk, file.to_str().expect("a name in ASCII"));
+        let file = writer.finish().expect("no disk faults are injected").path;
+        let file = read_file(&disk, file.to_str().expect("ASCII file name"));
         let golden = include_bytes!("../../../cluster/tests/golden/v1.snapshot");
         vec![[&[0], &file[..]].concat(), [&[1], &file[..]].concat(), [&[1], &golden[..]].concat()]
     },
-    words: &[b"TOLLSNAP", b"TSEC", b"TOLLDONE"],
-    held_fixed: 1 << 20,
-    held_times: 64,
+    dictionary: &[b"TOLLSNAP", b"TSEC", b"TOLLDONE"],
+    memory_base_bytes: 1 << 20,
+    memory_per_input_byte: 64,
 };
 
 pub(super) const RAFT_MESSAGE: Decoder = Decoder {
@@ -261,30 +265,30 @@ pub(super) const RAFT_MESSAGE: Decoder = Decoder {
         let decoded = RaftMessage::decode(&Bytes::copy_from_slice(bytes));
         if let Ok(message) = &decoded {
             drop(message.snapshot());
-            let mut again = Vec::new();
-            message.encode(&mut again);
+            let mut encoded = Vec::new();
+            message.encode(&mut encoded);
             assert_eq!(
-                RaftMessage::decode(&Bytes::from(again)).as_ref(),
+                RaftMessage::decode(&Bytes::from(encoded)).as_ref(),
                 Ok(message),
-                "it is sent as it came"
+                "a message must round-trip"
             );
         }
-        said(decoded)
+        outcome_of(decoded)
     },
     seeds: raft_messages,
-    words: &[&[0x0b], &[0x13, 0x14], &[0xff; 10], &[0x3a, 0x02], &[0x4a, 0x02]],
-    held_fixed: 1 << 20,
-    held_times: 256,
+    dictionary: &[&[0x0b], &[0x13, 0x14], &[0xff; 10], &[0x3a, 0x02], &[0x4a, 0x02]],
+    memory_base_bytes: 1 << 20,
+    memory_per_input_byte: 256,
 };
 
-/// What three members say to each other while one is elected and proposes.
+/// Records the messages that three members exchange during an election and one proposal.
 fn raft_messages() -> Vec<Vec<u8>> {
     let mut members: Vec<Replica> = (1..=3)
         .map(|member| {
             let disk = Arc::new(FaultyDisk::new(member));
-            let mut opened = log::open(disk, Path::new("log"), LOG_CONFIG).expect("it is empty");
+            let mut opened = log::open(disk, Path::new("log"), LOG_CONFIG).expect("an empty log opens");
             let config = GroupConfig::new(1, member, vec![1, 2, 3]);
-            Replica::new(&config, opened.take_group(1), None, member).expect("a new group")
+            Replica::new(&config, opened.take_group(1), None, member).expect("valid group configuration")
         })
         .collect();
     members[0].campaign();
@@ -294,7 +298,7 @@ fn raft_messages() -> Vec<Vec<u8>> {
         for member in &mut members {
             let mut out = Outbox::default();
             while member.poll(&mut out) {
-                // Every round is durable at once.
+                // Treat every append as immediately durable.
                 for part in out.appends.drain(..) {
                     member.persisted(part.ready_number);
                 }
@@ -306,14 +310,14 @@ fn raft_messages() -> Vec<Vec<u8>> {
             let mut bytes = Vec::new();
             message.encode(&mut bytes);
             seen.push(bytes);
-            members[message.to() as usize - 1].step(message).expect("members understand each other");
+            members[message.to() as usize - 1].step(message).expect("valid Raft message");
         }
         if round == 8 && members[0].ready_to_lead() {
-            members[0].propose(Bytes::from_static(b"a block")).expect("it leads");
+            members[0].propose(Bytes::from_static(b"a block")).expect("the first member is the leader");
         }
     }
     seen.sort();
     seen.dedup();
-    assert!(seen.len() > 5, "they talked");
+    assert!(seen.len() > 5, "too few distinct messages");
     seen
 }

@@ -1,6 +1,6 @@
-//! What Kafka's clients send.
+//! Fuzz targets for the Kafka port: requests, record batches and formats, SASL, and consumer group state.
 
-use crate::{ACCEPTED, Decoder, said, sealed};
+use crate::{ACCEPTED, Decoder, checksums, outcome_of};
 use bytes::Bytes;
 use std::sync::OnceLock;
 use tollgate_config::Mechanism;
@@ -8,19 +8,19 @@ use tollgate_formats::fuzz;
 use tollgate_node::security::sasl::{Exchange, NONCE_BYTES, Step, testing::OneUser};
 use tollgate_protocol::kafka::{
     groups::{Config, Effect, Groups, Identity, JoinGroup, SyncGroup},
-    messages::{Out, Reader, Request, RequestHead, read_any, read_head, seeds},
+    messages::{Out, Reader, Request, RequestHeader, read_any, read_header, seeds},
     records::{BatchWriter, Batches, Compression, NewRecord, RecordsError},
 };
 
-/// Of one batch, decompressed.
-const PLAIN_BYTES_MAX: usize = 1 << 20;
+/// Maximum decompressed size of one batch.
+const DECOMPRESSED_BYTES_MAX: usize = 1 << 20;
 
-/// Whether to seal (1), then batches.
+/// Input: a flag byte that enables checksum repair, followed by record batches.
 pub(super) const RECORDS: Decoder = Decoder {
     name: "kafka_records",
     target: |input| {
-        let bytes = sealed::choose(input, sealed::record_batches);
-        said(read(bytes.into()))
+        let bytes = checksums::repair_if_flagged(input, checksums::record_batches);
+        outcome_of(read(bytes.into()))
     },
     seeds: || {
         Compression::ALL
@@ -28,27 +28,28 @@ pub(super) const RECORDS: Decoder = Decoder {
             .flat_map(|compression| [seed(compression, 1), seed(compression, 3)])
             .collect()
     },
-    words: &[
+    dictionary: &[
         &[0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0],
         &[0xff, 0xff, 0xff, 0x7f],
         &[0x28, 0xb5, 0x2f, 0xfd],
     ],
-    // What may come out, twice for a vector that grows; a window; a block of LZ4.
-    held_fixed: 2 * PLAIN_BYTES_MAX + (16 << 20),
-    held_times: 64,
+    // Twice the output limit to allow for vector growth, plus a decompression window and an LZ4 block.
+    memory_base_bytes: 2 * DECOMPRESSED_BYTES_MAX + (16 << 20),
+    memory_per_input_byte: 64,
 };
 
 fn read(bytes: Bytes) -> Result<(), RecordsError> {
     for batch in Batches::new(bytes) {
         let batch = batch?;
-        let (mut count, mut held) = (0, 0);
-        for record in batch.records(PLAIN_BYTES_MAX)? {
+        let (mut count, mut payload_bytes) = (0, 0);
+        for record in batch.records(DECOMPRESSED_BYTES_MAX)? {
             let record = record?;
             count += 1;
-            held += record.key.map_or(0, |key| key.len()) + record.value.map_or(0, |value| value.len());
+            payload_bytes +=
+                record.key.map_or(0, |key| key.len()) + record.value.map_or(0, |value| value.len());
         }
-        assert_eq!(count, batch.head.record_count, "as many as it says");
-        assert!(held <= PLAIN_BYTES_MAX, "{held} bytes of keys and values");
+        assert_eq!(count, batch.head.record_count, "record count differs from the batch header");
+        assert!(payload_bytes <= DECOMPRESSED_BYTES_MAX, "{payload_bytes} bytes of keys and values");
     }
     Ok(())
 }
@@ -61,19 +62,25 @@ fn seed(compression: Compression, batches: usize) -> Vec<u8> {
             let headers: &[(&str, Option<&[u8]>)] = &[("h", Some(b"1")), ("h", None)];
             writer.push(&NewRecord { timestamp_ms, key, value: Some(b"value value value"), headers });
         }
-        seed.extend_from_slice(&writer.finish(compression, None).expect("our own bytes compress"));
+        seed.extend_from_slice(&writer.finish(compression, None).expect("compression succeeds"));
     }
     seed
 }
 
-/// A frame without its length.
+/// Input: a request frame without its length prefix.
 pub(super) const REQUEST: Decoder = Decoder {
     name: "kafka_request",
     target: request,
     seeds: || seeds::seeds().into_iter().map(|(_, frame)| frame).collect(),
-    words: &[&[0xff; 4], &[0xff, 0xff], &[0x7f, 0xff, 0xff, 0xff], &[0xff, 0xff, 0xff, 0xff, 0x0f], &[0, 1]],
-    held_fixed: 64 << 10,
-    held_times: 128,
+    dictionary: &[
+        &[0xff; 4],
+        &[0xff, 0xff],
+        &[0x7f, 0xff, 0xff, 0xff],
+        &[0xff, 0xff, 0xff, 0xff, 0x0f],
+        &[0, 1],
+    ],
+    memory_base_bytes: 64 << 10,
+    memory_per_input_byte: 128,
 };
 
 fn request(frame: &[u8]) -> String {
@@ -82,31 +89,31 @@ fn request(frame: &[u8]) -> String {
         Ok(request) => request,
         Err(error) => return error.to_string(),
     };
-    let (head, _) = read_head(frame).expect("it was read a moment ago");
+    let (head, _) = read_header(frame).expect("the header was already parsed");
     assert_eq!(head.api, request.api());
-    // What a request says is said again by what is written of it, if that version has a form for it.
+    // The request must round-trip if its API version can encode it.
     let mut out = Out::default();
     if head.is_served() && request.write(head.version, &mut out).is_ok() {
-        let again = read_body(&head, out.into_vec());
-        assert_eq!(again, request);
+        let decoded = read_body(&head, out.into_vec());
+        assert_eq!(decoded, request);
     }
     ACCEPTED.to_string()
 }
 
-fn read_body(head: &RequestHead, body: Vec<u8>) -> Request {
+fn read_body(head: &RequestHeader, body: Vec<u8>) -> Request {
     let flexible = head.api.is_flexible(head.version);
     let mut reader = Reader::new(body.into(), head.version, flexible);
-    Request::read(head.api, &mut reader).expect("our own bytes are a request")
+    Request::read(head.api, &mut reader).expect("an encoded request is decodable")
 }
 
-/// A group as it is kept.
+/// Input: the persisted state of a consumer group.
 pub(super) const GROUP_STATE: Decoder = Decoder {
     name: "kafka_group_state",
     target: group_state,
     seeds: || vec![group_seed(None), group_seed(Some("instance"))],
-    words: &[&[0xff; 4], &[0, 0, 0, 1], &[0, 0, 0, 2], &[0x7f, 0xff, 0xff, 0xff], b"\x01\x00\x05range"],
-    held_fixed: 64 << 10,
-    held_times: 64,
+    dictionary: &[&[0xff; 4], &[0, 0, 0, 1], &[0, 0, 0, 2], &[0x7f, 0xff, 0xff, 0xff], b"\x01\x00\x05range"],
+    memory_base_bytes: 64 << 10,
+    memory_per_input_byte: 64,
 };
 
 fn groups() -> Groups {
@@ -116,11 +123,11 @@ fn groups() -> Groups {
 fn group_state(state: &[u8]) -> String {
     let mut groups = groups();
     if let Err(error) = groups.restore("g", state, 1000) {
-        assert!(groups.list().is_empty(), "nothing is left of it");
+        assert!(groups.list().is_empty(), "a failed restore must not create a group");
         return error.to_string();
     }
-    let description = groups.describe("g").expect("it is there");
-    // Its members, and one more, may go on; then all of them are forgotten.
+    let description = groups.describe("g").expect("the group was restored");
+    // Exercise the restored group: send heartbeats, add a member, and let all sessions expire.
     for member in &description.members {
         let identity = Identity {
             group: "g".to_string(),
@@ -168,7 +175,7 @@ fn group_seed(instance_id: Option<&str>) -> Vec<u8> {
         Effect::Joined { result, .. } => result.ok(),
         _ => None,
     });
-    let joined = joined.expect("a group of one is complete");
+    let joined = joined.expect("a single member joins immediately");
     let sync = SyncGroup {
         group: "g".to_string(),
         generation: joined.generation,
@@ -183,10 +190,10 @@ fn group_seed(instance_id: Option<&str>) -> Vec<u8> {
         Effect::Persist { state, .. } => state,
         _ => None,
     });
-    state.expect("what is assigned is kept")
+    state.expect("the assignment is persisted")
 }
 
-/// The mechanism's number, then messages, each with its length (2 bytes) in front.
+/// Input: one byte that selects the mechanism, followed by messages with two-byte length prefixes.
 pub(super) const SASL: Decoder = Decoder {
     name: "kafka_sasl",
     target: sasl,
@@ -207,13 +214,13 @@ pub(super) const SASL: Decoder = Decoder {
             messages(2, &[SCRAM_FIRST, SCRAM_FINAL_512]),
         ]
     },
-    words: &[b"n,,", b"y,,", b"p=", b",r=", b"=2C", b"=3D", b"c=biws", b"m=", b"a=user", b"\0"],
-    held_fixed: 64 << 10,
-    held_times: 16,
+    dictionary: &[b"n,,", b"y,,", b"p=", b",r=", b"=2C", b"=3D", b"c=biws", b"m=", b"a=user", b"\0"],
+    memory_base_bytes: 64 << 10,
+    memory_per_input_byte: 16,
 };
 
 const SCRAM_FIRST: &[u8] = b"n,,n=user,r=client";
-/// The proofs were made by another implementation, for the password and the salt below.
+/// The proofs were computed by an independent SCRAM implementation from the password and salt in `sasl`.
 const SCRAM_FINAL_256: &[u8] = b"c=biws,r=clientBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcH,\
     p=sxqFQkVGW0Wfe4A/zwpleffHiTzChii5Hing5mKPG8Y=";
 const SCRAM_FINAL_512: &[u8] = b"c=biws,r=clientBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcH,\
@@ -222,36 +229,36 @@ const SCRAM_FINAL_512: &[u8] = b"c=biws,r=clientBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcH
 fn sasl(input: &[u8]) -> String {
     static USERS: OnceLock<OneUser> = OnceLock::new();
     let users = USERS.get_or_init(|| OneUser::new("user", "pencil", b"salt of the fuzzer"));
-    let Some((mechanism, mut rest)) = input.split_first() else { return "nothing".to_string() };
+    let Some((mechanism, mut rest)) = input.split_first() else { return "empty input".to_string() };
     let mechanism = Mechanism::ALL[usize::from(*mechanism) % Mechanism::ALL.len()];
     let mut exchange = Exchange::new(mechanism, [7; NONCE_BYTES]);
-    let mut said = "no message".to_string();
+    let mut status = "no message".to_string();
     while let Some((length, after)) = rest.split_first_chunk() {
         let length = usize::from(u16::from_be_bytes(*length)).min(after.len());
         let (message, next) = after.split_at(length);
         rest = next;
         match exchange.step(users, message) {
             Step::Done { user, .. } => {
-                assert_eq!(user, "user", "there is no other");
-                // Whatever comes next is refused.
+                assert_eq!(user, "user", "authenticated as an unknown user");
+                // A completed exchange must reject further messages.
                 assert!(matches!(exchange.step(users, message), Step::Refused { .. }));
                 return ACCEPTED.to_string();
             }
-            Step::Continue(answer) => said = format!("more: {} bytes", answer.len()),
+            Step::Continue(challenge) => status = format!("more: {} bytes", challenge.len()),
             Step::Refused { reason, .. } => {
-                let again = exchange.step(users, b"\0user\0pencil");
-                assert!(matches!(again, Step::Refused { .. }), "no second try");
+                let retry = exchange.step(users, b"\0user\0pencil");
+                assert!(matches!(retry, Step::Refused { .. }), "a failed exchange must not allow a retry");
                 return reason.to_string();
             }
         }
     }
-    said
+    status
 }
 
-/// Of one record, as the parameters of a procedure.
+/// Input: one CSV record, which is decoded into procedure parameters.
 pub(super) const CSV_RECORD: Decoder = Decoder {
     name: "kafka_csv_record",
-    target: |message| said(fuzz::csv(message)),
+    target: |message| outcome_of(fuzz::csv(message)),
     seeds: || {
         vec![
             b"1,2,3".to_vec(),
@@ -259,16 +266,26 @@ pub(super) const CSV_RECORD: Decoder = Decoder {
             b"1,,2,,3,,4,,5.5,,6.25,,\"a \"\"b\"\"\",,00FF,,2026-01-02 03:04:05.678,".to_vec(),
         ]
     },
-    words: &[b"\\N", b"\"\"", b"nil", b"1e308", b"NaN", b"2026-01-02", b"9223372036854775808", b"\t", b"\n"],
-    held_fixed: 64 << 10,
-    held_times: 64,
+    dictionary: &[
+        b"\\N",
+        b"\"\"",
+        b"nil",
+        b"1e308",
+        b"NaN",
+        b"2026-01-02",
+        b"9223372036854775808",
+        b"\t",
+        b"\n",
+    ],
+    memory_base_bytes: 64 << 10,
+    memory_per_input_byte: 64,
 };
 
 pub(super) const JSON_RECORD: Decoder = Decoder {
     name: "kafka_json_record",
-    target: |message| said(fuzz::json(message)),
+    target: |message| outcome_of(fuzz::json(message)),
     seeds: || vec![b"{\"tiny\":1,\"maybe_tiny\":null,\"small\":3}".to_vec(), b"[1, null, 3]".to_vec()],
-    words: &[
+    dictionary: &[
         b"null",
         b"\\u0000",
         b"\\ud83d\\ude00",
@@ -279,25 +296,25 @@ pub(super) const JSON_RECORD: Decoder = Decoder {
         b"[[",
         b"{\"\":",
     ],
-    held_fixed: 64 << 10,
-    held_times: 64,
+    memory_base_bytes: 64 << 10,
+    memory_per_input_byte: 64,
 };
 
-/// Behind the number of a schema that has a field of each type there is.
+/// Input: a schema ID and an Avro record. The schema has a field of every type.
 pub(super) const AVRO_RECORD: Decoder = Decoder {
     name: "kafka_avro_record",
-    target: |message| said(fuzz::avro(message)),
+    target: |message| outcome_of(fuzz::avro(message)),
     seeds: || vec![fuzz::avro_example()],
-    words: &[&[0; 5], &[0xff; 9], &[0x80; 9], &[0xff, 0xff, 0xff, 0xff, 0x0f], &[1], &[2]],
-    held_fixed: 64 << 10,
-    held_times: 64,
+    dictionary: &[&[0; 5], &[0xff; 9], &[0x80; 9], &[0xff, 0xff, 0xff, 0xff, 0x0f], &[1], &[2]],
+    memory_base_bytes: 64 << 10,
+    memory_per_input_byte: 64,
 };
 
 pub(super) const AVRO_SCHEMA: Decoder = Decoder {
     name: "kafka_avro_schema",
-    target: |text| said(fuzz::avro_schema(text)),
+    target: |text| outcome_of(fuzz::avro_schema(text)),
     seeds: || vec![fuzz::AVRO_SCHEMA.as_bytes().to_vec(), b"\"string\"".to_vec()],
-    words: &[
+    dictionary: &[
         b"\"type\":",
         b"\"record\"",
         b"\"fields\":[",
@@ -306,6 +323,6 @@ pub(super) const AVRO_SCHEMA: Decoder = Decoder {
         b"\"default\":",
         b"[[",
     ],
-    held_fixed: 256 << 10,
-    held_times: 256,
+    memory_base_bytes: 256 << 10,
+    memory_per_input_byte: 256,
 };

@@ -1,41 +1,46 @@
-//! The decoders of outside bytes, each as one function that may be given anything. What is outside: what
-//! clients, peers and operators send, and what a disk gives back.
+//! Fuzz targets for every decoder of untrusted input: data from clients, peers, operators and the disk.
+//!
+//! Each target is a function that accepts arbitrary bytes. The targets run in this crate's tests and under
+//! libFuzzer (`tests/libfuzzer`).
 
+mod checksums;
 mod cluster;
 mod kafka;
 mod messages;
 mod postgres;
 mod rules;
-mod sealed;
 mod services;
 mod sign_on;
 mod store;
 mod text;
 mod volt;
 
-/// A decoder and what is known about its inputs.
+/// A fuzz target with its seeds, dictionary and memory limit.
 pub struct Decoder {
     pub name: &'static str,
-    /// Must return, whatever the bytes, with [`ACCEPTED`] or what is wrong with them.
+    /// Function under test. It must return [`ACCEPTED`] or an error message for any input, and never panic.
     pub target: fn(&[u8]) -> String,
-    /// Inputs it accepts, made by the encoders.
+    /// Generator of valid inputs.
     pub seeds: fn() -> Vec<Vec<u8>>,
-    /// Pieces that mean something in its inputs.
-    pub words: &'static [&'static [u8]],
-    /// Bytes it may hold at once whatever its input, and how many times its input beside them.
-    pub held_fixed: usize,
-    pub held_times: usize,
+    /// Tokens of the input format for the mutator to insert.
+    pub dictionary: &'static [&'static [u8]],
+    /// Peak memory allowed regardless of input size.
+    pub memory_base_bytes: usize,
+    /// Additional bytes of peak memory allowed per byte of input.
+    pub memory_per_input_byte: usize,
 }
 
 impl Decoder {
-    pub fn held_bytes_max(&self, input_bytes: usize) -> usize {
-        self.held_fixed + self.held_times * input_bytes
+    /// Returns the peak memory, in bytes, allowed for an input of the given size.
+    pub fn memory_limit(&self, input_bytes: usize) -> usize {
+        self.memory_base_bytes + self.memory_per_input_byte * input_bytes
     }
 }
 
-/// What a target says when there is nothing wrong.
+/// The result that a target returns for valid input.
 pub const ACCEPTED: &str = "accepted";
 
+/// All fuzz targets.
 pub const DECODERS: [Decoder; 40] = [
     volt::FRAMES,
     volt::LOGIN,
@@ -79,22 +84,23 @@ pub const DECODERS: [Decoder; 40] = [
     messages::ISO_20022,
 ];
 
-/// The decoder of that name.
+/// Returns the decoder with the given name.
 ///
 /// # Panics
-/// If there is none.
+///
+/// Panics if the name is unknown.
 pub fn find(name: &str) -> &'static Decoder {
     static DECODERS: [Decoder; self::DECODERS.len()] = self::DECODERS;
-    DECODERS.iter().find(|decoder| decoder.name == name).expect("a decoder of that name")
+    DECODERS.iter().find(|decoder| decoder.name == name).expect("unknown decoder name")
 }
 
-/// Bytes as text: what is no UTF-8 was refused before it came so far.
+/// Converts bytes to a string lossily. In the server, invalid UTF-8 is rejected before it reaches a parser.
 fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// What a result says.
-fn said<T, E: std::fmt::Display>(result: Result<T, E>) -> String {
+/// Converts a result to `ACCEPTED` or its error message.
+fn outcome_of<T, E: std::fmt::Display>(result: Result<T, E>) -> String {
     match result {
         Ok(_) => ACCEPTED.to_string(),
         Err(error) => error.to_string(),

@@ -1,6 +1,7 @@
-//! The messages of banks, at the doors of the pack `bank`. What is read is also answered.
+//! Fuzz targets for the ISO 8583 and ISO 20022 endpoints of the `bank` pack. Each target parses a message and
+//! encodes a response.
 
-use crate::{Decoder, said};
+use crate::{Decoder, outcome_of};
 use std::{error::Error, sync::LazyLock};
 use tollgate_rules::{
     Policy,
@@ -19,23 +20,24 @@ fn policy(text: &str) -> Policy {
     let files = [("policy.toml", text), ("schema.sql", text_of!("procedures/packs/bank/schema.sql"))];
     let files = files.map(|(name, text)| (name.to_string(), text.to_string())).into();
     let pack = PackDef { name: "bank".to_string(), files };
-    let registry = tollgate_registry::Registry::new().pack(&pack).expect("the pack is sound");
-    tollgate_rules::compile(registry.catalog(), &pack).expect("the pack is sound").policies.remove(0)
+    let registry = tollgate_registry::Registry::new().pack(&pack).expect("valid pack");
+    tollgate_rules::compile(registry.catalog(), &pack).expect("valid pack").policies.remove(0)
 }
 
-fn answer(policy: &Policy, bytes: &[u8]) -> Result<Vec<u8>, Box<dyn Error>> {
-    let (door, key) = (policy.trigger.http.as_ref().expect("it has a path"), TokenKey::new(&[1; 32])?);
-    let message = door.format.read(bytes, &door.inputs, &policy.event.parameters)?;
+fn respond(policy: &Policy, bytes: &[u8]) -> Result<Vec<u8>, Box<dyn Error>> {
+    let (endpoint, key) =
+        (policy.trigger.http.as_ref().expect("the policy has an HTTP endpoint"), TokenKey::new(&[1; 32])?);
+    let message = endpoint.format.read(bytes, &endpoint.inputs, &policy.event.parameters)?;
     let mut rows = Vec::new();
     for event in &message.events {
-        rows.push(decide::fallback_answer(
+        rows.push(decide::fallback_response(
             policy,
             &tokens::tokenize(&policy.event, &policy.trigger, Some(&key), event)?,
             0,
             "",
         )?);
     }
-    Ok(message.answer(door, &rows.iter().map(|row| (policy, &row[..])).collect::<Vec<_>>(), 0))
+    Ok(message.encode_response(endpoint, &rows.iter().map(|row| (policy, &row[..])).collect::<Vec<_>>(), 0))
 }
 
 const DIALECTS: [(&str, &str); 3] = [
@@ -50,12 +52,12 @@ static CARDS: LazyLock<[Policy; 3]> = LazyLock::new(|| {
     })
 });
 
-/// The first byte chooses the dialect.
+/// Input: one byte that selects the dialect, followed by the message.
 pub(super) const ISO_8583: Decoder = Decoder {
     name: "iso8583_message",
     target: |bytes| {
         let (dialect, message) = bytes.split_first().unwrap_or((&0, &[]));
-        said(answer(&CARDS[usize::from(*dialect) % DIALECTS.len()], message))
+        outcome_of(respond(&CARDS[usize::from(*dialect) % DIALECTS.len()], message))
     },
     seeds: || {
         let seed = |dialect: u8, line: &str| {
@@ -67,9 +69,9 @@ pub(super) const ISO_8583: Decoder = Decoder {
             .flat_map(|(dialect, (_, lines))| lines.lines().map(move |line| seed(dialect, line)))
             .collect()
     },
-    words: &[b"0421", b"999", b"00", b"FFFFFFFF", b"D"],
-    held_fixed: 4 << 20,
-    held_times: 8,
+    dictionary: &[b"0421", b"999", b"00", b"FFFFFFFF", b"D"],
+    memory_base_bytes: 4 << 20,
+    memory_per_input_byte: 8,
 };
 
 static TRANSFERS: LazyLock<[Policy; 2]> = LazyLock::new(|| {
@@ -79,7 +81,7 @@ static TRANSFERS: LazyLock<[Policy; 2]> = LazyLock::new(|| {
 
 pub(super) const ISO_20022: Decoder = Decoder {
     name: "iso20022_message",
-    target: |bytes| said(answer(&TRANSFERS[0], bytes).or_else(|_| answer(&TRANSFERS[1], bytes))),
+    target: |bytes| outcome_of(respond(&TRANSFERS[0], bytes).or_else(|_| respond(&TRANSFERS[1], bytes))),
     seeds: || {
         let messages = [
             text_of!("crates/registry/tests/messages/pain.001.001.09.xml"),
@@ -88,7 +90,14 @@ pub(super) const ISO_20022: Decoder = Decoder {
         ];
         messages.map(Vec::from).into()
     },
-    words: &[b"<CdtTrfTxInf/>", b"<PmtInf/>", b"<!-- -->", b"<![CDATA[1]]>", b"&#x10FFFF;", b" xmlns='a'"],
-    held_fixed: 4 << 20,
-    held_times: 128,
+    dictionary: &[
+        b"<CdtTrfTxInf/>",
+        b"<PmtInf/>",
+        b"<!-- -->",
+        b"<![CDATA[1]]>",
+        b"&#x10FFFF;",
+        b" xmlns='a'",
+    ],
+    memory_base_bytes: 4 << 20,
+    memory_per_input_byte: 128,
 };

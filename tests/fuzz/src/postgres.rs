@@ -1,7 +1,7 @@
-//! What PostgreSQL's clients send: a type byte and the body of a message, with the statements and the values
-//! that are in it.
+//! Fuzz targets for the PostgreSQL port: frontend messages (a type byte and a body), the statements in them,
+//! and parameter values.
 
-use crate::{Decoder, said};
+use crate::{Decoder, outcome_of};
 use tollgate_api_postgres::{
     command,
     message::{self, Format, Message, StartupPacket},
@@ -9,26 +9,29 @@ use tollgate_api_postgres::{
 };
 use tollgate_sql::SqlType;
 
-/// Numbers of the types whose binary forms differ, and of arrays of two.
+/// OIDs of the types with distinct binary formats, including two array types.
 const TYPES: [u32; 16] = [16, 17, 20, 21, 23, 25, 26, 700, 701, 1082, 1184, 1186, 1700, 1231, 1009, 0];
 
 pub(super) const MESSAGE: Decoder = Decoder {
     name: "postgres_message",
     target: |bytes| match bytes {
         [] => "no message".to_string(),
-        [0, body @ ..] => said(StartupPacket::read(body)),
-        [b'p', body @ ..] => said(message::read_sasl_start(body)),
+        [0, body @ ..] => outcome_of(StartupPacket::read(body)),
+        [b'p', body @ ..] => outcome_of(message::read_sasl_start(body)),
         [kind, body @ ..] => match Message::read(*kind, body) {
-            Ok(Message::Query(text) | Message::Parse { text, .. }) => said(command::read_all(text)),
-            other => said(other),
+            Ok(Message::Query(text) | Message::Parse { text, .. }) => outcome_of(command::read_all(text)),
+            other => outcome_of(other),
         },
     },
     seeds: || {
         let texts = [
             "begin read only, isolation level read committed; savepoint \"a\"\"\"; rollback to a; end",
-            "set local a.b to E'\\t''', $x$;$x$; show time zone; reset all; discard all; deallocate prepare a",
-            "declare c binary no scroll cursor with hold for with a as (select 1) select 2; fetch forward 3 in c",
-            "copy (select ')') to stdout with (format csv, delimiter ';', null '') /* /* */ */; copy a.b (c) to stdout",
+            "set local a.b to E'\\t''', $x$;$x$; show time zone; reset all; discard all; deallocate \
+             prepare a",
+            "declare c binary no scroll cursor with hold for with a as (select 1) select 2; fetch forward \
+             3 in c",
+            "copy (select ')') to stdout with (format csv, delimiter ';', null '') /* /* */ */; copy a.b \
+             (c) to stdout",
             "create procedure p as begin select case when a then 1 end; end; insert into t values ('ä')",
         ];
         let others: [&[u8]; 7] = [
@@ -42,7 +45,7 @@ pub(super) const MESSAGE: Decoder = Decoder {
         ];
         texts.map(|text| format!("Q{text}\0").into_bytes()).into_iter().chain(others.map(Vec::from)).collect()
     },
-    words: &[
+    dictionary: &[
         b"'",
         b"\"",
         b"$$",
@@ -57,8 +60,8 @@ pub(super) const MESSAGE: Decoder = Decoder {
         b"\xc3\xa4",
         b"\xff\xff",
     ],
-    held_fixed: 512 << 10,
-    held_times: 64,
+    memory_base_bytes: 512 << 10,
+    memory_per_input_byte: 64,
 };
 
 pub(super) const VALUE: Decoder = Decoder {
@@ -72,7 +75,7 @@ pub(super) const VALUE: Decoder = Decoder {
         {
             value::write(&mut Vec::new(), datum, SqlType::of(datum), format);
         }
-        said(outcome)
+        outcome_of(outcome)
     },
     seeds: || {
         let seeds: [&[u8]; 7] = [
@@ -86,7 +89,7 @@ pub(super) const VALUE: Decoder = Decoder {
         ];
         seeds.map(Vec::from).into()
     },
-    words: &[b"\x7f\xff", b"\x80\0", b"\xff\xff\xff\xff", b"\x27\x0f", b"{", b","],
-    held_fixed: 64 << 10,
-    held_times: 256,
+    dictionary: &[b"\x7f\xff", b"\x80\0", b"\xff\xff\xff\xff", b"\x27\x0f", b"{", b","],
+    memory_base_bytes: 64 << 10,
+    memory_per_input_byte: 256,
 };

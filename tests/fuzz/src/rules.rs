@@ -1,4 +1,4 @@
-//! Rules that users write: single expressions, and whole packs. What is taken is also evaluated.
+//! Fuzz targets for rule expressions and packs. Inputs that compile are also evaluated.
 
 use crate::{ACCEPTED, Decoder, text};
 use std::sync::OnceLock;
@@ -25,21 +25,21 @@ const TABLES: &str = "
         rate FLOAT, country VARCHAR(2), merchant VARCHAR(200), token VARBINARY(20));
 ";
 
-/// An account with a row and some payments.
-struct World {
+/// Rule inputs for one account and its payment history.
+struct Fixture {
     catalog: Catalog,
     account: RowBuf,
-    /// The newest last, with their times.
+    /// Timestamps and rows, oldest first.
     payments: Vec<(i64, RowBuf)>,
 }
 
-impl World {
-    fn new() -> World {
-        let catalog = ddl::parse(TABLES).expect("a schema");
+impl Fixture {
+    fn new() -> Fixture {
+        let catalog = ddl::parse(TABLES).expect("valid schema");
         let row = |table: &str, values: &[Value]| {
-            let table = catalog.table(catalog.find(table).expect("a table"));
+            let table = catalog.table(catalog.find(table).expect("valid table"));
             let mut row = RowBuf::default();
-            record::encode_row(table, values, NOW_US, &mut row.fixed, &mut row.tail).expect("a row");
+            record::encode_row(table, values, NOW_US, &mut row.fixed, &mut row.tail).expect("valid row");
             row
         };
         let opened = Value::Timestamp(NOW_US - 3_600_000_000);
@@ -51,11 +51,12 @@ impl World {
             (at, row("payments", &values))
         });
         let payments = payments.collect();
-        World { catalog, account, payments }
+        Fixture { catalog, account, payments }
     }
 
     fn compiler(&self) -> Compiler<'_> {
-        let [accounts, payments] = ["accounts", "payments"].map(|name| self.catalog.find(name).expect("it"));
+        let [accounts, payments] =
+            ["accounts", "payments"].map(|name| self.catalog.find(name).expect("the table exists"));
         let variables = self.catalog.table(payments).columns.iter().map(|column| Variable {
             name: column.name.to_ascii_lowercase(),
             column_type: column.column_type,
@@ -78,7 +79,7 @@ impl World {
     }
 }
 
-impl RuleInputs for World {
+impl RuleInputs for Fixture {
     fn is_known(&self, _: usize) -> bool {
         true
     }
@@ -97,9 +98,9 @@ impl RuleInputs for World {
     }
 }
 
-/// Values of a payment; some of each type are at the edge of it, and some are missing.
+/// Returns a sample payment. The samples include boundary values and NULLs.
 fn event(number: i64) -> Vec<Value> {
-    let or_null = |place: i64, value: Value| if number % 6 == place { Value::Null } else { value };
+    let or_null = |index: i64, value: Value| if number % 6 == index { Value::Null } else { value };
     let cents = [0, 1, -1, i32::MAX, i32::MIN + 1, 250];
     vec![
         Value::BigInt(1),
@@ -121,18 +122,22 @@ pub(super) const EXPRESSION: Decoder = Decoder {
     target: expression,
     seeds: || {
         let texts = [
-            "account.payments.within(\"30m\").filter(p, p.cents > 5).map(p, p.merchant).distinct().size() >= 2",
+            "account.payments.within(\"30m\").filter(p, p.cents > 5).map(p, p.merchant).distinct().size() \
+             >= 2",
             "cents > 5 && (country in [\"AT\", \"DE\"] || merchant in lists.blocked) && !given(rate)",
-            "amount * 3 > account.payments.recent(3).map(p, p.amount).avg() ? \"high\" : \"low\" + string(cents)",
-            "merchant.lowerAscii().matches(\"^s[a-z]+\\\\d?$\") || merchant.substring(0, 1).trim().size() == 1",
+            "amount * 3 > account.payments.recent(3).map(p, p.amount).avg() ? \"high\" : \"low\" + \
+             string(cents)",
+            "merchant.lowerAscii().matches(\"^s[a-z]+\\\\d?$\") || merchant.substring(0, 1).trim().size() \
+             == 1",
             "now - account.opened_at < duration(\"90m\") && now.getHours(\"Europe/Vienna\") in [10, 11]",
             "math.greatest(rate, -amount, cents % 7 / 2) < 1.5e3 && account.payments.exists(p, p.at == now)",
-            "account.payments.all(p, account.payments.exists(q, q.country == p.country && q.token != b'\\x00'))",
+            "account.payments.all(p, account.payments.exists(q, q.country == p.country && q.token != \
+             b'\\x00'))",
             "it has {account.payments.last().cents} cents, {{so}} {string(amount)}",
         ];
         texts.map(|text| text.as_bytes().to_vec()).to_vec()
     },
-    words: &[
+    dictionary: &[
         b"cents",
         b"amount",
         b"rate",
@@ -177,26 +182,27 @@ pub(super) const EXPRESSION: Decoder = Decoder {
         b"//",
         b"\n",
     ],
-    held_fixed: 8 << 20,
-    held_times: 4096,
+    memory_base_bytes: 8 << 20,
+    memory_per_input_byte: 4096,
 };
 
-/// Compiles a text in every way that a rule can have one, and judges some events by it.
+/// Compiles the input as a condition, a value, a template and a definition, and evaluates it on sample
+/// events.
 fn expression(bytes: &[u8]) -> String {
-    static WORLD: OnceLock<World> = OnceLock::new();
-    let world = WORLD.get_or_init(World::new);
+    static FIXTURE: OnceLock<Fixture> = OnceLock::new();
+    let fixture = FIXTURE.get_or_init(Fixture::new);
     let text = text(bytes);
-    let mut compiler = world.compiler();
+    let mut compiler = fixture.compiler();
     let condition = compiler.condition(&text);
     let value = compiler.value(&text);
     let template = compiler.template(&text);
     let doubled = compiler.define("it", &text).and_then(|()| compiler.value("it + it"));
-    let refused = |result: &Result<ExpressionId, ExpressionError>| {
+    let error_of = |result: &Result<ExpressionId, ExpressionError>| {
         let error = result.as_ref().err()?;
         assert!(text.is_char_boundary(error.at), "byte {} of {text:?}: {error}", error.at);
         Some(error.to_string())
     };
-    let said = match (refused(&condition), refused(&value), refused(&template)) {
+    let outcome = match (error_of(&condition), error_of(&value), error_of(&template)) {
         (Some(_), Some(error), Some(other)) => {
             if text.contains('{') {
                 other
@@ -209,46 +215,56 @@ fn expression(bytes: &[u8]) -> String {
     let program = compiler.finish();
     for number in 0..6 {
         let event = event(number);
-        let seen = program.observe(&event, NOW_US, world);
+        let observations = program.observe(&event, NOW_US, fixture);
         let mut encoded = Vec::new();
-        seen.encode(&mut encoded);
-        assert_eq!(Observations::decode(&program, &encoded).as_ref(), Ok(&seen), "it reads what it wrote");
-        evaluate(&program, &event, &seen, condition.as_ref().ok(), &[value.as_ref(), doubled.as_ref()]);
+        observations.encode(&mut encoded);
+        assert_eq!(
+            Observations::decode(&program, &encoded).as_ref(),
+            Ok(&observations),
+            "observations must round-trip"
+        );
+        evaluate(
+            &program,
+            &event,
+            &observations,
+            condition.as_ref().ok(),
+            &[value.as_ref(), doubled.as_ref()],
+        );
         if let Ok(template) = template {
-            program.text(template, &event, NOW_US, &seen);
+            program.text(template, &event, NOW_US, &observations);
         }
     }
-    said
+    outcome
 }
 
 fn evaluate(
     program: &Program,
     event: &[Value],
-    seen: &Observations,
+    observations: &Observations,
     condition: Option<&ExpressionId>,
     values: &[Result<&ExpressionId, &ExpressionError>],
 ) {
     for value in values.iter().flatten() {
-        let _ = program.value(**value, event, NOW_US, seen);
+        let _ = program.value(**value, event, NOW_US, observations);
     }
     let Some(condition) = condition else { return };
-    let holds = program.holds(*condition, event, NOW_US, seen);
-    let judgement = program.judge(event, NOW_US, seen);
-    assert_eq!(judgement.holds(*condition), holds, "all at once are judged as one by one");
-    assert_eq!(judgement.hits().count(), usize::from(holds == Truth::Yes));
-    program.explain(*condition, event, NOW_US, seen);
+    let holds = program.holds(*condition, event, NOW_US, observations);
+    let evaluation = program.evaluate(event, NOW_US, observations);
+    assert_eq!(evaluation.holds(*condition), holds, "batch and individual evaluation must agree");
+    assert_eq!(evaluation.hits().count(), usize::from(holds == Truth::Yes));
+    program.explain(*condition, event, NOW_US, observations);
 }
 
-/// A line that begins so names a file, whose text follows.
-const FILE: &str = "==> ";
+/// Prefix of a line that names a file. The file's contents follow that line.
+const FILE_MARKER: &str = "==> ";
 
 pub(super) const PACK: Decoder = Decoder {
     name: "rule_pack",
     target: pack,
     seeds: || {
         macro_rules! pack {
-            ($folder:literal, $($file:literal),*) => {
-                [$([FILE, $file, "\n", include_str!(concat!("../../../procedures/packs/", $folder, "/", $file))]),*]
+            ($directory:literal, $($file:literal),*) => {
+                [$([FILE_MARKER, $file, "\n", include_str!(concat!("../../../procedures/packs/", $directory, "/", $file))]),*]
                     .concat()
                     .concat()
             };
@@ -269,7 +285,7 @@ pub(super) const PACK: Decoder = Decoder {
         ];
         packs.map(String::into_bytes).to_vec()
     },
-    words: &[
+    dictionary: &[
         b"==> ",
         b"\n[[rule]]\nname = \"other\"\nwhen = 'true'\naction = \"STOP\"\n",
         b"\n[[table]]\nname = \"t\"\nfile = \"amount.csv\"\n",
@@ -296,30 +312,30 @@ pub(super) const PACK: Decoder = Decoder {
         b",",
         b"\xff",
     ],
-    held_fixed: 64 << 20,
-    held_times: 4096,
+    memory_base_bytes: 64 << 20,
+    memory_per_input_byte: 4096,
 };
 
-/// Checks a pack as a server does that is to run it, and sends two events to each of its policies.
+/// Validates a pack as a deployment would, and sends two events to each of its policies.
 fn pack(bytes: &[u8]) -> String {
     let text = text(bytes);
-    let files = text.split(FILE).skip(1).filter_map(|file| file.split_once('\n'));
+    let files = text.split(FILE_MARKER).skip(1).filter_map(|file| file.split_once('\n'));
     let files = files.map(|(name, text)| (name.trim().to_string(), text.to_string()));
     let pack = PackDef { name: "fuzzed".to_string(), files: files.collect() };
     let (registry, _) = match check_pack(&Registry::new(), &pack) {
         Ok(checked) => checked,
-        Err(found) => return found.first().map(ToString::to_string).expect("an error is told"),
+        Err(errors) => return errors.first().map(ToString::to_string).expect("at least one error"),
     };
     let policies = registry.named().filter(|registered| registered.policy.is_some());
     let calls = policies.map(|registered| {
         let parameters = &registered.procedure.parameters;
-        (registered.procedure.name.clone(), parameters.iter().map(|p| value_of(p.column_type)).collect())
+        (registered.procedure.name.clone(), parameters.iter().map(|p| sample_value(p.column_type)).collect())
     });
     let calls: Vec<(String, Vec<Value>)> = calls.collect();
     let mut database = Database::new(registry);
     for _ in 0..2 {
         for (procedure, event) in &calls {
-            // It may be refused: the table has limits of its own.
+            // The event may violate a table constraint, so errors are ignored.
             let _ = database.call(procedure, event.clone());
             database.now_us += 1_000_000;
         }
@@ -327,7 +343,7 @@ fn pack(bytes: &[u8]) -> String {
     ACCEPTED.to_string()
 }
 
-fn value_of(column_type: Type) -> Value {
+fn sample_value(column_type: Type) -> Value {
     match column_type {
         Type::Varchar { .. } => Value::from("a"),
         Type::Varbinary { .. } => Value::Varbinary(vec![1]),

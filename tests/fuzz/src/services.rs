@@ -1,6 +1,6 @@
-//! What the services around a node send: an object store's answers, and a caller's place in a trace.
+//! Fuzz targets for S3 responses and the W3C `traceparent` header.
 
-use crate::{Decoder, said};
+use crate::{Decoder, outcome_of};
 use tollgate_node::traces::Parent;
 use tollgate_services::backup::s3::responses;
 
@@ -11,11 +11,14 @@ const LISTING: &str = "<?xml version=\"1.0\"?><ListBucketResult xmlns=\"urn:s3\"
 pub(super) const S3_ANSWER: Decoder = Decoder {
     name: "s3_answer",
     target: |bytes| {
-        assert!(responses::refusal(403, None, bytes).len() < 256, "a refusal repeats no more than two words");
-        said(responses::page(bytes))
+        assert!(
+            responses::error_message(403, None, bytes).len() < 256,
+            "an error message must not echo the response body"
+        );
+        outcome_of(responses::page(bytes))
     },
     seeds: || vec![LISTING.into()],
-    words: &[
+    dictionary: &[
         b"<a>",
         b"<Code>PermanentRedirect</Code>",
         b"<Region>eu-west-1</Region>",
@@ -23,8 +26,8 @@ pub(super) const S3_ANSWER: Decoder = Decoder {
         b"<![CDATA[",
         b"&#x10FFFF;",
     ],
-    held_fixed: 64 << 10,
-    held_times: 256,
+    memory_base_bytes: 64 << 10,
+    memory_per_input_byte: 256,
 };
 
 pub(super) const TRACEPARENT: Decoder = Decoder {
@@ -33,12 +36,12 @@ pub(super) const TRACEPARENT: Decoder = Decoder {
         let parent = Parent::parse(bytes);
         if let Some(Parent { trace_id, span_id, .. }) = parent {
             let ids = format!("-{trace_id:032x}-{span_id:016x}-");
-            assert!(bytes[2..].starts_with(ids.as_bytes()), "the ids are the caller's");
+            assert!(bytes[2..].starts_with(ids.as_bytes()), "the parsed IDs differ from the input");
         }
-        said(parent.ok_or("malformed"))
+        outcome_of(parent.ok_or("malformed"))
     },
     seeds: || vec![b"00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01".into()],
-    words: &[b"-", b"ff", b"+", b"0000000000000000"],
-    held_fixed: 4 << 10,
-    held_times: 1,
+    dictionary: &[b"-", b"ff", b"+", b"0000000000000000"],
+    memory_base_bytes: 4 << 10,
+    memory_per_input_byte: 1,
 };

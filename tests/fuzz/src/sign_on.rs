@@ -1,9 +1,10 @@
-//! What comes with a single sign-on: the provider's keys, and on the next line a token.
+//! Fuzz target for OIDC token verification. The input is a token, optionally preceded by a line with the
+//! provider's key set.
 
-use crate::{Decoder, said, text};
+use crate::{Decoder, outcome_of, text};
 use tollgate_node::security::token::{self, ExpectedClaims, KeySet};
 
-/// Node's cryptography has made both.
+/// This key set and `TOKEN` were generated with the Node.js `crypto` module.
 const KEYS: &str = r#"{"keys":[{"kty":"EC","x":"wN9q3bSPqsy4TdPDIGkNcrhZnjYMcEjWUGxjz94kfbk","y":"JxyloHFT_VSSV-IL6sDj1vwaYg3BPWDLHulxCOTS_uw","crv":"P-256"}]}"#;
 const TOKEN: &str = "eyJhbGciOiJFUzI1NiJ9.eyJpc3MiOiJpIiwiYXVkIjpbImEiXSwiZXhwIjo5fQ.OQM83WldVFNhqIoAUg35-uWkuUF0cqK8ZaGTMkCrEz_4XLxdIKNOdrn7ZujXF6OIcdjMpNSxE2VWKhRqL25o-w";
 
@@ -14,11 +15,11 @@ pub(super) const OIDC_TOKEN: Decoder = Decoder {
         let (keys, token) = text.split_once('\n').unwrap_or((KEYS, &text));
         let keys: KeySet = serde_json::from_str(keys).unwrap_or_default();
         let claims = token::verify(token, &keys, ExpectedClaims { issuer: "i", audience: "a", now_s: 0.0 });
-        assert!(claims.is_err() || token == TOKEN, "no other token has that signature");
-        said(claims)
+        assert!(claims.is_err() || token == TOKEN, "a modified token passed verification");
+        outcome_of(claims)
     },
     seeds: || vec![TOKEN.into(), format!("{KEYS}\n{TOKEN}").into()],
-    words: &[
+    dictionary: &[
         b".",
         b"\"RSA\"",
         b"\"n\":",
@@ -27,6 +28,6 @@ pub(super) const OIDC_TOKEN: Decoder = Decoder {
         b"eyJhbGciOiJub25lIn0",
         b"e30",
     ],
-    held_fixed: 64 << 10,
-    held_times: 128,
+    memory_base_bytes: 64 << 10,
+    memory_per_input_byte: 128,
 };

@@ -1,4 +1,4 @@
-//! What the log and snapshots give back to a store: effects, and sections.
+//! Fuzz targets for the storage engine's recovery inputs: logged effects and snapshot sections.
 
 use crate::{ACCEPTED, Decoder};
 use std::sync::{Arc, OnceLock};
@@ -12,8 +12,8 @@ use tollgate_storage::{Store, dynamic};
 
 pub(super) const METRO: &str = include_str!("../../../schema/metro.sql");
 
-/// Every organisation of a table, every type of column, and views of each kind.
-const KINDS: &str = "
+/// A schema that covers every table layout, column type and kind of view.
+const SAMPLE_DDL: &str = "
     CREATE TABLE accounts (id INTEGER NOT NULL, name VARCHAR(20), worth DECIMAL, rate FLOAT, tag VARBINARY(8),
         PRIMARY KEY (id), UNIQUE (name));
     CREATE INDEX accounts_by_worth ON accounts (worth, rate);
@@ -29,20 +29,20 @@ const KINDS: &str = "
     CREATE VIEW logged (id, n) AS SELECT id, COUNT(*) FROM log GROUP BY id;
 ";
 
-fn kinds() -> Arc<Catalog> {
+fn sample_catalog() -> Arc<Catalog> {
     static CATALOG: OnceLock<Arc<Catalog>> = OnceLock::new();
-    CATALOG.get_or_init(|| Arc::new(ddl::parse(KINDS).expect("a schema"))).clone()
+    CATALOG.get_or_init(|| Arc::new(ddl::parse(SAMPLE_DDL).expect("valid schema"))).clone()
 }
 
-/// Metro with two stations and two cards, the second of which is unlimited.
-pub(super) fn filled(catalog: &Arc<Catalog>) -> Store {
+/// Returns a metro store with two stations and two cards. The second card has unlimited rides.
+pub(super) fn metro_store(catalog: &Arc<Catalog>) -> Store {
     let mut store = Store::new(catalog.clone());
-    let find = |name: &str| catalog.find(name).expect("a table of metro's");
+    let find = |name: &str| catalog.find(name).expect("the table exists");
     let (stations, cards) = (find("stations"), find("cards"));
     let text = |text: &str| Value::Varchar(text.to_string());
     for id in [1, 2] {
         let station = [Value::SmallInt(id), text("somewhere")];
-        dynamic::insert(&mut store, stations, &station, 0).expect("a station");
+        dynamic::insert(&mut store, stations, &station, 0).expect("the insert succeeds");
         let expires = Value::Timestamp(2_000_000_000_000_000);
         let card = [
             Value::Integer(i32::from(id)),
@@ -55,7 +55,7 @@ pub(super) fn filled(catalog: &Arc<Catalog>) -> Store {
             Value::Null,
             Value::TinyInt(1),
         ];
-        dynamic::insert(&mut store, cards, &card, 0).expect("a card");
+        dynamic::insert(&mut store, cards, &card, 0).expect("the insert succeeds");
     }
     store.take_effects();
     let mark = store.mark();
@@ -63,11 +63,11 @@ pub(super) fn filled(catalog: &Arc<Catalog>) -> Store {
     store
 }
 
-/// A store with rows of every kind, and the effects that made it.
-fn lived() -> (Store, Vec<u8>) {
-    let catalog = kinds();
+/// Returns a store with rows in every table, and the effects that produced it.
+fn sample_store() -> (Store, Vec<u8>) {
+    let catalog = sample_catalog();
     let mut store = Store::new(catalog.clone());
-    let find = |name: &str| catalog.find(name).expect("a table of the schema");
+    let find = |name: &str| catalog.find(name).expect("the table exists");
     let text = |text: &str| Value::Varchar(text.to_string());
     for n in 0..6 {
         let account = [
@@ -77,9 +77,9 @@ fn lived() -> (Store, Vec<u8>) {
             Value::Float(0.5),
             Value::Varbinary(vec![n as u8]),
         ];
-        dynamic::insert(&mut store, find("accounts"), &account, 0).expect("it is new");
+        dynamic::insert(&mut store, find("accounts"), &account, 0).expect("the insert succeeds");
         let name = [text("abc"), Value::TinyInt(n as i8), Value::BigInt(n.into())];
-        dynamic::insert(&mut store, find("names"), &name, 0).expect("it is new");
+        dynamic::insert(&mut store, find("names"), &name, 0).expect("the insert succeeds");
         let event = [
             Value::Integer(n % 2),
             Value::Timestamp(i64::from(n) * 1_000_000),
@@ -87,15 +87,16 @@ fn lived() -> (Store, Vec<u8>) {
             Value::TinyInt((n % 3) as i8),
             text("noted"),
         ];
-        dynamic::insert(&mut store, find("events"), &event, 0).expect("it fits");
-        dynamic::insert(&mut store, find("marks"), &[Value::SmallInt(1), text("m")], 0).expect("it fits");
+        dynamic::insert(&mut store, find("events"), &event, 0).expect("the insert succeeds");
+        dynamic::insert(&mut store, find("marks"), &[Value::SmallInt(1), text("m")], 0)
+            .expect("the insert succeeds");
         dynamic::insert(&mut store, find("log"), &[Value::Integer(n), text("said")], n.into())
-            .expect("it fits");
+            .expect("the insert succeeds");
     }
-    dynamic::delete(&mut store, find("accounts"), &[Value::Integer(2)]).expect("it is there");
-    dynamic::delete(&mut store, find("names"), &[text("abc"), Value::TinyInt(2)]).expect("it is there");
+    dynamic::delete(&mut store, find("accounts"), &[Value::Integer(2)]).expect("the row exists");
+    dynamic::delete(&mut store, find("names"), &[text("abc"), Value::TinyInt(2)]).expect("the row exists");
     let account = [Value::Integer(1), text("other")];
-    dynamic::update(&mut store, find("accounts"), &[Value::Integer(1)], &account, 0).expect("it is there");
+    dynamic::update(&mut store, find("accounts"), &[Value::Integer(1)], &account, 0).expect("the row exists");
     store.trim_stream(find("log"), 2);
     let effects = store.take_effects();
     (store, effects)
@@ -104,28 +105,37 @@ fn lived() -> (Store, Vec<u8>) {
 pub(super) const EFFECTS: Decoder = Decoder {
     name: "store_effects",
     target: effects,
-    seeds: || vec![Vec::new(), lived().1],
-    words: &[&[1, 0], &[2, 0], &[3, 0], &[4, 2], &[5, 4], &[6, 4], &[0xff, 0xff, 0xff], &[1, 0xff, 0, 0]],
-    held_fixed: 16 << 20,
-    held_times: 512,
+    seeds: || vec![Vec::new(), sample_store().1],
+    dictionary: &[
+        &[1, 0],
+        &[2, 0],
+        &[3, 0],
+        &[4, 2],
+        &[5, 4],
+        &[6, 4],
+        &[0xff, 0xff, 0xff],
+        &[1, 0xff, 0, 0],
+    ],
+    memory_base_bytes: 16 << 20,
+    memory_per_input_byte: 512,
 };
 
 fn effects(bytes: &[u8]) -> String {
-    let mut store = Store::new(kinds());
+    let mut store = Store::new(sample_catalog());
     if let Err(error) = store.apply(bytes) {
         return error.to_string();
     }
-    let again = reloaded(&store);
-    assert_eq!(again.state_digest(), store.state_digest(), "a snapshot holds what was applied");
+    let restored = reloaded(&store);
+    assert_eq!(restored.state_digest(), store.state_digest(), "applied effects must survive a snapshot");
     ACCEPTED.to_string()
 }
 
-/// The store out of its own snapshot.
+/// Round-trips a store through a snapshot.
 fn reloaded(store: &Store) -> Store {
-    Store::load(kinds(), written(store)).expect("its own snapshot is loaded")
+    Store::load(sample_catalog(), snapshot_sections(store)).expect("a freshly written snapshot loads")
 }
 
-fn written(store: &Store) -> Vec<(u32, Vec<u8>)> {
+fn snapshot_sections(store: &Store) -> Vec<(u32, Vec<u8>)> {
     let mut sections = Vec::new();
     let written = store.freeze().write(&mut |kind, bytes| {
         sections.push((kind, bytes.to_vec()));
@@ -135,12 +145,12 @@ fn written(store: &Store) -> Vec<(u32, Vec<u8>)> {
     sections
 }
 
-/// Each section: its kind (4) and length (4), little-endian, then its bytes.
+/// Input: a sequence of sections, each with a kind and a length (little-endian `u32`) followed by its data.
 pub(super) const SECTIONS: Decoder = Decoder {
     name: "store_sections",
     target: sections,
     seeds: || {
-        let lay_out = |sections: Vec<(u32, Vec<u8>)>| {
+        let encode = |sections: Vec<(u32, Vec<u8>)>| {
             let mut bytes = Vec::new();
             for (kind, section) in sections {
                 bytes.extend_from_slice(&kind.to_le_bytes());
@@ -149,11 +159,14 @@ pub(super) const SECTIONS: Decoder = Decoder {
             }
             bytes
         };
-        vec![lay_out(written(&Store::new(kinds()))), lay_out(written(&lived().0))]
+        vec![
+            encode(snapshot_sections(&Store::new(sample_catalog()))),
+            encode(snapshot_sections(&sample_store().0)),
+        ]
     },
-    words: &[],
-    held_fixed: 16 << 20,
-    held_times: 512,
+    dictionary: &[],
+    memory_base_bytes: 16 << 20,
+    memory_per_input_byte: 512,
 };
 
 fn sections(bytes: &[u8]) -> String {
@@ -161,22 +174,22 @@ fn sections(bytes: &[u8]) -> String {
     let mut rest = bytes;
     while let Some((head, after)) = rest.split_first_chunk::<8>() {
         let number = |at: usize| u32::from_le_bytes(head[at..at + 4].try_into().expect("four bytes"));
-        // A file's own checksums make a section whole, so a length that lies is not this decoder's business.
+        // The snapshot file reader validates section lengths, so they are simply clamped here.
         let length = (number(4) as usize).min(after.len());
         sections.push((number(0), &after[..length]));
         rest = &after[length..];
     }
-    let store = match Store::load(kinds(), sections) {
+    let store = match Store::load(sample_catalog(), sections) {
         Ok(store) => store,
         Err(error) => return error.to_string(),
     };
-    assert_eq!(reloaded(&store).state_digest(), store.state_digest(), "what was loaded is written again");
+    assert_eq!(reloaded(&store).state_digest(), store.state_digest(), "a loaded snapshot must round-trip");
     let tables = 0..store.catalog().tables.len() as TableId;
-    tables.for_each(|table| store.scan(table).for_each(|row| assert!(taken(row.row()) < u64::MAX)));
+    tables.for_each(|table| store.scan(table).for_each(|row| assert!(byte_sum(row.row()) < u64::MAX)));
     ACCEPTED.to_string()
 }
 
-/// Touches every byte of a row.
-fn taken(row: RowRef<'_>) -> u64 {
+/// Reads every byte of a row.
+fn byte_sum(row: RowRef<'_>) -> u64 {
     row.fixed.iter().chain(row.tail).map(|byte| u64::from(*byte)).sum()
 }

@@ -1,6 +1,6 @@
-//! What people write, and programs for them: values, DDL, ad hoc SQL, JSON, CSV, configuration.
+//! Fuzz targets for text formats: values, DDL, ad hoc SQL, JSON, CSV, configuration and backup manifests.
 
-use crate::{ACCEPTED, Decoder, said, store, text, volt};
+use crate::{ACCEPTED, Decoder, outcome_of, store, text, volt};
 use csv::StringRecord;
 use std::sync::{Arc, OnceLock};
 use tollgate::cli::rows_of_csv;
@@ -27,7 +27,7 @@ pub(super) const VALUE: Decoder = Decoder {
         let texts = ["-128", "1.5e3", "12.000000000001", "2009-11-16 05:04:03.123456", "cafe01", " x "];
         texts.map(|text| text.as_bytes().to_vec()).to_vec()
     },
-    words: &[
+    dictionary: &[
         b"-",
         b".",
         b"e",
@@ -36,8 +36,8 @@ pub(super) const VALUE: Decoder = Decoder {
         b"9999-12-31 23:59:60",
         b"\xc3\xa9",
     ],
-    held_fixed: 256 << 10,
-    held_times: 64,
+    memory_base_bytes: 256 << 10,
+    memory_per_input_byte: 64,
 };
 
 fn value(bytes: &[u8]) -> String {
@@ -54,21 +54,25 @@ fn value(bytes: &[u8]) -> String {
         Type::Varchar { max: 100, in_bytes: false },
     ];
     let mut errors = String::new();
-    let mut taken = 0;
-    for wanted in types {
-        match convert(&given, wanted) {
-            // Bytes are text only if they are UTF-8.
-            Ok(Value::Varbinary(_)) => taken += 1,
+    let mut accepted = 0;
+    for target_type in types {
+        match convert(&given, target_type) {
+            // Binary values need not be valid UTF-8, so skip the round trip through a string.
+            Ok(Value::Varbinary(_)) => accepted += 1,
             Ok(value) => {
-                taken += 1;
+                accepted += 1;
                 let printed = convert(&value, Type::Varchar { max: 1 << 20, in_bytes: true });
-                let printed = printed.expect("every value prints");
-                assert_eq!(convert(&printed, wanted).as_ref(), Ok(&value), "{printed:?} reads back");
+                let printed = printed.expect("every value converts to a string");
+                assert_eq!(
+                    convert(&printed, target_type).as_ref(),
+                    Ok(&value),
+                    "{printed:?} must round-trip"
+                );
             }
             Err(error) => errors += &error.to_string(),
         }
     }
-    if taken > 0 { ACCEPTED.to_string() } else { errors }
+    if accepted > 0 { ACCEPTED.to_string() } else { errors }
 }
 
 const SQLCMD_FILE: &[u8] =
@@ -91,7 +95,7 @@ pub(super) const DDL: Decoder = Decoder {
             let rendered = ddl::render(&catalog);
             drop(expression::check_row_cost(&Catalog::default(), &catalog));
             Store::new(Arc::new(catalog));
-            said(ddl::parse(&rendered).map_err(|error| panic!("{error} in {rendered}")))
+            outcome_of(ddl::parse(&rendered).map_err(|error| panic!("{error} in {rendered}")))
         }
         Err(error) => error.to_string(),
     },
@@ -100,12 +104,12 @@ pub(super) const DDL: Decoder = Decoder {
             [store::METRO.as_bytes(), SQLCMD_FILE, COMPUTING_VIEW, TASKS_AND_INDEXES]
                 .map(<[u8]>::to_vec)
                 .into();
-        // Statement by statement, for those that stand alone.
-        let alone = store::METRO.split_inclusive(';').filter(|statement| ddl::parse(statement).is_ok());
-        seeds.extend(alone.map(|statement| statement.as_bytes().to_vec()));
+        // Add each statement that is valid on its own as a separate seed.
+        let standalone = store::METRO.split_inclusive(';').filter(|statement| ddl::parse(statement).is_ok());
+        seeds.extend(standalone.map(|statement| statement.as_bytes().to_vec()));
         seeds
     },
-    words: &[
+    dictionary: &[
         b"CREATE ",
         b"TABLE ",
         b"VIEW ",
@@ -144,8 +148,8 @@ pub(super) const DDL: Decoder = Decoder {
         b"$$",
         b"END ",
     ],
-    held_fixed: 8 << 20,
-    held_times: 2048,
+    memory_base_bytes: 8 << 20,
+    memory_per_input_byte: 2048,
 };
 
 pub(super) const SQL: Decoder = Decoder {
@@ -167,14 +171,16 @@ pub(super) const SQL: Decoder = Decoder {
             "SELECT regexp_replace(repeat('A', 20), '.*[^A-Z]|([A-Z]){1,9}', '\\1\\1', 'g') LIKE '%A%B'",
             "SELECT ARRAY[s, s]::text, string_to_array(s, ','), field('[[1]]', '[0]') FROM repeat(',', 99) s",
             "WITH a AS (SELECT 1 x), b AS (SELECT * FROM a, a c) SELECT *, * FROM b, generate_series(1, 9)",
-            "SELECT c.name, RANK() OVER (ORDER BY balance) FROM cards c LEFT JOIN stations s ON s.name = c.name",
-            "WITH t AS (SELECT card_id FROM cards) SELECT * FROM t WHERE card_id IN (SELECT 1 UNION SELECT 2)",
+            "SELECT c.name, RANK() OVER (ORDER BY balance) FROM cards c LEFT JOIN stations s ON s.name = \
+             c.name",
+            "WITH t AS (SELECT card_id FROM cards) SELECT * FROM t WHERE card_id IN (SELECT 1 UNION SELECT \
+             2)",
             "INSERT INTO cards (card_id, name) SELECT card_id + 900000, SUBSTRING(name, 2) || 'x' FROM cards",
             "CREATE TABLE t (a INTEGER);",
         ];
         texts.map(|text| text.as_bytes().to_vec()).to_vec()
     },
-    words: &[
+    dictionary: &[
         b"SELECT ",
         b" FROM ",
         b" WHERE ",
@@ -219,12 +225,12 @@ pub(super) const SQL: Decoder = Decoder {
         b"ARRAY<ARRAY<",
         b"repeat(name, 99999), ",
     ],
-    held_fixed: 16 << 20,
-    held_times: 4096,
+    memory_base_bytes: 16 << 20,
+    memory_per_input_byte: 4096,
 };
 
-/// Stops a statement by the usage that it reports. Work or memory that it fails to report then exceeds the
-/// limits of the fuzz driver.
+/// Returns a callback that cancels a statement when its reported usage exceeds a small budget. Any unreported
+/// work or memory is caught by the fuzz driver's limits.
 fn small_budget() -> impl FnMut(Usage) -> Result<(), SqlError> {
     let mut rows = 0;
     move |usage| {
@@ -233,64 +239,78 @@ fn small_budget() -> impl FnMut(Usage) -> Result<(), SqlError> {
     }
 }
 
-/// Plans a text, and runs it for a while on a few of the metro's rows.
+/// Plans the input and executes it with a small budget against a few metro rows.
 fn sql_text(bytes: &[u8]) -> String {
     static METRO: OnceLock<(Arc<Catalog>, ReadSnapshot)> = OnceLock::new();
     let (catalog, rows) = METRO.get_or_init(|| {
-        let catalog = Arc::new(ddl::parse(store::METRO).expect("metro's own schema"));
-        (catalog.clone(), store::filled(&catalog).freeze())
+        let catalog = Arc::new(ddl::parse(store::METRO).expect("valid schema"));
+        (catalog.clone(), store::metro_store(&catalog).freeze())
     });
     let text = text(bytes);
     let script = match Script::parse(&text, &PlanBudget::new(small_budget())) {
         Ok(Some(script)) => script,
-        Ok(None) => return said(ddl::difference(catalog, &text)),
+        Ok(None) => return outcome_of(ddl::difference(catalog, &text)),
         Err(error) => return error.to_string(),
     };
     let watch = &mut small_budget();
     let environment =
         &mut Environment { parameters: &[], now_us: 0, ring: None, memory_bytes: 1 << 20, watch };
-    let setting = PlanContext { values: Some(&[]), ..PlanContext::new(catalog) };
+    let context = PlanContext { values: Some(&[]), ..PlanContext::new(catalog) };
     let mut run = |statement| match statement {
-        Statement::Query(query) => query.answer(Partitions::Frozen(&[rows]), environment, 1_000).map(drop),
-        Statement::Write(write) => {
-            write.run(&mut [&mut store::filled(catalog)], environment, &mut ChangeSize::default()).map(drop)
+        Statement::Query(query) => {
+            query.execute(Partitions::Snapshots(&[rows]), environment, 1_000).map(drop)
         }
+        Statement::Write(write) => write
+            .run(&mut [&mut store::metro_store(catalog)], environment, &mut ChangeSize::default())
+            .map(drop),
     };
     let plans =
-        plan(&script, &setting).and_then(|_| plan(&script, &PlanContext { has_indexes: false, ..setting }));
-    said(plans.and_then(|plans| plans.statements.into_iter().try_for_each(&mut run)))
+        plan(&script, &context).and_then(|_| plan(&script, &PlanContext { has_indexes: false, ..context }));
+    outcome_of(plans.and_then(|plans| plans.statements.into_iter().try_for_each(&mut run)))
 }
 
 pub(super) const CONFIG: Decoder = Decoder {
     name: "config_text",
-    target: |bytes| said(Config::parse(&text(bytes))),
+    target: |bytes| outcome_of(Config::parse(&text(bytes))),
     seeds: || {
         vec![
             tollgate_config::SAMPLE.as_bytes().to_vec(),
             b"partitions = 8\n[limits]\nconnections = 1".to_vec(),
         ]
     },
-    words: &[b"=", b"[", b"]", b"{", b"[[", b"\"\"\"", b"partitions", b"0x", b"1e999", b"1979-05-27", b"inf"],
-    held_fixed: 1 << 20,
-    held_times: 1024,
+    dictionary: &[
+        b"=",
+        b"[",
+        b"]",
+        b"{",
+        b"[[",
+        b"\"\"\"",
+        b"partitions",
+        b"0x",
+        b"1e999",
+        b"1979-05-27",
+        b"inf",
+    ],
+    memory_base_bytes: 1 << 20,
+    memory_per_input_byte: 1024,
 };
 
-/// The manifest of a backup, without its checksum.
+/// Input: a backup manifest without its checksum.
 pub(super) const BACKUP: Decoder = Decoder {
     name: "backup_text",
     target: |bytes| {
-        let parsed = Manifest::parse(manifest::seal(&text(bytes)).as_bytes());
+        let parsed = Manifest::parse(manifest::append_checksum(&text(bytes)).as_bytes());
         if let Ok(backup) = &parsed {
-            let again = Manifest::parse(backup.render().as_bytes()).expect("it is read as it was written");
-            assert_eq!(again, *backup);
+            let reparsed = Manifest::parse(backup.render().as_bytes()).expect("a rendered manifest parses");
+            assert_eq!(reparsed, *backup);
         }
-        said(parsed)
+        outcome_of(parsed)
     },
     seeds: || {
-        let whole = include_str!("../../golden/backup-v1.toml");
-        vec![whole.rsplit_once("# ").expect("its checksum").0.as_bytes().to_vec()]
+        let contents = include_str!("../../golden/backup-v1.toml");
+        vec![contents.rsplit_once("# ").expect("the manifest ends with a checksum").0.as_bytes().to_vec()]
     },
-    words: &[
+    dictionary: &[
         b"[[files]]",
         b"[[files.pieces]]",
         b"bytes = ",
@@ -299,28 +319,28 @@ pub(super) const BACKUP: Decoder = Decoder {
         b"../",
         b"\"\"\"",
     ],
-    held_fixed: 1 << 20,
-    held_times: 1024,
+    memory_base_bytes: 1 << 20,
+    memory_per_input_byte: 1024,
 };
 
-/// A call over HTTP: the first byte says which procedure, the body follows.
+/// Input: one byte that selects the procedure, followed by an HTTP request body.
 pub(super) const HTTP_BODY: Decoder = Decoder {
     name: "http_body",
     target: |bytes| {
-        let Some((which, body)) = bytes.split_first() else { return "no procedure".to_string() };
-        let procedure = &volt::procedure(*which).procedure;
+        let Some((selector, body)) = bytes.split_first() else { return "no procedure".to_string() };
+        let procedure = &volt::procedure(*selector).procedure;
         let parameters = tollgate_api_http::parameters_of_body(body, procedure);
         if let Ok(parameters) = &parameters {
-            let mut reader = ParamReader::new(parameters).expect("it was just written");
+            let mut reader = ParamReader::new(parameters).expect("valid encoded parameters");
             let given = reader.total();
-            assert!(procedure.parameters[given..].iter().all(|left_out| left_out.omittable));
+            assert!(procedure.parameters[given..].iter().all(|omitted| omitted.omittable));
             assert_eq!(reader.by_ref().filter_map(Result::ok).count(), given);
             assert_eq!(reader.finish(), Ok(()));
         }
-        said(parameters)
+        outcome_of(parameters)
     },
     seeds: || {
-        let call = |name: &str, body: &str| [&[volt::number(name)], body.as_bytes()].concat();
+        let call = |name: &str, body: &str| [&[volt::selector_of(name)], body.as_bytes()].concat();
         vec![
             call("ValidateEntry", r#"{"parameters": [1, 1700000000000, 5, 1, 250]}"#),
             call(
@@ -336,7 +356,7 @@ pub(super) const HTTP_BODY: Decoder = Decoder {
             ),
         ]
     },
-    words: &[
+    dictionary: &[
         b"null",
         b"true",
         b"{",
@@ -359,11 +379,11 @@ pub(super) const HTTP_BODY: Decoder = Decoder {
         b":",
         b"\xff",
     ],
-    held_fixed: 1 << 20,
-    held_times: 256,
+    memory_base_bytes: 1 << 20,
+    memory_per_input_byte: 256,
 };
 
-/// A file of rows for a table with a column of every type.
+/// Input: a CSV file for a table with a column of every type.
 pub(super) const CSV: Decoder = Decoder {
     name: "csv_lines",
     target: |bytes| {
@@ -385,9 +405,12 @@ pub(super) const CSV: Decoder = Decoder {
         let columns: Vec<DeclaredField> = (0..).zip(types).map(column).collect();
         let rows = rows_of_csv(&columns, bytes);
         if let Ok(rows) = &rows {
-            assert!(rows.iter().all(|row| row.len() == columns.len()), "a row has a value for each column");
+            assert!(
+                rows.iter().all(|row| row.len() == columns.len()),
+                "every row must have one value per column"
+            );
         }
-        said(rows)
+        outcome_of(rows)
     },
     seeds: || {
         let texts = [
@@ -397,12 +420,12 @@ pub(super) const CSV: Decoder = Decoder {
         ];
         texts.map(|text| text.as_bytes().to_vec()).to_vec()
     },
-    words: &[b"\"", b",", b"\n", b"\r\n", b"\"\"", b"\\N", b"\xef\xbb\xbf", b"C6", b"\xff", b"\0"],
-    held_fixed: 1 << 20,
-    held_times: 256,
+    dictionary: &[b"\"", b",", b"\n", b"\r\n", b"\"\"", b"\\N", b"\xef\xbb\xbf", b"C6", b"\xff", b"\0"],
+    memory_base_bytes: 1 << 20,
+    memory_per_input_byte: 256,
 };
 
-/// A file of real taps.
+/// Input: a Transport for London journey file.
 pub(super) const TFL: Decoder = Decoder {
     name: "tfl_lines",
     target: tfl_lines,
@@ -412,7 +435,7 @@ pub(super) const TFL: Decoder = Decoder {
                     Sun,05:54,ENDTRIP,5,HEX,Heathrow Term 5,-------,PPY,N,110,110,PAYG\n";
         vec![text.as_bytes().to_vec()]
     },
-    words: &[
+    dictionary: &[
         b",",
         b"\n",
         b"\"",
@@ -425,8 +448,8 @@ pub(super) const TFL: Decoder = Decoder {
         b"\xc4\xb0",
         b"\xff",
     ],
-    held_fixed: 1 << 20,
-    held_times: 256,
+    memory_base_bytes: 1 << 20,
+    memory_per_input_byte: 256,
 };
 
 fn tfl_lines(bytes: &[u8]) -> String {
@@ -440,15 +463,17 @@ fn tfl_lines(bytes: &[u8]) -> String {
         }
     }
     let known = ["Osterley", "Heathrow Terminal 5", "King's Cross St. Pancras"].map(str::to_string).into();
-    let places = [
+    let locations = [
         Locations::new(&survey.stations, &survey.bus_routes, None),
         Locations::new(&survey.stations, &survey.bus_routes, Some(&known)),
     ];
     for tap in lines.iter().filter_map(|line| tap::read(line).ok()) {
-        assert!(places[0].id(tap.place).is_some(), "every place that is named has an id");
+        assert!(locations[0].id(tap.location).is_some(), "every referenced location must have an ID");
     }
-    assert!(places.iter().all(|places| places.new_stations().all(|station| station.name.len() <= 25)));
-    match survey.defects.keys().next() {
+    assert!(
+        locations.iter().all(|locations| locations.new_stations().all(|station| station.name.len() <= 25))
+    );
+    match survey.invalid_lines.keys().next() {
         Some(defect) => defect.to_string(),
         None => ACCEPTED.to_string(),
     }

@@ -1,7 +1,7 @@
-//! What a client of the Volt port sends: frames, login, calls, parameters of procedures; and what our own
-//! tools read.
+//! Fuzz targets for the VoltDB wire protocol: frames, logins, invocations, procedure parameters and
+//! responses.
 
-use crate::{ACCEPTED, Decoder, said, store};
+use crate::{ACCEPTED, Decoder, outcome_of, store};
 use std::{
     cell::Cell,
     sync::{Arc, OnceLock},
@@ -15,7 +15,7 @@ use tollgate_procedures::{
     builtin::{
         groups::{CommittedOffset, GroupCommit},
         logs::{LogAppend, LogTrim},
-        topics::NumbersTake,
+        topics::IdsAllocate,
     },
     parameter::partition_of,
     procedure::Code,
@@ -49,9 +49,9 @@ pub(super) const FRAMES: Decoder = Decoder {
         Invocation::new("@Ping", 1, &[0, 0]).write(&mut out);
         vec![out]
     },
-    words: &[],
-    held_fixed: 64 << 10,
-    held_times: 1,
+    dictionary: &[],
+    memory_base_bytes: 64 << 10,
+    memory_per_input_byte: 1,
 };
 
 fn frames(bytes: &[u8]) -> String {
@@ -59,20 +59,26 @@ fn frames(bytes: &[u8]) -> String {
     loop {
         match frame::split(rest) {
             Ok(Frame::Whole { body, rest: after }) => {
-                assert!(!body.is_empty() && body.len() + after.len() + 4 == rest.len(), "nothing is lost");
+                assert!(
+                    !body.is_empty() && body.len() + after.len() + 4 == rest.len(),
+                    "splitting a frame lost bytes"
+                );
                 rest = after;
             }
             Ok(Frame::Partial { missing }) if rest.is_empty() && missing == 4 => return ACCEPTED.to_string(),
             Ok(Frame::Partial { missing }) => {
-                assert!((1..=frame::FRAME_BYTES_MAX).contains(&missing), "bounded, and no standstill");
-                return "the last frame is not whole".to_string();
+                assert!(
+                    (1..=frame::FRAME_BYTES_MAX).contains(&missing),
+                    "the missing byte count is out of range"
+                );
+                return "the last frame is incomplete".to_string();
             }
             Err(error) => return error.to_string(),
         }
     }
 }
 
-/// The frames without their lengths.
+/// Splits a buffer into frames and strips their length prefixes.
 fn bodies(written: &[u8]) -> Vec<Vec<u8>> {
     let mut bodies = Vec::new();
     let mut rest = written;
@@ -86,9 +92,9 @@ fn bodies(written: &[u8]) -> Vec<Vec<u8>> {
 pub(super) const LOGIN: Decoder = Decoder {
     name: "volt_login",
     target: |bytes| {
-        // The reply is what our own client reads; a message is one or the other.
+        // Try the input both as a login reply, which the client parses, and as a login request.
         let reply = LoginReply::read(bytes);
-        if reply.is_ok() { ACCEPTED.to_string() } else { said(LoginRequest::read(bytes)) }
+        if reply.is_ok() { ACCEPTED.to_string() } else { outcome_of(LoginRequest::read(bytes)) }
     },
     seeds: || {
         let mut out = Vec::new();
@@ -104,9 +110,9 @@ pub(super) const LOGIN: Decoder = Decoder {
         .write(&mut out);
         bodies(&out)
     },
-    words: &[b"database", b"kerberos", &[0, 0, 0, 8]],
-    held_fixed: 64 << 10,
-    held_times: 1,
+    dictionary: &[b"database", b"kerberos", &[0, 0, 0, 8]],
+    memory_base_bytes: 64 << 10,
+    memory_per_input_byte: 1,
 };
 
 pub(super) const CALL: Decoder = Decoder {
@@ -130,9 +136,9 @@ pub(super) const CALL: Decoder = Decoder {
         Invocation::new("@Ping", i64::MAX, &[0, 0]).write(&mut out);
         bodies(&out)
     },
-    words: &[&[0x9d], &[0x15], &[0xff, 0xff, 0xff, 0xff], &[0x99, 0x03], &[0x99, 0x09], &[0x99, 0x99]],
-    held_fixed: 64 << 10,
-    held_times: 64,
+    dictionary: &[&[0x9d], &[0x15], &[0xff, 0xff, 0xff, 0xff], &[0x99, 0x03], &[0x99, 0x09], &[0x99, 0x99]],
+    memory_base_bytes: 64 << 10,
+    memory_per_input_byte: 64,
 };
 
 fn call(bytes: &[u8]) -> String {
@@ -144,19 +150,19 @@ fn call(bytes: &[u8]) -> String {
         Ok(params) => params,
         Err(error) => return error.to_string(),
     };
-    // The quick way reads the same as the other.
-    let mut quick = params;
+    // The integer fast path must agree with the general decoder.
+    let mut fast = params;
     loop {
         let param = match params.next_param() {
-            Ok(None) => return said(params.finish()),
+            Ok(None) => return outcome_of(params.finish()),
             Ok(Some(param)) => param,
             Err(error) => return error.to_string(),
         };
-        match quick.take_integer() {
+        match fast.take_integer() {
             Some(integer) => assert_eq!(param.as_integer(), Some(integer)),
-            None => drop(quick.next_param()),
+            None => drop(fast.next_param()),
         }
-        assert_eq!(params.rest(), quick.rest(), "both ways take as much");
+        assert_eq!(params.rest(), fast.rest(), "both paths must consume the same bytes");
         let value = param.to_value();
         if let (RawParam::Table(body), None) = (param, value)
             && let Err(error) = TableReader::new(body).and_then(|table| table.to_values())
@@ -165,12 +171,12 @@ fn call(bytes: &[u8]) -> String {
         }
         if let RawParam::Array(array) = param {
             let length = array.len();
-            assert_eq!(array.count(), length, "an array has as many elements as it says");
+            assert_eq!(array.count(), length, "array length differs from its header");
         }
     }
 }
 
-/// A parameter set with every type of parameter there is.
+/// Encodes a parameter set that contains every parameter type.
 fn every_param() -> Vec<u8> {
     let mut out = Vec::new();
     let mut params = ParamWriter::new(&mut out);
@@ -212,7 +218,7 @@ fn small_table() -> Vec<u8> {
 pub(super) const RESPONSE: Decoder = Decoder {
     name: "volt_response",
     target: |bytes| match Response::read(bytes) {
-        Ok(response) => said(CallResponse::of(&response)),
+        Ok(response) => outcome_of(CallResponse::decode(&response)),
         Err(error) => error.to_string(),
     },
     seeds: || {
@@ -223,9 +229,9 @@ pub(super) const RESPONSE: Decoder = Decoder {
         response::write_failure(&mut out, 9, Status::UserAbort, "VOLTDB ERROR: no");
         bodies(&out)
     },
-    words: &[&[0x7f, 0xff, 0xff, 0xff], &[0x20], &[0x80]],
-    held_fixed: 64 << 10,
-    held_times: 256,
+    dictionary: &[&[0x7f, 0xff, 0xff, 0xff], &[0x20], &[0x80]],
+    memory_base_bytes: 64 << 10,
+    memory_per_input_byte: 256,
 };
 
 pub(super) const SYSTEM_CALL: Decoder = Decoder {
@@ -248,45 +254,45 @@ pub(super) const SYSTEM_CALL: Decoder = Decoder {
             texts(&["INTEGER"]),
             texts(&["TOPOLOGY"]),
         ];
-        (0..).zip(all).map(|(which, params)| [&[which], params.as_slice()].concat()).collect()
+        (0..).zip(all).map(|(selector, params)| [&[selector], params.as_slice()].concat()).collect()
     },
-    words: &[b"STRING", b"VARBINARY", b"DEPLOYMENT", b"COLUMNS", b"MANAGEMENT", b"PROCEDURE"],
-    held_fixed: 1 << 20,
-    held_times: 256,
+    dictionary: &[b"STRING", b"VARBINARY", b"DEPLOYMENT", b"COLUMNS", b"MANAGEMENT", b"PROCEDURE"],
+    memory_base_bytes: 1 << 20,
+    memory_per_input_byte: 256,
 };
 
-/// Of the two partitions here. Making it takes much longer than a call.
+/// Returns the two-partition hash ring, which is cached because it is expensive to build.
 fn ring() -> &'static Ring {
     static RING: OnceLock<Ring> = OnceLock::new();
     RING.get_or_init(|| Ring::new(2))
 }
 
 fn system_call(bytes: &[u8]) -> String {
-    let Some((which, params)) = bytes.split_first() else { return "no procedure".to_string() };
-    match which % 5 {
-        0 => said(information::Selector::read(params)),
-        1 => said(catalog_of::Selector::read(params)),
-        2 => said(statistics::Request::read(params)),
-        3 => said(partition_keys::answer(params, ring())),
-        _ => said(subscribe::answer(params)),
+    let Some((selector, params)) = bytes.split_first() else { return "no procedure".to_string() };
+    match selector % 5 {
+        0 => outcome_of(information::Selector::read(params)),
+        1 => outcome_of(catalog_of::Selector::read(params)),
+        2 => outcome_of(statistics::Request::read(params)),
+        3 => outcome_of(partition_keys::respond(params, ring())),
+        _ => outcome_of(subscribe::respond(params)),
     }
 }
 
-/// A call of any procedure: the first byte says which, its parameters follow. What it changes must be as its
-/// effects say, and nothing if it aborts.
+/// Input: one byte that selects the procedure, followed by its parameters. The target checks that the effects
+/// reproduce the call's changes and that a rollback undoes them.
 pub(super) const PROCEDURE_CALL: Decoder = Decoder {
     name: "procedure_call",
     target: procedure_call,
     seeds: procedure_seeds,
-    words: &[
+    dictionary: &[
         &[0x80, 0, 0, 0],
         &[0x7f, 0xff, 0xff, 0xff],
         &[0x80, 0, 0, 0, 0, 0, 0, 0],
         b"CARDS",
         b"STATIONS",
     ],
-    held_fixed: 32 << 20,
-    held_times: 256,
+    memory_base_bytes: 32 << 20,
+    memory_per_input_byte: 256,
 };
 
 pub(super) fn registry() -> &'static Registry {
@@ -294,20 +300,20 @@ pub(super) fn registry() -> &'static Registry {
     REGISTRY.get_or_init(tollgate_metro::registry)
 }
 
-/// The first byte of an input for the procedure of that name.
-pub(super) fn number(name: &str) -> u8 {
-    let id = registry().find(name).unwrap_or_else(|| panic!("there is a procedure {name}"));
-    u8::try_from(id).expect("there are few procedures")
+/// Returns the input byte that selects the named procedure.
+pub(super) fn selector_of(name: &str) -> u8 {
+    let id = registry().find(name).unwrap_or_else(|| panic!("unknown procedure {name}"));
+    u8::try_from(id).expect("procedure IDs fit in a byte")
 }
 
-/// The procedure that an input's first byte says.
+/// Returns the procedure selected by an input's first byte.
 pub(super) fn procedure(number: u8) -> &'static RegisteredProcedure {
     let procedures = registry().procedures();
     &procedures[usize::from(number) % procedures.len()]
 }
 
-/// Puts the parameters of a call.
-type Fill<'a> = &'a dyn Fn(&mut ParamWriter<'_>);
+/// A callback that writes the parameters of a call.
+type WriteParams<'a> = &'a dyn Fn(&mut ParamWriter<'_>);
 
 fn procedure_seeds() -> Vec<Vec<u8>> {
     let tap = |out: &mut ParamWriter<'_>| {
@@ -323,7 +329,7 @@ fn procedure_seeds() -> Vec<Vec<u8>> {
         });
         out.put_str("STATIONS").put_i8(1).put_table(&table);
     };
-    let calls: [(&str, Fill<'_>); 8] = [
+    let calls: [(&str, WriteParams<'_>); 8] = [
         ("ValidateEntry", &tap),
         ("ProcessExit", &tap),
         ("RechargeCard", &|out| {
@@ -351,20 +357,20 @@ fn procedure_seeds() -> Vec<Vec<u8>> {
         }),
         ("@LoadMultipartitionTable", &loaded),
     ];
-    let seed = |(name, fill): (&str, Fill<'_>)| {
-        let mut bytes = vec![number(name)];
+    let seed = |(name, fill): (&str, WriteParams<'_>)| {
+        let mut bytes = vec![selector_of(name)];
         let mut params = ParamWriter::new(&mut bytes);
         fill(&mut params);
         params.finish();
         bytes
     };
-    calls.into_iter().map(seed).chain(own_seeds()).collect()
+    calls.into_iter().map(seed).chain(system_call_seeds()).collect()
 }
 
-/// Calls of the server's own procedures, which have a form of their own.
-fn own_seeds() -> [Vec<u8>; 4] {
+/// Returns seeds for system procedures, which use a different parameter encoding.
+fn system_call_seeds() -> [Vec<u8>; 4] {
     fn seed<C: SystemCall>(call: &C) -> Vec<u8> {
-        let mut bytes = vec![number(C::NAME)];
+        let mut bytes = vec![selector_of(C::NAME)];
         call.write(&mut bytes);
         bytes
     }
@@ -381,58 +387,62 @@ fn own_seeds() -> [Vec<u8>; 4] {
             sequence: 0,
             batch: b"two records".to_vec().into(),
         }),
-        seed(&LogTrim { topic: 1, part: 0, before_offset: 1, before_us: 1, bytes_kept: 1 }),
-        seed(&NumbersTake { name: name.clone(), count: 10 }),
-        seed(&GroupCommit { group: name, read }),
+        seed(&LogTrim { topic: 1, part: 0, before_offset: 1, before_us: 1, retention_bytes: 1 }),
+        seed(&IdsAllocate { name: name.clone(), count: 10 }),
+        seed(&GroupCommit { group: name, committed: read }),
     ]
 }
 
-/// Two partitions that a call runs on; after it they are as before.
-struct Bench {
+/// Two partitions that are rolled back after every call.
+struct Harness {
     catalog: Arc<Catalog>,
     stores: [Store; 2],
     digests: [u64; 2],
 }
 
-impl Bench {
-    fn new() -> Bench {
+impl Harness {
+    fn new() -> Harness {
         let catalog = registry().catalog().clone();
-        let stores = [store::filled(&catalog), store::filled(&catalog)];
+        let stores = [store::metro_store(&catalog), store::metro_store(&catalog)];
         let digests = stores.each_ref().map(Store::state_digest);
-        Bench { catalog, stores, digests }
+        Harness { catalog, stores, digests }
     }
 }
 
 thread_local! {
-    /// Making it takes much longer than a call. A call that panics doesn't put it back.
-    static BENCH: Cell<Option<Bench>> = const { Cell::new(None) };
+    /// Cached because it is expensive to build. A call that panics discards it.
+    static HARNESS: Cell<Option<Harness>> = const { Cell::new(None) };
 }
 
 fn procedure_call(bytes: &[u8]) -> String {
-    let Some((which, params)) = bytes.split_first() else { return "no procedure".to_string() };
-    let registered = procedure(*which);
+    let Some((selector, params)) = bytes.split_first() else { return "no procedure".to_string() };
+    let registered = procedure(*selector);
     if let Ok(Some(raw)) = ParamReader::new(params).and_then(|mut reader| reader.next_param()) {
         for parameter in registered.procedure.parameters.iter().take(1) {
             drop(partition_of(ring(), parameter.column_type, &raw));
         }
     }
-    let mut bench = BENCH.take().unwrap_or_else(Bench::new);
-    let marks = bench.stores.each_ref().map(Store::mark);
-    let outcome = called(registered, params, &mut bench.stores);
-    for ((store, before), mark) in bench.stores.iter_mut().zip(bench.digests).zip(marks) {
+    let mut harness = HARNESS.take().unwrap_or_else(Harness::new);
+    let marks = harness.stores.each_ref().map(Store::mark);
+    let outcome = invoke(registered, params, &mut harness.stores);
+    for ((store, before), mark) in harness.stores.iter_mut().zip(harness.digests).zip(marks) {
         if outcome.is_ok() {
-            let mut follower = store::filled(&bench.catalog);
-            follower.apply(&store.take_effects()).expect("a follower takes the effects");
-            assert_eq!(follower.state_digest(), store.state_digest(), "a follower has the same rows");
+            let mut follower = store::metro_store(&harness.catalog);
+            follower.apply(&store.take_effects()).expect("the effects apply on a follower");
+            assert_eq!(
+                follower.state_digest(),
+                store.state_digest(),
+                "the follower diverged from the leader"
+            );
         }
         store.rollback_to(mark);
-        assert_eq!(store.state_digest(), before, "what is rolled back leaves nothing behind");
+        assert_eq!(store.state_digest(), before, "rollback must restore the previous state");
     }
-    BENCH.set(Some(bench));
-    said(outcome)
+    HARNESS.set(Some(harness));
+    outcome_of(outcome)
 }
 
-fn called(registered: &RegisteredProcedure, params: &[u8], stores: &mut [Store; 2]) -> Result<(), Abort> {
+fn invoke(registered: &RegisteredProcedure, params: &[u8], stores: &mut [Store; 2]) -> Result<(), Abort> {
     let mut tables = Vec::new();
     let mut results = Results::new(&mut tables);
     let now_us = 1_700_000_000_000_000;

@@ -1,26 +1,26 @@
-//! `POST /api/v1/procedures/{name}`: what is answered to calls of every kind.
+//! Results and errors of `POST /api/v1/procedures/{name}`.
 
 use super::Server;
 
 #[test]
-fn a_call_runs_and_its_tables_come_back() {
+fn call_returns_result_tables() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     assert_eq!(server.call("ACCOUNTS.insert", r#"[1, "Ada", 9007199254740993]"#).scalar(), 1);
     assert_eq!(server.call("accounts.INSERT", r#"{"ID": 2, "name": "Bob", "balance": 5}"#).scalar(), 1);
     assert_eq!(server.call("Pay", r#"{"account": 1, "amount": 2}"#).scalar(), 9_007_199_254_740_995);
-    let answer = server.call("ACCOUNTS.select", "[1]");
+    let response = server.call("ACCOUNTS.select", "[1]");
     let expected = r#"{"status":"ok","results":[{"columns":[{"name":"ID","type":"INTEGER"},
         {"name":"NAME","type":"VARCHAR"},{"name":"BALANCE","type":"BIGINT"}],
         "rows":[[1,"Ada",9007199254740995]]}]}"#;
-    assert_eq!(answer.body, expected.replace("\n        ", ""));
-    assert_eq!(answer.header("content-type"), Some("application/json"));
+    assert_eq!(response.body, expected.replace("\n        ", ""));
+    assert_eq!(response.header("content-type"), Some("application/json"));
     assert_eq!(server.call("SetRate", "[7]").scalar(), 2);
     assert_eq!(server.call("RATES.select", "[7]").json()["results"][0]["rows"].to_string(), r#"[[7,null]]"#);
 }
 
 #[test]
-fn what_an_upsert_by_name_leaves_out_stays_as_it_is() {
+fn upsert_by_name_preserves_omitted_columns() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     let check = |parameters: &str, row: &str| {
@@ -36,7 +36,7 @@ fn what_an_upsert_by_name_leaves_out_stays_as_it_is() {
 }
 
 #[test]
-fn an_update_by_name_has_its_key_once() {
+fn update_by_name_takes_key_once() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     for id in 1..9 {
@@ -49,18 +49,18 @@ fn an_update_by_name_has_its_key_once() {
 }
 
 #[test]
-fn a_large_result_comes_whole() {
+fn large_result_is_complete() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
-    let answer = server.call("Many", "[1, 50000]").json();
-    let rows = answer["results"][0]["rows"].as_array().unwrap();
+    let response = server.call("Many", "[1, 50000]").json();
+    let rows = response["results"][0]["rows"].as_array().unwrap();
     assert_eq!((rows.len(), rows[49_999][0].as_i64()), (50_000, Some(49_999)));
     let objects = server.get("/api/2.0/?Procedure=Many&Parameters=[1,50000]").json();
     assert_eq!(objects["results"]["0"][49_999]["N"], 49_999);
 }
 
 #[test]
-fn every_refusal_has_its_status() {
+fn errors_map_to_http_statuses() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     server.call("ACCOUNTS.insert", r#"[1, "Ada", 10]"#);
@@ -83,7 +83,7 @@ fn every_refusal_has_its_status() {
     check("Pay", "[9, 1]", 409, "aborted", None);
     check("ACCOUNTS.insert", r#"[1, "again", 0]"#, 409, "constraint_violation", None);
     check("Fail", "[1]", 500, "internal_error", None);
-    assert_eq!(server.call("Pay", "[9, 1]").json()["error"]["message"], "there is no account 9");
+    assert_eq!(server.call("Pay", "[9, 1]").json()["error"]["message"], "account 9 does not exist");
     assert_eq!(server.get("/api/v1/procedures/Pay").error().0, 405);
     assert_eq!(server.get("/api/v1/nothing").error().0, 404);
     assert_eq!(server.post("/api/v1/procedures/Pay?partition=x", "{}").error().0, 400);
@@ -91,24 +91,24 @@ fn every_refusal_has_its_status() {
 }
 
 #[test]
-fn who_looks_for_a_system_procedure_is_told_where_it_is() {
+fn system_procedure_error_names_correct_endpoint() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
-    let answer = server.call("@AdHoc", r#"["SELECT * FROM accounts"]"#).json();
-    let message = answer["error"]["message"].as_str().unwrap_or_default();
-    assert!(message.contains("/api/1.0/?Procedure=@AdHoc"), "{answer}");
+    let response = server.call("@AdHoc", r#"["SELECT * FROM accounts"]"#).json();
+    let message = response["error"]["message"].as_str().unwrap_or_default();
+    assert!(message.contains("/api/1.0/?Procedure=@AdHoc"), "{response}");
 }
 
 #[test]
-fn refused_writes_are_told_to_come_back() {
+fn rejected_writes_include_retry_after() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     server.call("ACCOUNTS.insert", r#"[1, "Ada", 10]"#);
     let router = server.node().router();
     router.refuse_writes(Some("disk: full".to_string()));
-    let answer = server.call("Pay", "[1, 1]");
-    assert_eq!((answer.error().0, answer.error().1.as_str()), (503, "writes_refused"));
-    assert_eq!(answer.header("retry-after"), Some("1"));
+    let response = server.call("Pay", "[1, 1]");
+    assert_eq!((response.error().0, response.error().1.as_str()), (503, "writes_refused"));
+    assert_eq!(response.header("retry-after"), Some("1"));
     assert_eq!(server.call("ACCOUNTS.select", "[1]").status, 200);
     let health = server.get("/api/v1/health");
     assert_eq!((health.status, health.json()["status"].as_str()), (200, Some("degraded")));

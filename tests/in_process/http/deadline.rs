@@ -1,10 +1,10 @@
-//! A caller's deadline, while no executor works.
+//! The `Deadline-Ms` header, tested while all executors are blocked.
 
 use super::Server;
 use serde_json::json;
 
 #[test]
-fn a_caller_with_a_deadline_is_answered_without_a_score_and_the_event_still_counts() {
+fn missed_deadline_returns_fallback_and_still_records_event() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::with_payments(directory.path());
     let pay = |id: &str, amount: i64, deadline: &str| {
@@ -20,15 +20,15 @@ fn a_caller_with_a_deadline_is_answered_without_a_score_and_the_event_still_coun
     }
 
     let mailboxes = server.node().executors().mailboxes();
-    let executors: Vec<_> = mailboxes.iter().map(|mailbox| mailbox.visit()).collect();
+    let executors: Vec<_> = mailboxes.iter().map(|mailbox| mailbox.lock_worker()).collect();
     let (late, invalid) = (pay("t1", 5, "5"), pay("t2", 0, "5"));
     drop(executors);
-    mailboxes.iter().for_each(|mailbox| mailbox.visited());
+    mailboxes.iter().for_each(|mailbox| mailbox.after_unlock());
     assert_eq!((late.status, invalid.status), (202, 422));
     let late = late.json();
     assert_eq!(json!([late["risk_score"], late["decision"], late["user_id"]]), json!([-1, "REVIEW", "u1"]));
 
-    assert_eq!(pay("t1", 6, "60000").status, 409, "the first one was decided all the same");
+    assert_eq!(pay("t1", 6, "60000").status, 409, "the late event was still evaluated");
     let again = pay("t1", 5, "60000");
     assert_eq!((again.status, &again.json()["risk_score"]), (200, &json!(12)));
     assert_eq!(again.json()["request_id"], late["request_id"]);

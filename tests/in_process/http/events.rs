@@ -1,6 +1,6 @@
 //! Events sent to a policy over a persistent connection.
 
-use super::{Answer, Client, Server};
+use super::{Client, Response, Server};
 use serde_json::json;
 use std::net::Shutdown;
 use tollgate_rules::bundled::PAYMENTS;
@@ -17,14 +17,14 @@ fn payment(user: &str, amount: i64) -> String {
     format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len())
 }
 
-fn ask(client: &mut Client, request: &str) -> Answer {
+fn send(client: &mut Client, request: &str) -> Response {
     client.write(request.as_bytes());
     client.read()
 }
 
-/// Returns the body without the member that depends on the clock.
-fn timeless(answer: &Answer) -> serde_json::Value {
-    let mut body = answer.json();
+/// Returns the body without the field that depends on the clock.
+fn body_without_timing(response: &Response) -> serde_json::Value {
+    let mut body = response.json();
     body["processing_time_ms"].take();
     body
 }
@@ -47,36 +47,36 @@ fn each_request_on_a_connection_is_validated() {
         (changed("application/json", "text/plain"), 415),
     ] {
         let mut client = server.connect();
-        assert_eq!(ask(&mut client, &payment("u1", 5)).status, 200);
-        assert_eq!(ask(&mut client, &request).status, status, "{request}");
+        assert_eq!(send(&mut client, &payment("u1", 5)).status, 200);
+        assert_eq!(send(&mut client, &request).status, status, "{request}");
     }
 }
 
 #[test]
-fn an_answer_that_was_kept_for_its_key_outlives_its_members() {
+fn idempotent_replay_keeps_original_response_fields() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::with_payments(directory.path());
     let keyed = payment("u1", 50_000).replace("Host", "Idempotency-Key: once\r\nHost");
-    let first = ask(&mut server.connect(), &keyed);
+    let first = send(&mut server.connect(), &keyed);
     let renamed = |(name, text): &(&'static str, &str)| {
         (*name, text.replace("reasons = \"decision", "why = \"decision"))
     };
     let files = serde_json::Value::from_iter(PAYMENTS.iter().map(renamed));
     assert_eq!(server.post("/api/v1/packs/payments", &json!({ "files": files }).to_string()).status, 200);
-    let again = ask(&mut server.connect(), &keyed);
-    assert_eq!([&first, &again].map(|answer| answer.header("idempotent-replayed")), [None, Some("true")]);
-    assert_eq!(timeless(&again), timeless(&first));
-    assert!(ask(&mut server.connect(), &payment("u2", 50_000)).json()["why"].is_array());
+    let again = send(&mut server.connect(), &keyed);
+    assert_eq!([&first, &again].map(|response| response.header("idempotent-replayed")), [None, Some("true")]);
+    assert_eq!(body_without_timing(&again), body_without_timing(&first));
+    assert!(send(&mut server.connect(), &payment("u2", 50_000)).json()["why"].is_array());
 }
 
 #[test]
-fn requests_are_answered_in_their_order_wherever_they_are_cut() {
+fn pipelined_requests_stay_ordered_at_any_split() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::with_payments(directory.path());
     let rest = [&payment("bb", 50), HEALTH, &payment("c", 500)].concat();
     for cut in (0..rest.len()).step_by(7) {
         let mut client = server.connect();
-        assert_eq!(ask(&mut client, &(payment("a", 5) + &rest[..cut])).json()["user_id"], "a");
+        assert_eq!(send(&mut client, &(payment("a", 5) + &rest[..cut])).json()["user_id"], "a");
         client.write(&rest.as_bytes()[cut..]);
         client.stream.get_ref().shutdown(Shutdown::Write).unwrap();
         let users = [(); 3].map(|()| client.read().json()["user_id"].take());

@@ -1,15 +1,15 @@
 //! Calls with an idempotency key.
 
-use super::{Answer, Server};
+use super::{Response, Server};
 
-fn keyed(server: &Server, procedure: &str, parameters: &str, key: &str) -> Answer {
+fn keyed(server: &Server, procedure: &str, parameters: &str, key: &str) -> Response {
     let path = format!("/api/v1/procedures/{procedure}");
     let body = format!(r#"{{"parameters":{parameters}}}"#);
     server.connect().send("POST", &path, &[("Idempotency-Key", key)], body.as_bytes())
 }
 
 #[test]
-fn a_repetition_gets_the_stored_answer() {
+fn retry_returns_stored_response() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     server.call("ACCOUNTS.insert", r#"[1, "Ada", 10]"#);
@@ -34,17 +34,17 @@ fn a_repetition_gets_the_stored_answer() {
 }
 
 #[test]
-fn the_oldest_makes_room() {
+fn oldest_key_is_evicted() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::with(directory.path(), |config| config.sessions.rows = 2);
     server.call("ACCOUNTS.insert", r#"[1, "Ada", 0]"#);
     let pay = |key: &str| keyed(&server, "Pay", "[1, 1]", key).scalar();
     assert_eq!([pay("a"), pay("b"), pay("a"), pay("b")], [1, 2, 1, 2]);
-    assert_eq!([pay("c"), pay("b"), pay("a")], [3, 2, 4], "a is forgotten, and done again");
+    assert_eq!([pay("c"), pay("b"), pay("a")], [3, 2, 4], "key `a` was evicted, so its call runs again");
 }
 
 #[test]
-fn an_aborted_call_may_be_tried_again() {
+fn aborted_call_can_be_retried() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     assert_eq!(keyed(&server, "Pay", "[1, 5]", "k").error().0, 409);
@@ -54,12 +54,12 @@ fn an_aborted_call_may_be_tried_again() {
 }
 
 #[test]
-fn calls_over_all_partitions_too() {
+fn multi_partition_calls_are_idempotent() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     assert_eq!(keyed(&server, "SetRate", "[7]", "k").scalar(), 2);
     assert_eq!(keyed(&server, "SetRate", "[7]", "k").header("idempotent-replayed"), Some("true"));
-    assert_eq!(keyed(&server, "SetRate", "[7]", "l").error().0, 409, "the key is taken");
+    assert_eq!(keyed(&server, "SetRate", "[7]", "l").error().0, 409, "the primary key already exists");
     assert_eq!(keyed(&server, "SetRate", "[8]", "k").error().1, "idempotency_key_reused");
     drop(server);
     let server = Server::start(directory.path());

@@ -1,15 +1,15 @@
-//! The HTTP port of a whole server in this process, over real sockets.
+//! Tests of the HTTP port of an in-process server, over real sockets.
 
 mod calls;
+mod connections;
 mod console;
+mod cross_site;
 mod deadline;
 mod events;
 mod idempotency;
 mod operators;
-mod peers;
 mod prometheus;
 mod volt_json;
-mod web_page;
 
 use serde_json::Value as Json;
 use std::{
@@ -41,12 +41,12 @@ const DDL: &str = "
         (account INTEGER NOT NULL, amount BIGINT NOT NULL, note VARCHAR(20), part DECIMAL);
 ";
 
-/// Adds to an account and tells the stream; aborts when it would be overdrawn.
+/// Adds `amount` to an account and publishes it to the stream. Aborts if the account would be overdrawn.
 fn pay(tx: &mut Tx<'_>, account: i32, amount: i64) -> Result<i64, Abort> {
     let (accounts, payments) = (tx.tables()[0], tx.tables()[3]);
     let key = [Value::Integer(account)];
     let row = dynamic::find(tx.store(), accounts, &key)?;
-    let mut row = row.ok_or_else(|| Abort::user(format!("there is no account {account}")))?;
+    let mut row = row.ok_or_else(|| Abort::user(format!("account {account} does not exist")))?;
     let Value::BigInt(balance) = row[2] else { panic!("the balance is not NULL") };
     if balance + amount < 0 {
         tx.decided(Decision { hits: 0b100, ..Outcome::Reject.into() });
@@ -62,10 +62,10 @@ fn pay(tx: &mut Tx<'_>, account: i32, amount: i64) -> Result<i64, Abort> {
 }
 
 fn fail(_: &mut Tx<'_>, _: i32) -> Result<i64, Abort> {
-    panic!("on purpose")
+    panic!("intentional panic")
 }
 
-/// Answers with so many rows.
+/// Returns a table with `rows` rows.
 fn many(_: &mut Tx<'_>, _: i32, rows: i32) -> Result<impl FnOnce(&mut Results<'_>) + use<>, Abort> {
     Ok(move |results: &mut Results<'_>| {
         results.table(&TableHeader::new([("N", Type::Integer)]), |table| {
@@ -78,7 +78,7 @@ fn many(_: &mut Tx<'_>, _: i32, rows: i32) -> Result<impl FnOnce(&mut Results<'_
     })
 }
 
-/// Adds a rate everywhere.
+/// Inserts a rate in every partition.
 fn set_rate(tx: &mut MultiTx<'_>, id: i32) -> Result<i64, Abort> {
     let now_us = tx.now_us();
     for partition in 0..tx.partitions() {
@@ -124,7 +124,7 @@ impl Server {
         config.limits.disk_free_bytes = 0;
         change(&mut config);
         let server = Server { node: Some(Node::start(config, registry()).expect("the server starts")) };
-        // Calls are refused until each partition has a leader.
+        // Calls are rejected until each partition has a leader.
         while server.get("/api/v1/health").status != 200 {}
         server
     }
@@ -137,7 +137,7 @@ impl Server {
     }
 
     fn node(&self) -> &Node {
-        self.node.as_ref().expect("it runs until it is dropped")
+        self.node.as_ref().expect("the node runs until it is dropped")
     }
 
     fn address(&self) -> SocketAddr {
@@ -148,16 +148,16 @@ impl Server {
         Client::to(self.address())
     }
 
-    fn get(&self, path: &str) -> Answer {
+    fn get(&self, path: &str) -> Response {
         self.connect().send("GET", path, &[], b"")
     }
 
-    fn post(&self, path: &str, body: &str) -> Answer {
+    fn post(&self, path: &str, body: &str) -> Response {
         self.connect().send("POST", path, &[], body.as_bytes())
     }
 
     /// Calls a procedure with parameters as JSON.
-    fn call(&self, procedure: &str, parameters: &str) -> Answer {
+    fn call(&self, procedure: &str, parameters: &str) -> Response {
         self.post(&format!("/api/v1/procedures/{procedure}"), &format!(r#"{{"parameters":{parameters}}}"#))
     }
 }
@@ -170,13 +170,13 @@ impl Drop for Server {
     }
 }
 
-/// A connection that is kept.
+/// A persistent HTTP connection.
 struct Client {
     stream: BufReader<TcpStream>,
 }
 
 #[derive(Debug)]
-struct Answer {
+struct Response {
     status: u16,
     headers: Vec<(String, String)>,
     body: String,
@@ -185,11 +185,11 @@ struct Answer {
 impl Client {
     fn to(address: SocketAddr) -> Client {
         let stream = TcpStream::connect(address).expect("the server listens");
-        stream.set_read_timeout(Some(Duration::from_secs(60))).expect("not zero");
+        stream.set_read_timeout(Some(Duration::from_secs(60))).expect("the timeout is nonzero");
         Client { stream: BufReader::new(stream) }
     }
 
-    fn send(&mut self, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Answer {
+    fn send(&mut self, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Response {
         let mut request =
             format!("{method} {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n", body.len());
         if !body.is_empty() && !headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("content-type")) {
@@ -202,15 +202,15 @@ impl Client {
     }
 
     fn write(&mut self, bytes: &[u8]) {
-        self.stream.get_mut().write_all(bytes).expect("the server takes it");
+        self.stream.get_mut().write_all(bytes).expect("cannot send the request");
     }
 
-    fn read(&mut self) -> Answer {
+    fn read(&mut self) -> Response {
         let mut lines = Vec::new();
         loop {
             let mut line = String::new();
-            let read = self.stream.read_line(&mut line).expect("an answer");
-            assert!(read > 0, "the server hung up after {lines:?}");
+            let read = self.stream.read_line(&mut line).expect("a response");
+            assert!(read > 0, "the server disconnected after {lines:?}");
             match line.trim_end() {
                 "" => break,
                 line => lines.push(line.to_string()),
@@ -223,11 +223,11 @@ impl Client {
         let length = length.map_or(0, |(_, value)| value.parse().expect("a length"));
         let mut body = vec![0; length];
         self.stream.read_exact(&mut body).expect("the whole body");
-        Answer { status, headers, body: String::from_utf8(body).expect("text") }
+        Response { status, headers, body: String::from_utf8(body).expect("valid UTF-8") }
     }
 }
 
-impl Answer {
+impl Response {
     fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(n, _)| n == name).map(|(_, value)| value.as_str())
     }
@@ -237,14 +237,14 @@ impl Answer {
         serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
 
-    /// The one cell of a call that succeeded.
+    /// Returns the single value of a successful call.
     #[track_caller]
     fn scalar(&self) -> i64 {
         assert_eq!(self.status, 200, "{self:?}");
         self.json()["results"][0]["rows"][0][0].as_i64().expect("a number")
     }
 
-    /// Status, code and parameter of an error.
+    /// Returns the status, code and parameter of an error response.
     #[track_caller]
     fn error(&self) -> (u16, String, Option<String>) {
         let json = self.json();

@@ -1,18 +1,18 @@
-//! Streams, metrics, snapshots and the description of it all.
+//! Operational endpoints: streams, health, metrics, snapshots and the OpenAPI document.
 
 use super::{Server, prometheus::read};
 use serde_json::json;
 
-/// The partition that an account is in, by where its stream rows are.
+/// Returns the first partition that has stream rows.
 fn partition_with_rows(server: &Server) -> u16 {
     let streams = server.get("/api/v1/streams").json();
     let partitions = streams["streams"][0]["partitions"].as_array().unwrap();
-    let full = partitions.iter().find(|p| p["next_offset"].as_i64() > Some(0)).expect("some row");
+    let full = partitions.iter().find(|p| p["next_offset"].as_i64() > Some(0)).expect("a partition has rows");
     full["partition"].as_u64().unwrap() as u16
 }
 
 #[test]
-fn committed_rows_of_a_stream() {
+fn stream_endpoint_returns_committed_rows() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     server.call("ACCOUNTS.insert", r#"[1, "Ada", 10]"#);
@@ -45,21 +45,25 @@ fn committed_rows_of_a_stream() {
 }
 
 #[test]
-fn a_paused_node_says_so() {
+fn health_reports_paused_node() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
-    let pause = |paused| server.node.as_ref().expect("it runs").router().pause(paused);
+    let pause = |paused| server.node.as_ref().expect("the node is running").router().pause(paused);
     pause(true);
     let reply = server.get("/api/v1/health");
     let health = reply.json();
-    assert_eq!((reply.status, &health["status"]), (200, &json!("paused")), "it reads");
-    assert_eq!(health["writes_refused"], "an operator paused it");
+    assert_eq!(
+        (reply.status, &health["status"]),
+        (200, &json!("paused")),
+        "a paused node still serves reads"
+    );
+    assert_eq!(health["writes_refused"], "paused by an operator");
     pause(false);
     assert_eq!(server.get("/api/v1/health").json()["status"], "ok");
 }
 
 #[test]
-fn streams_are_trimmed_to_their_bound() {
+fn streams_are_trimmed_to_row_limit() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::with(directory.path(), |config| config.limits.stream_rows = 3);
     server.call("ACCOUNTS.insert", r#"[1, "Ada", 10]"#);
@@ -79,14 +83,14 @@ fn streams_are_trimmed_to_their_bound() {
 }
 
 #[test]
-fn rows_with_a_time_to_live_go_by_themselves() {
+fn rows_expire_after_ttl() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     assert_eq!(server.call("PASSING.insert", r#"[1, "2001-01-01"]"#).scalar(), 1);
     assert_eq!(server.call("PASSING.insert", r#"[2, "2999-01-01"]"#).scalar(), 1);
     let rows = |server: &Server, id: u32| {
-        let answer = server.call("PASSING.select", &format!("[{id}]")).json();
-        answer["results"][0]["rows"].as_array().map(Vec::len)
+        let response = server.call("PASSING.select", &format!("[{id}]")).json();
+        response["results"][0]["rows"].as_array().map(Vec::len)
     };
     while rows(&server, 1) != Some(0) {}
     let expired = "tollgate_ttl_expired_rows_total{table=\"PASSING\"}";
@@ -97,14 +101,14 @@ fn rows_with_a_time_to_live_go_by_themselves() {
 }
 
 #[test]
-fn metrics_tell_what_happened() {
+fn metrics_reflect_activity() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     server.call("ACCOUNTS.insert", r#"[1, "Ada", 10]"#);
     server.call("RATES.insert", "[1, null]");
     server.call("Pay", "[1, 5]");
     server.call("Pay", "[1, -100]");
-    // Executors show their counters at the next tick, memory a second later.
+    // Executors publish their counters on the next tick, and their memory usage a second later.
     let samples = loop {
         let samples = read(&server.get("/metrics").body);
         if samples.get("tollgate_table_rows{table=\"RATES\"}").is_some_and(|rows| *rows > 0.0) {
@@ -137,18 +141,18 @@ fn metrics_tell_what_happened() {
         assert!(samples.get(series).is_some_and(|value| *value > 0.0), "{series}");
     }
     let sum = samples.keys().find(|series| series.contains("=\"total\"") || series.contains("=\"all\""));
-    assert_eq!(sum, None, "sum() over a metric's labels counts nothing twice");
-    // What they are made of is plain, for whoever wants to show it otherwise.
-    let status = serde_json::to_value(server.node().status()).expect("plain values");
+    assert_eq!(sum, None, "a total label would make sum() count twice");
+    // The status behind the metrics can also be serialized as JSON.
+    let status = serde_json::to_value(server.node().status()).expect("the status is serializable");
     assert_eq!(status["service"]["state"], "ok");
     let procedures = status["calls"]["procedures"].as_array().expect("a list");
-    let pay = procedures.iter().find(|procedure| procedure["name"] == "Pay").expect("it was called");
+    let pay = procedures.iter().find(|procedure| procedure["name"] == "Pay").expect("Pay is listed");
     assert_eq!((&pay["committed"], &pay["rules"][0]["hits"]), (&json!(1), &json!(1)));
     assert_eq!(status["storage"]["tables"][0]["name"], "TOLLGATE_SESSIONS");
 }
 
 #[test]
-fn a_snapshot_on_demand() {
+fn snapshot_on_demand() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     server.call("ACCOUNTS.insert", r#"[1, "Ada", 10]"#);
@@ -162,7 +166,7 @@ fn a_snapshot_on_demand() {
 }
 
 #[test]
-fn everything_is_described() {
+fn documented_endpoints_exist() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     let document = server.get("/openapi.json").json();
@@ -173,8 +177,8 @@ fn everything_is_described() {
     for (method, path, _) in tollgate_api_http::ENDPOINTS {
         let may_be_unknown = path.contains('{');
         let path = path.replace("{name}", "payments").replace("{id}", "t1");
-        let answer = server.connect().send(&method.to_uppercase(), &path, &[], b"");
-        assert_ne!(answer.status, 405, "{method} {path}");
-        assert!(answer.status != 404 || may_be_unknown, "{method} {path}");
+        let response = server.connect().send(&method.to_uppercase(), &path, &[], b"");
+        assert_ne!(response.status, 405, "{method} {path}");
+        assert!(response.status != 404 || may_be_unknown, "{method} {path}");
     }
 }

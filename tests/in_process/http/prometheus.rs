@@ -2,19 +2,19 @@
 
 use std::collections::BTreeMap;
 
-/// A sample's name and labels as written, and its value.
+/// Sample values, keyed by metric name and labels.
 pub(crate) type Samples = BTreeMap<String, f64>;
 
 /// Parses and validates metrics. Each family has one help line and one type line, followed by its samples,
 /// which must be unique and well formed.
 pub(crate) fn read(text: &str) -> Samples {
-    assert!(text.ends_with('\n'), "the last line ends too");
+    assert!(text.ends_with('\n'), "missing final newline");
     let (mut samples, mut family, mut seen) = (Samples::new(), String::new(), Vec::new());
     let mut kind = String::new();
     for line in text.lines() {
         if let Some(rest) = line.strip_prefix("# HELP ") {
             family = rest.split_once(' ').expect("a help text").0.to_string();
-            assert!(!seen.contains(&family), "{family} comes once");
+            assert!(!seen.contains(&family), "duplicate family {family}");
             seen.push(family.clone());
         } else if let Some(rest) = line.strip_prefix("# TYPE ") {
             let (name, found) = rest.split_once(' ').expect("a type");
@@ -26,29 +26,29 @@ pub(crate) fn read(text: &str) -> Samples {
             let name = series.split('{').next().expect("a name");
             assert!(name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_'), "{line}");
             let base = ["_bucket", "_sum", "_count"].iter().find_map(|suffix| name.strip_suffix(suffix));
-            let is_own = name == family || (kind == "histogram" && base == Some(&family));
-            assert!(is_own, "{line} is no sample of {family}");
+            let is_in_family = name == family || (kind == "histogram" && base == Some(&family));
+            assert!(is_in_family, "{line} does not belong to {family}");
             assert_eq!(kind == "counter", name.ends_with("_total"), "{line}");
             labels(series);
             let value: f64 = value.parse().unwrap_or_else(|_| panic!("{line}"));
-            assert!(samples.insert(series.to_string(), value).is_none(), "{line} comes once");
+            assert!(samples.insert(series.to_string(), value).is_none(), "duplicate sample {line}");
         }
     }
     samples
 }
 
-/// Checks that labels are `name="value"`, with only the escapes there are.
+/// Checks that labels have the form `name="value"` and use only valid escapes.
 fn labels(series: &str) {
     let Some((_, labels)) = series.split_once('{') else { return };
     let mut rest = labels.strip_suffix('}').expect("a closing brace");
     while !rest.is_empty() {
         let (name, value) = rest.split_once("=\"").expect("a label");
         assert!(name.trim_start_matches(',').chars().all(|c| c.is_ascii_lowercase() || c == '_'), "{series}");
-        let mut letters = value.char_indices();
+        let mut characters = value.char_indices();
         let end = loop {
-            match letters.next().expect("a closing quote") {
+            match characters.next().expect("a closing quote") {
                 (end, '"') => break end,
-                (_, '\\') => assert!(matches!(letters.next(), Some((_, '\\' | '"' | 'n'))), "{series}"),
+                (_, '\\') => assert!(matches!(characters.next(), Some((_, '\\' | '"' | 'n'))), "{series}"),
                 _ => {}
             }
         };

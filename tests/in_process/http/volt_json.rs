@@ -25,31 +25,31 @@ fn forms_in_query_and_body() {
 }
 
 #[test]
-fn failures_come_with_status_200() {
+fn failed_calls_return_http_200() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     let check = |form: &str, status: i64, text: &str| {
-        let answer = server.post("/api/1.0/", form);
-        assert_eq!(answer.status, 200, "{answer:?}");
-        let json = answer.json();
+        let response = server.post("/api/1.0/", form);
+        assert_eq!(response.status, 200, "{response:?}");
+        let json = response.json();
         assert_eq!((json["status"].as_i64(), json["statusstring"].as_str()), (Some(status), Some(text)));
     };
     check("Procedure=Nothing", -3, "Procedure Nothing was not found");
-    check("Procedure=Pay&Parameters=[9,1]", -1, "VOLTDB ERROR: USER ABORT\n  there is no account 9");
+    check("Procedure=Pay&Parameters=[9,1]", -1, "VOLTDB ERROR: USER ABORT\n  account 9 does not exist");
     check("Procedure=Pay&Parameters=[9]", -2, "parameter amount: is missing: Pay takes 2 parameters");
     let missing = server.get("/api/1.0/?Parameters=[]");
     assert_eq!((missing.status, missing.json()["status"].as_i64()), (400, Some(-3)));
 }
 
 #[test]
-fn system_procedures_too() {
+fn system_procedures_are_callable() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     server.call("ACCOUNTS.insert", r#"[1, "Ada", 10]"#);
     let call = |form: &str| {
-        let answer = server.post("/api/2.0/", form);
-        assert_eq!(answer.status, 200, "{answer:?}");
-        answer.json()
+        let response = server.post("/api/2.0/", form);
+        assert_eq!(response.status, 200, "{response:?}");
+        response.json()
     };
     assert_eq!(call("Procedure=@Ping")["results"], json!({}));
     let topology = call("Procedure=@Statistics&Parameters=[\"TOPO\",0]");
@@ -69,7 +69,7 @@ fn system_procedures_too() {
 }
 
 #[test]
-fn a_get_only_reads() {
+fn get_allows_only_reads() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     let insert = "/api/1.0/?Procedure=ACCOUNTS.insert&Parameters=[1,%22Ada%22,10]";
@@ -78,17 +78,17 @@ fn a_get_only_reads() {
         |text: &str| format!("/api/1.0/?Procedure=@AdHoc&Parameters=[%22{}%22]", text.replace(' ', "%20"));
     let upsert = sql("SELECT 1 FROM accounts; UPSERT INTO accounts VALUES (1, 'Ada', 10)");
     for path in [insert, pay, &upsert, "/api/2.0/?Procedure=@pause", "/api/1.0/?Procedure=@SnapshotSave"] {
-        let answer = server.get(path);
-        assert_eq!(answer.status, 405, "{path}");
-        assert!(answer.json()["statusstring"].as_str().unwrap().contains("by POST"), "{answer:?}");
+        let response = server.get(path);
+        assert_eq!(response.status, 405, "{path}");
+        assert!(response.json()["statusstring"].as_str().unwrap().contains("use POST"), "{response:?}");
     }
     for path in [
         &sql("SELECT COUNT(*) FROM accounts")[..],
         "/api/1.0/?Procedure=ACCOUNTS.select&Parameters=[1]",
         "/api/1.0/?Procedure=@Statistics&Parameters=[%22TABLE%22,0]",
     ] {
-        let answer = server.get(path);
-        assert_eq!((answer.status, answer.json()["status"].as_i64()), (200, Some(1)), "{answer:?}");
+        let response = server.get(path);
+        assert_eq!((response.status, response.json()["status"].as_i64()), (200, Some(1)), "{response:?}");
     }
-    assert_eq!(server.get("/api/1.0/?Procedure=@Ping&jsonp=f").status, 403, "nobody asked for jsonp");
+    assert_eq!(server.get("/api/1.0/?Procedure=@Ping&jsonp=f").status, 403, "JSONP is disabled by default");
 }

@@ -7,7 +7,10 @@ import org.voltdb.client.Client2Config;
 import org.voltdb.client.ClientFactory;
 import org.voltdb.client.ProcCallException;
 
-/** Is told one node of three, and taps until its input ends. It says whenever it has found all three. */
+/**
+ * Connects to one of three nodes and sends taps until stdin closes. Prints a line each time it becomes
+ * connected to all three.
+ */
 public final class RollingRestart {
     public static void main(String[] arguments) throws Exception {
         Thread input = new Thread(() -> new java.util.Scanner(System.in).hasNext());

@@ -10,7 +10,7 @@ import org.voltdb.client.ClientConfig;
 import org.voltdb.client.ClientFactory;
 import org.voltdb.client.VoltBulkLoader.VoltBulkLoader;
 
-/** The bulk loader of both Java clients: batches by partition, rows over old ones, single rows that fail. */
+/** Tests the bulk loader of both Java clients: per-partition batches, upserts and per-row failures. */
 public final class BulkLoader {
     private static final int ROWS = 1000;
 
@@ -46,15 +46,15 @@ public final class BulkLoader {
         places.close();
         Checks.equal(failed, List.of(ROWS), "rows that failed");
 
-        newer(port);
+        loadWithClient2(port);
         Checks.equal(count(client), 2500L, "rows");
-        Checks.isRow(Checks.onlyRow(client.callProcedure("EVERY_TYPE.select", 2999)), 2999);
+        Checks.assertRow(Checks.onlyRow(client.callProcedure("EVERY_TYPE.select", 2999)), 2999);
         client.close();
         System.out.println("done");
     }
 
-    /** The same through the second client. */
-    private static void newer(int port) throws Exception {
+    /** Loads rows through Client2. */
+    private static void loadWithClient2(int port) throws Exception {
         List<Object> failed = Collections.synchronizedList(new ArrayList<>());
         try (Client2 client = ClientFactory.createClient(new Client2Config())) {
             client.connectSync("127.0.0.1", port);

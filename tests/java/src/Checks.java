@@ -5,9 +5,9 @@ import org.voltdb.VoltTable;
 import org.voltdb.client.ClientResponse;
 import org.voltdb.client.ProcCallException;
 
-/** What the Java callers share: plain comparison, and a table with a column of every type. */
+/** Assertions and test data shared by the Java programs. */
 final class Checks {
-    /** Values of every_type after its key: ordinary ones. The last is a time in microseconds. */
+    /** Returns an every_type row with typical values. The timestamp is in microseconds. */
     static Object[] row(int id) {
         return new Object[] {
             id, (byte) 1, (short) 2, 3, id * 10L, 1.5, new java.math.BigDecimal("-1.5"), "row " + id,
@@ -17,19 +17,19 @@ final class Checks {
 
     private Checks() {}
 
-    static void equal(Object actual, Object wanted, String what) {
-        if (!Objects.deepEquals(actual, wanted)) {
-            throw new AssertionError(what + ": " + shown(actual) + " instead of " + shown(wanted));
+    static void equal(Object actual, Object expected, String label) {
+        if (!Objects.deepEquals(actual, expected)) {
+            throw new AssertionError(label + ": got " + format(actual) + ", expected " + format(expected));
         }
     }
 
-    private static String shown(Object value) {
+    private static String format(Object value) {
         return Arrays.deepToString(new Object[] {value});
     }
 
-    static void isTrue(boolean condition, String what) {
+    static void isTrue(boolean condition, String label) {
         if (!condition) {
-            throw new AssertionError(what);
+            throw new AssertionError(label);
         }
     }
 
@@ -39,14 +39,14 @@ final class Checks {
         return response;
     }
 
-    /** The one value of a response that has one table of one row. */
+    /** Returns the value of a response that has one table with one row. */
     static long scalar(ClientResponse response) {
         VoltTable[] tables = succeeded(response).getResults();
         equal(tables.length, 1, "tables");
         return tables[0].asScalarLong();
     }
 
-    /** The only table of a response, at its only row. */
+    /** Returns the only table of a response, positioned at its only row. */
     static VoltTable onlyRow(ClientResponse response) {
         VoltTable[] tables = succeeded(response).getResults();
         equal(tables.length, 1, "tables");
@@ -56,29 +56,29 @@ final class Checks {
         return tables[0];
     }
 
-    static void refused(ClientResponse response, byte status, String word) {
+    static void expectError(ClientResponse response, byte status, String fragment) {
         equal(response.getStatus(), status, "status of: " + response.getStatusString());
         String text = response.getStatusString();
-        isTrue(text != null && text.contains(word), word + " in: " + text);
+        isTrue(text != null && text.contains(fragment), fragment + " in: " + text);
     }
 
-    /** A call that is to be refused; the client throws what the server answered. */
+    /** A call that is expected to throw ProcCallException. */
     interface Call {
         ClientResponse make() throws Exception;
     }
 
-    static void refused(Call call, byte status, String word) throws Exception {
+    static void expectError(Call call, byte status, String fragment) throws Exception {
         try {
             call.make();
         } catch (ProcCallException e) {
-            refused(e.getClientResponse(), status, word);
+            expectError(e.getClientResponse(), status, fragment);
             return;
         }
-        throw new AssertionError("a call was not refused: " + word);
+        throw new AssertionError("expected the call to fail with: " + fragment);
     }
 
-    /** A row of every_type as {@link #row} makes it. */
-    static void isRow(VoltTable table, int id) {
+    /** Asserts that the current row equals the result of {@link #row}. */
+    static void assertRow(VoltTable table, int id) {
         equal((int) table.getLong("ID"), id, "ID");
         equal(table.getLong("TINY"), 1L, "TINY");
         equal(table.getLong("SMALL"), 2L, "SMALL");

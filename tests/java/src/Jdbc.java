@@ -10,7 +10,7 @@ import java.sql.Statement;
 import java.util.HashSet;
 import java.util.Set;
 
-/** The JDBC driver in VoltDB's jar: statements, prepared statements, procedures, metadata. */
+/** Tests VoltDB's JDBC driver: statements, prepared statements, procedures and metadata. */
 public final class Jdbc {
     private Jdbc() {}
 
@@ -40,7 +40,7 @@ public final class Jdbc {
             }
             try {
                 statement.executeQuery("SELECT * FROM nowhere");
-                throw new AssertionError("a table that isn't there");
+                throw new AssertionError("querying an unknown table must fail");
             } catch (SQLException e) {
                 Checks.isTrue(e.getMessage().toLowerCase().contains("nowhere"), e.getMessage());
             }
@@ -86,8 +86,8 @@ public final class Jdbc {
 
     private static void metadata(Connection connection) throws SQLException {
         DatabaseMetaData metadata = connection.getMetaData();
-        Checks.isTrue(!metadata.getDatabaseProductName().isEmpty(), "a name");
-        Checks.isTrue(metadata.getDatabaseMajorVersion() >= 0, "a version");
+        Checks.isTrue(!metadata.getDatabaseProductName().isEmpty(), "product name");
+        Checks.isTrue(metadata.getDatabaseMajorVersion() >= 0, "major version");
         Checks.isTrue(names(metadata.getTables(null, null, "%", null), "TABLE_NAME").contains("EVERY_TYPE"), "tables");
         Set<String> columns = names(metadata.getColumns(null, null, "EVERY_TYPE", "%"), "COLUMN_NAME");
         Checks.equal(columns.size(), 10, "columns");

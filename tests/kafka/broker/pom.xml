@@ -1,6 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Apache Kafka's own broker, against which the callers under tests/kafka are checked,
-        and to which is exported. -->
+<!-- The Apache Kafka broker: the reference for the programs in tests/kafka, and the export tests' target. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>tollgate</groupId>
@@ -27,7 +26,7 @@
       <artifactId>kafka-tools</artifactId>
       <version>${kafka.version}</version>
     </dependency>
-    <!-- The broker doesn't start without them, and doesn't bring them. -->
+    <!-- The broker needs these at run time but does not declare them as dependencies. -->
     <dependency>
       <groupId>ch.qos.reload4j</groupId>
       <artifactId>reload4j</artifactId>

@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- What the Java caller under tests/kafka/java needs; `cargo xtask tools` fetches it for each version that is tested. -->
+<!-- Dependencies of tests/kafka/java. `cargo xtask tools` fetches each tested version. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>tollgate</groupId>

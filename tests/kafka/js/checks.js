@@ -1,4 +1,4 @@
-// The command line, comparison, waiting, and the records that are sent.
+// Command-line parsing, assertions, polling and test records.
 "use strict";
 
 const assert = require("node:assert/strict");
@@ -6,7 +6,7 @@ const crypto = require("node:crypto");
 const fs = require("node:fs");
 const { parseArgs } = require("node:util");
 
-/** BOOTSTRAP SCENARIO [ARGUMENT…] [--sasl MECHANISM --user NAME --password WORD] [--ca FILE] */
+/** Parses BOOTSTRAP SCENARIO [ARGUMENT…] [--sasl MECHANISM --user NAME --password PASSWORD] [--ca FILE]. */
 function commandLine() {
   const options = {};
   for (const name of ["sasl", "user", "password", "ca", "deadline"]) options[name] = { type: "string" };
@@ -25,16 +25,16 @@ function commandLine() {
 const unique = (name) => `${name}-${crypto.randomBytes(6).toString("hex")}`;
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
-/** Waits for what the server or a consumer brings about. */
-async function until(what, condition, seconds = 20) {
+/** Polls a condition until it holds, and fails on timeout. */
+async function until(label, condition, seconds = 20) {
   const deadline = Date.now() + seconds * 1000;
   while (!(await condition())) {
-    assert(Date.now() < deadline, `not within ${seconds} s: ${what}`);
+    assert(Date.now() < deadline, `timed out after ${seconds} s: ${label}`);
     await sleep(20);
   }
 }
 
-/** Null keys, null values, empty ones, values that compress well, repeated headers, explicit timestamps. */
+/** Returns records with null keys; null, empty and compressible values; repeated headers; and timestamps. */
 function recordsFor(codec) {
   const firstMs = Date.now() - 3_600_000;
   return Array.from({ length: 200 }, (_, number) => ({
@@ -48,8 +48,8 @@ function recordsFor(codec) {
 
 const text = (buffer) => (buffer === null || buffer === undefined ? null : buffer.toString());
 
-/** A message that came, in the form in which records are sent. */
-function plain({ partition, message }) {
+/** Converts a consumed message to the shape of a produced record. */
+function toRecord({ partition, message }) {
   const headers = Object.entries(message.headers ?? {}).map(([name, value]) => [
     name,
     Array.isArray(value) ? value.map(text) : text(value),
@@ -63,31 +63,28 @@ function plain({ partition, message }) {
   };
 }
 
-/**
- * Compares everything: per partition the records sent to it, in that order, with offsets that have no
- * gap.
- */
+/** Asserts that each partition holds the records sent to it, in order and with consecutive offsets. */
 function sameRecords(received, sent) {
   for (let partition = 0; partition < 4; partition++) {
     const found = received.filter((entry) => entry.partition === partition);
-    const wanted = sent.filter((record) => record.partition === partition);
-    assert.equal(found.length, wanted.length, `records in partition ${partition}`);
+    const expected = sent.filter((record) => record.partition === partition);
+    assert.equal(found.length, expected.length, `records in partition ${partition}`);
     found.forEach((entry, position) => {
       assert.equal(entry.message.offset, String(position), `offset in partition ${partition}`);
-      assert.deepEqual(plain(entry), wanted[position], `partition ${partition}, record ${position}`);
+      assert.deepEqual(toRecord(entry), expected[position], `partition ${partition}, record ${position}`);
     });
   }
 }
 
-/** Text as a string; bytes that aren't UTF-8 as an object with their base64. */
+/** Returns bytes as a string if they are valid UTF-8, or else as a base64 object. */
 function readable(buffer) {
   if (buffer === null || buffer === undefined) return null;
   const found = buffer.toString();
   return Buffer.from(found).equals(buffer) ? found : { base64: buffer.toString("base64") };
 }
 
-/** A message as a line of JSON. */
-function shown({ partition, message }) {
+/** Formats a message as one line of JSON. */
+function toJson({ partition, message }) {
   const headers = Object.entries(message.headers ?? {}).flatMap(([name, values]) =>
     [values].flat().map((value) => [name, readable(value)]),
   );
@@ -101,4 +98,4 @@ function shown({ partition, message }) {
   });
 }
 
-module.exports = { commandLine, unique, sleep, until, recordsFor, sameRecords, shown };
+module.exports = { commandLine, unique, sleep, until, recordsFor, sameRecords, toJson };

@@ -1,9 +1,9 @@
-// KafkaJS as it comes from npm. It brings only gzip, so that and no compression are tried.
+// Runs the scenarios with KafkaJS. Its only built-in codec is gzip, so the others are not tested.
 "use strict";
 
 const assert = require("node:assert/strict");
 const { CompressionTypes, ConfigResourceTypes, Kafka, Partitioners, logLevel } = require("kafkajs");
-const { commandLine, unique, sleep, until, recordsFor, sameRecords, shown } = require("./checks.js");
+const { commandLine, unique, sleep, until, recordsFor, sameRecords, toJson } = require("./checks.js");
 
 const options = commandLine();
 const kafka = new Kafka({ ...options.settings, logLevel: logLevel.NOTHING });
@@ -26,7 +26,7 @@ async function sendAll(topic, messages, { compression = CompressionTypes.None, i
   await producer.disconnect();
 }
 
-/** A consumer of a group that collects what it gets, and knows which partitions it has. */
+/** A consumer group member that tracks its received messages and assigned partitions. */
 class Member {
   constructor(groupId, topic, { autoCommit = true } = {}) {
     Object.assign(this, { topic, autoCommit, received: [], partitions: [], failure: null });
@@ -63,14 +63,14 @@ class Member {
 
 async function readAll(topic, count) {
   const reader = await new Member(unique("reader"), topic).start();
-  await until(`${count} records come`, () => reader.values().length >= count);
-  await sleep(200); // nothing else may come
+  await until(`${count} records are received`, () => reader.values().length >= count);
+  await sleep(200); // Catch unexpected extra records.
   await reader.end();
   return reader.received;
 }
 
-function keyed(word, count) {
-  return Array.from({ length: count }, (_, number) => ({ key: `key ${number}`, value: `${word} ${number}` }));
+function keyed(prefix, count) {
+  return Array.from({ length: count }, (_, number) => ({ key: `key ${number}`, value: `${prefix} ${number}` }));
 }
 
 const valuesOf = (messages) => messages.map(({ value }) => value).sort();
@@ -102,34 +102,34 @@ async function group() {
   const topic = unique("group");
   const name = unique("group");
   await createTopic(topic, 4);
-  const [stays, leaves] = await Promise.all([new Member(name, topic).start(), new Member(name,
+  const [remaining, leaving] = await Promise.all([new Member(name, topic).start(), new Member(name,
       topic).start()]);
   await until("two consumers share four partitions", () =>
-    stays.partitions.length === 2 && new Set([...stays.partitions, ...leaves.partitions]).size === 4);
+    remaining.partitions.length === 2 && new Set([...remaining.partitions, ...leaving.partitions]).size === 4);
   const first = keyed("first", 200);
   await sendAll(topic, first);
-  const both = () => [...stays.values(), ...leaves.values()];
-  await until("both get everything", () => new Set(both()).size >= 200);
-  assert.deepEqual(both().sort(), valuesOf(first), "first records, once each");
+  const both = () => [...remaining.values(), ...leaving.values()];
+  await until("all records are received", () => new Set(both()).size >= 200);
+  assert.deepEqual(both().sort(), valuesOf(first), "first batch, exactly once");
 
   const second = keyed("second", 200);
   await sendAll(topic, second);
-  await leaves.end();
-  await until("the one that stays takes over",
-      () => new Set(both()).size >= 400 && stays.partitions.length === 4);
+  await leaving.end();
+  await until("the remaining member takes over",
+      () => new Set(both()).size >= 400 && remaining.partitions.length === 4);
   assert.deepEqual([...new Set(both())].sort(), valuesOf([...first, ...second]), "at least once");
   await until("everything is committed", async () => {
     const [{ partitions }] = await admin.fetchOffsets({ groupId: name, topics: [topic] });
     return partitions.reduce((sum, { offset }) => sum + Number(offset), 0) === 400;
   });
-  await stays.end();
+  await remaining.end();
 
   const third = keyed("third", 50);
   await sendAll(topic, third);
   const later = await new Member(name, topic).start();
-  await until("the group goes on behind what it committed", () => later.values().length >= 50);
+  await until("the group resumes at its committed offsets", () => later.values().length >= 50);
   await later.end();
-  assert.deepEqual(later.values().sort(), valuesOf(third), "third records, and none before them");
+  assert.deepEqual(later.values().sort(), valuesOf(third), "only the third batch");
   await admin.deleteTopics({ topics: [topic] });
 }
 
@@ -141,16 +141,16 @@ async function seek() {
   await sendAll(topic, Array.from({ length: 100 }, (_, number) => (
     { partition: 0, value: String(number), timestamp: String(firstMs + number * 1000) })));
   const [ends] = await admin.fetchTopicOffsets(topic);
-  assert.deepEqual([ends.low, ends.high], ["0", "100"], "beginning and end");
+  assert.deepEqual([ends.low, ends.high], ["0", "100"], "start and end offsets");
   const atTime = async (ms) => (await admin.fetchTopicOffsetsByTimestamp(topic, ms))[0].offset;
   assert.equal(await atTime(firstMs + 40_500), "41", "the offset for a time between two records");
-  assert.equal(await atTime(firstMs + 40_000), "40", "the offset for a record's very time");
+  assert.equal(await atTime(firstMs + 40_000), "40", "the offset for an exact timestamp");
   assert.equal(await atTime(firstMs + 100_000), "100",
-      "for a time after all records this client takes the end");
+      "KafkaJS returns the end offset for a time after all records");
 
   const committed = async () => (await admin.fetchOffsets({ groupId: name,
       topics: [topic] }))[0].partitions[0];
-  assert.equal((await committed()).offset, "-1", "committed before any commit");
+  assert.equal((await committed()).offset, "-1", "offset before the first commit");
   const reader = await new Member(name, topic, { autoCommit: false }).start();
   for (const offset of ["70", "3"]) {
     reader.received.length = 0;
@@ -162,8 +162,8 @@ async function seek() {
   await sleep(300);
   reader.received.length = 0;
   await sendAll(topic, [{ partition: 0, value: "one more" }]);
-  await until("what comes after seeking to the end", () => reader.values().length > 0);
-  assert.deepEqual(reader.received.map(({ message }) => message.offset), ["100"], "its offset");
+  await until("a new record after seeking to the end", () => reader.values().length > 0);
+  assert.deepEqual(reader.received.map(({ message }) => message.offset), ["100"], "new offset");
   await reader.consumer.commitOffsets([{ topic, partition: 0, offset: "42", metadata: "half" }]);
   await reader.end();
   assert.deepEqual(await committed(), { partition: 0, offset: "42", metadata: "half" }, "committed");
@@ -173,9 +173,9 @@ async function seek() {
 async function administration() {
   const topic = unique("admin");
   const name = unique("admin");
-  assert.equal(await createTopic(topic, 3, [{ name: "retention.ms", value: "3600000" }]), true, "it is new");
+  assert.equal(await createTopic(topic, 3, [{ name: "retention.ms", value: "3600000" }]), true, "created");
   await until("the topic is listed", async () => (await admin.listTopics()).includes(topic));
-  assert.equal(await createTopic(topic, 3), false, "creating it again is refused");
+  assert.equal(await createTopic(topic, 3), false, "creating an existing topic must fail");
   const partitions = async () => (await admin.fetchTopicMetadata({ topics: [topic] })).topics[0].partitions;
   assert.equal((await partitions()).length, 3, "partitions");
   await admin.createPartitions({ topicPartitions: [{ topic, count: 5 }] });
@@ -201,37 +201,37 @@ async function administration() {
   const [offsets] = await admin.fetchOffsets({ groupId: name, topics: [topic] });
   assert.equal(offsets.partitions.find(({ partition }) => partition === 0).offset, "1", "the group's offset");
   await admin.deleteGroups([name]);
-  await until("the group is gone", async () => !(await listed()));
+  await until("the group is deleted", async () => !(await listed()));
   await admin.deleteTopics({ topics: [topic] });
-  await until("the topic is gone", async () => !(await admin.listTopics()).includes(topic));
+  await until("the topic is deleted", async () => !(await admin.listTopics()).includes(topic));
 }
 
-/** Lines `card,amount,station` go to RECHARGE, lines `train,station,state,time` to TRAINTOPIC. */
+/** Sends `card,amount,station` lines to RECHARGE and `train,station,state,time` lines to TRAINTOPIC. */
 async function recharge(...lines) {
   for (const line of lines) {
     await sendAll(line.split(",").length === 3 ? "RECHARGE" : "TRAINTOPIC", [{ key: null, value: line }]);
   }
 }
 
-/** Prints exactly that many records and commits behind them. */
+/** Prints exactly `count` records and commits their offsets. */
 async function read(topic, count, groupId) {
-  const behind = new Map();
+  const nextOffsets = new Map();
   let left = Number(count);
   const reader = await new Member(groupId, topic, { autoCommit: false }).start(async (entry) => {
     if (left === 0) return;
-    console.log(shown(entry));
-    behind.set(entry.partition, String(Number(entry.message.offset) + 1));
+    console.log(toJson(entry));
+    nextOffsets.set(entry.partition, String(Number(entry.message.offset) + 1));
     left -= 1;
   });
   await until(`${count} records`, () => reader.values() && left === 0, options.deadlineSeconds);
-  await reader.consumer.commitOffsets([...behind].map(([partition, offset]) => ({ topic, partition,
+  await reader.consumer.commitOffsets([...nextOffsets].map(([partition, offset]) => ({ topic, partition,
       offset })));
   await reader.end();
 }
 
 async function denied() {
   const failure = await kafka.producer().connect().then(() => null, (error) => error);
-  assert(failure, "a wrong password is refused");
+  assert(failure, "a wrong password must be rejected");
   assert.equal(failure.name, "KafkaJSSASLAuthenticationError", String(failure));
 }
 
@@ -240,16 +240,16 @@ const scenarios = { compressions, group, seek, admin: administration, idempotent
 async function main() {
   if (options.scenario !== "denied") await admin.connect();
   for (const name of options.scenario.split(",")) {
-    assert(scenarios[name], `no scenario ${name}`);
-    const began = Date.now();
+    assert(scenarios[name], `unknown scenario ${name}`);
+    const started = Date.now();
     await scenarios[name](...options.rest);
-    console.log(`${name}: ${((Date.now() - began) / 1000).toFixed(1)} s`);
+    console.log(`${name}: ${((Date.now() - started) / 1000).toFixed(1)} s`);
   }
   console.log("done");
 }
 
 setTimeout(() => {
-  console.log(`FAILED: not done after ${options.deadlineSeconds} s`);
+  console.log(`FAILED: timed out after ${options.deadlineSeconds} s`);
   process.exit(1);
 }, options.deadlineSeconds * 1000);
 main().then(

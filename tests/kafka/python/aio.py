@@ -1,5 +1,6 @@
-"""aiokafka as it comes from PyPI. Its event loop runs on a thread of its own, so that its heartbeats go on
-while the checks wait. Usage: see kafka_checks.py."""
+"""Runs the scenarios with aiokafka. See kafka_checks.py for usage.
+
+The event loop runs on a separate thread, so that heartbeats continue while a scenario blocks."""
 
 import asyncio
 import ssl
@@ -22,24 +23,24 @@ def wait(coroutine):
     return asyncio.run_coroutine_threadsafe(coroutine, LOOP).result()
 
 
-def made(kind, settings):
-    """Makes and starts a producer, consumer or admin client; they want to be made inside the loop."""
+def start_client(kind, settings):
+    """Creates and starts a producer, consumer or admin client, which must happen inside the event loop."""
 
     async def make():
-        thing = kind(**settings)
+        instance = kind(**settings)
         try:
-            await thing.start()
+            await instance.start()
         except BaseException:
-            await (thing.close() if hasattr(thing, "close") else thing.stop())
+            await (instance.close() if hasattr(instance, "close") else instance.stop())
             raise
-        return thing
+        return instance
 
     return wait(make())
 
 
 class AioProducer:
     def __init__(self, settings):
-        self.producer, self.sent = made(AIOKafkaProducer, settings), []
+        self.producer, self.sent = start_client(AIOKafkaProducer, settings), []
 
     def send(self, topic, record):
         self.sent.append(
@@ -65,7 +66,7 @@ class AioProducer:
 
 class AioConsumer:
     def __init__(self, settings):
-        self.consumer = made(AIOKafkaConsumer, settings)
+        self.consumer = start_client(AIOKafkaConsumer, settings)
 
     def subscribe(self, topic):
         self.consumer.subscribe([topic])
@@ -97,19 +98,19 @@ class AioConsumer:
     def seek(self, topic, partition, offset):
         self.consumer.seek(TopicPartition(topic, partition), offset)
 
-    def first_and_end(self, topic, partition):
-        place = TopicPartition(topic, partition)
-        first, end = wait(self.consumer.beginning_offsets([place])), wait(
-            self.consumer.end_offsets([place])
+    def watermarks(self, topic, partition):
+        tp = TopicPartition(topic, partition)
+        first, end = wait(self.consumer.beginning_offsets([tp])), wait(
+            self.consumer.end_offsets([tp])
         )
-        return first[place], end[place]
+        return first[tp], end[tp]
 
     def offset_for_time(self, topic, partition, timestamp_ms):
-        place = TopicPartition(topic, partition)
-        answer = wait(self.consumer.offsets_for_times({place: timestamp_ms}))[place]
-        return answer and answer.offset
+        tp = TopicPartition(topic, partition)
+        response = wait(self.consumer.offsets_for_times({tp: timestamp_ms}))[tp]
+        return response and response.offset
 
-    def commit_behind(self, topic, record):
+    def commit_after(self, topic, record):
         wait(self.consumer.commit({TopicPartition(topic, record.partition): record.offset + 1}))
 
     def committed(self, topic, partition):
@@ -123,7 +124,7 @@ class AioClient:
     codecs = ["none", "gzip", "snappy", "lz4", "zstd"]
     can_be_idempotent = True
     null_headers = True
-    too_late = (CommitFailedError, RebalanceInProgressError)
+    rebalance_errors = (CommitFailedError, RebalanceInProgressError)
 
     def __init__(self, options):
         self.settings = {"bootstrap_servers": options.bootstrap, "security_protocol": options.protocol}
@@ -135,12 +136,12 @@ class AioClient:
             }
         if options.ca:
             self.settings |= {"ssl_context": ssl.create_default_context(cafile=options.ca)}
-        self.the_admin = None
+        self.cached_admin = None
 
     @property
     def admin(self):
-        self.the_admin = self.the_admin or made(AIOKafkaAdminClient, self.settings)
-        return self.the_admin
+        self.cached_admin = self.cached_admin or start_client(AIOKafkaAdminClient, self.settings)
+        return self.cached_admin
 
     def producer(self, codec="none", idempotent=False):
         return AioProducer(
@@ -166,14 +167,14 @@ class AioClient:
         )
 
     def create_topic(self, name, partitions, configs=None):
-        answer = wait(
+        response = wait(
             self.admin.create_topics([NewTopic(name, partitions, 1, topic_configs=configs or {})])
         )
-        for _name, code, _message in answer.topic_errors:
+        for _name, code, _message in response.topic_errors:
             if code:
                 raise for_code(code)
 
-    def create_again_is_refused(self, name):
+    def rejects_duplicate_topic(self, name):
         try:
             self.create_topic(name, 1)
         except TopicAlreadyExistsError:
@@ -194,8 +195,8 @@ class AioClient:
         return len(topic["partitions"])
 
     def topic_config(self, name):
-        (answer,) = wait(self.admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, name)]))
-        ((_code, _message, _type, _name, entries),) = answer.resources
+        (response,) = wait(self.admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, name)]))
+        ((_code, _message, _type, _name, entries),) = response.resources
         return {entry[0]: entry[1] for entry in entries}
 
     def cluster(self):
@@ -206,24 +207,24 @@ class AioClient:
         return [group[0] for group in wait(self.admin.list_consumer_groups())]
 
     def group_state(self, name):
-        (answer,) = wait(self.admin.describe_consumer_groups([name]))
-        ((code, _name, state, *_rest),) = answer.groups
+        (response,) = wait(self.admin.describe_consumer_groups([name]))
+        ((code, _name, state, *_rest),) = response.groups
         equal(code, 0, "describing the group")
         return state
 
     def group_offsets(self, name):
-        answer = wait(self.admin.list_consumer_group_offsets(name))
-        return {(place.topic, place.partition): entry.offset for place, entry in answer.items()}
+        response = wait(self.admin.list_consumer_group_offsets(name))
+        return {(tp.topic, tp.partition): entry.offset for tp, entry in response.items()}
 
     def denied(self):
-        """This client only logs why it can't connect."""
-        said = Log("aiokafka")
-        said.of(lambda: made(AIOKafkaProducer, self.settings))
+        """Checks the log for an authentication error, because aiokafka reports the cause only there."""
+        log = Log("aiokafka")
+        log.capture(lambda: start_client(AIOKafkaProducer, self.settings))
         true(
-            said.has_one_of("AuthenticationFailed", "Authentication failed"),
-            f"an authentication error: {said.lines}",
+            log.has_one_of("AuthenticationFailed", "Authentication failed"),
+            f"expected an authentication error: {log.lines}",
         )
 
 
 options = kafka_checks.arguments()
-kafka_checks.finish(scenarios(AioClient(options)), options)
+kafka_checks.run_scenarios(scenarios(AioClient(options)), options)

@@ -1,5 +1,6 @@
-"""confluent-kafka with its schema registry client and its Avro serializers, as they come from PyPI. Usage:
-see kafka_checks.py; the first argument of each scenario is the registry's address."""
+"""Tests the schema registry client and Avro serializers of confluent-kafka.
+
+See kafka_checks.py for usage. The first argument of each scenario is the registry's address."""
 
 import json
 
@@ -24,46 +25,46 @@ def connect(registry):
     return SchemaRegistryClient({"url": f"http://{registry}"})
 
 
-def refused(code, call):
+def expect_error(code, call):
     try:
         call()
     except SchemaRegistryError as error:
-        equal(error.error_code, code, "the refusal's number")
+        equal(error.error_code, code, "error code")
     else:
-        raise AssertionError(f"{code} was expected")
+        raise AssertionError(f"expected error {code}")
 
 
 def registry(address):
-    """A subject's life: versions, what is compatible, deletion."""
+    """Checks the lifecycle of a subject: versions, compatibility and deletion."""
     client, subject = connect(address), unique("life")
     first = Schema(record("Life", a="int"), "AVRO")
-    number = client.register_schema(subject, first)
-    equal(client.register_schema(subject, first), number, "the same schema again")
-    equal(json.loads(client.get_schema(number).schema_str), json.loads(first.schema_str), "by its number")
+    schema_id = client.register_schema(subject, first)
+    equal(client.register_schema(subject, first), schema_id, "the same schema again")
+    equal(json.loads(client.get_schema(schema_id).schema_str), json.loads(first.schema_str), "lookup by ID")
     wider = json.loads(record("Life", a="int"))
     wider["fields"].append({"name": "b", "type": ["null", "string"], "default": None})
     wider = Schema(json.dumps(wider), "AVRO")
-    true(client.test_compatibility(subject, wider), "a field with a default may be added")
+    true(client.test_compatibility(subject, wider), "adding a field with a default is compatible")
     other = Schema(record("Life", a="int", c="string"), "AVRO")
-    true(not client.test_compatibility(subject, other), "one without a default may not")
-    refused(409, lambda: client.register_schema(subject, other))
-    equal(client.register_schema(subject, wider), number + 1, "the next number")
+    true(not client.test_compatibility(subject, other), "adding a required field is incompatible")
+    expect_error(409, lambda: client.register_schema(subject, other))
+    equal(client.register_schema(subject, wider), schema_id + 1, "the next ID")
     equal(client.get_versions(subject), [1, 2], "versions")
-    equal(client.get_latest_version(subject).schema_id, number + 1, "the latest version")
+    equal(client.get_latest_version(subject).schema_id, schema_id + 1, "the latest version")
     equal(client.lookup_schema(subject, first).version, 1, "a schema's version")
     client.set_compatibility(subject, "NONE")
-    equal(client.get_compatibility(subject), "NONE", "what is asked of the subject")
-    equal(client.register_schema(subject, other), number + 2, "anything goes now")
+    equal(client.get_compatibility(subject), "NONE", "compatibility level")
+    equal(client.register_schema(subject, other), schema_id + 2, "level NONE accepts any schema")
     true(subject in client.get_subjects(), "the subject is listed")
-    equal(client.delete_version(subject, 3), 3, "the version that is deleted")
-    refused(40402, lambda: client.get_version(subject, 3))
-    equal(client.delete_subject(subject), [1, 2], "the versions that are deleted")
-    refused(40401, lambda: client.get_versions(subject))
-    refused(40403, lambda: client.get_schema(1_000_000))
+    equal(client.delete_version(subject, 3), 3, "deleted version")
+    expect_error(40402, lambda: client.get_version(subject, 3))
+    equal(client.delete_subject(subject), [1, 2], "deleted versions")
+    expect_error(40401, lambda: client.get_versions(subject))
+    expect_error(40403, lambda: client.get_schema(1_000_000))
 
 
 def produce(address, topic, *lines):
-    """Sends records whose fields are written as numbers with commas between."""
+    """Sends an Avro record for each `station_id,card_id,amount` line."""
     names = ["station_id", "card_id", "amount"]
     schema = record("Recharge", note="string", **{name: "int" for name in names})
     serializer = AvroSerializer(connect(address), schema)
@@ -77,8 +78,8 @@ def produce(address, topic, *lines):
     equal(failures, [], "failed deliveries")
 
 
-def strangers(_address, topic, *values):
-    """Sends bytes as they are, in hexadecimal."""
+def produce_raw(_address, topic, *values):
+    """Sends hex-encoded values as raw bytes, bypassing the Avro serializer."""
     producer = Producer({"bootstrap.servers": options.bootstrap})
     for value in values:
         producer.produce(topic, bytes.fromhex(value))
@@ -86,7 +87,7 @@ def strangers(_address, topic, *values):
 
 
 def read(address, topic, count):
-    """Prints records as JSON, a line each."""
+    """Prints records as JSON, one per line."""
     deserializer = AvroDeserializer(connect(address))
     consumer = Consumer(
         {
@@ -99,11 +100,11 @@ def read(address, topic, count):
     seen = 0
     while seen < int(count):
         for message in consumer.consume(100, 5.0):
-            true(message.error() is None, f"a record and no {message.error()}")
+            true(message.error() is None, f"consumer error: {message.error()}")
             context = SerializationContext(topic, MessageField.VALUE)
             print(json.dumps(deserializer(message.value(), context), default=str))
             seen += 1
     consumer.close()
 
 
-kafka_checks.finish({call.__name__: call for call in (registry, produce, strangers, read)}, options)
+kafka_checks.run_scenarios({call.__name__: call for call in (registry, produce, produce_raw, read)}, options)

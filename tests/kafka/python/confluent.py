@@ -1,4 +1,4 @@
-"""confluent-kafka (librdkafka) as it comes from PyPI. Usage: see kafka_checks.py."""
+"""Runs the scenarios with confluent-kafka (librdkafka). See kafka_checks.py for usage."""
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka import ConsumerGroupTopicPartitions, TopicCollection
@@ -8,11 +8,11 @@ import kafka_checks
 from kafka_checks import Record, equal, true, until
 from scenarios import scenarios
 
-TOO_LATE = (KafkaError.REBALANCE_IN_PROGRESS, KafkaError.ILLEGAL_GENERATION, KafkaError.UNKNOWN_MEMBER_ID)
+REBALANCE_ERRORS = (KafkaError.REBALANCE_IN_PROGRESS, KafkaError.ILLEGAL_GENERATION, KafkaError.UNKNOWN_MEMBER_ID)
 
 
-class TooLate(Exception):
-    """A commit while the group's partitions are being shared anew."""
+class RebalanceError(Exception):
+    """A commit failed because the group is rebalancing."""
 
 
 class ConfluentProducer:
@@ -74,28 +74,28 @@ class ConfluentConsumer:
     def seek(self, topic, partition, offset):
         self.consumer.seek(TopicPartition(topic, partition, offset))
 
-    def first_and_end(self, topic, partition):
+    def watermarks(self, topic, partition):
         return self.consumer.get_watermark_offsets(TopicPartition(topic, partition), timeout=10)
 
     def offset_for_time(self, topic, partition, timestamp_ms):
-        (answer,) = self.consumer.offsets_for_times(
+        (response,) = self.consumer.offsets_for_times(
             [TopicPartition(topic, partition, timestamp_ms)], timeout=10
         )
-        return answer.offset if answer.offset >= 0 else None
+        return response.offset if response.offset >= 0 else None
 
-    def commit_behind(self, topic, record):
+    def commit_after(self, topic, record):
         position = TopicPartition(topic, record.partition, record.offset + 1)
         try:
-            answers = self.consumer.commit(offsets=[position], asynchronous=False)
+            responses = self.consumer.commit(offsets=[position], asynchronous=False)
         except KafkaException as failure:
-            if failure.args[0].code() in TOO_LATE:
-                raise TooLate from failure
+            if failure.args[0].code() in REBALANCE_ERRORS:
+                raise RebalanceError from failure
             raise
-        equal([answer.error for answer in answers], [None], "commit")
+        equal([response.error for response in responses], [None], "commit")
 
     def committed(self, topic, partition):
-        (answer,) = self.consumer.committed([TopicPartition(topic, partition)], timeout=10)
-        return answer.offset if answer.offset >= 0 else None
+        (response,) = self.consumer.committed([TopicPartition(topic, partition)], timeout=10)
+        return response.offset if response.offset >= 0 else None
 
     def close(self):
         self.consumer.close()
@@ -105,7 +105,7 @@ class ConfluentClient:
     codecs = ["none", "gzip", "snappy", "lz4", "zstd"]
     can_be_idempotent = True
     null_headers = True
-    too_late = TooLate
+    rebalance_errors = RebalanceError
 
     def __init__(self, options):
         self.settings = {"bootstrap.servers": options.bootstrap, "security.protocol": options.protocol}
@@ -138,10 +138,10 @@ class ConfluentClient:
         )
 
     def create_topic(self, name, partitions, configs=None):
-        (answer,) = self.admin.create_topics([NewTopic(name, partitions, 1, config=configs or {})]).values()
-        answer.result(10)
+        (response,) = self.admin.create_topics([NewTopic(name, partitions, 1, config=configs or {})]).values()
+        response.result(10)
 
-    def create_again_is_refused(self, name):
+    def rejects_duplicate_topic(self, name):
         try:
             self.create_topic(name, 1)
         except KafkaException as failure:
@@ -166,8 +166,8 @@ class ConfluentClient:
         return len(description.partitions)
 
     def topic_config(self, name):
-        (answer,) = self.admin.describe_configs([ConfigResource(ConfigResource.Type.TOPIC, name)]).values()
-        return {key: entry.value for key, entry in answer.result(10).items()}
+        (response,) = self.admin.describe_configs([ConfigResource(ConfigResource.Type.TOPIC, name)]).values()
+        return {key: entry.value for key, entry in response.result(10).items()}
 
     def cluster(self):
         cluster = self.admin.describe_cluster().result(10)
@@ -180,10 +180,10 @@ class ConfluentClient:
         return self.admin.describe_consumer_groups([name])[name].result(10).state.name.capitalize()
 
     def group_offsets(self, name):
-        answer = self.admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(name)])[name].result(
+        response = self.admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(name)])[name].result(
             10
         )
-        return {(entry.topic, entry.partition): entry.offset for entry in answer.topic_partitions}
+        return {(entry.topic, entry.partition): entry.offset for entry in response.topic_partitions}
 
     def delete_group(self, name):
         self.admin.delete_consumer_groups([name])[name].result(10)
@@ -200,4 +200,4 @@ class ConfluentClient:
 
 
 options = kafka_checks.arguments()
-kafka_checks.finish(scenarios(ConfluentClient(options)), options)
+kafka_checks.run_scenarios(scenarios(ConfluentClient(options)), options)

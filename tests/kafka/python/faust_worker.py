@@ -1,6 +1,6 @@
-"""faust-streaming as it comes from PyPI: workers with agents and a table whose changelog is a topic. A
-worker is a process of its own, as faust's users run it; the program starts itself for each. Usage: see
-kafka_checks.py."""
+"""Tests faust-streaming agents and a table backed by a changelog topic. See kafka_checks.py for usage.
+
+The group scenario runs each worker in a separate process by invoking this program again."""
 
 import asyncio
 import json
@@ -19,12 +19,12 @@ import kafka_checks
 from kafka_checks import (
     Log,
     Record,
-    child,
+    spawn,
     demo_topic,
     equal,
     records_for,
     same_records,
-    shown,
+    to_json,
     unique,
     until,
 )
@@ -77,19 +77,19 @@ def received(message):
 
 
 def run_until(app, ready):
-    """Runs a worker until the coroutine that it is given comes to its end. The program ends with it if it does
-    not succeed: tasks of a worker that was not stopped do not let themselves be cancelled."""
+    """Runs a worker until `ready` completes. Exits the program on failure, because the tasks of a running
+    worker cannot be canceled."""
 
-    async def within(what, step, seconds=60):
+    async def within(label, step, seconds=60):
         try:
             await asyncio.wait_for(step, seconds)
         except BaseException:
-            kafka_checks.fail(f"{what}, within {seconds} s")
+            kafka_checks.fail(f"{label}, within {seconds} s")
 
     async def run():
         await within("the worker starts", app.start())
-        await within("it is ready", ready())
-        await within("it stops", app.stop())
+        await within("the scenario completes", ready())
+        await within("the worker stops", app.stop())
 
     asyncio.run(run())
 
@@ -117,23 +117,23 @@ def send_all(topic_name, records, codec="none"):
 
 
 def work(topic_name, group, limit="1000000000"):
-    """A worker that prints what it gets, and stops by itself after that many records."""
+    """Runs a worker that prints each record and stops after `limit` records."""
     app = make_app(group)
-    count, enough = 0, asyncio.Event()
+    count, limit_reached = 0, asyncio.Event()
 
     @app.agent(raw_topic(app, topic_name))
     async def each(stream):
         nonlocal count
         async for event in stream.events():
             if count < int(limit):
-                print(shown(received(event.message)), flush=True)
+                print(to_json(received(event.message)), flush=True)
             count += 1
             if count == int(limit):
-                enough.set()
-                await asyncio.sleep(3600)  # so that nothing behind it is acknowledged
+                limit_reached.set()
+                await asyncio.sleep(3600)  # Block so that later records are not acknowledged.
 
     async def ready():
-        await enough.wait()
+        await limit_reached.wait()
         await asyncio.sleep(0.5)
 
     run_until(app, ready)
@@ -141,7 +141,7 @@ def work(topic_name, group, limit="1000000000"):
 
 class Worker:
     def __init__(self, topic, group):
-        words = [
+        args = [
             sys.executable,
             __file__,
             OPTIONS.bootstrap,
@@ -153,9 +153,9 @@ class Worker:
         ]
         for name in ("sasl", "user", "password", "ca"):
             if value := getattr(OPTIONS, name):
-                words += [f"--{name}", value]
+                args += [f"--{name}", value]
         self.records = []
-        self.process = child(words)
+        self.process = spawn(args)
         threading.Thread(target=self.collect, daemon=True).start()
 
     def collect(self):
@@ -192,9 +192,9 @@ def compressions():
     same_records(found, sent)
 
 
-def numbered(word, count):
+def numbered(prefix, count):
     return [
-        Record(number % 4, f"{word} {number}".encode(), f"key {number}".encode()) for number in range(count)
+        Record(number % 4, f"{prefix} {number}".encode(), f"key {number}".encode()) for number in range(count)
     ]
 
 
@@ -202,49 +202,51 @@ def group():
     topic, name, sent = unique("group"), unique("group"), []
     workers = [Worker(topic, name), Worker(topic, name)]
 
-    def both_get_something():
+    def both_receive_records():
         more = numbered(f"first {len(sent)}", 100)
         sent.extend(record.value.decode() for record in more)
         send_all(topic, more)
         time.sleep(0.5)
         return all(set(worker.values()) & {record.value.decode() for record in more} for worker in workers)
 
-    until("both workers get records", both_get_something, 90)
+    until("both workers get records", both_receive_records, 90)
     until(
-        "together they get everything", lambda: set(workers[0].values() + workers[1].values()) >= set(sent)
+        "all records are received", lambda: set(workers[0].values() + workers[1].values()) >= set(sent)
     )
     workers[0].end()
     second = numbered("second", 100)
     send_all(topic, second)
-    wanted = {record.value.decode() for record in second}
+    expected = {record.value.decode() for record in second}
     until(
-        "the other takes over once the killed one's session is over",
-        lambda: wanted <= set(workers[1].values()),
+        "the remaining member takes over after the session timeout",
+        lambda: expected <= set(workers[1].values()),
         90,
     )
     workers[1].end()
 
 
 async def committed(name, topic):
-    """The offsets that a group has committed, by partition."""
+    """Returns a group's committed offsets by partition."""
     admin = AIOKafkaAdminClient(bootstrap_servers=OPTIONS.bootstrap)
     await admin.start()
     try:
         offsets = await admin.list_consumer_group_offsets(name)
     finally:
         await admin.close()
-    return {at.partition: told.offset for at, told in offsets.items() if at.topic == topic}
+    return {tp.partition: entry.offset for tp, entry in offsets.items() if tp.topic == topic}
 
 
 def table():
-    """Counts in a table. A second worker of the same name has the table again, from the changelog, and goes on
-    where the first has ended. Faust delivers at least once: after a rebalance a record may come again, and is
-    counted again. It also loses one now and then that waits while it restores a table, from Apache Kafka too:
-    it lets the partitions flow before it seeks to what is committed. So records are sent once it is ready."""
+    """Counts records in a table, then checks that a second worker restores it from the changelog and
+    resumes.
+
+    Faust delivers at least once, so a record can be counted twice after a rebalance. It can also lose
+    records that are pending during table recovery, even with Apache Kafka, because it resumes partitions
+    before seeking to the committed offsets. Records are therefore sent only after recovery."""
     topic, name = unique("table"), unique("table")
     send_all(topic, [])
 
-    def counted(word, before):
+    def run_counter(prefix, before):
         app = make_app(name)
         source = raw_topic(app, topic)
         counts = app.Table("counts", default=int, partitions=4)
@@ -263,10 +265,10 @@ def table():
             equal(dict(counts.items()), dict(before), "counts that were restored")
             for number in range(100):
                 key = f"key {number % 20}".encode()
-                await source.send(key=key, value=word.encode(), partition=number % 4)
+                await source.send(key=key, value=prefix.encode(), partition=number % 4)
             while len(seen) < 100:
                 await asyncio.sleep(0.05)
-            equal({value for _, _, value in seen}, {word.encode()}, "what this worker worked on")
+            equal({value for _, _, value in seen}, {prefix.encode()}, "values processed by this worker")
             equal(dict(counts.items()), dict(before + keys), "counts")
             end = 50 if before else 25
             while await committed(name, topic) != {partition: end for partition in range(4)}:
@@ -275,7 +277,7 @@ def table():
         run_until(app, ready)
         return before + keys
 
-    counted("second", counted("first", Counter()))
+    run_counter("second", run_counter("first", Counter()))
 
 
 def recharge(*lines):
@@ -288,19 +290,19 @@ def read(topic, count, group_name):
 
 
 def denied():
-    said = Log("aiokafka")
+    log = Log("aiokafka")
     app = make_app(unique("denied"))
     app.producer_only = True
     threading.Thread(
-        target=said.of, args=(lambda: asyncio.run(app.start()),), daemon=True
+        target=log.capture, args=(lambda: asyncio.run(app.start()),), daemon=True
     ).start()
     until(
-        "the client says that authentication failed",
-        lambda: said.has_one_of("AuthenticationFailed", "Authentication failed"),
+        "the client logs an authentication failure",
+        lambda: log.has_one_of("AuthenticationFailed", "Authentication failed"),
     )
 
 
-kafka_checks.finish(
+kafka_checks.run_scenarios(
     {
         scenario.__name__: scenario
         for scenario in (compressions, group, table, recharge, read, work, denied)

@@ -1,8 +1,6 @@
-"""What the Python callers of the Kafka endpoint share: their command line, the records they send, the
-comparison of what comes back, and a deadline after which no program goes on.
+"""Command-line parsing, test records, assertions and a global timeout for the Python Kafka programs.
 
-usage of each: PROGRAM BOOTSTRAP SCENARIO [ARGUMENT…] [--sasl MECHANISM --user NAME --password WORD] [--ca
-FILE]"""
+Usage: PROGRAM BOOTSTRAP SCENARIO [ARGUMENT…] [--sasl MECHANISM --user NAME --password WORD] [--ca FILE]"""
 
 import argparse
 import base64
@@ -29,23 +27,23 @@ class Record:
     offset: int | None = None
 
 
-def equal(actual, wanted, what=""):
-    if actual != wanted:
-        raise AssertionError(f"{what}: {actual!r} instead of {wanted!r}")
+def equal(actual, expected, label=""):
+    if actual != expected:
+        raise AssertionError(f"{label}: got {actual!r}, expected {expected!r}")
 
 
-def true(condition, what):
+def true(condition, label):
     if not condition:
-        raise AssertionError(what)
+        raise AssertionError(label)
 
 
-def until(what, condition, seconds=60):
-    """Waits for a condition that another process or thread brings about, and gives back what it answered."""
+def until(label, condition, seconds=60):
+    """Polls `condition` until its result is truthy, and returns that result. Fails on timeout."""
     deadline = time.monotonic() + seconds
-    while not (answer := condition()):
-        true(time.monotonic() < deadline, f"not within {seconds} s: {what}")
+    while not (result := condition()):
+        true(time.monotonic() < deadline, f"timed out after {seconds} s: {label}")
         time.sleep(0.02)
-    return answer
+    return result
 
 
 def unique(name):
@@ -63,64 +61,63 @@ def arguments():
     parser.add_argument("--sasl", help="PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512")
     parser.add_argument("--user")
     parser.add_argument("--password")
-    parser.add_argument("--ca", help="the certificate that signed the server's; its presence means TLS")
+    parser.add_argument("--ca", help="CA certificate file; enables TLS")
     parser.add_argument(
-        "--deadline", type=float, default=300, help="seconds after which the program gives up"
+        "--deadline", type=float, default=300, help="overall timeout in seconds"
     )
     options = parser.parse_args()
     options.protocol = ("SASL_" if options.sasl else "") + ("SSL" if options.ca else "PLAINTEXT")
-    give_up_after(options.deadline)
+    set_deadline(options.deadline)
     return options
 
 
-def child(words):
-    """Starts a process that doesn't outlive this one; its output is to be read."""
+def spawn(words):
+    """Starts a child process with piped stdout. It is killed when this program exits."""
     CHILDREN.append(subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL))
     return CHILDREN[-1]
 
 
-def leave(status):
-    """Ends the program at once: threads that a client left don't delay it."""
+def exit_now(status):
+    """Kills the child processes and exits without waiting for client threads."""
     for process in CHILDREN:
         process.kill()
     os._exit(status)
 
 
-def fail(what):
-    """Ends the program for the exception at hand."""
+def fail(label):
+    """Prints the current exception and exits with status 1."""
     traceback.print_exc()
-    print(f"FAILED: {what}", flush=True)
-    leave(1)
+    print(f"FAILED: {label}", flush=True)
+    exit_now(1)
 
 
-def give_up_after(seconds):
-    def give_up():
-        print(f"FAILED: not done after {seconds:g} s", flush=True)
-        leave(1)
+def set_deadline(seconds):
+    def on_timeout():
+        print(f"FAILED: timed out after {seconds:g} s", flush=True)
+        exit_now(1)
 
-    timer = threading.Timer(seconds, give_up)
+    timer = threading.Timer(seconds, on_timeout)
     timer.daemon = True
     timer.start()
 
 
-def finish(scenarios, options):
-    """Runs the scenario that was asked for, or several, separated by commas."""
+def run_scenarios(scenarios, options):
+    """Runs the comma-separated scenarios named on the command line, then exits."""
     for name in options.scenario.split(","):
-        true(name in scenarios, f"no scenario {name}; there are: {', '.join(scenarios)}")
-        began = time.monotonic()
+        true(name in scenarios, f"unknown scenario {name}; available: {', '.join(scenarios)}")
+        started = time.monotonic()
         try:
             scenarios[name](*options.rest)
         except BaseException:
             fail(name)
-        print(f"{name}: {time.monotonic() - began:.1f} s", flush=True)
+        print(f"{name}: {time.monotonic() - started:.1f} s", flush=True)
     print("done", flush=True)
-    leave(0)
+    exit_now(0)
 
 
 def records_for(codec, partitions=4, count=200, null_headers=True):
-    """Records in which everything occurs that a client may send: null keys, null values, empty ones, values
-    that compress well, explicit timestamps, headers with repeated names and (where the client lets them
-    pass) null values."""
+    """Returns test records that cover null keys; null, empty and compressible values; explicit timestamps;
+    and repeated headers. Null header values are optional because some clients reject them."""
     first_ms = int(time.time() * 1000) - 3_600_000
     records = []
     for number in range(count):
@@ -144,20 +141,18 @@ def records_for(codec, partitions=4, count=200, null_headers=True):
 
 
 def same_records(received, sent, partitions=4, first_offset=0):
-    """Compares everything: in each partition the records sent to it, in that order, with offsets that have
-    no gap."""
+    """Asserts that each partition holds the records sent to it, in order and with consecutive offsets."""
     for partition in range(partitions):
-        wanted = [record for record in sent if record.partition == partition]
+        expected = [record for record in sent if record.partition == partition]
         found = [record for record in received if record.partition == partition]
-        equal(len(found), len(wanted), f"records in partition {partition}")
-        for position, (got, want) in enumerate(zip(found, wanted)):
-            wanted_record = dataclasses.replace(want, offset=first_offset + position)
-            equal(got, wanted_record, f"partition {partition}, record {position}")
+        equal(len(found), len(expected), f"records in partition {partition}")
+        for position, (got, want) in enumerate(zip(found, expected)):
+            expected_record = dataclasses.replace(want, offset=first_offset + position)
+            equal(got, expected_record, f"partition {partition}, record {position}")
 
 
-def shown(record):
-    """A record as the caller of `read` gets it: bytes that aren't UTF-8 become an object with their base64.
-    """
+def to_json(record):
+    """Formats a record as one line of JSON. Bytes that are not valid UTF-8 become a base64 object."""
 
     def text(data):
         if data is None:
@@ -180,14 +175,14 @@ def shown(record):
 
 
 def demo_topic(line):
-    """Where a line of the metro's demo goes: `card,amount,station` or `train,station,state,time`."""
+    """Returns the metro topic for a `card,amount,station` or `train,station,state,time` line."""
     fields = line.count(",") + 1
     true(fields in (3, 4), f"neither a recharge nor a train event: {line!r}")
     return "RECHARGE" if fields == 3 else "TRAINTOPIC"
 
 
 class Log(logging.Handler):
-    """What a client only says in its log."""
+    """A handler that collects a client's logged warnings and errors."""
 
     def __init__(self, name):
         super().__init__(logging.WARNING)
@@ -197,8 +192,8 @@ class Log(logging.Handler):
     def emit(self, record):
         self.lines.append(record.getMessage())
 
-    def of(self, call):
-        """Runs a call, whose failure counts as said too."""
+    def capture(self, call):
+        """Runs `call` and records any exception as a log line."""
         try:
             call()
         except Exception as failure:

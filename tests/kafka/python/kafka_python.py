@@ -1,5 +1,4 @@
-"""kafka-python as it comes from PyPI; one program for the versions 2.0, 2.3 and 3.0. Usage: see
-kafka_checks.py."""
+"""Runs the scenarios with kafka-python 2.0, 2.3 or 3.0. See kafka_checks.py for usage."""
 
 import threading
 
@@ -21,8 +20,8 @@ from scenarios import scenarios
 VERSION = tuple(int(part) for part in kafka.__version__.split(".")[:2])
 
 
-def behind(record):
-    """A position to commit; newer versions also want to know the leader's epoch."""
+def position_after(record):
+    """Returns the position to commit after `record`. Newer versions also require a leader epoch."""
     fields = (record.offset + 1, "") if len(OffsetAndMetadata._fields) == 2 else (record.offset + 1, "", -1)
     return OffsetAndMetadata(*fields)
 
@@ -50,7 +49,7 @@ class PythonConsumer:
 
     def subscribe(self, topic):
         self.consumer.subscribe([topic])
-        # Version 3.0 at times forgets to ask for a topic to which it subscribes right after its start.
+        # Version 3.0 sometimes fails to fetch a topic's metadata if it subscribes right after startup.
         until("the consumer knows the topic", lambda: self.consumer.partitions_for_topic(topic))
 
     def assign(self, topic, partitions):
@@ -77,17 +76,17 @@ class PythonConsumer:
     def seek(self, topic, partition, offset):
         self.consumer.seek(TopicPartition(topic, partition), offset)
 
-    def first_and_end(self, topic, partition):
-        place = TopicPartition(topic, partition)
-        return self.consumer.beginning_offsets([place])[place], self.consumer.end_offsets([place])[place]
+    def watermarks(self, topic, partition):
+        tp = TopicPartition(topic, partition)
+        return self.consumer.beginning_offsets([tp])[tp], self.consumer.end_offsets([tp])[tp]
 
     def offset_for_time(self, topic, partition, timestamp_ms):
-        place = TopicPartition(topic, partition)
-        answer = self.consumer.offsets_for_times({place: timestamp_ms})[place]
-        return answer and answer.offset
+        tp = TopicPartition(topic, partition)
+        response = self.consumer.offsets_for_times({tp: timestamp_ms})[tp]
+        return response and response.offset
 
-    def commit_behind(self, topic, record):
-        self.consumer.commit({TopicPartition(topic, record.partition): behind(record)})
+    def commit_after(self, topic, record):
+        self.consumer.commit({TopicPartition(topic, record.partition): position_after(record)})
 
     def committed(self, topic, partition):
         return self.consumer.committed(TopicPartition(topic, partition))
@@ -100,7 +99,7 @@ class PythonClient:
     codecs = ["none", "gzip", "snappy", "lz4", "zstd"]
     can_be_idempotent = VERSION >= (2, 1)
     null_headers = False
-    too_late = (CommitFailedError, RebalanceInProgressError)
+    rebalance_errors = (CommitFailedError, RebalanceInProgressError)
 
     def __init__(self, options):
         self.settings = {"bootstrap_servers": options.bootstrap, "security_protocol": options.protocol}
@@ -112,23 +111,23 @@ class PythonClient:
             }
         if options.ca:
             self.settings |= {"ssl_cafile": options.ca}
-        # Before version 3 a client gives up unless it is logged in within two seconds.
+        # Before version 3, the client times out by default if logging in takes more than two seconds.
         if VERSION < (3, 0):
             self.settings["api_version_auto_timeout_ms"] = 30_000
-        self.the_admin = None
+        self.cached_admin = None
 
     @property
     def admin(self):
-        while self.the_admin is None:
+        while self.cached_admin is None:
             admin = KafkaAdminClient(**self.settings)
             try:
                 admin.describe_cluster()
-                self.the_admin = admin
+                self.cached_admin = admin
             except (
                 KafkaConnectionError
-            ):  # with TLS, version 2.3 often gives up its second connection, for good
+            ):  # With TLS, version 2.3 often drops its second connection and never reconnects.
                 admin.close()
-        return self.the_admin
+        return self.cached_admin
 
     def producer(self, codec="none", idempotent=False):
         more = {"enable_idempotence": idempotent} if self.can_be_idempotent else {}
@@ -160,7 +159,7 @@ class PythonClient:
     def create_topic(self, name, partitions, configs=None):
         self.admin.create_topics([NewTopic(name, partitions, 1, topic_configs=configs or {})])
 
-    def create_again_is_refused(self, name):
+    def rejects_duplicate_topic(self, name):
         try:
             self.create_topic(name, 1)
         except TopicAlreadyExistsError:
@@ -181,11 +180,11 @@ class PythonClient:
         return len(topic["partitions"])
 
     def topic_config(self, name):
-        answer = self.admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, name)])
+        response = self.admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, name)])
         if VERSION >= (3, 0):
-            ((configs,),) = [resources.values() for resources in answer.values()]
+            ((configs,),) = [resources.values() for resources in response.values()]
             return {key: entry["value"] for key, entry in configs.items()}
-        ((_code, _message, _type, _name, entries),) = answer[0].resources
+        ((_code, _message, _type, _name, entries),) = response[0].resources
         return {entry[0]: entry[1] for entry in entries}
 
     def cluster(self):
@@ -206,10 +205,10 @@ class PythonClient:
 
     def group_offsets(self, name):
         if VERSION >= (3, 0):
-            answer = self.admin.list_group_offsets([name])[name]
+            response = self.admin.list_group_offsets([name])[name]
         else:
-            answer = self.admin.list_consumer_group_offsets(name)
-        return {(place.topic, place.partition): entry.offset for place, entry in answer.items()}
+            response = self.admin.list_consumer_group_offsets(name)
+        return {(tp.topic, tp.partition): entry.offset for tp, entry in response.items()}
 
     def delete_group(self, name):
         if VERSION >= (3, 0):
@@ -219,22 +218,23 @@ class PythonClient:
             equal(error.errno, 0, "deleting the group")
 
     def denied(self):
-        """This client only logs why it can't connect. Version 2.0 knows no more than that it was hung up
-        on: it authenticates with bare tokens, for which the protocol has no error. Version 3.0 loses the
-        error when the connection's end comes right behind it."""
-        said = Log("kafka")
-        often = self.settings | {"reconnect_backoff_ms": 50, "reconnect_backoff_max_ms": 200}
+        """Checks the log for an authentication error, because kafka-python reports the cause only there.
+
+        Version 2.0 sees only a disconnect, because it sends raw SASL tokens, which have no error response.
+        Version 3.0 loses the error if the connection closes immediately after it."""
+        log = Log("kafka")
+        settings = self.settings | {"reconnect_backoff_ms": 50, "reconnect_backoff_max_ms": 200}
         if VERSION < (2, 1):
-            # It says nothing before it gives up.
-            del often["api_version_auto_timeout_ms"]
-        threading.Thread(target=said.of, args=(lambda: KafkaProducer(**often),), daemon=True).start()
+            # Use the short default timeout, because this version reports nothing until it expires.
+            del settings["api_version_auto_timeout_ms"]
+        threading.Thread(target=log.capture, args=(lambda: KafkaProducer(**settings),), daemon=True).start()
         words = {
             2: ["SaslAuthenticationFailedError"],
             3: ["SaslAuthenticationFailedError", "socket disconnected"],
         }
         words = words[VERSION[0]] if VERSION >= (2, 1) else ["NoBrokersAvailable"]
-        until(f"the client says one of {words}", lambda: said.has_one_of(*words))
+        until(f"the client logs one of {words}", lambda: log.has_one_of(*words))
 
 
 options = kafka_checks.arguments()
-kafka_checks.finish(scenarios(PythonClient(options)), options)
+kafka_checks.run_scenarios(scenarios(PythonClient(options)), options)

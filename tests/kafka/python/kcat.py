@@ -1,6 +1,7 @@
-"""kcat as Debian brings it, run as a user would type it. It can't create topics, so `--topic` names an
-empty one of four partitions; it can't set timestamps either, so those are compared with the clock. Usage:
-see kafka_checks.py."""
+"""Runs the scenarios with the kcat command. See kafka_checks.py for usage.
+
+kcat cannot create topics, so `--topic` must name an empty topic with four partitions. It cannot set
+timestamps either, so they are checked against the clock."""
 
 import json
 import signal
@@ -9,15 +10,15 @@ import threading
 import time
 
 import kafka_checks
-from kafka_checks import Record, child, demo_topic, equal, shown, true, unique, until
+from kafka_checks import Record, spawn, demo_topic, equal, to_json, true, unique, until
 
-FAST = ["-X", "session.timeout.ms=6000", "-X", "heartbeat.interval.ms=500"]
+SHORT_TIMEOUTS = ["-X", "session.timeout.ms=6000", "-X", "heartbeat.interval.ms=500"]
 
 
 def settings(options):
-    words = ["kcat", "-b", options.bootstrap, "-X", f"security.protocol={options.protocol}"]
+    args = ["kcat", "-b", options.bootstrap, "-X", f"security.protocol={options.protocol}"]
     if options.sasl:
-        words += [
+        args += [
             "-X",
             f"sasl.mechanism={options.sasl}",
             "-X",
@@ -25,16 +26,16 @@ def settings(options):
             "-X",
             f"sasl.password={options.password}",
         ]
-    return words + (["-X", f"ssl.ca.location={options.ca}"] if options.ca else [])
+    return args + (["-X", f"ssl.ca.location={options.ca}"] if options.ca else [])
 
 
-def kcat(*words, sent=None, wanted=0):
-    answer = subprocess.run([*COMMAND, *words], input=sent, capture_output=True, timeout=30)
-    equal(answer.returncode, wanted, f"kcat {' '.join(words)}: {answer.stderr.decode()}; it ended with")
-    return answer
+def kcat(*args, sent=None, expected_status=0):
+    result = subprocess.run([*COMMAND, *args], input=sent, capture_output=True, timeout=30)
+    equal(result.returncode, expected_status, f"kcat {' '.join(args)}: {result.stderr.decode()}; exit status")
+    return result
 
 
-def parsed(line):
+def parse_record(line):
     fields = json.loads(line)
     names = fields.get("headers", [])
     headers = tuple(
@@ -44,11 +45,11 @@ def parsed(line):
     return Record(fields["partition"], value, key, fields["ts"], headers, fields["offset"])
 
 
-def consumed(*words):
-    return [parsed(line) for line in kcat("-C", "-q", "-J", *words).stdout.splitlines()]
+def consume(*args):
+    return [parse_record(line) for line in kcat("-C", "-q", "-J", *args).stdout.splitlines()]
 
 
-def produce(topic, lines, *words):
+def produce(topic, lines, *args):
     kcat(
         "-P",
         "-t",
@@ -57,18 +58,18 @@ def produce(topic, lines, *words):
         "|",
         "-X",
         "acks=all",
-        *words,
+        *args,
         sent="".join(f"{line}\n" for line in lines).encode(),
     )
 
 
 class Member:
-    """A kcat that consumes in a group until it is told to leave, or killed."""
+    """A kcat process that consumes as a group member until it receives a signal."""
 
     def __init__(self, group, topic):
-        words = [
+        args = [
             *COMMAND,
-            *FAST,
+            *SHORT_TIMEOUTS,
             "-q",
             "-u",
             "-J",
@@ -81,21 +82,21 @@ class Member:
             topic,
         ]
         self.values = []
-        self.process = child(words)
+        self.process = spawn(args)
         threading.Thread(target=self.collect, daemon=True).start()
 
     def collect(self):
         for line in self.process.stdout:
-            record = parsed(line)
+            record = parse_record(line)
             self.values.append((record.partition, record.value.decode()))
 
-    def end(self, how):
-        self.process.send_signal(how)
+    def end(self, signal_number):
+        self.process.send_signal(signal_number)
         self.process.wait(15)
 
 
 def compressions():
-    topic, sent, began_ms = OPTIONS.topic, [], int(time.time() * 1000)
+    topic, sent, start_ms = OPTIONS.topic, [], int(time.time() * 1000)
     for codec in ["none", "gzip", "snappy", "lz4", "zstd"]:
         lines = [f"key {n}|{codec} {n} {'Park Street ' * 20}" for n in range(200)]
         produce(
@@ -103,14 +104,14 @@ def compressions():
         )
         headers = (("codec", codec.encode()), ("again", b"1"), ("again", b"2"))
         sent += [(line.encode(), headers) for line in lines]
-    records = consumed("-t", topic, "-o", "beginning", "-e")
+    records = consume("-t", topic, "-o", "beginning", "-e")
     equal([(record.key + b"|" + record.value, record.headers) for record in records], sent, "records")
     equal(
-        [(record.partition, record.offset) for record in records], [(1, n) for n in range(1000)], "places"
+        [(record.partition, record.offset) for record in records], [(1, n) for n in range(1000)], "positions"
     )
     true(
-        all(began_ms <= record.timestamp_ms <= time.time() * 1000 for record in records),
-        "timestamps are of now",
+        all(start_ms <= record.timestamp_ms <= time.time() * 1000 for record in records),
+        "timestamps are current",
     )
 
 
@@ -118,27 +119,26 @@ def group():
     topic, name = OPTIONS.topic, unique("group")
     members = [Member(name, topic), Member(name, topic)]
 
-    def values(*whose):
-        return [value for member in whose for _partition, value in member.values]
+    def values(*consumers):
+        return [value for member in consumers for _partition, value in member.values]
 
-    # They start to share at a moment that can't be seen from here; so what is looked for is that both get
-    # some.
+    # The rebalance is not observable from here, so keep producing until both members receive records.
     sent = []
 
-    def both_get_something():
+    def both_receive_records():
         sent.extend(f"first {len(sent) + n}" for n in range(200))
         produce(topic, [f"{line}|{line}" for line in sent[-200:]])
         return all(any(value in sent[-200:] for value in values(member)) for member in members)
 
-    until("both consumers get records", both_get_something)
-    until("together they get everything", lambda: set(values(*members)) >= set(sent))
+    until("both consumers get records", both_receive_records)
+    until("all records are received", lambda: set(values(*members)) >= set(sent))
 
     before = len(members[1].values)
     members[0].end(signal.SIGKILL)
     produce(topic, [f"second {n}|second {n}" for n in range(200)])
     second = {f"second {n}" for n in range(200)}
     until(
-        "the other takes over once the killed one's session is over",
+        "the remaining member takes over after the session timeout",
         lambda: set(values(members[1])) >= second,
         25,
     )
@@ -147,15 +147,15 @@ def group():
         {0, 1, 2, 3},
         "partitions taken over",
     )
-    members[1].end(signal.SIGTERM)  # commits and leaves
+    members[1].end(signal.SIGTERM)  # kcat commits its offsets and leaves the group.
 
     produce(topic, [f"third {n}|third {n}" for n in range(50)])
     later = Member(name, topic)
-    until("a third one gets what is new", lambda: len(later.values) >= 50)
+    until("a third member receives the new records", lambda: len(later.values) >= 50)
     equal(
         sorted(values(later)),
         sorted(f"third {n}" for n in range(50)),
-        "third records, and none before them",
+        "only the third batch",
     )
     later.end(signal.SIGTERM)
 
@@ -163,24 +163,24 @@ def group():
 def seek():
     topic = OPTIONS.topic
 
-    def ends(timestamp_ms):
-        answer = kcat("-Q", "-t", f"{topic}:2:{timestamp_ms}").stdout.decode()
-        return int(answer.split("offset")[1])
+    def offset_at(timestamp_ms):
+        result = kcat("-Q", "-t", f"{topic}:2:{timestamp_ms}").stdout.decode()
+        return int(result.split("offset")[1])
 
-    first = ends(-1)
+    first = offset_at(-1)
     produce(topic, [f"|early {n}" for n in range(50)], "-p", "2")
     between_ms = int(time.time() * 1000) + 2
-    until("the clock goes on", lambda: time.time() * 1000 > between_ms + 2)
+    until("the clock advances", lambda: time.time() * 1000 > between_ms + 2)
     produce(topic, [f"|late {n}" for n in range(50)], "-p", "2")
-    equal(ends(-1), first + 100, "the end")
-    equal(ends(-2), 0, "the beginning")
-    equal(ends(between_ms), first + 50, "the offset for a time")
-    equal(ends(between_ms + 3_600_000), -1, "the offset for a time after all records")
+    equal(offset_at(-1), first + 100, "end offset")
+    equal(offset_at(-2), 0, "start offset")
+    equal(offset_at(between_ms), first + 50, "the offset for a time")
+    equal(offset_at(between_ms + 3_600_000), -1, "the offset for a time after all records")
 
     def read(where, count):
         return [
             record.value.decode()
-            for record in consumed("-t", topic, "-p", "2", "-o", where, "-c", str(count))
+            for record in consume("-t", topic, "-p", "2", "-o", where, "-c", str(count))
         ]
 
     equal(read(str(first + 70), 3), ["late 20", "late 21", "late 22"], "from an offset")
@@ -189,22 +189,22 @@ def seek():
 
 
 def admin():
-    answer = json.loads(kcat("-L", "-J").stdout)
-    brokers = {broker["id"] for broker in answer["brokers"]}
+    result = json.loads(kcat("-L", "-J").stdout)
+    brokers = {broker["id"] for broker in result["brokers"]}
     true(
-        brokers and answer["controllerid"] in brokers,
-        f"the controller {answer['controllerid']} is one of {brokers}",
+        brokers and result["controllerid"] in brokers,
+        f"the controller {result['controllerid']} is one of {brokers}",
     )
-    (topic,) = [topic for topic in answer["topics"] if topic["topic"] == OPTIONS.topic]
+    (topic,) = [topic for topic in result["topics"] if topic["topic"] == OPTIONS.topic]
     equal([part["partition"] for part in topic["partitions"]], [0, 1, 2, 3], "partitions")
     true(all(part["leader"] in brokers for part in topic["partitions"]), "each partition has a leader")
 
 
 def idempotent():
-    topic, word = OPTIONS.topic, unique("idempotent")
-    produce(topic, [f"|{word} {n}" for n in range(1000)], "-p", "3", "-X", "enable.idempotence=true")
-    values = [record.value for record in consumed("-t", topic, "-p", "3", "-o", "-1000", "-e")]
-    equal(values, [f"{word} {n}".encode() for n in range(1000)], "records")
+    topic, prefix = OPTIONS.topic, unique("idempotent")
+    produce(topic, [f"|{prefix} {n}" for n in range(1000)], "-p", "3", "-X", "enable.idempotence=true")
+    values = [record.value for record in consume("-t", topic, "-p", "3", "-o", "-1000", "-e")]
+    equal(values, [f"{prefix} {n}".encode() for n in range(1000)], "records")
 
 
 def recharge(*lines):
@@ -213,21 +213,21 @@ def recharge(*lines):
 
 
 def read(topic, count, group_name):
-    words = [*FAST, "-q", "-J", "-X", "auto.offset.reset=earliest", "-c", count, "-G", group_name, topic]
-    for line in kcat(*words).stdout.splitlines():
-        print(shown(parsed(line)))
+    args = [*SHORT_TIMEOUTS, "-q", "-J", "-X", "auto.offset.reset=earliest", "-c", count, "-G", group_name, topic]
+    for line in kcat(*args).stdout.splitlines():
+        print(to_json(parse_record(line)))
 
 
 def denied():
-    answer = subprocess.run([*COMMAND, "-L", "-m", "5"], capture_output=True, timeout=30)
-    true(answer.returncode != 0, "a wrong password is refused")
-    said = answer.stderr.decode()
-    true("authentication" in said.lower(), f"an authentication error: {said}")
+    result = subprocess.run([*COMMAND, "-L", "-m", "5"], capture_output=True, timeout=30)
+    true(result.returncode != 0, "a wrong password must be rejected")
+    stderr = result.stderr.decode()
+    true("authentication" in stderr.lower(), f"expected an authentication error: {stderr}")
 
 
 OPTIONS = kafka_checks.arguments()
 COMMAND = settings(OPTIONS)
-kafka_checks.finish(
+kafka_checks.run_scenarios(
     {
         scenario.__name__: scenario
         for scenario in (compressions, group, seek, admin, idempotent, recharge, read, denied)

@@ -1,28 +1,28 @@
-"""The scenarios, written once for every Python client. A client is an object with the methods used here;
-each client's own program translates them to that client's calls."""
+"""Scenarios shared by the Python clients. Each client's program provides an adapter object that implements
+the methods used here."""
 
 import queue
 import threading
 import time
 
-from kafka_checks import Record, demo_topic, equal, records_for, same_records, shown, true, unique, until
+from kafka_checks import Record, demo_topic, equal, records_for, same_records, to_json, true, unique, until
 
 
-def send_all(client, topic, records, **how):
-    producer = client.producer(**how)
+def send_all(client, topic, records, **settings):
+    producer = client.producer(**settings)
     for record in records:
         producer.send(topic, record)
     producer.close()
 
 
 def read_all(client, topic, partitions, count, seconds=20):
-    """Everything in a topic from its beginning, and a moment more in which nothing else may come."""
+    """Reads `count` records from the start of a topic, then polls once more to catch unexpected ones."""
     consumer = client.consumer()
     consumer.assign(topic, range(partitions))
     records = []
     deadline = time.monotonic() + seconds
     while len(records) < count:
-        true(time.monotonic() < deadline, f"{len(records)} of {count} records came within {seconds} s")
+        true(time.monotonic() < deadline, f"received {len(records)} of {count} records in {seconds} s")
         records += consumer.poll(0.5)
     records += consumer.poll(0.2)
     consumer.close()
@@ -30,8 +30,8 @@ def read_all(client, topic, partitions, count, seconds=20):
 
 
 class Member(threading.Thread):
-    """A consumer of a group on a thread of its own, committing what it has handed over. A commit may come
-    too late, when the partitions are being shared anew: then the records come again."""
+    """A consumer group member that runs on its own thread and commits after each record. A commit can fail
+    during a rebalance, in which case the record is redelivered."""
 
     def __init__(self, client, group, topic):
         super().__init__(daemon=True)
@@ -50,13 +50,13 @@ class Member(threading.Thread):
                 for record in consumer.poll(0.2):
                     self.received.put(record)
                     try:
-                        consumer.commit_behind(self.topic, record)
+                        consumer.commit_after(self.topic, record)
                         self.committed[record.partition] = record.offset + 1
-                    except self.client.too_late:
+                    except self.client.rebalance_errors:
                         pass
                 self.partitions = consumer.assignment()
             consumer.close()
-        except Exception as failure:  # told to the thread that waits
+        except Exception as failure:  # Re-raised by take().
             self.failure = failure
 
     def take(self):
@@ -74,9 +74,9 @@ class Member(threading.Thread):
         return self.take()
 
 
-def keyed(word, count):
-    """Records whose partition the client's own partitioner chooses."""
-    return [Record(None, f"{word} {number}".encode(), f"key {number}".encode()) for number in range(count)]
+def keyed(prefix, count):
+    """Returns keyed records that leave the choice of partition to the client."""
+    return [Record(None, f"{prefix} {number}".encode(), f"key {number}".encode()) for number in range(count)]
 
 
 def compressions(client):
@@ -93,57 +93,57 @@ def compressions(client):
 def group(client):
     topic, name = unique("group"), unique("group")
     client.create_topic(topic, 4)
-    stays = Member(client, name, topic)
-    until("one consumer has all partitions", lambda: len(stays.partitions) == 4 or stays.failure)
-    leaves = Member(client, name, topic)
+    remaining = Member(client, name, topic)
+    until("one consumer has all partitions", lambda: len(remaining.partitions) == 4 or remaining.failure)
+    leaving = Member(client, name, topic)
 
     def shared():
-        true(stays.failure is None and leaves.failure is None, f"{stays.failure} {leaves.failure}")
-        return len(stays.partitions) == 2 and len(leaves.partitions) == 2
+        true(remaining.failure is None and leaving.failure is None, f"{remaining.failure} {leaving.failure}")
+        return len(remaining.partitions) == 2 and len(leaving.partitions) == 2
 
     until("two consumers share four partitions", shared)
-    equal(set(stays.partitions) & set(leaves.partitions), set(), "partitions given to both")
+    equal(set(remaining.partitions) & set(leaving.partitions), set(), "partitions assigned to both")
 
-    def gathered(members, into, count):
+    def gather(members, into, count):
         for member in members:
             into += [record.value for record in member.take()]
         return len(set(into)) >= count
 
-    def gathered_again(into, count):
-        # What the one that left had not committed comes again.
-        gathered((stays,), into, count)
+    def gather_second_batch(into, count):
+        # Records that the departed member had not committed are redelivered.
+        gather((remaining,), into, count)
         return len({value for value in into if value.startswith(b"second")}) >= count
 
     first = []
     send_all(client, topic, keyed("first", 200))
-    until("both get everything", lambda: gathered((stays, leaves), first, 200))
-    equal(sorted(first), sorted(record.value for record in keyed("first", 200)), "first records, once each")
+    until("all records are received", lambda: gather((remaining, leaving), first, 200))
+    equal(sorted(first), sorted(record.value for record in keyed("first", 200)), "first batch, exactly once")
 
     second = []
     send_all(client, topic, keyed("second", 200))
-    second += [record.value for record in leaves.stop()]
-    until("the one that stays takes over", lambda: gathered_again(second, 200))
+    second += [record.value for record in leaving.stop()]
+    until("the remaining member takes over", lambda: gather_second_batch(second, 200))
     received = {value for value in second if value.startswith(b"second")}
-    equal(received, {record.value for record in keyed("second", 200)}, "second records, at least once")
-    until("all partitions are with the one that stays", lambda: len(stays.partitions) == 4)
+    equal(received, {record.value for record in keyed("second", 200)}, "second batch, at least once")
+    until("the remaining member owns all partitions", lambda: len(remaining.partitions) == 4)
 
     def all_committed():
         committed = [
-            max(member.committed.get(partition, 0) for member in (stays, leaves)) for partition in range(4)
+            max(member.committed.get(partition, 0) for member in (remaining, leaving)) for partition in range(4)
         ]
         return sum(committed) == 400
 
     until("everything is committed", all_committed)
-    stays.stop()
+    remaining.stop()
 
     send_all(client, topic, keyed("third", 50))
     third, later = [], Member(client, name, topic)
-    until("the group goes on behind what it committed", lambda: gathered((later,), third, 50))
+    until("the group resumes at its committed offsets", lambda: gather((later,), third, 50))
     later.stop()
     equal(
         sorted(third),
         sorted(record.value for record in keyed("third", 50)),
-        "third records, and none before them",
+        "only the third batch",
     )
     client.delete_topic(topic)
 
@@ -159,14 +159,14 @@ def seek(client):
     )
     consumer = client.consumer(group=name)
     consumer.assign(topic, [0])
-    equal(consumer.first_and_end(topic, 0), (0, 100), "partition 0 begins and ends")
-    equal(consumer.first_and_end(topic, 1), (0, 0), "partition 1 begins and ends")
+    equal(consumer.watermarks(topic, 0), (0, 100), "watermarks of partition 0")
+    equal(consumer.watermarks(topic, 1), (0, 0), "watermarks of partition 1")
     equal(
         consumer.offset_for_time(topic, 0, first_ms + 40_500),
         41,
         "the offset for a time between two records",
     )
-    equal(consumer.offset_for_time(topic, 0, first_ms + 40_000), 40, "the offset for a record's very time")
+    equal(consumer.offset_for_time(topic, 0, first_ms + 40_000), 40, "the offset for an exact timestamp")
     equal(consumer.offset_for_time(topic, 0, first_ms - 1), 0, "the offset for a time before all records")
     equal(
         consumer.offset_for_time(topic, 0, first_ms + 100_000),
@@ -184,18 +184,18 @@ def seek(client):
     consumer.seek(topic, 0, 3)
     equal(next_record(), (3, b"3"), "after seek(3)")
     consumer.seek(topic, 0, 100)
-    equal(consumer.poll(0.3), [], "at the end there is nothing")
+    equal(consumer.poll(0.3), [], "records at the end offset")
     send_all(client, topic, [Record(0, b"one more")])
-    equal(next_record(), (100, b"one more"), "what comes after seeking to the end")
+    equal(next_record(), (100, b"one more"), "a new record after seeking to the end")
 
-    equal(consumer.committed(topic, 0), None, "committed before any commit")
-    consumer.commit_behind(topic, Record(0, None, offset=41))
+    equal(consumer.committed(topic, 0), None, "offset before the first commit")
+    consumer.commit_after(topic, Record(0, None, offset=41))
     equal(consumer.committed(topic, 0), 42, "committed")
     consumer.close()
     again = client.consumer(group=name)
     again.assign(topic, [0])
     equal(again.committed(topic, 0), 42, "committed, seen by another consumer")
-    equal(again.committed(topic, 1), None, "committed where nothing was")
+    equal(again.committed(topic, 1), None, "offset of an uncommitted partition")
     again.close()
     client.delete_topic(topic)
 
@@ -205,8 +205,8 @@ def admin(client):
     client.create_topic(topic, 3, {"retention.ms": "3600000"})
     until("the topic is listed", lambda: topic in client.topics())
     true(
-        client.create_again_is_refused(topic),
-        "creating a topic that is there is refused as TOPIC_ALREADY_EXISTS",
+        client.rejects_duplicate_topic(topic),
+        "recreating a topic must fail with TOPIC_ALREADY_EXISTS",
     )
     equal(client.partition_count(topic), 3, "partitions")
     equal(client.topic_config(topic).get("retention.ms"), "3600000", "retention.ms")
@@ -227,9 +227,9 @@ def admin(client):
     equal(client.group_offsets(name), {(topic, 0): 1}, "the group's offsets")
     if hasattr(client, "delete_group"):
         client.delete_group(name)
-        until("the group is gone", lambda: name not in client.groups())
+        until("the group is deleted", lambda: name not in client.groups())
     client.delete_topic(topic)
-    until("the topic is gone", lambda: topic not in client.topics())
+    until("the topic is deleted", lambda: topic not in client.topics())
 
 
 def idempotent(client):
@@ -254,18 +254,17 @@ def recharge(client, *lines):
 
 
 def read(client, topic, count, group_name):
-    """Prints exactly that many records, and commits behind them, so that the next reader of the group goes
-    on there."""
+    """Prints exactly `count` records and commits their offsets, so that the group resumes after them."""
     consumer, left = client.consumer(group=group_name), int(count)
     consumer.subscribe(topic)
     last = {}
     while left:
         for record in consumer.poll(0.5)[:left]:
-            print(shown(record), flush=True)
+            print(to_json(record), flush=True)
             last[record.partition] = record
             left -= 1
     for record in last.values():
-        consumer.commit_behind(topic, record)
+        consumer.commit_after(topic, record)
     consumer.close()
 
 

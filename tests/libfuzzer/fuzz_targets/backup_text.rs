@@ -1,4 +1,4 @@
-//! Feeds the decoder `backup_text` of `tests/fuzz`.
+//! libFuzzer entry point for the `backup_text` target in `tests/fuzz`.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Feeds the decoder `block` of `tests/fuzz`.
+//! libFuzzer entry point for the `block` target in `tests/fuzz`.
 
 #![no_main]
 

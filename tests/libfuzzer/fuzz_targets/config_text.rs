@@ -1,4 +1,4 @@
-//! Feeds the decoder `config_text` of `tests/fuzz`.
+//! libFuzzer entry point for the `config_text` target in `tests/fuzz`.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Feeds the decoder `csv_lines` of `tests/fuzz`.
+//! libFuzzer entry point for the `csv_lines` target in `tests/fuzz`.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Feeds the decoder `ddl_text` of `tests/fuzz`.
+//! libFuzzer entry point for the `ddl_text` target in `tests/fuzz`.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Feeds the decoder `http_body` of `tests/fuzz`.
+//! libFuzzer entry point for the `http_body` target in `tests/fuzz`.
 
 #![no_main]
 

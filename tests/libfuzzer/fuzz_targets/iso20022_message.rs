@@ -1,4 +1,4 @@
-//! Feeds the decoder `iso20022_message` of `tests/fuzz`.
+//! libFuzzer entry point for the `iso20022_message` target in `tests/fuzz`.
 
 #![no_main]
 

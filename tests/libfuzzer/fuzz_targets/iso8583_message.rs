@@ -1,4 +1,4 @@
-//! Feeds the decoder `iso8583_message` of `tests/fuzz`.
+//! libFuzzer entry point for the `iso8583_message` target in `tests/fuzz`.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Feeds the decoder `kafka_avro_schema` of `tests/fuzz`.
+//! libFuzzer entry point for the `kafka_avro_schema` target in `tests/fuzz`.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Feeds the decoder `kafka_csv_record` of `tests/fuzz`.
+//! libFuzzer entry point for the `kafka_csv_record` target in `tests/fuzz`.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Feeds the decoder `kafka_group_state` of `tests/fuzz`.
+//! libFuzzer entry point for the `kafka_group_state` target in `tests/fuzz`.
 
 #![no_main]
 

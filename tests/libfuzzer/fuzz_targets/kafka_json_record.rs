@@ -1,4 +1,4 @@
-//! Feeds the decoder `kafka_json_record` of `tests/fuzz`.
+//! libFuzzer entry point for the `kafka_json_record` target in `tests/fuzz`.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Feeds the decoder `kafka_records` of `tests/fuzz`.
+//! libFuzzer entry point for the `kafka_records` target in `tests/fuzz`.
 
 #![no_main]
 

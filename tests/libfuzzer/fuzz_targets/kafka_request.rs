@@ -1,4 +1,4 @@
-//! Feeds the decoder `kafka_request` of `tests/fuzz`.
+//! libFuzzer entry point for the `kafka_request` target in `tests/fuzz`.
 
 #![no_main]
 

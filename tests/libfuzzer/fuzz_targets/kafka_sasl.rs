@@ -1,4 +1,4 @@
-//! Feeds the decoder `kafka_sasl` of `tests/fuzz`.
+//! libFuzzer entry point for the `kafka_sasl` target in `tests/fuzz`.
 
 #![no_main]
 

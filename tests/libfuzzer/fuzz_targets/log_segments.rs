@@ -1,4 +1,4 @@
-//! Feeds the decoder `log_segments` of `tests/fuzz`.
+//! libFuzzer entry point for the `log_segments` target in `tests/fuzz`.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Feeds the decoder `oidc_token` of `tests/fuzz`.
+//! libFuzzer entry point for the `oidc_token` target in `tests/fuzz`.
 
 #![no_main]
 

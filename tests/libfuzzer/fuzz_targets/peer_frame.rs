@@ -1,4 +1,4 @@
-//! Feeds the decoder `peer_frame` of `tests/fuzz`.
+//! libFuzzer entry point for the `peer_frame` target in `tests/fuzz`.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Feeds the decoder `peer_greeting` of `tests/fuzz`.
+//! libFuzzer entry point for the `peer_greeting` target in `tests/fuzz`.
 
 #![no_main]
 

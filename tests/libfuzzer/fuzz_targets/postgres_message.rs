@@ -1,4 +1,4 @@
-//! Feeds the decoder `postgres_message` of `tests/fuzz`.
+//! libFuzzer entry point for the `postgres_message` target in `tests/fuzz`.
 
 #![no_main]
 

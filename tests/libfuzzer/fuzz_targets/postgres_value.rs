@@ -1,4 +1,4 @@
-//! Feeds the decoder `postgres_value` of `tests/fuzz`.
+//! libFuzzer entry point for the `postgres_value` target in `tests/fuzz`.
 
 #![no_main]
 

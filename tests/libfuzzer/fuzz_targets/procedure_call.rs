@@ -1,4 +1,4 @@
-//! Feeds the decoder `procedure_call` of `tests/fuzz`.
+//! libFuzzer entry point for the `procedure_call` target in `tests/fuzz`.
 
 #![no_main]
 

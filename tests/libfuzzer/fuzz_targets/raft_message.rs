@@ -1,4 +1,4 @@
-//! Feeds the decoder `raft_message` of `tests/fuzz`.
+//! libFuzzer entry point for the `raft_message` target in `tests/fuzz`.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Feeds the decoder `round` of `tests/fuzz`.
+//! libFuzzer entry point for the `round` target in `tests/fuzz`.
 
 #![no_main]
 

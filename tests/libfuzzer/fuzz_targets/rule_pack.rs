@@ -1,4 +1,4 @@
-//! Feeds the decoder `rule_pack` of `tests/fuzz`.
+//! libFuzzer entry point for the `rule_pack` target in `tests/fuzz`.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Feeds the decoder `rule_text` of `tests/fuzz`.
+//! libFuzzer entry point for the `rule_text` target in `tests/fuzz`.
 
 #![no_main]
 

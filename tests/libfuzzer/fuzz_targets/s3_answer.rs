@@ -1,4 +1,4 @@
-//! Feeds the decoder `s3_answer` of `tests/fuzz`.
+//! libFuzzer entry point for the `s3_answer` target in `tests/fuzz`.
 
 #![no_main]
 

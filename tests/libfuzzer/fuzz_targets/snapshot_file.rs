@@ -1,4 +1,4 @@
-//! Feeds the decoder `snapshot_file` of `tests/fuzz`.
+//! libFuzzer entry point for the `snapshot_file` target in `tests/fuzz`.
 
 #![no_main]
 

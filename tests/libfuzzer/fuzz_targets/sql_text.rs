@@ -1,4 +1,4 @@
-//! Feeds the decoder `sql_text` of `tests/fuzz`.
+//! libFuzzer entry point for the `sql_text` target in `tests/fuzz`.
 
 #![no_main]
 

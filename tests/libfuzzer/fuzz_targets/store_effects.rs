@@ -1,4 +1,4 @@
-//! Feeds the decoder `store_effects` of `tests/fuzz`.
+//! libFuzzer entry point for the `store_effects` target in `tests/fuzz`.
 
 #![no_main]
 

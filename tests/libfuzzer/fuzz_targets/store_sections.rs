@@ -1,4 +1,4 @@
-//! Feeds the decoder `store_sections` of `tests/fuzz`.
+//! libFuzzer entry point for the `store_sections` target in `tests/fuzz`.
 
 #![no_main]
 

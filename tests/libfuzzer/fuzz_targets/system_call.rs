@@ -1,4 +1,4 @@
-//! Feeds the decoder `system_call` of `tests/fuzz`.
+//! libFuzzer entry point for the `system_call` target in `tests/fuzz`.
 
 #![no_main]
 

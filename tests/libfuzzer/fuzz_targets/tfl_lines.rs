@@ -1,4 +1,4 @@
-//! Feeds the decoder `tfl_lines` of `tests/fuzz`.
+//! libFuzzer entry point for the `tfl_lines` target in `tests/fuzz`.
 
 #![no_main]
 

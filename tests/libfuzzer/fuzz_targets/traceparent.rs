@@ -1,4 +1,4 @@
-//! Feeds the decoder `traceparent` of `tests/fuzz`.
+//! libFuzzer entry point for the `traceparent` target in `tests/fuzz`.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Feeds the decoder `value_text` of `tests/fuzz`.
+//! libFuzzer entry point for the `value_text` target in `tests/fuzz`.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Feeds the decoder `volt_call` of `tests/fuzz`.
+//! libFuzzer entry point for the `volt_call` target in `tests/fuzz`.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Feeds the decoder `volt_frames` of `tests/fuzz`.
+//! libFuzzer entry point for the `volt_frames` target in `tests/fuzz`.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Feeds the decoder `volt_login` of `tests/fuzz`.
+//! libFuzzer entry point for the `volt_login` target in `tests/fuzz`.
 
 #![no_main]
 

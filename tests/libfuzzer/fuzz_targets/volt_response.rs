@@ -1,4 +1,4 @@
-//! Feeds the decoder `volt_response` of `tests/fuzz`.
+//! libFuzzer entry point for the `volt_response` target in `tests/fuzz`.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-// Writes CEL's conformance tests, which are nested in suites, as one list of JSON: `node cases.js PACKAGE FILE`.
+// Flattens the nested CEL conformance suites into one JSON array. Usage: `node cases.js PACKAGE FILE`.
 import { writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 

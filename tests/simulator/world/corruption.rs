@@ -40,7 +40,7 @@ impl World {
             _ => {}
         }
         let delay_us = self.rng.random_range(500_000..5_000_000);
-        self.at(delay_us, Event::Corrupt);
+        self.schedule(delay_us, Event::Corrupt);
     }
 
     /// Crashes all members, those with pending appends in the middle of the write.

@@ -1,4 +1,4 @@
-//! What happens to single members beside crashes, and what the transport would tell the others of it.
+//! Single-member faults other than crashes, and the transport notifications that peers receive about them.
 
 use super::{Event, KEYS, Operation, World};
 use rand::Rng;
@@ -7,46 +7,48 @@ use tollgate_cluster::planted_bug::PlantedBug;
 impl World {
     pub(super) fn incident(&mut self) {
         let leader = self.members.iter().position(|member| member.serves());
-        let anyone = self.rng.random_range(0..self.members.len());
-        let member = leader.filter(|_| self.rng.random()).unwrap_or(anyone);
+        let random_member = self.rng.random_range(0..self.members.len());
+        let member = leader.filter(|_| self.rng.random()).unwrap_or(random_member);
         let until_us = self.now_us + self.rng.random_range(10_000..2_500_000);
         match self.rng.random_range(0..6) {
             0 => {
                 self.members[member].paused_until_us = until_us;
-                self.at(until_us - self.now_us, Event::Wake(member));
+                self.schedule(until_us - self.now_us, Event::Wake(member));
             }
             1 => self.members[member].stalled_until_us = until_us,
             // A firewall that refuses connections has the same effect.
-            2 => self.tell_gone(member),
+            2 => self.notify_disconnect(member),
             3 => self.hand_over(member),
             kind if self.may_lose_a_disk() => self.wipe(member, leader.filter(|_| kind == 4)),
             _ => {}
         }
     }
 
-    /// Reads reach a member that was paused before it has heard what happened meanwhile.
+    /// Sends reads to a member that has just resumed, before it can learn about a leader change.
     pub(super) fn wake(&mut self, member: usize) {
-        (0..=KEYS).for_each(|key| self.ask_member(0, member, Operation::Read { key }, None));
+        (0..=KEYS).for_each(|key| self.submit_to(0, member, Operation::Read { key }, None));
     }
 
     fn hand_over(&mut self, member: usize) {
-        let Some(up) = self.members[member].at(self.now_us) else { return };
+        let Some(up) = self.members[member].running_at(self.now_us) else { return };
         up.consensus.successor(None).into_iter().for_each(|successor| up.consensus.hand_over(successor));
         self.pump(member);
     }
 
-    /// Nothing is promised when a majority loses its disks, so every member has to know all as voters.
+    /// Returns whether the cluster can tolerate a disk loss, which requires every member to see all members
+    /// as voters.
     pub(super) fn may_lose_a_disk(&self) -> bool {
         let mut nodes =
             self.members.iter().flat_map(|member| &member.up).flat_map(|up| up.consensus.view().members);
         self.members.len() >= 3
             && self.members.iter().flat_map(|member| &member.up).all(|up| !up.consensus.is_recovering())
-            && self.is_whole()
-            && nodes.all(|node| node.role.is_voter() && self.place_of(node.member).is_some())
+            && self.is_healthy()
+            && nodes.all(|node| node.role.is_voter() && self.index_of(node.member).is_some())
     }
 
-    /// `asked`: where an operator has the lost member removed before its node is back.
-    fn wipe(&mut self, member: usize, asked: Option<usize>) {
+    /// Replaces a member's disk with an empty one. If `remove_via` is set, that leader is asked to remove the
+    /// lost member before the node rejoins.
+    fn wipe(&mut self, member: usize, remove_via: Option<usize>) {
         let lost = self.members[member].id;
         self.crash(member);
         self.report.wiped += 1;
@@ -54,34 +56,34 @@ impl World {
             return self.members[member].wipe(lost);
         }
         self.members[member].wipe(100 + self.report.wiped);
-        self.former.push((lost, self.members[member].name.clone()));
-        if let Some(leader) = asked
-            && let Some(up) = self.members[leader].at(self.now_us)
+        self.wiped_members.push((lost, self.members[member].name.clone()));
+        if let Some(leader) = remove_via
+            && let Some(up) = self.members[leader].running_at(self.now_us)
         {
-            // If it is refused, the node takes the place by its name.
+            // If the removal fails, the new member replaces the old one with the same name.
             let _ = up.consensus.remove(lost);
             self.pump(leader);
         }
     }
 
-    pub(super) fn tell_gone(&mut self, member: usize) {
+    pub(super) fn notify_disconnect(&mut self, member: usize) {
         let id = self.members[member].id;
         for other in (0..self.members.len()).filter(|&other| other != member) {
-            if let Some(up) = self.members[other].at(self.now_us) {
-                up.consensus.peer_is_gone(id);
+            if let Some(up) = self.members[other].running_at(self.now_us) {
+                up.consensus.report_peer_down(id);
                 self.pump(other);
             }
         }
     }
 
     pub(super) fn introduce_all(&mut self) {
-        let mut all = self.former.clone();
+        let mut all = self.wiped_members.clone();
         all.extend(self.members.iter().map(|member| (member.id, member.name.clone())));
         for member in &mut self.members {
             let Some(up) = &mut member.up else { continue };
             all.iter()
                 .filter(|(id, _)| *id != member.id)
-                .for_each(|(id, name)| up.consensus.introduce(*id, name));
+                .for_each(|(id, name)| up.consensus.add_peer(*id, name));
         }
     }
 }

@@ -39,7 +39,7 @@ impl Stalls {
     }
 
     /// Returns when the thread that handles the event runs again.
-    pub(super) fn held_until_us(&self, event: &Event, now_us: i64) -> i64 {
+    pub(super) fn delayed_until_us(&self, event: &Event, now_us: i64) -> i64 {
         let (member, thread) = match *event {
             Event::Tick(member) | Event::Deliver { to: member, .. } => (member, Peers),
             Event::Log { member, .. } => (member, Log),
@@ -56,7 +56,7 @@ impl Stalls {
 impl World {
     /// Runs the progress monitor of each member, and occasionally injects a stall.
     pub(super) fn check_progress(&mut self) {
-        self.at(PROGRESS_CHECK_MS as i64 * 1_000, Event::CheckProgress);
+        self.schedule(PROGRESS_CHECK_MS as i64 * 1_000, Event::CheckProgress);
         if self.chaos && chance(&mut self.rng, 15) {
             let until_us = self.now_us + self.rng.random_range(500_000..5_000_000);
             let member = self.serving_member().unwrap_or(self.rng.random_range(0..self.members.len()));
@@ -68,7 +68,7 @@ impl World {
         }
         for member in 0..self.members.len() {
             let stalled = self.stalls.active(member, self.now_us).map(|stall| stall.0);
-            if let Some(up) = self.members[member].at(self.now_us) {
+            if let Some(up) = self.members[member].running_at(self.now_us) {
                 up.consensus
                     .check_progress(&[Network, Executor, Partition].map(|it| (it, stalled != Some(it))));
                 self.pump(member);
@@ -77,13 +77,15 @@ impl World {
     }
 
     fn serving_member(&self) -> Option<usize> {
-        self.members.iter().position(|member| member.up.iter().any(|up| up.consensus.tenure().is_some()))
+        self.members
+            .iter()
+            .position(|member| member.up.iter().any(|up| up.consensus.leader_epoch().is_some()))
     }
 
     /// Injects a lasting fault into a healthy cluster, and requires another leader to serve in spite of it.
     fn assert_failover(mut self, inject: impl FnOnce(&mut World, usize)) {
         self.chaos = false;
-        self.run_while("the cluster forms", |world| !world.is_whole() || world.serving_member().is_none());
+        self.run_while("the cluster forms", |world| !world.is_healthy() || world.serving_member().is_none());
         let leader = self.serving_member().expect("the cluster has formed");
         inject(&mut self, leader);
         self.run_while("another member leads", |world| world.serving_member().is_none_or(|it| it == leader));
@@ -95,7 +97,7 @@ impl World {
 const FOREVER_US: i64 = 3_600_000_000;
 
 #[test]
-fn calls_succeed_while_any_component_of_the_former_leader_is_stalled() {
+fn stalled_leader_component_triggers_failover() {
     for (seed, component) in (0..24).zip(COMPONENTS.into_iter().cycle()) {
         println!("seed {seed}: {component:?}");
         World::new(if seed < 18 { 3 } else { 5 }, seed).assert_failover(|world, leader| {

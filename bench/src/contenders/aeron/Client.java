@@ -16,12 +16,13 @@ import org.agrona.concurrent.IdleStrategy;
 import org.agrona.concurrent.UnsafeBuffer;
 
 /**
- * Runs a phase for each line of the standard input: it sends the file `messages`, writes the file `answers`
- * and prints a line of JSON. One thread does that and the work of the client's media driver.
+ * The load generator for Aeron. Each line on stdin starts a phase, which sends the contents of the file
+ * `messages`, writes the responses to the file `answers` and prints a JSON summary. The same thread also runs
+ * the client's media driver.
  */
 public final class Client {
-    private static final int ANSWER_BYTES = 56;
-    private static final long TICK_NS = Long.getLong("bench.tick.ns"), SILENCE_LIMIT_NS = 60_000_000_000L;
+    private static final int RESPONSE_BYTES = 56;
+    private static final long TICK_NS = Long.getLong("bench.tick.ns"), REPLY_TIMEOUT_NS = 60_000_000_000L;
 
     private static final ProcessHandle NODE = ProcessHandle.of(Long.getLong("bench.node")).orElseThrow();
     private final IdleStrategy idle = Node.idle();
@@ -30,9 +31,9 @@ public final class Client {
     private final Aeron aeron =
         Aeron.connect(new Aeron.Context().useConductorAgentInvoker(true).driverAgentInvoker(driver));
     private final AeronCluster cluster = AeronCluster.connect(
-        new AeronCluster.Context().aeron(aeron).agentInvoker(driver).egressListener(this::onAnswer));
-    private final UnsafeBuffer messages = new UnsafeBuffer(), answers = new UnsafeBuffer();
-    private int sent, answered, position;
+        new AeronCluster.Context().aeron(aeron).agentInvoker(driver).egressListener(this::onReply));
+    private final UnsafeBuffer messages = new UnsafeBuffer(), replies = new UnsafeBuffer();
+    private int sent, completed, position;
     private long receivedNs;
 
     public static void main(String[] arguments) throws Exception {
@@ -50,16 +51,16 @@ public final class Client {
         }
     }
 
-    /** An interval of 0 makes a closed loop. The open loop keeps the tick of bench's own generator. */
+    /** Runs one phase: a closed loop if `intervalNs` is 0, otherwise an open loop with bench's tick. */
     private void run(int calls, int window, double intervalNs, double seconds) throws Exception {
         messages.wrap(Files.readAllBytes(Path.of("messages")));
-        answers.wrap(new byte[Math.multiplyExact(calls, ANSWER_BYTES)]);
-        sent = answered = position = 0;
+        replies.wrap(new byte[Math.multiplyExact(calls, RESPONSE_BYTES)]);
+        sent = completed = position = 0;
         System.gc();
-        long clientNs = processorNs(ProcessHandle.current()), nodeNs = processorNs(NODE);
-        long startNs = System.nanoTime(), heardNs = startNs, tickNs = startNs, lateNs = 0;
+        long clientNs = cpuNs(ProcessHandle.current()), nodeNs = cpuNs(NODE);
+        long startNs = System.nanoTime(), replyNs = startNs, tickNs = startNs, lateNs = 0;
         int due = calls, maxInFlight = 0;
-        while (answered < calls) {
+        while (completed < calls) {
             long nowNs = System.nanoTime();
             if (nowNs - startNs > seconds * 1e9) due = calls = sent;
             if (intervalNs > 0 && nowNs >= tickNs && sent < calls) {
@@ -67,12 +68,12 @@ public final class Client {
                 due = (int) Math.min(calls, (nowNs - startNs) / intervalNs + 1);
                 tickNs = Math.max(startNs + (long) (due * intervalNs), nowNs + TICK_NS);
             }
-            int work = send(Math.min(due, answered + window), intervalNs > 0 ? startNs : nowNs, intervalNs);
-            maxInFlight = Math.max(maxInFlight, due - answered);
-            int answeredBefore = answered;
+            int work = send(Math.min(due, completed + window), intervalNs > 0 ? startNs : nowNs, intervalNs);
+            maxInFlight = Math.max(maxInFlight, due - completed);
+            int completedBefore = completed;
             work += poll();
-            if (answered > answeredBefore) heardNs = nowNs;
-            if (nowNs - heardNs > SILENCE_LIMIT_NS) throw new IllegalStateException("no reply for a minute");
+            if (completed > completedBefore) replyNs = nowNs;
+            if (nowNs - replyNs > REPLY_TIMEOUT_NS) throw new IllegalStateException("no reply within 60 s");
             if (work == 0 && intervalNs > 0 && intervalNs <= TICK_NS && sent < calls) {
                 LockSupport.parkNanos(tickNs - System.nanoTime());
             } else {
@@ -80,20 +81,20 @@ public final class Client {
             }
         }
         long elapsedNs = System.nanoTime() - startNs;
-        clientNs = processorNs(ProcessHandle.current()) - clientNs;
-        nodeNs = processorNs(NODE) - nodeNs;
-        Files.write(Path.of("answers"), answers.byteArray());
+        clientNs = cpuNs(ProcessHandle.current()) - clientNs;
+        nodeNs = cpuNs(NODE) - nodeNs;
+        Files.write(Path.of("answers"), replies.byteArray());
         System.out.printf("{\"calls\":%s,\"elapsed_ns\":%s,\"client_ns\":%s,\"node_ns\":%s,\"late_ns\":%s,"
             + "\"max_in_flight\":%s}%n", calls, elapsedNs, clientNs, nodeNs, lateNs, maxInFlight);
     }
 
-    /** A call's intended time waits in the place of its latency until the answer comes. */
+    /** Sends calls up to `limit`. A call's latency slot holds its scheduled time until the reply arrives. */
     private int send(int limit, long originNs, double intervalNs) {
         int first = sent;
         for (; sent < limit; sent++) {
             int length = messages.getInt(position);
             if (cluster.offer(messages, position + 4, length) < 0) break;
-            answers.putLong(sent * ANSWER_BYTES, originNs + (long) (sent * intervalNs));
+            replies.putLong(sent * RESPONSE_BYTES, originNs + (long) (sent * intervalNs));
             position += 4 + length;
         }
         return sent - first;
@@ -106,14 +107,14 @@ public final class Client {
         return work;
     }
 
-    /** A session's answers come in the order of its messages. */
-    private void onAnswer(long session, long time, DirectBuffer answer, int at, int length, Header header) {
-        int slot = answered++ * ANSWER_BYTES;
-        answers.putLong(slot, receivedNs - answers.getLong(slot));
-        answers.putBytes(slot + 8, answer, at, length);
+    /** Records a response. Responses within a session arrive in request order. */
+    private void onReply(long session, long time, DirectBuffer reply, int at, int length, Header header) {
+        int slot = completed++ * RESPONSE_BYTES;
+        replies.putLong(slot, receivedNs - replies.getLong(slot));
+        replies.putBytes(slot + 8, reply, at, length);
     }
 
-    private static long processorNs(ProcessHandle process) {
+    private static long cpuNs(ProcessHandle process) {
         return process.info().totalCpuDuration().orElseThrow().toNanos();
     }
 }

@@ -8,9 +8,9 @@ import io.aeron.driver.MediaDriver;
 import org.agrona.concurrent.BackoffIdleStrategy;
 import org.agrona.concurrent.IdleStrategy;
 
-/** Runs a cluster of one node until the standard input ends. System properties configure it. */
+/** A single-node Aeron cluster, configured by system properties, that runs until stdin is closed. */
 public final class Node {
-    /** No thread spins, because there are more threads than cores: an idle one yields, then sleeps. */
+    /** Returns a strategy that yields and then sleeps. It never spins, because threads outnumber cores. */
     static IdleStrategy idle() {
         long parkNs = Long.getLong("bench.park.ns");
         return new BackoffIdleStrategy(0, Long.getLong("bench.yields"), parkNs, parkNs);

@@ -17,10 +17,10 @@ import org.agrona.collections.Int2ObjectHashMap;
 import org.agrona.collections.IntHashSet;
 import org.agrona.concurrent.UnsafeBuffer;
 
-/** Judges ValidateEntry without making garbage. `messages.rs` defines the messages and the answers. */
+/** An allocation-free implementation of ValidateEntry. `messages.rs` defines the wire format. */
 final class TransitService implements ClusteredService {
     private static final byte ACCEPTED = 1, REJECTED = 0, FRAUD = -1, FAILED = -2;
-    /** An entry has its fields at these offsets. A card's entries are linked by event time, newest first. */
+    /** Field offsets within an entry. A card's entries are linked by event time, newest first. */
     private static final int TIME = 0, OLDER = 8, STATION = 12, AMOUNT = 16, ACTIVITY = 20, OUTCOME = 21;
     private static final int ENTRY_BYTES = 24, NONE = -1, HOUR_MS = 3_600_000;
     private static final DateTimeFormatter DATE =
@@ -42,22 +42,22 @@ final class TransitService implements ClusteredService {
     private final ExpandableDirectByteBuffer entries = new ExpandableDirectByteBuffer(256 << 20);
     private final ExpandableDirectByteBuffer alerts = new ExpandableDirectByteBuffer(128 << 20);
     private final ExpandableDirectByteBuffer frauds = new ExpandableDirectByteBuffer(16 << 20);
-    private final UnsafeBuffer answer = new UnsafeBuffer(new byte[64]);
-    private int entriesEnd, alertsEnd, fraudsEnd, answerEnd;
+    private final UnsafeBuffer reply = new UnsafeBuffer(new byte[64]);
+    private int entriesEnd, alertsEnd, fraudsEnd, replyEnd;
     private Cluster cluster;
 
     public void onSessionMessage(
         ClientSession session, long timestamp, DirectBuffer message, int at, int length, Header header) {
-        answerEnd = 2;
-        answer.putByte(0, message.getByte(at) == 'T' ? validateEntry(message, at, length) : put(message, at));
-        answer.putByte(1, (byte) (answerEnd - 2));
+        replyEnd = 2;
+        reply.putByte(0, message.getByte(at) == 'T' ? validateEntry(message, at, length) : put(message, at));
+        reply.putByte(1, (byte) (replyEnd - 2));
         cluster.idleStrategy().reset();
-        for (long result; (result = session.offer(answer, 0, answerEnd)) < 0; cluster.idleStrategy().idle()) {
+        for (long result; (result = session.offer(reply, 0, replyEnd)) < 0; cluster.idleStrategy().idle()) {
             if (result != Publication.BACK_PRESSURED && result != Publication.ADMIN_ACTION) return;
         }
     }
 
-    /** Stores a station or a card. A card that is stored again loses its history. */
+    /** Stores a station or a card. Storing a card again clears its history. */
     private byte put(DirectBuffer message, int at) {
         int id = message.getInt(at + 1), cents = message.getInt(at + 5);
         if (message.getByte(at) == 'S') {
@@ -76,7 +76,7 @@ final class TransitService implements ClusteredService {
         return ACCEPTED;
     }
 
-    /** A card that was never issued has a history, too. */
+    /** Returns the card, creating it if needed, because taps are also recorded for unissued cards. */
     private Card card(int id) {
         return cards.computeIfAbsent(id, (int unknown) -> new Card());
     }
@@ -85,29 +85,29 @@ final class TransitService implements ClusteredService {
         int cardId = tap.getInt(at + 1), stationId = tap.getInt(at + 13), amount = tap.getInt(at + 17);
         long timeMs = tap.getLong(at + 5);
         Station station = stations.get(stationId);
-        if (station == null) return answer(FAILED, "unknown station");
+        if (station == null) return reply(FAILED, "unknown station");
         Card card = card(cardId);
         byte outcome;
         if (!card.enabled) {
-            outcome = answer(REJECTED, card.issued ? "Card Disabled" : "Card Invalid");
+            outcome = reply(REJECTED, card.issued ? "Card Disabled" : "Card Invalid");
         } else if (card.unlimited && card.expiresMs <= timeMs) {
-            outcome = answer(REJECTED, "Card Expired");
+            outcome = reply(REJECTED, "Card Expired");
         } else if (!card.unlimited && card.balance < station.fare) {
             if (card.notify != 0) alert(cardId, card, timeMs, station);
             amount = 0;
-            outcome = answer(REJECTED, "Card has insufficient balance: ");
+            outcome = reply(REJECTED, "Card has insufficient balance: ");
             appendDollars(card.balance);
         } else if (isFraud(card, timeMs)) {
             frauds.putBytes(fraudsEnd, tap, at, length);
             fraudsEnd += length;
-            outcome = answer(FRAUD, "Fraudulent transaction");
+            outcome = reply(FRAUD, "Fraudulent transaction");
         } else if (card.unlimited) {
-            // Only the verification taps such cards, so this garbage is never timed.
-            outcome = answer(ACCEPTED, "Card Expires: " + DATE.format(Instant.ofEpochMilli(card.expiresMs)));
+            // This allocation is never timed, because only the verification phase uses unlimited cards.
+            outcome = reply(ACCEPTED, "Card Expires: " + DATE.format(Instant.ofEpochMilli(card.expiresMs)));
         } else {
             amount = station.fare;
             card.balance -= amount;
-            outcome = answer(ACCEPTED, "Remaining Balance: ");
+            outcome = reply(ACCEPTED, "Remaining Balance: ");
             appendDollars(card.balance);
         }
         record(card, timeMs, stationId, amount, tap.getByte(at + 21), outcome);
@@ -155,16 +155,16 @@ final class TransitService implements ClusteredService {
         alertsEnd += alerts.putStringAscii(alertsEnd, "Insufficient Balance");
     }
 
-    private byte answer(byte outcome, String text) {
-        answerEnd += answer.putStringWithoutLengthAscii(answerEnd, text);
+    private byte reply(byte outcome, String text) {
+        replyEnd += reply.putStringWithoutLengthAscii(replyEnd, text);
         return outcome;
     }
 
     private void appendDollars(int cents) {
-        answerEnd += answer.putIntAscii(answerEnd, cents / 100);
-        answer.putByte(answerEnd, (byte) '.');
-        answer.putNaturalPaddedIntAscii(answerEnd + 1, 2, cents % 100);
-        answerEnd += 3;
+        replyEnd += reply.putIntAscii(replyEnd, cents / 100);
+        reply.putByte(replyEnd, (byte) '.');
+        reply.putNaturalPaddedIntAscii(replyEnd + 1, 2, cents % 100);
+        replyEnd += 3;
     }
 
     public void onStart(Cluster cluster, Image snapshot) { this.cluster = cluster; }

@@ -1,4 +1,4 @@
-//! Starts the node and its client, and has the client send messages. It does not know what they mean.
+//! Starts the Aeron node and its Java client, and runs load phases through the client.
 
 use std::fs;
 use std::io::{BufRead, BufReader, BufWriter, Write};
@@ -9,7 +9,7 @@ use anyhow::Context;
 use serde::Deserialize;
 use tempfile::TempDir;
 
-use super::messages::{self, ANSWER_BYTES};
+use super::messages::{self, RESPONSE_BYTES};
 use crate::java::Classes;
 use crate::load::open_loop::TICK_NS;
 use crate::load::tally::Tally;
@@ -21,28 +21,31 @@ const SOURCES: [(&str, &str); 3] = [
     ("TransitService.java", include_str!("TransitService.java")),
 ];
 
+/// The load pattern of a phase: a closed loop or an open loop.
 #[derive(Clone, Copy)]
 pub(super) enum Pace {
     Closed { window: usize, seconds: f64 },
     Open { calls_per_s: f64 },
 }
 
-/// The client reports this after each phase.
+/// The summary that the client prints after each phase.
 #[derive(Deserialize)]
 pub(super) struct Phase {
     pub(super) calls: u64,
     pub(super) elapsed_ns: f64,
-    /// This and the next are processor times.
+    /// CPU time of the client.
     pub(super) client_ns: f64,
+    /// CPU time of the node.
     pub(super) node_ns: f64,
-    /// This and the next have a meaning in the open loop only.
+    /// Maximum generator lag (open loop only).
     pub(super) late_ns: f64,
+    /// Maximum number of calls in flight (open loop only).
     pub(super) max_in_flight: u64,
     #[serde(skip, default = "Tally::new")]
     pub(super) tally: Tally,
 }
 
-/// The process is killed when this is dropped. If bench is killed first, it ends with its standard input.
+/// A JVM process that is killed on drop. It also exits when its stdin closes, in case `bench` is killed.
 struct Jvm(Child);
 
 impl Drop for Jvm {
@@ -52,11 +55,12 @@ impl Drop for Jvm {
     }
 }
 
+/// A running Aeron node and its client.
 pub(super) struct Cluster {
     pub(super) version: String,
     client: Jvm,
     node: Jvm,
-    /// Aeron's buffers and the client's files are in memory, so that only the node writes to the disk.
+    /// In-memory directory for Aeron's buffers and the client's files, so that only the node uses the disk.
     shared_memory: TempDir,
     _data: TempDir,
     _classes: Classes,
@@ -91,7 +95,7 @@ impl Cluster {
         let version = format!("Aeron Cluster {release}, one node, UDP, file sync level 1 {overrides}");
         let version = version.trim_end().to_owned();
         let mut cluster = Self { version, client, node, shared_memory, _data: data, _classes: classes };
-        // An empty phase ends as soon as the client has its session.
+        // Run an empty phase to wait until the client has opened its session.
         cluster.send(std::iter::empty(), Pace::Closed { window: 1, seconds: 0.0 }, &mut |_, _| {})?;
         Ok(cluster)
     }
@@ -100,7 +104,7 @@ impl Cluster {
         self.node.0.id()
     }
 
-    /// Runs one phase. The messages are written before it begins, and the answers are read after its end.
+    /// Runs one phase. Messages and responses are exchanged through files, outside the timed interval.
     pub(super) fn send(
         &mut self,
         messages: impl Iterator<Item = Vec<u8>>,
@@ -114,18 +118,20 @@ impl Cluster {
             calls += 1;
         }
         file.flush()?;
-        let input = self.client.0.stdin.as_mut().expect("the input is a pipe");
+        let input = self.client.0.stdin.as_mut().expect("stdin is piped");
         match pace {
             Pace::Closed { window, seconds } => writeln!(input, "{calls} {window} 0 {seconds}")?,
             Pace::Open { calls_per_s } => writeln!(input, "{calls} {calls} {} Infinity", 1e9 / calls_per_s)?,
         }
-        let output = BufReader::new(self.client.0.stdout.as_mut().expect("the output is a pipe"));
+        let output = BufReader::new(self.client.0.stdout.as_mut().expect("stdout is piped"));
         let line = output.lines().map_while(Result::ok).find(|line| line.starts_with('{'));
-        let mut phase: Phase = serde_json::from_str(&line.context("the client ended; its error is above")?)?;
-        let answers = fs::read(self.shared_memory.path().join("answers"))?;
-        let mut answers = answers.chunks(ANSWER_BYTES);
+        let mut phase: Phase =
+            serde_json::from_str(&line.context("the Aeron client exited; see its error above")?)?;
+        let responses = fs::read(self.shared_memory.path().join("answers"))?;
+        let mut responses = responses.chunks(RESPONSE_BYTES);
         for call in 0..phase.calls {
-            let (reply, latency_ns) = answers.next().and_then(messages::answer).context("a broken answer")?;
+            let (reply, latency_ns) =
+                responses.next().and_then(messages::decode_response).context("malformed response")?;
             phase.tally.reply(&reply, latency_ns);
             on_reply(call, &reply);
         }
@@ -133,7 +139,7 @@ impl Cluster {
     }
 }
 
-/// A member needs five free UDP ports: for ingress, consensus, log, catch-up and archive.
+/// Returns five free UDP endpoints, for ingress, consensus, log, catch-up and archive.
 fn member_endpoints() -> std::io::Result<Vec<String>> {
     let sockets = (0..5).map(|_| UdpSocket::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
     sockets.iter().map(|socket| Ok(socket.local_addr()?.to_string())).collect()

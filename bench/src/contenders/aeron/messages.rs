@@ -1,5 +1,5 @@
-//! Encodes the messages of `TransitService.java` and decodes its answers. Numbers have the machine's byte
-//! order, as in Aeron's buffers.
+//! Encodes requests for `TransitService.java` and decodes its responses. Integers use native byte order, like
+//! Aeron's buffers.
 
 use crate::{
     transit::{
@@ -10,8 +10,8 @@ use crate::{
     wire::Reply,
 };
 
-/// The client stores each answer in so many bytes: latency, outcome, length of the text, text.
-pub(super) const ANSWER_BYTES: usize = 56;
+/// Size of a response as stored by the client: latency, outcome, message length and message.
+pub(super) const RESPONSE_BYTES: usize = 56;
 
 pub(super) fn station(station: &Station) -> Vec<u8> {
     with_length(&[
@@ -52,7 +52,7 @@ fn with_length(fields: &[&[u8]]) -> Vec<u8> {
 }
 
 /// Returns the reply and its latency in nanoseconds.
-pub(super) fn answer(bytes: &[u8]) -> Option<(Reply<'_>, u64)> {
+pub(super) fn decode_response(bytes: &[u8]) -> Option<(Reply<'_>, u64)> {
     let (latency_ns, rest) = bytes.split_first_chunk()?;
     let (&[outcome, length], text) = rest.split_first_chunk()?;
     let outcome = match outcome as i8 {

@@ -1,5 +1,5 @@
-//! Measures Aeron Cluster in the phases of [`crate::taps`]. Its own Java client sends and times the taps,
-//! because a bridge from TCP would be measured with it.
+//! Runs the phases of `bench taps` against Aeron Cluster. A Java client sends and times the taps, because a
+//! TCP bridge would add overhead to the measurement.
 
 mod cluster;
 mod messages;
@@ -7,7 +7,7 @@ mod messages;
 use super::Kind;
 use crate::{
     clock, machine,
-    taps::{Figures, MAX_SINGLE_CALLS, Plan},
+    taps::{MAX_SINGLE_CALLS, Measurement, Plan},
     transit::{
         population::{Population, STATIONS},
         stream::TapStream,
@@ -17,27 +17,27 @@ use crate::{
 use anyhow::Context;
 use cluster::{Cluster, Pace, Phase};
 
-/// As many calls are in flight as Tollgate gets.
+/// Number of calls in flight, the same as for Tollgate.
 const WINDOW: usize = 16_384;
 
-/// Loading and verifying end with their last message, not at a time.
+/// Pace without a time limit, for loading and verification.
 const UNTIMED: Pace = Pace::Closed { window: WINDOW, seconds: f64::MAX };
 
-/// Runs Aeron through all phases, and stops it.
-pub(crate) fn run(plan: &Plan) -> anyhow::Result<Figures> {
+/// Starts Aeron, runs all phases, and stops it.
+pub(crate) fn run(plan: &Plan) -> anyhow::Result<Measurement> {
     let mut cluster = Cluster::start().context("starting aeron")?;
     eprintln!("aeron: {}; loading {} cards", cluster.version, plan.population.len());
     let start_ns = clock::now_ns();
     load(&mut cluster, plan.population)?;
     let load_seconds = (clock::now_ns() - start_ns) as f64 / 1e9;
-    eprintln!("aeron: verifying {} answers", plan.verification_taps);
+    eprintln!("aeron: verifying {} responses", plan.verification_taps);
     verify::compare(plan.population, plan.seed, plan.verification_taps, |taps, on_reply| {
         Ok(cluster.send(taps.iter().map(messages::tap), UNTIMED, on_reply)?.tally.counts)
     })
     .context("verifying aeron")?;
-    // A rehearsal of all phases warms the JIT. Loading again takes its taps back.
-    let rehearsal = measure(&mut cluster, plan, load_seconds).context("warming aeron up")?;
-    eprintln!("aeron: {} decisions/s while warming up", rehearsal.decisions_per_s);
+    // Run all phases once to warm up the JIT compiler. Reloading the cards then resets their state.
+    let warm_up = measure(&mut cluster, plan, load_seconds).context("warming aeron up")?;
+    eprintln!("aeron: {} decisions/s while warming up", warm_up.decisions_per_s);
     load(&mut cluster, plan.population)?;
     machine::settle()?;
     measure(&mut cluster, plan, load_seconds).context("measuring aeron")
@@ -50,7 +50,7 @@ fn load(cluster: &mut Cluster, population: Population) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn measure(cluster: &mut Cluster, plan: &Plan, load_seconds: f64) -> anyhow::Result<Figures> {
+fn measure(cluster: &mut Cluster, plan: &Plan, load_seconds: f64) -> anyhow::Result<Measurement> {
     let run_phase = |cluster: &mut Cluster, first_call: u64, max_calls: u64, pace| -> anyhow::Result<Phase> {
         let mut stream = TapStream::new(plan.seed, plan.population);
         let taps = std::iter::repeat_with(|| stream.next_tap()).skip(first_call as usize);
@@ -62,7 +62,7 @@ fn measure(cluster: &mut Cluster, plan: &Plan, load_seconds: f64) -> anyhow::Res
     let per_second = (counts.total() - counts.failed) as f64 * 1e9 / saturated.elapsed_ns;
     let calls_per_s = plan.rate.unwrap_or(per_second / 2.0);
     let half_calls = plan.max_taps.min((calls_per_s * plan.seconds) as u64);
-    // The open loop judges the same taps again, as with every contender.
+    // Reload the cards so that the open loop replays the same taps, as for the other contenders.
     load(cluster, plan.population)?;
     machine::settle()?;
     let half = run_phase(cluster, 0, half_calls, Pace::Open { calls_per_s })?;
@@ -73,7 +73,7 @@ fn measure(cluster: &mut Cluster, plan: &Plan, load_seconds: f64) -> anyhow::Res
         single_calls,
         Pace::Closed { window: 1, seconds: plan.seconds.min(5.0) },
     )?;
-    Ok(Figures {
+    Ok(Measurement {
         name: Kind::Aeron.name(),
         version: cluster.version.clone(),
         connections: 1,
@@ -85,7 +85,7 @@ fn measure(cluster: &mut Cluster, plan: &Plan, load_seconds: f64) -> anyhow::Res
         max_ms: half.tally.max_latency_ms(),
         half_rate_per_s: calls_per_s.round(),
         half_rate_max_in_flight: half.max_in_flight,
-        generator_late_ms: half.late_ns / 1e6,
+        generator_lag_ms: half.late_ns / 1e6,
         single_p50_ms: single.tally.latency_ms(0.5),
         single_p99_ms: single.tally.latency_ms(0.99),
         accepted: counts.accepted,
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     #[ignore = "requires Java; run by `cargo xtask compat`"]
-    fn aeron_follows_the_rules_before_and_after_its_warm_up() {
+    fn aeron_matches_reference_before_and_after_warm_up() {
         let population = Population { cards: 100 };
         let plan = Plan {
             population,
@@ -120,16 +120,16 @@ mod tests {
             max_taps: 3_000,
             rate: None,
         };
-        let figures = run(&plan).unwrap();
-        let Figures { accepted, rejected, fraud, errors: failed, .. } = figures;
+        let results = run(&plan).unwrap();
+        let Measurement { accepted, rejected, fraud, errors: failed, .. } = results;
         let counts = Counts { accepted, rejected, fraud, failed };
-        let (mut stream, mut judge) =
+        let (mut stream, mut model) =
             (TapStream::new(plan.seed, population), ReferenceModel::new(population));
         let mut expected = Counts::default();
         for _ in 0..counts.total() {
-            expected.add(judge.judge(&stream.next_tap()).0);
+            expected.add(model.evaluate(&stream.next_tap()).0);
         }
-        assert!(accepted > 0, "{figures:?}");
+        assert!(accepted > 0, "{results:?}");
         assert_eq!(counts, expected);
     }
 }

@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- The contender `aeron` of `bench taps` needs this jar. -->
+<!-- Dependencies of the `aeron` contender in `bench taps`. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>tollgate</groupId>

@@ -1,10 +1,10 @@
-//! Drools: rules of payments that bring their windows' values. Its own sliding windows are not compared.
+//! The Drools contender. Its rules read precomputed window values; Drools' sliding windows are not measured.
 
 use std::fmt::Write as _;
 
-use super::{Engine, Pass, Task, java::Java, rules::Rule, work::Work};
+use super::{Engine, Pass, Task, java::Java, rules::Rule, workload::Workload};
 
-const WORKS: [Work; 2] = [Work::Rules(100), Work::Rules(1_000)];
+const WORKLOADS: [Workload; 2] = [Workload::Rules(100), Workload::Rules(1_000)];
 
 pub(in crate::risk) struct Drools {
     java: Java,
@@ -24,11 +24,11 @@ impl Engine for Drools {
         &self.version
     }
 
-    fn works(&self) -> &[Work] {
-        &WORKS
+    fn workloads(&self) -> &[Workload] {
+        &WORKLOADS
     }
 
-    fn judge(&self, _work: Work, task: &Task, seconds: f64) -> anyhow::Result<Vec<Pass>> {
+    fn evaluate(&self, _workload: Workload, task: &Task, seconds: f64) -> anyhow::Result<Vec<Pass>> {
         self.java.run("DroolsRules", &drl(&task.rules), task, seconds)
     }
 }

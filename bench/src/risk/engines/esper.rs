@@ -1,6 +1,6 @@
-//! Esper: eight windows, rules, and rules over its own windows.
+//! The Esper contender: generates EPL statements for each workload.
 //!
-//! Its windows hold the payment that has just come, ours do not: the statements subtract it.
+//! Esper's windows include the current payment and Tollgate's do not, so the statements subtract it.
 
 use std::fmt::Write as _;
 
@@ -9,10 +9,11 @@ use super::{
     java::Java,
     payments::{COLUMNS, WINDOWS, field_name},
     rules::Rule,
-    work::Work,
+    workload::Workload,
 };
 
-const WORKS: [Work; 4] = [Work::Windows, Work::Rules(100), Work::Rules(1_000), Work::Decisions(100)];
+const WORKLOADS: [Workload; 4] =
+    [Workload::Windows, Workload::Rules(100), Workload::Rules(1_000), Workload::Decisions(100)];
 
 pub(in crate::risk) struct Esper {
     java: Java,
@@ -32,21 +33,21 @@ impl Engine for Esper {
         &self.version
     }
 
-    fn works(&self) -> &[Work] {
-        &WORKS
+    fn workloads(&self) -> &[Workload] {
+        &WORKLOADS
     }
 
-    fn judge(&self, work: Work, task: &Task, seconds: f64) -> anyhow::Result<Vec<Pass>> {
-        let epl = match work {
-            Work::Windows => windows(),
-            Work::Rules(_) => rules("Payment", &task.rules),
-            Work::Decisions(_) => table_of_windows() + &rules("Judged", &task.rules),
+    fn evaluate(&self, workload: Workload, task: &Task, seconds: f64) -> anyhow::Result<Vec<Pass>> {
+        let epl = match workload {
+            Workload::Windows => windows(),
+            Workload::Rules(_) => rules("Payment", &task.rules),
+            Workload::Decisions(_) => table_of_windows() + &rules("Enriched", &task.rules),
         };
         self.java.run("EsperStatements", &epl, task, seconds)
     }
 }
 
-/// A window over all payments, grouped by user: of several ways to write it, this was the fastest.
+/// Returns one statement per window, grouped by user. This was the fastest of several formulations.
 fn windows() -> String {
     let mut text = String::new();
     for (window, (_, width_ms)) in WINDOWS.iter().enumerate() {
@@ -69,7 +70,8 @@ fn rules(event: &str, rules: &[Rule]) -> String {
     text
 }
 
-/// Each user's windows in one row, which is up to date (priority 2) when the payment is joined with it.
+/// Returns statements that maintain a table with one row of window aggregates per user. Priorities ensure
+/// that the row is updated before the payment is joined with it.
 fn table_of_windows() -> String {
     let (mut columns, mut statements, mut values) = (String::new(), String::new(), String::new());
     for (window, (_, width_ms)) in WINDOWS.iter().enumerate() {
@@ -84,9 +86,9 @@ fn table_of_windows() -> String {
         let _ =
             write!(values, ", Windows[user].{count} - 1 as {count}, Windows[user].{sum} - amount as {sum}");
     }
-    let own = COLUMNS.join(", ");
+    let event_columns = COLUMNS.join(", ");
     format!(
         "@public create table Windows(user long primary key{columns});\n{statements}\
-         @Priority(1) insert into Judged select number, {own}{values} from Payment;\n"
+         @Priority(1) insert into Enriched select number, {event_columns}{values} from Payment;\n"
     )
 }

@@ -1,5 +1,5 @@
-//! Engines that run in a Java machine of their own: their jars from Maven Central, their programs compiled
-//! from the sources beside this file. What a payment is they learn from [`super::payments`].
+//! Compiles the Java rule engine drivers in `java/` and runs each in a separate JVM. The `Payment` class is
+//! generated from the fields defined in the `payments` module.
 
 use std::{
     fmt::Write as _,
@@ -25,7 +25,7 @@ const SOURCES: [(&str, &str); 4] = [
     ("EsperStatements.java", include_str!("java/EsperStatements.java")),
 ];
 
-/// The compiled programs of the engines.
+/// The compiled rule engine drivers.
 pub(super) struct Java {
     classes: Classes,
 }
@@ -41,7 +41,7 @@ impl Java {
         self.classes.version_of(jar)
     }
 
-    /// Runs a program on all payments; `text` is what the engine compiles.
+    /// Runs the driver `class` over all payments. `text` is the DRL or EPL source.
     pub(super) fn run(
         &self,
         class: &str,
@@ -54,23 +54,23 @@ impl Java {
         let text_file = self.classes.directory.path().join("text");
         fs::write(&text_file, text)?;
         let mut java = Command::new("java");
-        // One thread works, so that the collector that takes no other is the fastest.
+        // The serial collector is the fastest for this single-threaded workload.
         java.args(["-XX:+UseSerialGC", "-Xms2g", "-Xmx2g", "-cp", &self.classes.class_path]);
         java.arg(format!("peers.{class}")).arg(payments);
         java.args([task.payments.len().to_string(), seconds.to_string()]).arg(text_file);
-        run(&mut java)?.lines().map(pass).collect()
+        run(&mut java)?.lines().map(parse_pass).collect()
     }
 }
 
-fn pass(line: &str) -> anyhow::Result<Pass> {
-    let figures = || {
+fn parse_pass(line: &str) -> anyhow::Result<Pass> {
+    let parse = || {
         let (payments_per_s, checksum) = line.split_once(' ')?;
         Some(Pass { payments_per_s: payments_per_s.parse().ok()?, checksum: checksum.parse().ok()? })
     };
-    figures().with_context(|| format!("not a pass: {line:?}"))
+    parse().with_context(|| format!("expected a rate and a checksum, found {line:?}"))
 }
 
-/// Each as whole numbers of eight bytes: user, time and fields.
+/// Writes the user, time and fields of each payment as big-endian 64-bit integers.
 fn write_payments(path: &Path, payments: &[Payment]) -> std::io::Result<()> {
     let mut file = BufWriter::new(fs::File::create(path)?);
     for payment in payments {
@@ -81,7 +81,7 @@ fn write_payments(path: &Path, payments: &[Payment]) -> std::io::Result<()> {
     file.flush()
 }
 
-/// A class with a property for each field.
+/// Generates the Java source of the `Payment` class, with one property per field.
 fn payment_class() -> String {
     let names: Vec<String> =
         ["user".to_owned(), "at".to_owned()].into_iter().chain((0..FIELDS).map(field_name)).collect();

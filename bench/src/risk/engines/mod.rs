@@ -1,8 +1,7 @@
-//! Rules and windows in process, on one thread: the same payments and the same rules for every engine, each
-//! in its own language, and the same findings from all of them.
+//! Single-threaded, in-process comparison of rule engines.
 //!
-//! - [`payments`], [`rules`], [`work`]: what there is to judge, by what, and what has to come out;
-//! - [`tollgate`], [`drools`], [`esper`]: the engines, the last two run by [`java`].
+//! Every engine gets the same payments and the same rules, translated into its rule language. A checksum
+//! verifies that all engines produce the same results.
 
 pub(super) mod drools;
 pub(super) mod esper;
@@ -10,34 +9,34 @@ mod java;
 mod payments;
 mod rules;
 pub(super) mod tollgate;
-mod work;
+mod workload;
 
 use anyhow::{Context as _, ensure};
 use payments::Payment;
 use rules::Rule;
-use work::Work;
+use workload::Workload;
 
-/// Of the stream, on average: ten days of it, so that payments leave the longest window, too.
+/// Mean number of payments per user. This spans ten days, so payments expire from even the longest window.
 const PAYMENTS_PER_USER: usize = 40;
 
-/// An engine that judges payments on one thread.
+/// A rule engine that evaluates payments on one thread.
 pub(super) trait Engine {
     fn version(&self) -> &str;
 
-    /// What it is compared in.
-    fn works(&self) -> &[Work];
+    /// Returns the workloads to measure on this engine.
+    fn workloads(&self) -> &[Workload];
 
-    /// Judges all payments again and again, for so many seconds at least; each pass begins with nothing
-    /// known.
-    fn judge(&self, work: Work, task: &Task, seconds: f64) -> anyhow::Result<Vec<Pass>>;
+    /// Evaluates all payments repeatedly for at least `seconds`. Each pass starts with empty state.
+    fn evaluate(&self, workload: Workload, task: &Task, seconds: f64) -> anyhow::Result<Vec<Pass>>;
 }
 
-/// What there is to judge, and the rules of the work.
+/// The input of a workload.
 pub(super) struct Task {
     payments: Vec<Payment>,
     rules: Vec<Rule>,
 }
 
+/// The result of one pass over all payments.
 pub(super) struct Pass {
     payments_per_s: f64,
     checksum: i64,
@@ -45,47 +44,51 @@ pub(super) struct Pass {
 
 pub(crate) struct Plan {
     pub(crate) payments: usize,
-    /// For how long at least each work is done.
+    /// Minimum duration of each workload.
     pub(crate) seconds: f64,
     pub(crate) seed: u64,
 }
 
-/// One engine's figures at one kind of work.
+/// The result of one workload on one engine.
 #[derive(Clone, Debug)]
-pub(crate) struct Figures {
+pub(crate) struct Measurement {
     pub(crate) name: &'static str,
     pub(crate) version: String,
-    pub(crate) work: String,
-    pub(crate) payments: usize,
-    /// Of the fastest pass.
+    pub(crate) workload: String,
+    /// Throughput of the fastest pass.
     pub(crate) payments_per_s: f64,
 }
 
-/// Takes an engine through its works and adds the figures of each, up to the first that fails: a finding that
-/// is not what the rules say is a failure.
+/// Runs each of the engine's workloads and appends the results to `measurements`.
+///
+/// # Errors
+///
+/// Stops at the first workload that fails or produces the wrong checksum.
 pub(super) fn run(
     name: &'static str,
     engine: &dyn Engine,
     plan: &Plan,
-    figures: &mut Vec<Figures>,
+    measurements: &mut Vec<Measurement>,
 ) -> anyhow::Result<()> {
     let users = plan.payments.div_ceil(PAYMENTS_PER_USER) as u32;
     let mut task = Task { payments: payments::stream(plan.seed, plan.payments, users), rules: Vec::new() };
-    for work in engine.works() {
-        task.rules = rules::rules(plan.seed, work.rules(), &task.payments);
-        let expected = work.checksum(&task.payments, &task.rules);
-        let passes = engine.judge(*work, &task, plan.seconds).with_context(|| work.to_string())?;
+    for workload in engine.workloads() {
+        task.rules = rules::rules(plan.seed, workload.rules(), &task.payments);
+        let expected = workload.checksum(&task.payments, &task.rules);
+        let passes = engine.evaluate(*workload, &task, plan.seconds).with_context(|| workload.to_string())?;
         for pass in &passes {
             let found = pass.checksum;
-            ensure!(found == expected, "{work}: the findings' checksum is {found}, not {expected}");
+            ensure!(found == expected, "{workload}: found checksum {found}, expected {expected}");
         }
         let payments_per_s = passes.iter().map(|pass| pass.payments_per_s).fold(0.0, f64::max);
-        eprintln!("{name}: {work}: {payments_per_s:.0} payments/s, the fastest of {} passes", passes.len());
-        figures.push(Figures {
+        eprintln!(
+            "{name}: {workload}: {payments_per_s:.0} payments/s, the fastest of {} passes",
+            passes.len()
+        );
+        measurements.push(Measurement {
             name,
             version: engine.version().to_owned(),
-            work: work.to_string(),
-            payments: plan.payments,
+            workload: workload.to_string(),
             payments_per_s,
         });
     }
@@ -96,34 +99,35 @@ pub(super) fn run(
 mod tests {
     use super::*;
 
-    /// Few rules: each takes an engine's compiler some time.
-    fn judge_little(engine: &dyn Engine, works: &[Work]) {
+    /// Checks the engine's checksums on a small input. Callers use few rules to keep compilation fast.
+    fn assert_matches_reference(engine: &dyn Engine, workloads: &[Workload]) {
         let payments = payments::stream(1, 2_000, 50);
-        for work in works {
-            let task = Task { rules: rules::rules(1, work.rules(), &payments), payments: payments.clone() };
-            let expected = work.checksum(&task.payments, &task.rules);
-            assert!(expected > 0, "{work}: something is found");
-            let passes = engine.judge(*work, &task, 0.0).unwrap();
-            assert!(!passes.is_empty() && passes.iter().all(|pass| pass.checksum == expected), "{work}");
+        for workload in workloads {
+            let task =
+                Task { rules: rules::rules(1, workload.rules(), &payments), payments: payments.clone() };
+            let expected = workload.checksum(&task.payments, &task.rules);
+            assert!(expected > 0, "{workload}: the workload must produce results");
+            let passes = engine.evaluate(*workload, &task, 0.0).unwrap();
+            assert!(!passes.is_empty() && passes.iter().all(|pass| pass.checksum == expected), "{workload}");
         }
     }
 
     #[test]
-    fn tollgate_finds_what_the_rules_say() {
-        let works = [Work::Windows, Work::Rules(9), Work::Decisions(9)];
-        judge_little(&tollgate::Tollgate::start().unwrap(), &works);
+    fn tollgate_matches_reference() {
+        let workloads = [Workload::Windows, Workload::Rules(9), Workload::Decisions(9)];
+        assert_matches_reference(&tollgate::Tollgate::start().unwrap(), &workloads);
     }
 
     #[test]
     #[ignore = "requires Java; run by `cargo xtask compat`"]
-    fn drools_finds_what_the_rules_say() {
-        judge_little(&drools::Drools::start().unwrap(), &[Work::Rules(9)]);
+    fn drools_matches_reference() {
+        assert_matches_reference(&drools::Drools::start().unwrap(), &[Workload::Rules(9)]);
     }
 
     #[test]
     #[ignore = "requires Java; run by `cargo xtask compat`"]
-    fn esper_finds_what_the_rules_say() {
-        let works = [Work::Windows, Work::Rules(9), Work::Decisions(9)];
-        judge_little(&esper::Esper::start().unwrap(), &works);
+    fn esper_matches_reference() {
+        let workloads = [Workload::Windows, Workload::Rules(9), Workload::Decisions(9)];
+        assert_matches_reference(&esper::Esper::start().unwrap(), &workloads);
     }
 }

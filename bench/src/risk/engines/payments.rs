@@ -1,6 +1,5 @@
-//! Payments in the order of their times, and what rules can ask of each: its own columns, and how many
-//! payments its user made before it, of how much money, in eight sliding windows. Seeded: the same for every
-//! engine.
+//! Generates a deterministic, time-ordered stream of payments. Each payment carries its columns, plus the
+//! count and sum of the user's earlier payments in eight sliding windows.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +9,8 @@ const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
 const DAY_MS: i64 = 24 * HOUR_MS;
 
-/// A window's name and width. It holds `(t - width, t]` of a payment at t, without that payment.
+/// The name and width of each window. For a payment at `t`, a window covers `(t - width, t]` and excludes the
+/// payment itself.
 pub(crate) const WINDOWS: [(&str, i64); 8] = [
     ("1m", MINUTE_MS),
     ("10m", 10 * MINUTE_MS),
@@ -24,18 +24,18 @@ pub(crate) const WINDOWS: [(&str, i64); 8] = [
 
 pub(crate) const COLUMNS: [&str; 3] = ["amount", "merchantRisk", "countryRisk"];
 
-/// The columns, then each window's count and sum.
+/// Number of fields per payment: the columns, followed by each window's count and sum.
 pub(crate) const FIELDS: usize = COLUMNS.len() + 2 * WINDOWS.len();
 
 /// 2026-01-05 05:00:00 UTC.
 const FIRST_MS: i64 = 1_767_589_200_000;
 
-/// How many payments a user makes a day, on average.
+/// Mean number of payments per user per day.
 const PER_USER_AND_DAY: i64 = 4;
 
-/// One payment in so many is by whoever made one of the last: of the last one, two, four … or 8,192. Short
-/// windows would be empty otherwise.
+/// One in this many payments repeats a recent user. Short windows would otherwise be empty.
 const REPEAT_ONE_IN: u32 = 3;
+/// Number of lookback distances for choosing that user: 1, 2, 4 and so on, up to 8,192 payments.
 const REPEAT_DOUBLINGS: u32 = 14;
 
 #[derive(Clone, Debug)]
@@ -45,7 +45,7 @@ pub(crate) struct Payment {
     pub(crate) fields: [i64; FIELDS],
 }
 
-/// The name of a field in the rules' texts: `amount`, `count1m`, `sum1m` …
+/// Returns the name by which rules refer to a field, such as `amount`, `count1m` or `sum1m`.
 pub(crate) fn field_name(field: usize) -> String {
     match field.checked_sub(COLUMNS.len()) {
         None => COLUMNS[field].to_owned(),
@@ -56,7 +56,7 @@ pub(crate) fn field_name(field: usize) -> String {
     }
 }
 
-/// So many payments of so many users.
+/// Generates `payments` payments spread over `users` users.
 pub(crate) fn stream(seed: u64, payments: usize, users: u32) -> Vec<Payment> {
     let mut random = Random::new(seed);
     let mut histories: BTreeMap<i64, History> = BTreeMap::new();
@@ -71,7 +71,7 @@ pub(crate) fn stream(seed: u64, payments: usize, users: u32) -> Vec<Payment> {
             Some(earlier) if random.one_in(REPEAT_ONE_IN) => stream[earlier].user,
             _ => i64::from(random.below(users)),
         };
-        // Many small amounts, few large ones.
+        // The product skews the distribution toward small amounts.
         let amount = i64::from(1 + random.below(100) * random.below(100) * random.below(10) / 9);
         let history = histories.entry(user).or_default();
         let mut fields = [0; FIELDS];
@@ -85,7 +85,7 @@ pub(crate) fn stream(seed: u64, payments: usize, users: u32) -> Vec<Payment> {
     stream
 }
 
-/// A user's payments, and for each window where it begins and what is in it.
+/// A user's payments, with the start index and running sum of each window.
 #[derive(Default)]
 struct History {
     payments: Vec<(i64, i64)>,
@@ -122,8 +122,8 @@ impl History {
 mod tests {
     use super::*;
 
-    /// Compares every window with a search through all payments before. Returns how often the shortest one
-    /// had something in it, and the longest one not everything.
+    /// Checks every window against a full scan. Returns the number of payments for which the shortest window
+    /// was not empty, and the number for which the longest window had expired entries.
     fn compare(stream: &[Payment]) -> (usize, usize) {
         let (mut filled, mut emptied) = (0, 0);
         for (number, payment) in stream.iter().enumerate() {
@@ -142,15 +142,15 @@ mod tests {
     }
 
     #[test]
-    fn windows_hold_what_a_search_finds() {
-        // The more users, the less time passes from one payment to the next.
+    fn windows_match_full_scan() {
+        // More users means a shorter interval between payments.
         let (filled, _) = compare(&stream(1, 2_000, 2_000));
         let (_, emptied) = compare(&stream(1, 2_000, 20));
         assert!(filled > 50 && emptied > 500, "{filled}, {emptied}");
     }
 
     #[test]
-    fn fields_have_names() {
+    fn field_names_follow_field_order() {
         assert_eq!([0, 3, FIELDS - 1].map(field_name), ["amount", "count1m", "sum7d"]);
     }
 }

@@ -1,15 +1,15 @@
-//! Rules over the payments' fields, defined once: each engine gets them in its own language.
+//! Generates random rules in an engine-independent form.
 
 use super::payments::{COLUMNS, FIELDS, Payment, WINDOWS, field_name};
 use crate::transit::random::Random;
 
-/// Hits when each of its conditions holds.
+/// A rule that matches when all of its conditions hold.
 #[derive(Debug)]
 pub(crate) struct Rule {
     pub(crate) conditions: [Condition; 3],
 }
 
-/// The field is at least as large as the limit.
+/// The condition `field >= limit`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Condition {
     pub(crate) field: usize,
@@ -17,18 +17,19 @@ pub(crate) struct Condition {
 }
 
 impl Rule {
-    pub(crate) fn hits(&self, payment: &Payment) -> bool {
+    pub(crate) fn matches(&self, payment: &Payment) -> bool {
         self.conditions.iter().all(|condition| payment.fields[condition.field] >= condition.limit)
     }
 
-    /// As the constraints of a pattern are written in both DRL and EPL.
+    /// Formats the conditions as pattern constraints, which have the same syntax in DRL and EPL.
     pub(crate) fn constraints(&self) -> String {
-        let one = |condition: &Condition| format!("{} >= {}", field_name(condition.field), condition.limit);
-        self.conditions.iter().map(one).collect::<Vec<_>>().join(", ")
+        let format_condition =
+            |condition: &Condition| format!("{} >= {}", field_name(condition.field), condition.limit);
+        self.conditions.iter().map(format_condition).collect::<Vec<_>>().join(", ")
     }
 }
 
-/// So many rules, each over a column, a window's count and a window's sum.
+/// Generates `count` rules. Each tests one column, one window count and one window sum.
 pub(crate) fn rules(seed: u64, count: usize, payments: &[Payment]) -> Vec<Rule> {
     let mut random = Random::new(seed);
     let sorted: Vec<Vec<i64>> = (0..FIELDS)
@@ -46,9 +47,9 @@ pub(crate) fn rules(seed: u64, count: usize, payments: &[Payment]) -> Vec<Rule> 
     (0..count).map(&mut rule).collect()
 }
 
-/// The limit is what 2 to 30 % of the payments reach, so that about one rule in a hundred hits.
+/// Picks a limit that 2% to 30% of the payments reach, so that about 1% of the rules match a payment.
 fn condition(field: usize, sorted: &[i64], random: &mut Random) -> Condition {
-    let below = 0.7 + 0.28 * f64::from(random.below(1_000)) / 1_000.0;
-    let limit = sorted[(below * (sorted.len() - 1) as f64) as usize];
+    let quantile = 0.7 + 0.28 * f64::from(random.below(1_000)) / 1_000.0;
+    let limit = sorted[(quantile * (sorted.len() - 1) as f64) as usize];
     Condition { field, limit: limit.max(1) }
 }

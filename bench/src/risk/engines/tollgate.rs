@@ -1,10 +1,10 @@
-//! Tollgate's own rules and windows in process: its rule language over a partition's store.
+//! The in-process Tollgate contender: compiled CEL rules over the store of a single partition.
 
 use super::{
     Engine, Pass, Task,
     payments::{COLUMNS, FIELDS, Payment, WINDOWS, field_name},
     rules::Rule,
-    work::Work,
+    workload::Workload,
 };
 use crate::clock;
 use anyhow::Context as _;
@@ -21,8 +21,13 @@ use tollgate_schema::{
 };
 use tollgate_storage::{History, Store};
 
-const WORKS: [Work; 5] =
-    [Work::Windows, Work::Rules(100), Work::Rules(1_000), Work::Decisions(100), Work::Decisions(1_000)];
+const WORKLOADS: [Workload; 5] = [
+    Workload::Windows,
+    Workload::Rules(100),
+    Workload::Rules(1_000),
+    Workload::Decisions(100),
+    Workload::Decisions(1_000),
+];
 
 const DDL: &str =
     "CREATE TABLE payments (user_id BIGINT NOT NULL, at TIMESTAMP NOT NULL, amount BIGINT NOT NULL);
@@ -40,24 +45,24 @@ impl Tollgate {
         Ok(Tollgate { catalog: ddl::parse(DDL)? })
     }
 
-    /// The conditions of the rules, or the values of the windows.
-    fn compile(&self, work: Work, rules: &[Rule]) -> anyhow::Result<(Program, Vec<ExpressionId>)> {
-        let has_windows = !matches!(work, Work::Rules(_));
-        let given = if has_windows { COLUMNS.len() } else { FIELDS };
+    /// Compiles the rule conditions, or the window aggregates for `Workload::Windows`.
+    fn compile(&self, workload: Workload, rules: &[Rule]) -> anyhow::Result<(Program, Vec<ExpressionId>)> {
+        let has_windows = !matches!(workload, Workload::Rules(_));
+        let input_fields = if has_windows { COLUMNS.len() } else { FIELDS };
         let variable = |name: String| Variable { name, column_type: Type::BigInt, nullable: false };
         let history = EventHistory { name: "payments".to_owned(), table: PAYMENTS, time: 1 };
         let user =
             Entity { name: "user".to_owned(), row: None, histories: vec![history], ledgers: Vec::new() };
         let names = Names {
             catalog: &self.catalog,
-            variables: (0..given).map(|field| variable(field_name(field))).collect(),
+            variables: (0..input_fields).map(|field| variable(field_name(field))).collect(),
             entities: vec![user],
             lists: Vec::new(),
             files: &[],
         };
         let mut compiler = Compiler::new(names);
         let mut expressions = Vec::new();
-        if work == Work::Windows {
+        if workload == Workload::Windows {
             for field in COLUMNS.len()..FIELDS {
                 expressions.push(compiler.value(&expression(field))?);
             }
@@ -65,10 +70,10 @@ impl Tollgate {
         for rule in rules {
             let mut text = String::new();
             for condition in &rule.conditions {
-                let joined = if text.is_empty() { "" } else { " && " };
+                let separator = if text.is_empty() { "" } else { " && " };
                 let field =
                     if has_windows { expression(condition.field) } else { field_name(condition.field) };
-                let _ = write!(text, "{joined}{field} >= {}", condition.limit);
+                let _ = write!(text, "{separator}{field} >= {}", condition.limit);
             }
             expressions.push(compiler.condition(&text).with_context(|| text.clone())?);
         }
@@ -76,7 +81,7 @@ impl Tollgate {
     }
 }
 
-/// A field as a rule of a pack has it: windows are read from the user's payments.
+/// Returns the CEL expression for a field. Window fields are computed from the user's payment history.
 fn expression(field: usize) -> String {
     match field.checked_sub(COLUMNS.len()) {
         None => COLUMNS[field].to_owned(),
@@ -112,7 +117,7 @@ impl RuleInputs for Payments<'_> {
         self.store.history(PAYMENTS, self.user).up_to(until_us).visit(visit);
     }
 
-    fn rows_together(&self, _entity: usize, _history: usize, until_us: i64) -> Option<History<'_>> {
+    fn contiguous_rows(&self, _entity: usize, _history: usize, until_us: i64) -> Option<History<'_>> {
         Some(self.store.history(PAYMENTS, self.user).up_to(until_us))
     }
 
@@ -126,20 +131,20 @@ impl Engine for Tollgate {
         concat!("tollgate ", env!("CARGO_PKG_VERSION"), ", in process")
     }
 
-    fn works(&self) -> &[Work] {
-        &WORKS
+    fn workloads(&self) -> &[Workload] {
+        &WORKLOADS
     }
 
-    fn judge(&self, work: Work, task: &Task, seconds: f64) -> anyhow::Result<Vec<Pass>> {
-        let (program, expressions) = self.compile(work, &task.rules)?;
-        let given = if matches!(work, Work::Rules(_)) { FIELDS } else { COLUMNS.len() };
-        let (mut event, mut seen, mut effects) =
-            (vec![Value::Null; given], Observations::default(), Vec::new());
+    fn evaluate(&self, workload: Workload, task: &Task, seconds: f64) -> anyhow::Result<Vec<Pass>> {
+        let (program, expressions) = self.compile(workload, &task.rules)?;
+        let input_fields = if matches!(workload, Workload::Rules(_)) { FIELDS } else { COLUMNS.len() };
+        let (mut event, mut observations, mut effects) =
+            (vec![Value::Null; input_fields], Observations::default(), Vec::new());
         let until_ns = clock::now_ns() + (seconds * 1e9) as u64;
         let mut passes = Vec::new();
         while passes.is_empty() || clock::now_ns() < until_ns {
             let mut store = Store::new(self.catalog.clone().into());
-            let began_ns = clock::now_ns();
+            let start_ns = clock::now_ns();
             let mut sum = 0_i64;
             for (payment, number) in task.payments.iter().zip(1_i64..) {
                 event
@@ -148,47 +153,51 @@ impl Engine for Tollgate {
                     .for_each(|(value, field)| *value = Value::BigInt(*field));
                 let at_us = payment.at_ms * 1000;
                 program.observe_into(
-                    &mut seen,
+                    &mut observations,
                     &event,
                     at_us,
                     &Payments { store: &store, user: payment.user },
                 );
-                let found = judge(&program, &expressions, work, &event, at_us, &seen)?;
+                let found = payment_checksum(&program, &expressions, workload, &event, at_us, &observations)?;
                 sum = sum.wrapping_add(number.wrapping_mul(found));
-                if !matches!(work, Work::Rules(_)) {
-                    keep(&mut store, payment)?;
+                if !matches!(workload, Workload::Rules(_)) {
+                    store_payment(&mut store, payment)?;
                     effects.clear();
                     store.drain_effects_into(&mut effects);
                 }
             }
-            let seconds = (clock::now_ns() - began_ns) as f64 / 1e9;
+            let seconds = (clock::now_ns() - start_ns) as f64 / 1e9;
             passes.push(Pass { payments_per_s: task.payments.len() as f64 / seconds, checksum: sum });
         }
         Ok(passes)
     }
 }
 
-/// The sum of position x value over all that is found for a payment.
-fn judge(
+/// Evaluates one payment and returns the sum of `position * value` over its results.
+fn payment_checksum(
     program: &Program,
     expressions: &[ExpressionId],
-    work: Work,
+    workload: Workload,
     event: &[Value],
     at_us: i64,
-    seen: &Observations,
+    observations: &Observations,
 ) -> anyhow::Result<i64> {
-    if work != Work::Windows {
-        return Ok(program.judge(event, at_us, seen).hits().map(|hit| hit.position() as i64 + 1).sum());
+    if workload != Workload::Windows {
+        return Ok(program
+            .evaluate(event, at_us, observations)
+            .hits()
+            .map(|hit| hit.position() as i64 + 1)
+            .sum());
     }
     let mut sum = 0_i64;
     for (id, position) in expressions.iter().zip(1..) {
-        sum += position * program.value(*id, event, at_us, seen)?.as_integer().unwrap_or(0);
+        sum += position * program.value(*id, event, at_us, observations)?.as_integer().unwrap_or(0);
     }
     Ok(sum)
 }
 
-/// The payment is known to those after it.
-fn keep(store: &mut Store, payment: &Payment) -> anyhow::Result<()> {
+/// Adds the payment to the user's history.
+fn store_payment(store: &mut Store, payment: &Payment) -> anyhow::Result<()> {
     let mut fixed = [0; 24];
     fixed[..8].copy_from_slice(&payment.user.to_le_bytes());
     fixed[8..16].copy_from_slice(&(payment.at_ms * 1000).to_le_bytes());

@@ -1,5 +1,5 @@
-"""The published risk assessment API: FastAPI, with what users paid and the blacklist in Redis, and every
-assessment in PostgreSQL. It answers first and counts afterwards, as the published one did."""
+"""The reference risk assessment API in FastAPI. Redis stores velocity counters and the blacklist, and
+PostgreSQL stores assessments. Like the published original, it updates the counters after responding."""
 
 import os
 import time
@@ -55,7 +55,7 @@ class Assessment(BaseModel):
 
 
 class Findings:
-    """What the checks of one payment found."""
+    """The accumulated score, reasons and recommendations for one payment."""
 
     def __init__(self):
         self.score, self.reasons, self.recommendations = 0, [], []

@@ -1,5 +1,5 @@
-//! The published service, rebuilt from its specification (`assess.py`): FastAPI under uvicorn with one
-//! worker, over a Redis and a PostgreSQL of its own.
+//! Runs the reference risk service, which `assess.py` reimplements from its published specification. It uses
+//! FastAPI with one uvicorn worker, and dedicated Redis and PostgreSQL servers.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -27,7 +27,7 @@ const REQUIREMENTS: &str = include_str!("requirements.txt");
 const START_LIMIT: Duration = Duration::from_secs(60);
 
 pub(in crate::risk) struct FastApi {
-    // Dropped in this order: the service first, then what it uses.
+    // Fields drop in order, so the service stops before its databases.
     server: Server,
     redis: Redis,
     postgres: Postgres,
@@ -90,8 +90,8 @@ impl Service for FastApi {
         vec![self.server.id(), self.redis.process_id(), self.postgres.process_id()]
     }
 
-    fn last_words(&self) -> String {
-        self.server.last_words()
+    fn log_tail(&self) -> String {
+        self.server.log_tail()
     }
 
     fn callers(&self) -> usize {
@@ -110,14 +110,16 @@ mod tests {
 
     #[test]
     #[ignore = "requires Python, Redis and PostgreSQL; run by `cargo xtask compat`"]
-    fn the_service_answers_as_published() {
+    fn service_matches_reference() {
         let service = FastApi::start().unwrap();
         let mut connections = connect(service.address(), 4).unwrap();
         verification::run(&mut connections, 1, 2_400).unwrap();
         let calls = Calls { per_second: None, seconds: 60.0, max_calls: 1 };
-        let free = r#"{"user_id":"u1","transaction_amount":0,"merchant_id":"m1","payment_method":"card"}"#;
-        let refusal = callers::run(&calls, &mut || post(PATH, free), &mut connections, &mut |_, _| {});
-        let refusal = refusal.unwrap().tally.first_failure.unwrap();
-        assert!(refusal.contains("transaction_amount"), "{refusal}");
+        let zero_amount =
+            r#"{"user_id":"u1","transaction_amount":0,"merchant_id":"m1","payment_method":"card"}"#;
+        let rejection =
+            callers::run(&calls, &mut || post(PATH, zero_amount), &mut connections, &mut |_, _| {});
+        let rejection = rejection.unwrap().tally.first_failure.unwrap();
+        assert!(rejection.contains("transaction_amount"), "{rejection}");
     }
 }

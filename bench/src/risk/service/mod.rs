@@ -1,9 +1,7 @@
-//! `POST /api/v1/risk/assess` of a running service: its answers compared with the published logic, then how
-//! many it gives when saturated, and how soon at half of that rate.
+//! Benchmarks HTTP services that implement `POST /api/v1/risk/assess`.
 //!
-//! - [`tollgate`]: Tollgate with a pack of rules; [`fastapi`]: the published service, rebuilt;
-//! - [`null`]: what the machine alone makes of the latencies;
-//! - [`verification`]: the comparison.
+//! Each service is first verified against the reference model. The benchmark then measures its saturated
+//! throughput and its latency at half load.
 
 pub(super) mod fastapi;
 pub(super) mod null;
@@ -28,126 +26,126 @@ use tollgate_testkit::published_assessment::{Request, random_request};
 
 const PATH: &str = "/api/v1/risk/assess";
 
-/// Requests of the timed phases are written beforehand, and come again after so many.
+/// Number of pre-encoded requests that the timed phases cycle through.
 const DISTINCT_REQUESTS: usize = if cfg!(test) { 10 } else { 100_000 };
 
-/// Of the timed phases: few of them have paid much today.
+/// Number of users in the timed phases, chosen so that few of them reach a daily limit.
 const USERS: u32 = 50_000;
 
-/// A service that answers as the published one does.
+/// A running service that implements the risk assessment API.
 pub(super) trait Service {
-    /// The system and the settings that matter, for the report.
+    /// Returns the system's version and relevant settings, for the report.
     fn version(&self) -> String;
 
     fn address(&self) -> SocketAddr;
 
-    /// All of its processes; their children count, too.
+    /// Returns the service's process IDs. CPU accounting also includes their children.
     fn process_ids(&self) -> Vec<u32>;
 
-    /// The end of what it has written to its log: why it failed.
-    fn last_words(&self) -> String;
+    /// Returns the last lines of the service's log, for error messages.
+    fn log_tail(&self) -> String;
 
-    /// With how many callers it answers the most; chosen by measuring.
+    /// Returns the number of connections at which the service reaches its highest throughput.
     fn callers(&self) -> usize;
 }
 
-/// What is measured of each service.
+/// Parameters of the service benchmark.
 pub(crate) struct Plan {
-    /// Length of the saturated phase and of that at half its rate.
+    /// Duration of the saturated phase and of the half-load phase.
     pub(crate) seconds: f64,
     pub(crate) seed: u64,
-    /// Requests whose answers are compared before anything is timed.
+    /// Number of responses to verify before timing starts.
     pub(crate) verified: usize,
     pub(crate) callers: Option<usize>,
 }
 
-/// One service's figures. Latencies are those of the open loop at half the saturated rate. Those of
-/// the saturated phase are 0 for a service that had none.
+/// The results of one service. Latencies are measured at half load unless the name says otherwise. Fields for
+/// the saturated phase are 0 if that phase was skipped.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Figures {
+pub(crate) struct Measurement {
     pub(crate) name: &'static str,
     pub(crate) version: String,
     pub(crate) callers: usize,
     pub(crate) verified: usize,
-    pub(crate) answers_per_s: f64,
+    pub(crate) responses_per_s: f64,
     pub(crate) saturated_p99_ms: f64,
-    /// Processor time of all the service's processes, saturated.
-    pub(crate) processor_us_per_answer: f64,
+    /// CPU time of all the service's processes in the saturated phase.
+    pub(crate) cpu_us_per_response: f64,
     pub(crate) p50_ms: f64,
     pub(crate) p99_ms: f64,
     pub(crate) p999_ms: f64,
     pub(crate) max_ms: f64,
-    /// How late the generator itself woke up at worst: the part of `max_ms` that is the machine's.
-    pub(crate) generator_late_ms: f64,
+    /// Maximum scheduling delay of the load generator, which contributes to `max_ms`.
+    pub(crate) generator_lag_ms: f64,
     pub(crate) errors: u64,
 }
 
-/// Takes a service that has just started through all phases.
-pub(super) fn run(name: &'static str, service: &dyn Service, plan: &Plan) -> anyhow::Result<Figures> {
+/// Runs all phases against a newly started service.
+pub(super) fn run(name: &'static str, service: &dyn Service, plan: &Plan) -> anyhow::Result<Measurement> {
     measure(name, service, plan)
-        .with_context(|| format!("{name}, whose log ends so:\n{}", service.last_words()))
+        .with_context(|| format!("measuring {name}; end of its log:\n{}", service.log_tail()))
 }
 
-fn measure(name: &'static str, service: &dyn Service, plan: &Plan) -> anyhow::Result<Figures> {
+fn measure(name: &'static str, service: &dyn Service, plan: &Plan) -> anyhow::Result<Measurement> {
     let callers = plan.callers.unwrap_or(service.callers());
     let requests = requests(plan.seed);
-    eprintln!("{name}: {}; comparing {} answers", service.version(), plan.verified);
+    eprintln!("{name}: {}; verifying {} responses", service.version(), plan.verified);
     verification::run(&mut connect(service.address(), callers)?, plan.seed, plan.verified)
-        .context("comparing answers")?;
+        .context("verifying responses")?;
 
     machine::settle()?;
     let mut connections = connect(service.address(), callers)?;
     let mut next = requests.iter().cycle();
     let mut next_call = || next.next().expect("a cycle never ends").clone();
     let saturation = Calls { per_second: None, seconds: plan.seconds, max_calls: u64::MAX };
-    let processor_seconds = || service.process_ids().into_iter().map(machine::processor_seconds).sum::<f64>();
-    let before = processor_seconds();
+    let cpu_seconds = || service.process_ids().into_iter().map(machine::cpu_seconds).sum::<f64>();
+    let before = cpu_seconds();
     let saturated = callers::run(&saturation, &mut next_call, &mut connections, &mut |_, _| {})?;
-    let answers_per_s = saturated.per_second();
-    let processor_us = (processor_seconds() - before) * 1e6;
-    eprintln!("{name}: {answers_per_s:.0} answers/s saturated");
-    let figures = Figures {
+    let responses_per_s = saturated.per_second();
+    let cpu_us = (cpu_seconds() - before) * 1e6;
+    eprintln!("{name}: {responses_per_s:.0} responses/s saturated");
+    let measurement = Measurement {
         name,
         version: service.version(),
         callers,
         verified: plan.verified,
-        answers_per_s,
+        responses_per_s,
         saturated_p99_ms: saturated.tally.latency_ms(0.99),
-        processor_us_per_answer: processor_us / saturated.tally.counts.total() as f64,
+        cpu_us_per_response: cpu_us / saturated.tally.counts.total() as f64,
         errors: failures(name, &saturated.tally),
-        ..Figures::default()
+        ..Measurement::default()
     };
-    open_loop(figures, answers_per_s / 2.0, plan, &mut next_call, &mut connections)
+    open_loop(measurement, responses_per_s / 2.0, plan, &mut next_call, &mut connections)
 }
 
-/// Adds the latencies at that rate to a service's figures.
+/// Runs an open loop at `per_second` and adds its latencies to `measurement`.
 fn open_loop(
-    figures: Figures,
+    measurement: Measurement,
     per_second: f64,
     plan: &Plan,
     next_call: &mut dyn FnMut() -> Vec<u8>,
     connections: &mut [Connection<Vec<u8>>],
-) -> anyhow::Result<Figures> {
+) -> anyhow::Result<Measurement> {
     let calls = Calls { per_second: Some(per_second), seconds: plan.seconds, max_calls: u64::MAX };
     let result = callers::run(&calls, next_call, connections, &mut |_, _| {})?;
-    Ok(Figures {
+    Ok(Measurement {
         p50_ms: result.tally.latency_ms(0.5),
         p99_ms: result.tally.latency_ms(0.99),
         p999_ms: result.tally.latency_ms(0.999),
         max_ms: result.tally.max_latency_ms(),
-        generator_late_ms: result.latest_wake_ns as f64 / 1e6,
-        errors: figures.errors + failures(figures.name, &result.tally),
-        ..figures
+        generator_lag_ms: result.max_lag_ns as f64 / 1e6,
+        errors: measurement.errors + failures(measurement.name, &result.tally),
+        ..measurement
     })
 }
 
-/// How many there are. The first is told.
+/// Prints the first error, if any, and returns the number of failed calls.
 fn failures(name: &str, tally: &Tally) -> u64 {
-    tally.first_failure.iter().for_each(|text| eprintln!("{name}: the first failure: {text}"));
+    tally.first_failure.iter().for_each(|text| eprintln!("{name}: first error: {text}"));
     tally.counts.failed
 }
 
-/// Users are equally busy; who is on a blacklist would be busier than anybody.
+/// Encodes requests with uniformly distributed users. `random_request` alone would favor the blocked user.
 fn requests(seed: u64) -> Vec<Vec<u8>> {
     let mut random = Random::new(seed);
     let mut below = |bound| random.below(bound);
@@ -159,9 +157,9 @@ fn requests(seed: u64) -> Vec<Vec<u8>> {
 }
 
 fn connect(address: SocketAddr, callers: usize) -> anyhow::Result<Vec<Connection<Vec<u8>>>> {
-    let one = |_| {
+    let connect_one = |_| {
         let socket = TcpStream::connect(address).with_context(|| format!("connecting to {address}"))?;
         Connection::new(socket, Box::new(HttpCodec))
     };
-    (0..callers).map(one).collect()
+    (0..callers).map(connect_one).collect()
 }

@@ -1,4 +1,4 @@
-//! Tollgate with the pack `payments`, put in force as a user would: on a running node.
+//! Tollgate as a risk service: a node with the `payments` pack deployed.
 
 use std::{net::SocketAddr, path::Path};
 
@@ -38,8 +38,8 @@ impl Service for Tollgate {
         vec![self.0.process_id()]
     }
 
-    fn last_words(&self) -> String {
-        self.0.last_words()
+    fn log_tail(&self) -> String {
+        self.0.log_tail()
     }
 
     fn callers(&self) -> usize {

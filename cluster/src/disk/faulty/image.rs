@@ -1,4 +1,4 @@
-//! What is on a [`super::FaultyDisk`]: contents and names, each as written and as durable.
+//! The state of a [`super::FaultyDisk`]: the written and durable versions of its files and directory entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -7,20 +7,20 @@ use std::path::{Path, PathBuf};
 use super::CrashRetention;
 use crate::random::SplitMix64;
 
-/// What a disk writes whole or not at all.
+/// The unit of atomic writes.
 const SECTOR_BYTES: usize = 512;
 
 #[derive(Debug, Clone, Default)]
 struct Inode {
     written: Vec<u8>,
     durable: Vec<u8>,
-    /// Sectors that differ, or may.
+    /// Sectors that were written since the last sync.
     dirty: BTreeSet<usize>,
-    /// The shortest the file was cut to since it was synced.
-    cut_to: Option<usize>,
+    /// The shortest length that the file was truncated to since the last sync.
+    truncated_to: Option<usize>,
 }
 
-/// A change of a directory.
+/// A directory operation.
 #[derive(Debug, Clone)]
 pub(super) enum NameChange {
     Link { path: PathBuf, inode: usize },
@@ -28,7 +28,7 @@ pub(super) enum NameChange {
     Unlink { path: PathBuf },
 }
 
-/// A change that is not durable yet, in terms of what it does to names.
+/// An unsynced directory operation, expressed as the new inode (if any) of each affected path.
 #[derive(Debug, Clone)]
 struct Pending {
     directory: PathBuf,
@@ -65,7 +65,7 @@ impl Image {
         self.names.values().map(|&inode| self.inodes[inode].written.len() as u64).sum()
     }
 
-    /// Bytes by which a write makes a file longer.
+    /// Returns the number of bytes by which a write would extend the file.
     pub(super) fn growth_bytes(&self, inode: usize, offset: u64, bytes: u64) -> u64 {
         (offset + bytes).saturating_sub(self.inodes[inode].written.len() as u64)
     }
@@ -119,7 +119,7 @@ impl Image {
         let file = &mut self.inodes[inode];
         let len = len_bytes as usize;
         if len < file.written.len() {
-            file.cut_to = Some(file.cut_to.unwrap_or(usize::MAX).min(len));
+            file.truncated_to = Some(file.truncated_to.unwrap_or(usize::MAX).min(len));
             file.dirty.retain(|&sector| sector * SECTOR_BYTES < len);
         } else {
             file.dirty.extend(file.written.len() / SECTOR_BYTES..len.div_ceil(SECTOR_BYTES));
@@ -133,10 +133,11 @@ impl Image {
         for sector in std::mem::take(&mut file.dirty) {
             copy_sector(&file.written, &mut file.durable, sector);
         }
-        file.cut_to = None;
+        file.truncated_to = None;
     }
 
-    /// The kernel dropped the dirty pages: they read back as written, but no sync will write them.
+    /// Marks the dirty sectors clean without writing them, as the kernel does after a failed sync. Reads
+    /// still return the new data.
     pub(super) fn forget_unsynced(&mut self, inode: usize) {
         self.inodes[inode].dirty.clear();
     }
@@ -156,16 +157,18 @@ impl Image {
         self.durable_names.insert(path.to_path_buf(), inode);
     }
 
-    pub(super) fn after_crash(&self, keep: CrashRetention, random: &mut SplitMix64) -> Self {
+    pub(super) fn after_crash(&self, retention: CrashRetention, random: &mut SplitMix64) -> Self {
         let mut names = self.durable_names.clone();
         for pending in &self.pending {
-            if keep == CrashRetention::Everything || (keep == CrashRetention::Subset && random.coin()) {
+            if retention == CrashRetention::Everything
+                || (retention == CrashRetention::Subset && random.coin())
+            {
                 apply(&mut names, &pending.changes);
             }
         }
         let mut image = Self::default();
         for (path, inode) in names {
-            let content = self.inodes[inode].after_crash(keep, random);
+            let content = self.inodes[inode].after_crash(retention, random);
             image.overwrite(&path, &content);
         }
         image
@@ -173,29 +176,29 @@ impl Image {
 }
 
 impl Inode {
-    fn after_crash(&self, keep: CrashRetention, random: &mut SplitMix64) -> Vec<u8> {
-        let mut kept = self.durable.clone();
-        let keeps = |random: &mut SplitMix64| {
-            keep == CrashRetention::Everything || (keep == CrashRetention::Subset && random.coin())
+    fn after_crash(&self, retention: CrashRetention, random: &mut SplitMix64) -> Vec<u8> {
+        let mut surviving = self.durable.clone();
+        let survives = |random: &mut SplitMix64| {
+            retention == CrashRetention::Everything || (retention == CrashRetention::Subset && random.coin())
         };
-        if let Some(cut_to) = self.cut_to
-            && keeps(random)
+        if let Some(truncated_to) = self.truncated_to
+            && survives(random)
         {
-            kept.truncate(cut_to);
+            surviving.truncate(truncated_to);
         }
         for &sector in &self.dirty {
-            if keeps(random) {
+            if survives(random) {
                 let end = ((sector + 1) * SECTOR_BYTES).min(self.written.len());
-                if kept.len() < end {
-                    kept.resize(end, 0);
+                if surviving.len() < end {
+                    surviving.resize(end, 0);
                 }
-                copy_sector(&self.written, &mut kept, sector);
+                copy_sector(&self.written, &mut surviving, sector);
             }
         }
-        if keep == CrashRetention::Everything {
-            kept.resize(self.written.len(), 0);
+        if retention == CrashRetention::Everything {
+            surviving.resize(self.written.len(), 0);
         }
-        kept
+        surviving
     }
 }
 
@@ -220,12 +223,12 @@ fn apply(names: &mut BTreeMap<PathBuf, usize>, changes: &[(PathBuf, Option<usize
 mod tests {
     use super::*;
 
-    fn content_after(image: &Image, keep: CrashRetention, seed: u64) -> Option<Vec<u8>> {
-        let after = image.after_crash(keep, &mut SplitMix64::new(seed));
+    fn content_after(image: &Image, retention: CrashRetention, seed: u64) -> Option<Vec<u8>> {
+        let after = image.after_crash(retention, &mut SplitMix64::new(seed));
         after.find(Path::new("d/a")).ok().map(|inode| after.content(inode).to_vec())
     }
 
-    fn linked() -> (Image, usize) {
+    fn image_with_file() -> (Image, usize) {
         let mut image = Image::default();
         let inode = image.new_inode();
         image.change_names(NameChange::Link { path: "d/a".into(), inode }).unwrap();
@@ -233,8 +236,8 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_durable_only_after_its_directory_was_synced() {
-        let (mut image, inode) = linked();
+    fn file_name_is_durable_only_after_directory_sync() {
+        let (mut image, inode) = image_with_file();
         image.write(inode, 0, b"x");
         image.sync(inode);
         assert_eq!(content_after(&image, CrashRetention::Durable, 0), None);
@@ -250,37 +253,37 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_keeps_any_subset_of_unsynced_sectors_and_all_synced_ones() {
-        let (mut image, inode) = linked();
+    fn crash_keeps_synced_sectors_and_any_subset_of_unsynced() {
+        let (mut image, inode) = image_with_file();
         image.sync_names(Path::new("d"));
         image.write(inode, 0, &[1; 1024]);
         image.sync(inode);
         image.write(inode, 0, &[2; 1024]);
         let mut seen = BTreeSet::new();
         for seed in 0..64 {
-            let kept = content_after(&image, CrashRetention::Subset, seed).unwrap();
-            assert_eq!(kept.len(), 1024);
-            assert!(kept[..512].iter().all(|&byte| byte == kept[0]), "a sector is whole");
-            seen.insert((kept[0], kept[512]));
+            let surviving = content_after(&image, CrashRetention::Subset, seed).unwrap();
+            assert_eq!(surviving.len(), 1024);
+            assert!(surviving[..512].iter().all(|&byte| byte == surviving[0]), "sector writes are atomic");
+            seen.insert((surviving[0], surviving[512]));
         }
         assert_eq!(seen.into_iter().collect::<Vec<_>>(), [(1, 1), (1, 2), (2, 1), (2, 2)]);
         assert_eq!(content_after(&image, CrashRetention::Durable, 0), Some(vec![1; 1024]));
     }
 
     #[test]
-    fn a_failed_sync_loses_what_it_should_have_kept_for_good() {
-        let (mut image, inode) = linked();
+    fn failed_sync_loses_dirty_data_permanently() {
+        let (mut image, inode) = image_with_file();
         image.sync_names(Path::new("d"));
         image.write(inode, 0, b"x");
         image.forget_unsynced(inode);
         image.sync(inode);
         assert_ne!(content_after(&image, CrashRetention::Durable, 0), Some(b"x".to_vec()));
-        assert_eq!(image.content(inode), b"x", "it still reads back");
+        assert_eq!(image.content(inode), b"x", "the data is still readable");
     }
 
     #[test]
-    fn a_cut_is_kept_or_lost_but_a_synced_one_is_kept() {
-        let (mut image, inode) = linked();
+    fn truncation_is_durable_only_after_sync() {
+        let (mut image, inode) = image_with_file();
         image.sync_names(Path::new("d"));
         image.write(inode, 0, &[7; 1000]);
         image.sync(inode);

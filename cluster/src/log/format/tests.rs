@@ -1,4 +1,4 @@
-//! The format takes any bytes, and gives back what was put in.
+//! Property tests of the log format: round trips and decoding of arbitrary bytes.
 
 use proptest::prelude::*;
 
@@ -63,46 +63,46 @@ fn groups() -> impl Strategy<Value = Vec<GroupAppend>> {
     proptest::collection::vec(part, 0..4)
 }
 
-const PLACE: RecordLocation = RecordLocation { segment: 3, offset: 64, sequence: 9, synced: 8 };
+const LOCATION: RecordLocation = RecordLocation { segment: 3, offset: 64, sequence: 9, synced: 8 };
 
-/// A segment with one record at [`PLACE`].
+/// Builds a segment with one record at `LOCATION`.
 fn segment_of(groups: &[GroupAppend]) -> Bytes {
     let mut record = Vec::new();
-    encode_record(groups.iter(), PLACE, &mut record).unwrap();
-    let mut segment = vec![0u8; PLACE.offset as usize];
+    encode_record(groups.iter(), LOCATION, &mut record).unwrap();
+    let mut segment = vec![0u8; LOCATION.offset as usize];
     segment.append(&mut record);
     segment.into()
 }
 
 proptest! {
     #[test]
-    fn a_record_gives_back_its_groups(groups in groups()) {
+    fn record_round_trips(groups in groups()) {
         let segment = segment_of(&groups);
-        let record = decode_record(PLACE.segment, &segment, PLACE.offset).unwrap();
-        prop_assert_eq!(record.place, PLACE);
+        let record = decode_record(LOCATION.segment, &segment, LOCATION.offset).unwrap();
+        prop_assert_eq!(record.location, LOCATION);
         prop_assert_eq!(record.end(), segment.len() as u64);
         prop_assert_eq!(decode_payload(&record.payload).unwrap(), groups);
     }
 
     #[test]
-    fn a_record_at_another_place_is_not_valid(groups in groups()) {
+    fn record_is_invalid_at_another_location(groups in groups()) {
         let segment = segment_of(&groups);
-        prop_assert!(decode_record(PLACE.segment + 1, &segment, PLACE.offset).is_none());
+        prop_assert!(decode_record(LOCATION.segment + 1, &segment, LOCATION.offset).is_none());
         let mut moved = vec![0u8; 8];
         moved.extend_from_slice(&segment);
-        prop_assert!(decode_record(PLACE.segment, &moved.into(), PLACE.offset + 8).is_none());
+        prop_assert!(decode_record(LOCATION.segment, &moved.into(), LOCATION.offset + 8).is_none());
     }
 
-    /// The checksum would catch it first; the archive's own checks must hold too, because a checksum is no
-    /// proof.
+    /// The checksum normally catches corruption first, but checksums can collide, so payload validation must
+    /// be safe by itself.
     #[test]
-    fn a_changed_payload_is_refused_or_read_but_never_panics(
+    fn corrupt_payload_never_panics(
         groups in groups(),
         changes in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
         cut in any::<prop::sample::Index>(),
     ) {
         let segment = segment_of(&groups);
-        let record = decode_record(PLACE.segment, &segment, PLACE.offset).unwrap();
+        let record = decode_record(LOCATION.segment, &segment, LOCATION.offset).unwrap();
         let mut payload = record.payload.to_vec();
         for (position, value) in changes {
             let position = position.index(payload.len());
@@ -123,28 +123,28 @@ proptest! {
         let _ = SegmentHeader::decode(&bytes);
         let _ = decode_record(1, &bytes, offset);
         let _ = decode_record(1, &bytes, offset % 300);
-        let _ = decode_record_alone(1, offset, &bytes);
+        let _ = decode_record_exact(1, offset, &bytes);
     }
 
     #[test]
-    fn a_segment_header_gives_back_its_fields(number in 0..=COUNT_MAX, first_sequence in 1..=COUNT_MAX) {
+    fn segment_header_round_trips(number in 0..=COUNT_MAX, first_sequence in 1..=COUNT_MAX) {
         let header = SegmentHeader { version: FORMAT_VERSION, number, first_sequence, database: DatabaseId(7) };
         prop_assert_eq!(SegmentHeader::decode(&header.encode()), Ok(header));
     }
 }
 
 #[test]
-fn counts_that_no_log_reaches_are_refused() {
+fn out_of_range_numbers_are_rejected() {
     let header = |number, first_sequence| {
         SegmentHeader::decode(
             &SegmentHeader { version: FORMAT_VERSION, number, first_sequence, database: DatabaseId(7) }
                 .encode(),
         )
     };
-    assert_eq!(header(COUNT_MAX + 1, 1), Err("the segment's number is larger than any"));
-    let none = Err("the segment's first sequence is none that a record has");
-    assert_eq!(header(1, 0), none);
-    assert_eq!(header(1, COUNT_MAX + 1), none);
+    assert_eq!(header(COUNT_MAX + 1, 1), Err("segment number is out of range"));
+    let out_of_range = Err("first sequence number is out of range");
+    assert_eq!(header(1, 0), out_of_range);
+    assert_eq!(header(1, COUNT_MAX + 1), out_of_range);
     for index in [COUNT_MAX + 1, u64::MAX] {
         let entries = vec![Entry { index, ..Entry::default() }];
         let start = Some(LogStart { index, ..LogStart::default() });
@@ -152,10 +152,10 @@ fn counts_that_no_log_reaches_are_refused() {
             GroupAppend { entries, ..GroupAppend::default() },
             GroupAppend { start, ..GroupAppend::default() },
         ] {
-            let record = decode_record(PLACE.segment, &segment_of(&[part]), PLACE.offset).unwrap();
+            let record = decode_record(LOCATION.segment, &segment_of(&[part]), LOCATION.offset).unwrap();
             assert_eq!(
                 decode_payload(&record.payload).unwrap_err(),
-                format!("index {index} is larger than any")
+                format!("index {index} is out of range")
             );
         }
     }

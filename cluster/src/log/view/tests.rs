@@ -1,5 +1,4 @@
-//! A view against a plain vector of entries, with the real log beneath it for what it no longer holds in
-//! memory.
+//! Model-based tests that compare a `LogView`, backed by a real log, with a plain vector of entries.
 
 use std::path::Path;
 
@@ -13,8 +12,8 @@ use crate::log::{GroupAppend, LogBatch, LogConfig, LogWriter, open};
 
 const GROUP: u32 = 6;
 
-/// The view, the log, and what both should hold: entry `index` at `entries[index - start - 1]`.
-struct Pair {
+/// The view, its log and the model. The model stores entry `index` at `entries[index - start - 1]`.
+struct Harness {
     view: LogView,
     writer: LogWriter,
     start: (u64, u64),
@@ -23,10 +22,10 @@ struct Pair {
     random: SmallRng,
 }
 
-impl Pair {
+impl Harness {
     fn new(seed: u64) -> Self {
         let config =
-            LogConfig { segment_bytes: 4096, spares_kept: 1, spares_at_open: 0, ..LogConfig::default() };
+            LogConfig { segment_bytes: 4096, spares_max: 1, spares_at_open: 0, ..LogConfig::default() };
         let mut opened = open(Arc::new(FaultyDisk::new(seed)), Path::new("log"), config).unwrap();
         let index = opened.take_group(GROUP).index;
         let start = LogStart { index: 1, term: 1, ..LogStart::default() };
@@ -41,7 +40,7 @@ impl Pair {
         self.start.0 + self.entries.len() as u64
     }
 
-    /// Appends at the end, or over entries that were not applied; the log follows.
+    /// Appends random entries to the view and the log, sometimes overwriting unapplied entries.
     fn append(&mut self) {
         let first = if self.random.random_bool(0.8) {
             self.last() + 1
@@ -90,7 +89,7 @@ impl Pair {
         let meta = SnapshotMeta {
             index: self.last() + 3,
             term: self.start.1 + 50,
-            members: Membership::of_voters(&[1]),
+            members: Membership::from_voters(&[1]),
         };
         self.entries.clear();
         self.start = (meta.index, meta.term);
@@ -123,7 +122,7 @@ impl Pair {
         let bytes_limit = self.random.random_range(0..600);
         let limited = self.view.entries(low, high, bytes_limit, context()).unwrap();
         assert_eq!(limited, expected[..limited.len()]);
-        assert_eq!(limited.is_empty(), expected.is_empty(), "at least one entry, if there is one");
+        assert_eq!(limited.is_empty(), expected.is_empty(), "a size limit still returns at least one entry");
         let limited_bytes: u64 = limited.iter().map(|entry| entry.data.len() as u64).sum();
         assert!(limited.len() <= 1 || limited_bytes <= bytes_limit);
         let counted: usize = self.view.recent.iter().map(|entry| self.view.cost(entry)).sum();
@@ -136,65 +135,66 @@ fn context() -> GetEntriesContext {
 }
 
 #[test]
-fn a_view_holds_what_a_plain_vector_holds() {
+fn view_matches_vector_model() {
     let mut evicted = 0;
     for seed in 0..40 {
-        let mut pair = Pair::new(seed);
+        let mut harness = Harness::new(seed);
         for _ in 0..150 {
-            match pair.random.random_range(0..100) {
-                0..70 => pair.append(),
-                70..88 => pair.apply(),
-                88..98 => pair.compact(),
-                _ => pair.reset(),
+            match harness.random.random_range(0..100) {
+                0..70 => harness.append(),
+                70..88 => harness.apply(),
+                88..98 => harness.compact(),
+                _ => harness.reset(),
             }
-            pair.check();
-            evicted += pair.entries.len() - pair.view.recent.len();
+            harness.check();
+            evicted += harness.entries.len() - harness.view.recent.len();
         }
     }
-    assert!(evicted > 1000, "entries were read back from the log: {evicted}");
+    assert!(evicted > 1000, "too few entries were evicted: {evicted}");
 }
 
 #[test]
-fn a_follower_gets_a_bounded_part_of_the_disk_at_a_time() {
-    let mut pair = Pair::new(1);
-    let part = GroupAppend::of_blocks(GROUP, 1, 2, vec![Bytes::from(vec![3; READ_BACK_BYTES_MAX / 2]); 4]);
-    pair.view.append(part.entries.iter().cloned());
-    pair.writer.append(&LogBatch { groups: vec![part] }).unwrap();
-    pair.view.evict(4);
+fn disk_reads_for_followers_are_bounded() {
+    let mut harness = Harness::new(1);
+    let part = GroupAppend::from_blocks(GROUP, 1, 2, vec![Bytes::from(vec![3; READ_BACK_BYTES_MAX / 2]); 4]);
+    harness.view.append(part.entries.iter().cloned());
+    harness.writer.append(&LogBatch { groups: vec![part] }).unwrap();
+    harness.view.evict(4);
     let count = |low, is_for_follower| {
-        pair.view
+        harness
+            .view
             .entries(low, 6, None, GetEntriesContext::empty(is_for_follower))
             .map(|entries| entries.len())
     };
     assert_eq!(count(2, true), Ok(2));
     assert_eq!(count(4, true), Err(Error::Store(StorageError::LogTemporarilyUnavailable)));
-    assert_eq!(count(5, true), Ok(1), "it is in memory");
-    assert_eq!(count(2, false), Ok(4), "what is to be applied can't wait");
-    pair.view.allow_read_back(true);
+    assert_eq!(count(5, true), Ok(1), "the entry is cached");
+    assert_eq!(count(2, false), Ok(4), "reads of entries to apply are not limited");
+    harness.view.allow_read_back(true);
     assert_eq!(count(4, true), Ok(2));
 }
 
 #[test]
-fn a_snapshot_is_offered_only_to_members_it_knows_and_when_it_is_new_enough() {
-    let mut pair = Pair::new(1);
-    while pair.last() < 20 {
-        pair.append();
+fn snapshot_is_offered_only_to_members_and_if_recent_enough() {
+    let mut harness = Harness::new(1);
+    while harness.last() < 20 {
+        harness.append();
     }
-    assert!(pair.view.snapshot(0, 1).is_err(), "there is none yet");
-    let meta = SnapshotMeta { index: 10, term: 1, members: Membership::of_voters(&[1, 2]) };
-    pair.view.set_snapshot(&meta, Bytes::from_static(b"manifest"));
-    let offered = pair.view.snapshot(10, 2).unwrap();
+    assert!(harness.view.snapshot(0, 1).is_err(), "no snapshot has been set");
+    let meta = SnapshotMeta { index: 10, term: 1, members: Membership::from_voters(&[1, 2]) };
+    harness.view.set_snapshot(&meta, Bytes::from_static(b"manifest"));
+    let offered = harness.view.snapshot(10, 2).unwrap();
     assert_eq!((offered.get_metadata().index, &offered.data[..]), (10, &b"manifest"[..]));
     for (request_index, to) in [(11, 2), (0, 3)] {
         assert_eq!(
-            pair.view.snapshot(request_index, to),
+            harness.view.snapshot(request_index, to),
             Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable))
         );
     }
 }
 
 #[test]
-fn an_entry_damaged_on_disk_is_an_error_not_wrong_data() {
+fn reading_corrupt_entry_returns_error() {
     let disk = FaultyDisk::new(1);
     let config = LogConfig { spares_at_open: 0, ..LogConfig::default() };
     let mut opened = open(Arc::new(disk.clone()), Path::new("log"), config).unwrap();
@@ -202,7 +202,7 @@ fn an_entry_damaged_on_disk_is_an_error_not_wrong_data() {
     let start = LogStart { index: 1, term: 1, ..LogStart::default() };
     let mut view =
         LogView::new(GROUP, &start, HardState::default(), ConfState::default(), VecDeque::new(), index, 0);
-    let part = GroupAppend::of_blocks(GROUP, 1, 2, vec![Bytes::from(vec![3; 500])]);
+    let part = GroupAppend::from_blocks(GROUP, 1, 2, vec![Bytes::from(vec![3; 500])]);
     view.append(part.entries.iter().cloned());
     opened.writer.append(&LogBatch { groups: vec![part] }).unwrap();
     view.evict(2);

@@ -1,11 +1,11 @@
-//! A head whose checksum was made to match is still checked.
+//! Property tests of the snapshot format, including corrupt metadata with a valid checksum.
 
 use proptest::prelude::*;
 
 use super::*;
 
 fn head(manifest: Vec<u8>) -> SnapshotHeader {
-    let members = Membership { learners: vec![4], ..Membership::of_voters(&[1, 2, 3]) };
+    let members = Membership { learners: vec![4], ..Membership::from_voters(&[1, 2, 3]) };
     SnapshotHeader {
         database: DatabaseId(7),
         group: 7,
@@ -18,16 +18,16 @@ fn head(manifest: Vec<u8>) -> SnapshotHeader {
 
 proptest! {
     #[test]
-    fn a_head_gives_back_its_fields(manifest in proptest::collection::vec(any::<u8>(), 0..100)) {
+    fn metadata_round_trips(manifest in proptest::collection::vec(any::<u8>(), 0..100)) {
         let head = head(manifest);
         let bytes = Bytes::from(encode_head(&head));
-        let Ok((read, offset)) = decode_head(&bytes) else { panic!("a head that was just written is valid") };
+        let Ok((read, offset)) = decode_head(&bytes) else { panic!("cannot decode the encoded metadata") };
         prop_assert_eq!(read, head);
         prop_assert_eq!(offset, bytes.len());
     }
 
     #[test]
-    fn a_changed_head_with_a_matching_checksum_never_panics(
+    fn corrupt_metadata_with_valid_checksum_never_panics(
         changes in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
     ) {
         let mut bytes = encode_head(&head(vec![1; 30]));

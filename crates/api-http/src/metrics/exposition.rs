@@ -1,14 +1,14 @@
-//! Prometheus' text format: families of samples, each with its help and type.
+//! A writer for the Prometheus text exposition format.
 
 use std::fmt::{Display, Write};
 
-/// A text that is being written.
+/// The output buffer for one scrape.
 #[derive(Default)]
 pub(super) struct Exposition {
     text: String,
 }
 
-/// A metric's name, type and help stand in front of its samples, once.
+/// A writer for the samples of one metric, whose `HELP` and `TYPE` lines are already written.
 pub(super) struct Family<'a> {
     text: &'a mut String,
     name: &'a str,
@@ -16,7 +16,7 @@ pub(super) struct Family<'a> {
 
 impl Exposition {
     pub(super) fn counter<'a>(&'a mut self, name: &'a str, help: &str) -> Family<'a> {
-        debug_assert!(name.ends_with("_total"), "a counter's name says so");
+        debug_assert!(name.ends_with("_total"), "counter names must end with _total");
         self.family(name, "counter", help)
     }
 
@@ -25,14 +25,13 @@ impl Exposition {
     }
 
     fn family<'a>(&'a mut self, name: &'a str, kind: &str, help: &str) -> Family<'a> {
-        debug_assert!(!help.contains(['\\', '\n']), "help is one plain line");
+        debug_assert!(!help.contains(['\\', '\n']), "help text must not contain backslashes or newlines");
         write_line(&mut self.text, format_args!("# HELP {name} {help}"));
         write_line(&mut self.text, format_args!("# TYPE {name} {kind}"));
         Family { text: &mut self.text, name }
     }
 
-    /// A histogram: how many observations were at most as large as each bound, then all of them, and their
-    /// sum.
+    /// Writes a histogram. `buckets` holds pairs of upper bound and cumulative count.
     pub(super) fn histogram(&mut self, name: &str, help: &str, buckets: &[(f64, u64)], count: u64, sum: f64) {
         let text = &mut self.text;
         write_line(text, format_args!("# HELP {name} {help}"));
@@ -51,7 +50,7 @@ impl Exposition {
 }
 
 impl Family<'_> {
-    /// The only sample.
+    /// Writes a single sample without labels.
     pub(super) fn value(self, value: impl Display) {
         write_line(self.text, format_args!("{} {value}", self.name));
     }
@@ -61,13 +60,13 @@ impl Family<'_> {
         for (n, (name, label)) in labels.iter().enumerate() {
             let before = if n == 0 { '{' } else { ',' };
             let escaped = label.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-            write!(self.text, "{before}{name}=\"{escaped}\"").expect("a String takes everything");
+            write!(self.text, "{before}{name}=\"{escaped}\"").expect("writing to a String cannot fail");
         }
         write_line(self.text, format_args!("}} {value}"));
     }
 }
 
 fn write_line(text: &mut String, line: std::fmt::Arguments<'_>) {
-    text.write_fmt(line).expect("a String takes everything");
+    text.write_fmt(line).expect("writing to a String cannot fail");
     text.push('\n');
 }

@@ -1,4 +1,4 @@
-//! `GET /metrics`: how the node is, for Prometheus. Names are documented in docs/reference/http-api.md.
+//! `GET /metrics`: node metrics in the Prometheus format, documented in docs/operations/monitoring.md.
 
 mod exposition;
 mod kafka;
@@ -31,10 +31,10 @@ pub(crate) async fn show(
 ) -> ([(HeaderName, &'static str); 1], String) {
     let content_type = (header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8");
     let lags = kafka::read(&*context.consumer_lag).await;
-    ([content_type], text(&NodeStatus::gather(&context.status), &lags))
+    ([content_type], render(&NodeStatus::gather(&context.status), &lags))
 }
 
-fn text(status: &NodeStatus, lags: &ConsumerLag) -> String {
+fn render(status: &NodeStatus, lags: &ConsumerLag) -> String {
     let mut out = Exposition::default();
     calls(&mut out, &status.calls);
     tables(&mut out, &status.storage.tables);
@@ -48,7 +48,7 @@ fn text(status: &NodeStatus, lags: &ConsumerLag) -> String {
     status.backup.iter().for_each(|status| backup(&mut out, status));
     if let Some(traces) = status.traces {
         let mut spans =
-            out.counter("tollgate_spans_total", "Spans that the collector took, or that were dropped.");
+            out.counter("tollgate_spans_total", "Trace spans sent to the collector or dropped, by outcome.");
         spans.sample(&[("outcome", "sent")], traces.sent);
         spans.sample(&[("outcome", "dropped")], traces.dropped);
     }
@@ -58,7 +58,7 @@ fn text(status: &NodeStatus, lags: &ConsumerLag) -> String {
         .value(status.process.dropped_log_lines);
     limits(&mut out, &status.ports);
     security(&mut out, &status.security);
-    out.gauge("tollgate_writes_refused", "1 while writes are refused to save memory or disk.")
+    out.gauge("tollgate_writes_refused", "1 while writes are rejected because memory or disk space is low.")
         .value(u8::from(status.service.writes_refused.is_some()));
     out.gauge(
         "tollgate_clock_jump_seconds",
@@ -69,31 +69,32 @@ fn text(status: &NodeStatus, lags: &ConsumerLag) -> String {
         .value(status.service.clock.transactions_ahead_seconds);
     out.gauge("tollgate_memory_used_bytes", "Memory that counts against the limit; excludes freed memory.")
         .value(status.process.memory_used_bytes);
-    out.gauge("tollgate_memory_limit_bytes", "Memory of the process above which writes are refused.")
+    out.gauge("tollgate_memory_limit_bytes", "Process memory above which writes are rejected.")
         .value(status.process.memory_limit_bytes);
     out.gauge("tollgate_disk_free_bytes", "Free space in the file system of the data directory.")
         .value(status.machine.disk_free_bytes);
     request_memory(&mut out, &status.process);
     process(&mut out, &status.process);
-    let mut build = out.gauge("tollgate_build_info", "The version that runs.");
+    let mut build = out.gauge("tollgate_build_info", "Version of the running binary.");
     build.sample(&[("version", status.version)], 1);
     out.into_text()
 }
 
 fn security(out: &mut Exposition, status: &SecurityStatus) {
-    out.gauge("tollgate_login_required", "0 while the node has no user, and everybody may do everything.")
-        .value(u8::from(status.login_required));
-    out.counter("tollgate_logins_refused_total", "Logins that were refused, and requests without one.")
+    out.gauge(
+        "tollgate_login_required",
+        "1 if authentication is enabled; 0 if no users exist and all requests are allowed.",
+    )
+    .value(u8::from(status.login_required));
+    out.counter("tollgate_logins_refused_total", "Failed logins and requests without credentials.")
         .value(status.logins_refused);
-    out.counter("tollgate_denials_total", "Requests that no grant of their users allows.")
-        .value(status.denials);
-    out.gauge("tollgate_audit_events_waiting", "Events that are no rows of the audit trail yet.")
+    out.counter("tollgate_denials_total", "Requests denied for lack of permission.").value(status.denials);
+    out.gauge("tollgate_audit_events_waiting", "Audit events not yet written to the audit log.")
         .value(status.audit_events_waiting);
 }
 
 fn calls(out: &mut Exposition, status: &CallStatus) {
-    let mut calls =
-        out.counter("tollgate_calls_total", "Calls of each procedure that was called, by outcome.");
+    let mut calls = out.counter("tollgate_calls_total", "Procedure calls, by procedure and outcome.");
     for procedure in status.procedures.iter().filter(|procedure| procedure.calls() > 0) {
         let outcomes = [
             ("committed", procedure.committed),
@@ -114,7 +115,7 @@ fn calls(out: &mut Exposition, status: &CallStatus) {
         ("fraud", decided.blocked),
     ];
     outcomes.iter().for_each(|(outcome, count)| decisions.sample(&[("outcome", outcome)], count));
-    let mut hits = out.counter("tollgate_rule_hits_total", "Decisions in which a procedure's rule hit.");
+    let mut hits = out.counter("tollgate_rule_hits_total", "Rule matches, by procedure and rule.");
     for procedure in &status.procedures {
         for rule in &procedure.rules {
             hits.sample(&[("procedure", &procedure.name), ("rule", &rule.rule)], rule.hits);
@@ -124,7 +125,7 @@ fn calls(out: &mut Exposition, status: &CallStatus) {
     let buckets = latency.buckets.iter().map(|bucket| (bucket.up_to_us as f64 / 1e6, bucket.calls));
     out.histogram(
         "tollgate_call_duration_seconds",
-        "Time from the socket read of a call to its reply.",
+        "Time from reading a call from the socket to its reply.",
         &buckets.collect::<Vec<_>>(),
         latency.calls,
         latency.sum_us as f64 / 1e6,
@@ -132,20 +133,19 @@ fn calls(out: &mut Exposition, status: &CallStatus) {
 }
 
 fn tables(out: &mut Exposition, tables: &[TableStatus]) {
-    let mut rows = out.gauge("tollgate_table_rows", "Rows of a table, stream or view.");
+    let mut rows = out.gauge("tollgate_table_rows", "Rows in a table, stream or view.");
     tables.iter().for_each(|table| rows.sample(&[("table", &table.name)], table.rows));
     let mut bytes = out.gauge(
         "tollgate_table_bytes",
-        "Memory that a table, stream or view takes on this node: its rows, their tails, its indexes.",
+        "Memory used by a table, stream or view on this node, by kind: rows, tails (variable-length data) \
+         or indexes.",
     );
     for table in tables {
         let kinds = [("rows", table.row_bytes), ("tails", table.tail_bytes), ("indexes", table.index_bytes)];
         kinds.iter().for_each(|(kind, count)| bytes.sample(&[("table", &table.name), ("kind", kind)], count));
     }
-    let mut expired = out.counter(
-        "tollgate_ttl_expired_rows_total",
-        "Rows of a table with a TTL that were deleted because their time was over.",
-    );
+    let mut expired =
+        out.counter("tollgate_ttl_expired_rows_total", "Rows deleted because their TTL expired.");
     for table in tables {
         if let Some(expiry) = table.expiry {
             expired.sample(&[("table", &table.name)], expiry.rows);
@@ -156,29 +156,35 @@ fn tables(out: &mut Exposition, tables: &[TableStatus]) {
 fn replication(out: &mut Exposition, partitions: &[PartitionRole]) {
     let labels: Vec<String> = partitions.iter().map(|role| role.partition.to_string()).collect();
     let each = || labels.iter().map(String::as_str).zip(partitions);
-    let mut leader = out.gauge("tollgate_partition_leader", "1 if this node leads the partition.");
+    let mut leader = out.gauge("tollgate_partition_leader", "1 if this node is the partition's leader.");
     each().for_each(|(label, role)| leader.sample(&[("partition", label)], u8::from(role.leads)));
-    let mut applied = out.gauge("tollgate_partition_applied_index", "Log index up to which rows stand.");
+    let mut applied =
+        out.gauge("tollgate_partition_applied_index", "Last log index applied to the partition.");
     each().for_each(|(label, role)| applied.sample(&[("partition", label)], role.applied_index));
 }
 
 fn cluster(out: &mut Exposition, report: &ClusterReport) {
-    out.gauge("tollgate_cluster_term", "Raft's term; it grows with each election.").value(report.term);
-    out.gauge("tollgate_cluster_has_leader", "1 if this node knows a leader.")
+    out.gauge("tollgate_cluster_term", "Current Raft term, which increases with each election.")
+        .value(report.term);
+    out.gauge("tollgate_cluster_has_leader", "1 if this node has a known leader.")
         .value(u8::from(report.leader().is_some()));
-    out.gauge("tollgate_cluster_voters", "Members that have a vote.").value(report.voters());
-    out.gauge("tollgate_cluster_caught_up_voters", "Voters that are alive and keep up.")
+    out.gauge("tollgate_cluster_voters", "Voting members of the cluster.").value(report.voters());
+    out.gauge("tollgate_cluster_caught_up_voters", "Voting members that are alive and caught up.")
         .value(report.caught_up());
-    out.gauge("tollgate_cluster_compared_index", "Log index at which a majority last had this node's rows.")
-        .value(report.compared_index);
-    let warnings = report.nodes.first().map_or(0, |own| own.view.warnings.len());
-    out.gauge("tollgate_cluster_warnings", "Warnings of this node in `cluster status`.").value(warnings);
+    out.gauge(
+        "tollgate_cluster_compared_index",
+        "Last log index at which this node's data was verified against a quorum.",
+    )
+    .value(report.compared_index);
+    let warnings = report.nodes.first().map_or(0, |local| local.view.warnings.len());
+    out.gauge("tollgate_cluster_warnings", "Warnings that `cluster status` reports for this node.")
+        .value(warnings);
 }
 
 fn streams(out: &mut Exposition, storage: &StorageStatus) {
     for (name, help, next) in [
-        ("tollgate_stream_first_offset", "Offset of the oldest row that a stream still holds.", false),
-        ("tollgate_stream_next_offset", "Offset that a stream's next row will get.", true),
+        ("tollgate_stream_first_offset", "Offset of the oldest retained row of a stream.", false),
+        ("tollgate_stream_next_offset", "Offset of the next row appended to a stream.", true),
     ] {
         let mut offsets = out.gauge(name, help);
         for partition in &storage.partitions {
@@ -191,7 +197,7 @@ fn streams(out: &mut Exposition, storage: &StorageStatus) {
     }
 }
 
-/// Nothing is shown of a node without exports.
+/// Writes the export metrics, if any exports are configured.
 fn exports(out: &mut Exposition, partition_exports: &[PartitionExportStatus]) {
     if partition_exports.is_empty() {
         return;
@@ -208,27 +214,27 @@ fn exports(out: &mut Exposition, partition_exports: &[PartitionExportStatus]) {
             family.sample(&labels, value(partition_export));
         }
     };
-    let lag =
-        out.gauge("tollgate_export_lag_rows", "Rows of the stream that have not arrived at the target.");
+    let lag = out.gauge("tollgate_export_lag_rows", "Stream rows not yet delivered to the export target.");
     each(lag, |partition_export| partition_export.lag_rows);
-    let running = out.gauge("tollgate_export_running", "1 while rows leave, or could; 0 after an error.");
+    let running =
+        out.gauge("tollgate_export_running", "1 while the export is running or idle; 0 after an error.");
     each(running, |partition_export| u64::from(partition_export.state == ExportState::Running));
     let counters: [(&str, &str, Value); 5] = [
-        ("tollgate_export_files_total", "Files that were written to the lake.", |partition_export| {
+        ("tollgate_export_files_total", "Files written to the data lake.", |partition_export| {
             partition_export.lake.as_ref().map_or(0, |lake| lake.files)
         }),
-        ("tollgate_export_rows_total", "Rows that arrived at the target.", |partition_export| {
+        ("tollgate_export_rows_total", "Rows delivered to the export target.", |partition_export| {
             partition_export.rows
         }),
-        ("tollgate_export_errors_total", "Errors after which it was tried again.", |partition_export| {
+        ("tollgate_export_errors_total", "Export errors that caused a retry.", |partition_export| {
             partition_export.errors
         }),
-        ("tollgate_export_dead_letters_total", "Rows that the target refused.", |partition_export| {
+        ("tollgate_export_dead_letters_total", "Rows rejected by the export target.", |partition_export| {
             partition_export.dead_letters
         }),
         (
             "tollgate_export_lost_rows_total",
-            "Rows that were trimmed before they could leave.",
+            "Rows removed by stream retention before they were exported.",
             |partition_export| partition_export.lost_rows,
         ),
     ];
@@ -238,51 +244,53 @@ fn exports(out: &mut Exposition, partition_exports: &[PartitionExportStatus]) {
 }
 
 fn log(out: &mut Exposition, log: &LogStatus) {
-    out.gauge("tollgate_log_bytes", "Bytes of records in the log.").value(log.bytes);
-    out.gauge("tollgate_log_segments", "Segments of the log that hold records.").value(log.segments);
-    out.counter("tollgate_log_records_total", "Records appended since the log began.").value(log.records);
-    out.counter("tollgate_log_syncs_total", "Writes of the log that were synced.").value(log.syncs);
-    out.counter("tollgate_log_sync_seconds_total", "Time in write and sync of the log.")
+    out.gauge("tollgate_log_bytes", "Size of the records in the write-ahead log.").value(log.bytes);
+    out.gauge("tollgate_log_segments", "Non-empty write-ahead log segments.").value(log.segments);
+    out.counter("tollgate_log_records_total", "Records appended to the write-ahead log since its creation.")
+        .value(log.records);
+    out.counter("tollgate_log_syncs_total", "Write-ahead log syncs.").value(log.syncs);
+    out.counter("tollgate_log_sync_seconds_total", "Time spent writing and syncing the write-ahead log.")
         .value(log.sync_us as f64 / 1e6);
 }
 
 fn snapshots(out: &mut Exposition, status: &NodeStatus) {
     let snapshots = &status.snapshots;
-    out.counter("tollgate_snapshots_total", "Snapshots of all partitions taken.").value(snapshots.taken);
-    out.counter("tollgate_snapshots_failed_total", "Snapshots that failed.").value(snapshots.failed);
+    out.counter("tollgate_snapshots_total", "Completed snapshots.").value(snapshots.taken);
+    out.counter("tollgate_snapshots_failed_total", "Failed snapshots.").value(snapshots.failed);
     out.gauge("tollgate_snapshot_running", "1 while a snapshot is being taken.")
         .value(u8::from(snapshots.running));
     out.gauge("tollgate_snapshot_last_bytes", "Size of the last snapshot.").value(snapshots.last_bytes);
-    out.gauge("tollgate_snapshot_last_duration_seconds", "How long the last snapshot took.")
+    out.gauge("tollgate_snapshot_last_duration_seconds", "Duration of the last snapshot.")
         .value(snapshots.last_ms as f64 / 1e3);
     out.gauge(
         "tollgate_snapshot_last_timestamp_seconds",
-        "When the last snapshot was taken; 0: not since the start.",
+        "Unix time of the last snapshot; 0 if none was taken since startup.",
     )
     .value(snapshots.last_at_ms as f64 / 1e3);
     let recovery = &status.recovery;
-    out.gauge("tollgate_recovery_seconds", "How long recovery took at the start.")
+    out.gauge("tollgate_recovery_seconds", "Duration of recovery at startup.")
         .value(recovery.ms as f64 / 1e3);
-    out.gauge("tollgate_recovery_blocks", "Log index up to which recovery went, over all partitions.")
+    out.gauge("tollgate_recovery_blocks", "Log index reached by recovery, across all partitions.")
         .value(recovery.blocks);
-    out.gauge(
-        "tollgate_recovery_snapshots_refused",
-        "Snapshots that were damaged and passed over at the start.",
-    )
-    .value(recovery.snapshots_refused);
+    out.gauge("tollgate_recovery_snapshots_refused", "Corrupt snapshots skipped at startup.")
+        .value(recovery.snapshots_refused);
 }
 
 fn backup(out: &mut Exposition, backup: &BackupStatus) {
     out.gauge(
         "tollgate_backup_last_success_timestamp_seconds",
-        "All that was answered by then is in the backup; 0: this node has made none since it leads.",
+        "Unix time up to which all acknowledged transactions are backed up; 0 if no backup has succeeded \
+         since this node became the leader.",
     )
     .value(backup.last_success_us as f64 / 1e6);
-    out.gauge("tollgate_backup_failing", "1 while backups cannot be made, or old ones not removed.")
+    out.gauge("tollgate_backup_failing", "1 while writing or pruning backups fails.")
         .value(u8::from(backup.error.is_some() || backup.pruning_error.is_some()));
-    out.counter("tollgate_backup_failures_total", "Attempts at a backup that failed.").value(backup.failures);
-    out.counter("tollgate_backup_written_bytes_total", "Bytes of the log and of snapshots that were copied.")
-        .value(backup.written_bytes);
+    out.counter("tollgate_backup_failures_total", "Failed backup attempts.").value(backup.failures);
+    out.counter(
+        "tollgate_backup_written_bytes_total",
+        "Write-ahead log and snapshot bytes copied to the backup.",
+    )
+    .value(backup.written_bytes);
 }
 
 fn limits(out: &mut Exposition, ports: &PortsStatus) {
@@ -290,16 +298,17 @@ fn limits(out: &mut Exposition, ports: &PortsStatus) {
     for port in ports.all() {
         connections.sample(&[("protocol", port.protocol)], port.connections);
     }
-    let mut refused = out
-        .counter("tollgate_connections_refused_total", "Connections that were turned away or cut, and why.");
+    let mut rejected = out.counter(
+        "tollgate_connections_refused_total",
+        "Connections rejected or terminated, by protocol and reason.",
+    );
     for port in ports.all() {
-        for of_reason in &port.refused {
-            let labels = [("protocol", port.protocol), ("reason", of_reason.reason)];
-            refused.sample(&labels, of_reason.connections);
+        for by_reason in &port.refused {
+            let labels = [("protocol", port.protocol), ("reason", by_reason.reason)];
+            rejected.sample(&labels, by_reason.connections);
         }
     }
-    out.gauge("tollgate_connections_max", "Connections of each protocol that are let in.")
-        .value(ports.volt.connections_max);
+    out.gauge("tollgate_connections_max", "Connection limit per protocol.").value(ports.volt.connections_max);
 }
 
 fn request_memory(out: &mut Exposition, process: &ProcessStatus) {
@@ -311,7 +320,7 @@ fn request_memory(out: &mut Exposition, process: &ProcessStatus) {
         .value(process.request_memory_rejections);
 }
 
-/// What every process tells of itself, under the names that Prometheus' client libraries use.
+/// Writes the standard process metrics, under the names that the Prometheus client libraries use.
 fn process(out: &mut Exposition, process: &ProcessStatus) {
     out.gauge("process_resident_memory_bytes", "Resident memory size in bytes.")
         .value(process.resident_bytes);

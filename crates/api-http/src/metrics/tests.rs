@@ -3,7 +3,7 @@
 use super::exposition::Exposition;
 
 #[test]
-fn families_are_written_as_the_format_has_them() {
+fn output_matches_prometheus_text_format() {
     let mut out = Exposition::default();
     let mut family = out.counter("a_total", "A.");
     family.sample(&[("name", "x\"y\\z\nw"), ("other", "1")], 3);

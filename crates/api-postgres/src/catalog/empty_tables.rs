@@ -71,8 +71,8 @@ pub(super) const TABLES: &[Table] = &[
     empty(
         "pg_range",
         3541,
-        "rngtypid oid, rngsubtype oid, rngmultitypid oid, rngcollation oid, rngsubopc oid, rngcanonical regproc, \
-         rngsubdiff regproc",
+        "rngtypid oid, rngsubtype oid, rngmultitypid oid, rngcollation oid, rngsubopc oid, rngcanonical \
+         regproc, rngsubdiff regproc",
     ),
     empty("pg_replication_slots", 0, "slot_name, plugin, slot_type, datoid oid, database, active bool"),
     empty(
@@ -83,22 +83,22 @@ pub(super) const TABLES: &[Table] = &[
     empty(
         "pg_sequence",
         2224,
-        "seqrelid oid, seqtypid oid, seqstart int8, seqincrement int8, seqmax int8, seqmin int8, seqcache int8, \
-         seqcycle bool",
+        "seqrelid oid, seqtypid oid, seqstart int8, seqincrement int8, seqmax int8, seqmin int8, seqcache \
+         int8, seqcycle bool",
     ),
     empty("pg_shdescription", 2396, "objoid oid, classoid oid, description"),
     empty("pg_stat_gssapi", 0, "pid int4, gss_authenticated bool, principal, encrypted bool"),
     empty(
         "pg_statistic_ext",
         3381,
-        "oid oid, stxrelid oid, stxname, stxnamespace oid, stxowner oid, stxstattarget int4, stxkeys int2vector, \
-         stxkind text[], stxexprs",
+        "oid oid, stxrelid oid, stxname, stxnamespace oid, stxowner oid, stxstattarget int4, stxkeys \
+         int2vector, stxkind text[], stxexprs",
     ),
     empty(
         "pg_trigger",
         2620,
-        "oid oid, tgrelid oid, tgparentid oid, tgname, tgfoid oid, tgtype int2, tgenabled, tgisinternal bool, \
-         tgconstrrelid oid, tgconstrindid oid, tgconstraint oid, tgdeferrable bool, tginitdeferred bool, \
-         tgnargs int2, tgattr int2vector, tgargs bytea, tgqual, tgoldtable, tgnewtable",
+        "oid oid, tgrelid oid, tgparentid oid, tgname, tgfoid oid, tgtype int2, tgenabled, tgisinternal \
+         bool, tgconstrrelid oid, tgconstrindid oid, tgconstraint oid, tgdeferrable bool, tginitdeferred \
+         bool, tgnargs int2, tgattr int2vector, tgargs bytea, tgqual, tgoldtable, tgnewtable",
     ),
 ];

@@ -1,5 +1,4 @@
-//! The standard's views of the catalogue, with those of their columns that mean something here. It never
-//! knows: who reads them for what.
+//! The SQL standard's `information_schema` views, limited to the columns that apply to Tollgate.
 
 use super::{
     CatalogContext, NAMESPACES,
@@ -13,17 +12,15 @@ const KEY_COLUMNS: &str = "constraint_catalog, constraint_schema=public, constra
     table_schema=public, table_name, column_name, ordinal_position int4, position_in_unique_constraint int4?";
 
 pub(super) const TABLES: &[Table] = &[
-    table("schemata", 0, "catalog_name, schema_name, schema_owner=pg_database_owner", |facts| {
-        NAMESPACES
-            .map(|namespace| row! { catalog_name: facts.database(), schema_name: namespace.name })
-            .into()
+    table("schemata", 0, "catalog_name, schema_name, schema_owner=pg_database_owner", |cx| {
+        NAMESPACES.map(|namespace| row! { catalog_name: cx.database(), schema_name: namespace.name }).into()
     }),
     table(
         "tables",
         0,
         "table_catalog, table_schema, table_name, table_type, is_insertable_into, is_typed=NO",
-        |facts| {
-            of_tables(facts, |table| {
+        |cx| {
+            rows_per_table(cx, |table| {
                 let kind = if matches!(table.kind, Kind::Table) { "BASE TABLE" } else { "VIEW" };
                 vec![
                     row! { table_type: kind, is_insertable_into: yes_or_no(matches!(table.kind, Kind::Table)) },
@@ -36,8 +33,8 @@ pub(super) const TABLES: &[Table] = &[
         0,
         "table_catalog, table_schema, table_name, view_definition, check_option=NONE, is_updatable=NO, \
          is_insertable_into=NO",
-        |facts| {
-            of_tables(facts, |table| match &table.kind {
+        |cx| {
+            rows_per_table(cx, |table| match &table.kind {
                 Kind::View(query) => vec![row! { view_definition: query.as_deref() }],
                 _ => Vec::new(),
             })
@@ -46,21 +43,22 @@ pub(super) const TABLES: &[Table] = &[
     table(
         "columns",
         0,
-        "table_catalog, table_schema, table_name, column_name, ordinal_position int4, column_default, is_nullable, \
-         data_type, character_maximum_length int4?, character_octet_length int4?, numeric_precision int4?, \
-         numeric_precision_radix int4?, numeric_scale int4?, datetime_precision int4?, interval_type, \
-         character_set_name, collation_name, domain_schema, domain_name, udt_catalog, udt_schema=pg_catalog, \
-         udt_name, is_identity=NO, identity_generation, is_generated=NEVER, generation_expression, is_updatable",
-        |facts| of_tables(facts, |table| table.numbered().map(|it| column(facts, table, it)).collect()),
+        "table_catalog, table_schema, table_name, column_name, ordinal_position int4, column_default, \
+         is_nullable, data_type, character_maximum_length int4?, character_octet_length int4?, \
+         numeric_precision int4?, numeric_precision_radix int4?, numeric_scale int4?, datetime_precision \
+         int4?, interval_type, character_set_name, collation_name, domain_schema, domain_name, udt_catalog, \
+         udt_schema=pg_catalog, udt_name, is_identity=NO, identity_generation, is_generated=NEVER, \
+         generation_expression, is_updatable",
+        |cx| rows_per_table(cx, |table| table.numbered().map(|it| column(cx, table, it)).collect()),
     ),
     table(
         "table_privileges",
         0,
         "grantor=pg_database_owner, grantee, table_catalog, table_schema, table_name, privilege_type, \
          is_grantable=NO",
-        |facts| {
-            let privilege = |(_, word): &(char, &str)| row! { grantee: facts.user(), privilege_type: *word };
-            of_tables(facts, |table| facts.privileges(table).iter().map(privilege).collect())
+        |cx| {
+            let privilege = |(_, word): &(char, &str)| row! { grantee: cx.user(), privilege_type: *word };
+            rows_per_table(cx, |table| cx.privileges(table).iter().map(privilege).collect())
         },
     ),
     table(
@@ -68,9 +66,9 @@ pub(super) const TABLES: &[Table] = &[
         0,
         "constraint_catalog, constraint_schema=public, constraint_name, table_catalog, table_schema=public, \
          table_name, constraint_type, is_deferrable=NO, initially_deferred=NO, enforced=YES",
-        |facts| {
-            let rows = facts.constraints().map(|(relation, index, constraint)| {
-                [constraint_names(facts, relation, index), row! { constraint_type: constraint.words() }]
+        |cx| {
+            let rows = cx.constraints().map(|(relation, index, constraint)| {
+                [constraint_names(cx, relation, index), row! { constraint_type: constraint.keyword() }]
                     .concat()
             });
             rows.collect()
@@ -90,12 +88,12 @@ pub(super) const TABLES: &[Table] = &[
         0,
         "specific_catalog, specific_schema=public, specific_name, routine_catalog, routine_schema=public, \
          routine_name, routine_type=PROCEDURE, data_type, routine_body, routine_definition",
-        |facts| {
-            let rows = facts.routines().map(|routine| {
+        |cx| {
+            let rows = cx.routines().map(|routine| {
                 row! {
-                    specific_catalog: facts.database(),
+                    specific_catalog: cx.database(),
                     specific_name: routine.name.as_str(),
-                    routine_catalog: facts.database(),
+                    routine_catalog: cx.database(),
                     routine_name: routine.name.as_str(),
                     routine_body: if routine.sql.is_some() { "SQL" } else { "EXTERNAL" },
                     routine_definition: routine.sql,
@@ -117,17 +115,17 @@ fn yes_or_no(truth: bool) -> &'static str {
     if truth { "YES" } else { "NO" }
 }
 
-/// The rows of each table and view, with its name in them.
-fn of_tables(facts: &CatalogContext, rows: impl Fn(&Relation) -> Vec<Row>) -> Vec<Row> {
+/// Calls `rows` for each table and view, and adds the table's catalog, schema and name to every row.
+fn rows_per_table(cx: &CatalogContext, rows: impl Fn(&Relation) -> Vec<Row>) -> Vec<Row> {
     let named = |table: &Relation| {
-        let name = row! { table_catalog: facts.database(), table_schema: table.namespace.name, table_name: table.name.as_str() };
+        let name = row! { table_catalog: cx.database(), table_schema: table.namespace.name, table_name: table.name.as_str() };
         rows(table).into_iter().map(move |row| [name.clone(), row].concat())
     };
-    facts.relations().iter().filter(|relation| relation.index().is_none()).flat_map(named).collect()
+    cx.relations().iter().filter(|relation| relation.index().is_none()).flat_map(named).collect()
 }
 
-fn column(facts: &CatalogContext, table: &Relation, (number, attribute): (i64, &Attribute)) -> Row {
-    let (known, is_array) = types::find(attribute.type_oid).expect("a column has one of these types");
+fn column(cx: &CatalogContext, table: &Relation, (number, attribute): (i64, &Attribute)) -> Row {
+    let (known, is_array) = types::find(attribute.type_oid).expect("every column type is listed in TYPES");
     let sql_type = types::sql_type_of(attribute.type_oid);
     let (precision, radix, scale) = match sql_type {
         SqlType::Decimal => (Some(38), Some(10), Some(12)),
@@ -146,36 +144,36 @@ fn column(facts: &CatalogContext, table: &Relation, (number, attribute): (i64, &
         numeric_precision_radix: radix,
         numeric_scale: scale,
         datetime_precision: (sql_type == SqlType::Timestamp).then_some(6),
-        udt_catalog: facts.database(),
+        udt_catalog: cx.database(),
         udt_name: format!("{}{}", if is_array { "_" } else { "" }, known.name),
         is_updatable: yes_or_no(matches!(table.kind, Kind::Table)),
     }
 }
 
-fn constraint_names(facts: &CatalogContext, relation: &Relation, index: &Index) -> Row {
+fn constraint_names(cx: &CatalogContext, relation: &Relation, index: &Index) -> Row {
     row! {
-        constraint_catalog: facts.database(),
+        constraint_catalog: cx.database(),
         constraint_name: relation.name.as_str(),
-        table_catalog: facts.database(),
+        table_catalog: cx.database(),
         table_name: index.table_name.as_str(),
     }
 }
 
-fn key_columns(facts: &CatalogContext) -> Vec<Row> {
-    let rows = facts.constraints().flat_map(|(relation, index, _)| {
+fn key_columns(cx: &CatalogContext) -> Vec<Row> {
+    let rows = cx.constraints().flat_map(|(relation, index, _)| {
         relation.numbered().map(move |(number, attribute)| {
             let column = row! { column_name: attribute.name.as_str(), ordinal_position: number };
-            [constraint_names(facts, relation, index), column].concat()
+            [constraint_names(cx, relation, index), column].concat()
         })
     });
     rows.collect()
 }
 
-fn parameters(facts: &CatalogContext) -> Vec<Row> {
-    let rows = facts.routines().flat_map(|routine| {
+fn parameters(cx: &CatalogContext) -> Vec<Row> {
+    let rows = cx.routines().flat_map(|routine| {
         (1_i64..).zip(routine.parameters).map(move |(number, (name, oid))| {
             row! {
-                specific_catalog: facts.database(),
+                specific_catalog: cx.database(),
                 specific_name: routine.name.as_str(),
                 ordinal_position: number,
                 parameter_name: name,

@@ -1,9 +1,11 @@
-//! `pg_catalog`, `information_schema` and the schema `tollgate`: tables and functions that are computed from
-//! our catalogue when a query names them, of what its caller may see. It never knows: the text of a query.
+//! System catalogs: `pg_catalog`, `information_schema` and the `tollgate` schema. Their tables are computed
+//! from the Tollgate catalog when a query references them, and list only objects that the caller may see.
 //!
-//! `relations` and `routines` number what there is as PostgreSQL would; `table` says how a table is written
-//! down; `pg_tables`, `pg_views`, `empty_tables`, `information_schema` and `tollgate_tables` are the tables;
-//! `functions` are the functions; `references` are `regclass` and its like.
+//! - `relations` and `routines` assign PostgreSQL OIDs to database objects.
+//! - `table` defines the notation for computed tables.
+//! - `pg_tables`, `pg_views`, `empty_tables`, `information_schema` and `tollgate_tables` define the tables.
+//! - `functions` implements the system information functions.
+//! - `references` implements `regclass` and the other OID alias types.
 
 mod empty_tables;
 mod functions;
@@ -25,7 +27,7 @@ use tollgate_registry::{Registry, privileges::Permission};
 use tollgate_services::status::storage::StorageStatus;
 use tollgate_sql::{Extension, Function, ResultSet, SqlType, TableFunction};
 
-/// A schema, in PostgreSQL's sense of the word.
+/// A PostgreSQL schema.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Namespace {
     oid: i64,
@@ -40,11 +42,12 @@ const NAMESPACES: [Namespace; 4] = [PG_CATALOG, PUBLIC, INFORMATION_SCHEMA, TOLL
 
 const DATABASE_OID: i64 = 5;
 
-/// No user owns anything here, so everything belongs to the role that PostgreSQL has for that.
+/// OID of the predefined role `pg_database_owner`. Tollgate has no object ownership, so this role is reported
+/// as the owner of everything.
 const OWNER_OID: i64 = 6171;
 const OWNER: &str = "pg_database_owner";
 
-/// The computed tables, each with its schema.
+/// Returns all computed tables with their schemas.
 fn tables() -> impl Iterator<Item = (Namespace, &'static Table)> {
     let lists = [
         (PG_CATALOG, pg_tables::TABLES),
@@ -56,7 +59,7 @@ fn tables() -> impl Iterator<Item = (Namespace, &'static Table)> {
     lists.into_iter().flat_map(|(namespace, tables)| tables.iter().map(move |table| (namespace, table)))
 }
 
-/// Who asks, and what his session is like.
+/// The user and session for which the catalog is computed.
 pub(crate) struct Viewer {
     pub(crate) caller: Caller,
     pub(crate) database: String,
@@ -83,8 +86,8 @@ impl CatalogContext {
         &self.viewer.database
     }
 
-    fn may(&self, permission: Permission) -> bool {
-        self.viewer.caller.rights().has(permission)
+    fn has_permission(&self, permission: Permission) -> bool {
+        self.viewer.caller.privileges().has(permission)
     }
 
     fn storage(&self) -> &StorageStatus {
@@ -92,7 +95,7 @@ impl CatalogContext {
     }
 }
 
-/// The catalogue as the engine asks for it, for one statement.
+/// The SQL engine extension that provides the system catalogs for one statement.
 pub(crate) struct PgCatalog(Arc<CatalogContext>);
 
 impl PgCatalog {

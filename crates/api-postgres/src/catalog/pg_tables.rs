@@ -1,5 +1,4 @@
-//! The tables of `pg_catalog` that have rows here, with the columns of PostgreSQL 15. It never knows: who
-//! reads them for what.
+//! The non-empty `pg_catalog` tables, with the same columns as in PostgreSQL 15.
 
 use super::{
     CatalogContext, DATABASE_OID, NAMESPACES, OWNER, PG_CATALOG, PUBLIC,
@@ -28,25 +27,25 @@ pub(super) const TABLES: &[Table] = &[
          relfilenode oid, reltablespace oid, relpages int4, reltuples float4, relallvisible int4, \
          reltoastrelid oid, relhasindex bool, relisshared bool, relpersistence=p, relkind, relnatts int2, \
          relchecks int2, relhasrules bool, relhastriggers bool, relhassubclass bool, relrowsecurity bool, \
-         relforcerowsecurity bool, relispopulated bool=t, relreplident=d, relispartition bool, relrewrite oid, \
-         relfrozenxid oid, relminmxid oid, relacl text[], reloptions text[], relpartbound",
-        |facts| facts.relations().iter().map(|relation| class(facts, relation)).collect(),
+         relforcerowsecurity bool, relispopulated bool=t, relreplident=d, relispartition bool, relrewrite \
+         oid, relfrozenxid oid, relminmxid oid, relacl text[], reloptions text[], relpartbound",
+        |cx| cx.relations().iter().map(|relation| class(cx, relation)).collect(),
     ),
     table(
         "pg_attribute",
         1249,
-        "attrelid oid, attname, atttypid oid, attstattarget int4=-1, attlen int2, attnum int2, attndims int4, \
-         attcacheoff int4=-1, atttypmod int4, attbyval bool, attalign=i, attstorage=p, attcompression=, \
-         attnotnull bool, atthasdef bool, atthasmissing bool, attidentity=, attgenerated=, attisdropped bool, \
-         attislocal bool=t, attinhcount int4, attcollation oid, attacl text[], attoptions text[], \
-         attfdwoptions text[], attmissingval",
-        |facts| facts.relations().iter().flat_map(attributes).collect(),
+        "attrelid oid, attname, atttypid oid, attstattarget int4=-1, attlen int2, attnum int2, attndims \
+         int4, attcacheoff int4=-1, atttypmod int4, attbyval bool, attalign=i, attstorage=p, \
+         attcompression=, attnotnull bool, atthasdef bool, atthasmissing bool, attidentity=, attgenerated=, \
+         attisdropped bool, attislocal bool=t, attinhcount int4, attcollation oid, attacl text[], \
+         attoptions text[], attfdwoptions text[], attmissingval",
+        |cx| cx.relations().iter().flat_map(attributes).collect(),
     ),
-    table("pg_attrdef", 2604, "oid oid, adrelid oid, adnum int2, adbin", |facts| {
-        facts.relations().iter().flat_map(defaults).collect()
+    table("pg_attrdef", 2604, "oid oid, adrelid oid, adnum int2, adbin", |cx| {
+        cx.relations().iter().flat_map(defaults).collect()
     }),
-    table("pg_description", 2609, "objoid oid, classoid oid=1259, objsubid int4, description", |facts| {
-        facts.relations().iter().flat_map(descriptions).collect()
+    table("pg_description", 2609, "objoid oid, classoid oid=1259, objsubid int4, description", |cx| {
+        cx.relations().iter().flat_map(descriptions).collect()
     }),
     table(
         "pg_index",
@@ -72,36 +71,39 @@ pub(super) const TABLES: &[Table] = &[
         "pg_type",
         1247,
         "oid oid, typname, typnamespace oid=11, typowner oid=6171, typlen int2, typbyval bool, typtype, \
-         typcategory, typispreferred bool, typisdefined bool=t, typdelim, typrelid oid, typsubscript regproc, \
-         typelem oid, typarray oid, typinput regproc, typoutput regproc, typreceive regproc, typsend regproc, \
-         typmodin regproc, typmodout regproc, typanalyze regproc, typalign=i, typstorage=p, typnotnull bool, \
-         typbasetype oid, typtypmod int4=-1, typndims int4, typcollation oid, typdefaultbin, typdefault, \
-         typacl text[]",
+         typcategory, typispreferred bool, typisdefined bool=t, typdelim, typrelid oid, typsubscript \
+         regproc, typelem oid, typarray oid, typinput regproc, typoutput regproc, typreceive regproc, \
+         typsend regproc, typmodin regproc, typmodout regproc, typanalyze regproc, typalign=i, \
+         typstorage=p, typnotnull bool, typbasetype oid, typtypmod int4=-1, typndims int4, typcollation \
+         oid, typdefaultbin, typdefault, typacl text[]",
         |_| TYPES.iter().flat_map(|known| [pg_type(known, false), pg_type(known, true)]).collect(),
     ),
     table(
         "pg_proc",
         1255,
-        "oid oid, proname, pronamespace oid, proowner oid=6171, prolang oid, procost float4=1, prorows float4, \
-         provariadic oid, prosupport regproc, prokind=p, prosecdef bool=t, proleakproof bool, proisstrict bool, \
-         proretset bool, provolatile=v, proparallel=u, pronargs int2, pronargdefaults int2, prorettype oid=2249, \
-         proargtypes oidvector, proallargtypes oid[], proargmodes text[], proargnames text[], proargdefaults, \
-         protrftypes oid[], prosrc, probin, prosqlbody, proconfig text[], proacl text[]",
+        "oid oid, proname, pronamespace oid, proowner oid=6171, prolang oid, procost float4=1, prorows \
+         float4, provariadic oid, prosupport regproc, prokind=p, prosecdef bool=t, proleakproof bool, \
+         proisstrict bool, proretset bool, provolatile=v, proparallel=u, pronargs int2, pronargdefaults \
+         int2, prorettype oid=2249, proargtypes oidvector, proallargtypes oid[], proargmodes text[], \
+         proargnames text[], proargdefaults, protrftypes oid[], prosrc, probin, prosqlbody, proconfig \
+         text[], proacl text[]",
         procedures,
     ),
     table(
         "pg_database",
         1262,
         "oid oid, datname, datdba oid=6171, encoding int4=6, datlocprovider=c, datistemplate bool, \
-         datallowconn bool=t, datconnlimit int4=-1, datfrozenxid oid, datminmxid oid, dattablespace oid=1663, \
-         datcollate=C, datctype=C, daticulocale, datcollversion, datacl text[]",
-        |facts| vec![row! { oid: DATABASE_OID, datname: facts.database() }],
+         datallowconn bool=t, datconnlimit int4=-1, datfrozenxid oid, datminmxid oid, dattablespace \
+         oid=1663, datcollate=C, datctype=C, daticulocale, datcollversion, datacl text[]",
+        |cx| vec![row! { oid: DATABASE_OID, datname: cx.database() }],
     ),
-    table("pg_auth_members", 1261, "roleid oid, member oid, grantor oid=6171, admin_option bool", |facts| {
-        let roles = facts.roles();
+    table("pg_auth_members", 1261, "roleid oid, member oid, grantor oid=6171, admin_option bool", |cx| {
+        let roles = cx.roles();
         roles
             .iter()
-            .flat_map(|role| role.memberships.iter().map(|of| row! { roleid: *of, member: role.oid }))
+            .flat_map(|role| {
+                role.memberships.iter().map(|role_oid| row! { roleid: *role_oid, member: role.oid })
+            })
             .collect()
     }),
     table(
@@ -119,8 +121,8 @@ pub(super) const TABLES: &[Table] = &[
     table(
         "pg_language",
         2612,
-        "oid oid, lanname, lanowner oid=6171, lanispl bool, lanpltrusted bool, lanplcallfoid oid, laninline oid, \
-         lanvalidator oid, lanacl text[]",
+        "oid oid, lanname, lanowner oid=6171, lanispl bool, lanpltrusted bool, lanplcallfoid oid, \
+         laninline oid, lanvalidator oid, lanacl text[]",
         |_| {
             vec![
                 row! { oid: INTERNAL, lanname: "internal" },
@@ -131,30 +133,28 @@ pub(super) const TABLES: &[Table] = &[
     table(
         "pg_collation",
         3456,
-        "oid oid, collname, collnamespace oid, collowner oid=6171, collprovider=d, collisdeterministic bool=t, \
-         collencoding int4=-1, collcollate, collctype, colliculocale, collversion",
+        "oid oid, collname, collnamespace oid, collowner oid=6171, collprovider=d, collisdeterministic \
+         bool=t, collencoding int4=-1, collcollate, collctype, colliculocale, collversion",
         |_| vec![row! { oid: DEFAULT_COLLATION, collname: "default", collnamespace: PG_CATALOG.oid }],
     ),
 ];
 
-fn class(facts: &CatalogContext, relation: &Relation) -> Row {
+fn class(cx: &CatalogContext, relation: &Relation) -> Row {
     let (kind, method) = match relation.kind {
         Kind::Table => ("r", HEAP),
         Kind::View(_) => ("v", 0),
         Kind::Index(_) => ("i", BTREE),
     };
-    let letters: String = facts.privileges(relation).iter().map(|(letter, _)| letter).collect();
-    let acl = relation
-        .index()
-        .is_none()
-        .then(|| array([format!("{}={letters}/{OWNER}", quote_name(facts.user()))]));
+    let letters: String = cx.privileges(relation).iter().map(|(letter, _)| letter).collect();
+    let acl =
+        relation.index().is_none().then(|| array([format!("{}={letters}/{OWNER}", quote_name(cx.user()))]));
     row! {
         oid: relation.oid,
         relname: relation.name.as_str(),
         relnamespace: relation.namespace.oid,
         relam: method,
-        reltuples: Datum::Float(facts.usage(relation).map_or(-1.0, |usage| usage.rows as f64)),
-        relhasindex: facts.has_index(relation),
+        reltuples: Datum::Float(cx.usage(relation).map_or(-1.0, |usage| usage.rows as f64)),
+        relhasindex: cx.has_index(relation),
         relkind: kind,
         relnatts: relation.attributes.len() as i64,
         relacl: acl,
@@ -194,8 +194,8 @@ fn descriptions(relation: &Relation) -> impl Iterator<Item = Row> {
     all.filter_map(|(number, text)| Some(row! { objoid: relation.oid, objsubid: number, description: text? }))
 }
 
-fn indexes(facts: &CatalogContext) -> Vec<Row> {
-    let rows = facts.indexes().map(|(relation, index)| {
+fn indexes(cx: &CatalogContext) -> Vec<Row> {
+    let rows = cx.indexes().map(|(relation, index)| {
         let (count, zeros) = (index.keys.len() as i64, array(index.keys.iter().map(|_| 0)));
         row! {
             indexrelid: relation.oid,
@@ -213,8 +213,8 @@ fn indexes(facts: &CatalogContext) -> Vec<Row> {
     rows.collect()
 }
 
-fn constraints(facts: &CatalogContext) -> Vec<Row> {
-    let rows = facts.constraints().map(|(relation, index, constraint)| {
+fn constraints(cx: &CatalogContext) -> Vec<Row> {
+    let rows = cx.constraints().map(|(relation, index, constraint)| {
         row! {
             oid: relation.oid + CONSTRAINT_OFFSET,
             conname: relation.name.as_str(),
@@ -249,8 +249,8 @@ fn pg_type(known: &PgType, is_array: bool) -> Row {
     }
 }
 
-fn procedures(facts: &CatalogContext) -> Vec<Row> {
-    let rows = facts.routines().map(|routine| {
+fn procedures(cx: &CatalogContext) -> Vec<Row> {
+    let rows = cx.routines().map(|routine| {
         row! {
             oid: routine.oid,
             proname: routine.name.as_str(),

@@ -1,5 +1,5 @@
-//! The views of `pg_catalog` that have rows here: what people read, where programs read the tables. It never
-//! knows: the text of another session's statement.
+//! The non-empty `pg_catalog` views, such as `pg_tables` and `pg_stat_activity`. The query text of other
+//! sessions is never exposed.
 
 use super::{
     CatalogContext, DATABASE_OID,
@@ -10,10 +10,10 @@ use crate::settings::SETTINGS;
 use tollgate_registry::privileges::Permission;
 use tollgate_sql::Datum;
 
-/// What PostgreSQL counts and this server does not is NULL.
-const TABLE_STATISTICS: &str = "relid oid, schemaname, relname, seq_scan int8?, seq_tup_read int8?, idx_scan int8?, \
-    idx_tup_fetch int8?, n_tup_ins int8?, n_tup_upd int8?, n_tup_del int8?, n_live_tup int8, n_dead_tup int8, \
-    last_vacuum timestamptz, last_analyze timestamptz";
+/// Columns of the table statistics views. Counters that Tollgate does not track are NULL.
+const TABLE_STATISTICS: &str = "relid oid, schemaname, relname, seq_scan int8?, seq_tup_read int8?, idx_scan int8?, idx_tup_fetch \
+     int8?, n_tup_ins int8?, n_tup_upd int8?, n_tup_del int8?, n_live_tup int8, n_dead_tup int8, \
+     last_vacuum timestamptz, last_analyze timestamptz";
 
 pub(super) const TABLES: &[Table] = &[
     table(
@@ -21,22 +21,22 @@ pub(super) const TABLES: &[Table] = &[
         0,
         "schemaname, tablename, tableowner=pg_database_owner, tablespace, hasindexes bool, hasrules bool, \
          hastriggers bool, rowsecurity bool",
-        |facts| {
+        |cx| {
             let row = |table: &Relation| {
-                row! { schemaname: table.namespace.name, tablename: table.name.as_str(), hasindexes: facts.has_index(table) }
+                row! { schemaname: table.namespace.name, tablename: table.name.as_str(), hasindexes: cx.has_index(table) }
             };
-            stored_tables(facts).map(row).collect()
+            stored_tables(cx).map(row).collect()
         },
     ),
-    table("pg_views", 0, "schemaname, viewname, viewowner=pg_database_owner, definition", |facts| {
-        let rows = facts.relations().iter().filter_map(|view| {
+    table("pg_views", 0, "schemaname, viewname, viewowner=pg_database_owner, definition", |cx| {
+        let rows = cx.relations().iter().filter_map(|view| {
             let Kind::View(query) = &view.kind else { return None };
             Some(row! { schemaname: view.namespace.name, viewname: view.name.as_str(), definition: query.as_deref() })
         });
         rows.collect()
     }),
-    table("pg_indexes", 0, "schemaname=public, tablename, indexname, tablespace, indexdef", |facts| {
-        let rows = facts.indexes().map(|(relation, index)| {
+    table("pg_indexes", 0, "schemaname=public, tablename, indexname, tablespace, indexdef", |cx| {
+        let rows = cx.indexes().map(|(relation, index)| {
             let definition = relation.index_definition(false);
             row! { tablename: index.table_name.as_str(), indexname: relation.name.as_str(), indexdef: definition }
         });
@@ -50,8 +50,8 @@ pub(super) const TABLES: &[Table] = &[
         "rolname, rolsuper bool, rolinherit bool=t, rolcreaterole bool, rolcreatedb bool, rolcanlogin bool, \
          rolreplication bool, rolconnlimit int4=-1, rolpassword=********, rolvaliduntil timestamptz, \
          rolbypassrls bool, rolconfig text[], oid oid",
-        |facts| {
-            let rows = facts.roles().into_iter().map(|role| {
+        |cx| {
+            let rows = cx.roles().into_iter().map(|role| {
                 row! { rolname: role.name, rolsuper: role.is_admin, rolcanlogin: role.can_log_in, oid: role.oid }
             });
             rows.collect()
@@ -62,8 +62,8 @@ pub(super) const TABLES: &[Table] = &[
         0,
         "usename, usesysid oid, usecreatedb bool, usesuper bool, userepl bool, usebypassrls bool, \
          passwd=********, valuntil timestamptz, useconfig text[]",
-        |facts| {
-            let users = facts.roles().into_iter().filter(|role| role.can_log_in);
+        |cx| {
+            let users = cx.roles().into_iter().filter(|role| role.can_log_in);
             users
                 .map(|user| row! { usename: user.name, usesysid: user.oid, usesuper: user.is_admin })
                 .collect()
@@ -72,11 +72,11 @@ pub(super) const TABLES: &[Table] = &[
     table(
         "pg_settings",
         0,
-        "name, setting, unit, category, short_desc, extra_desc, context, vartype=string, source, min_val, max_val, \
-         enumvals text[], boot_val, reset_val, sourcefile, sourceline int4?, pending_restart bool",
-        |facts| {
+        "name, setting, unit, category, short_desc, extra_desc, context, vartype=string, source, min_val, \
+         max_val, enumvals text[], boot_val, reset_val, sourcefile, sourceline int4?, pending_restart bool",
+        |cx| {
             let rows = SETTINGS.iter().map(|setting| {
-                row! { name: setting.name, setting: facts.viewer.settings.value(setting), boot_val: setting.default }
+                row! { name: setting.name, setting: cx.viewer.settings.value(setting), boot_val: setting.default }
             });
             rows.collect()
         },
@@ -84,33 +84,35 @@ pub(super) const TABLES: &[Table] = &[
     table(
         "pg_stat_activity",
         0,
-        "datid oid, datname, pid int4, usesysid oid?, usename, application_name, client_addr, client_hostname, \
-         client_port int4, backend_start timestamptz, xact_start timestamptz, query_start timestamptz, \
-         state_change timestamptz, wait_event_type, wait_event, state, query, backend_type=client backend",
+        "datid oid, datname, pid int4, usesysid oid?, usename, application_name, client_addr, \
+         client_hostname, client_port int4, backend_start timestamptz, xact_start timestamptz, query_start \
+         timestamptz, state_change timestamptz, wait_event_type, wait_event, state, query, \
+         backend_type=client backend",
         activities,
     ),
 ];
 
-fn stored_tables(facts: &CatalogContext) -> impl Iterator<Item = &Relation> {
-    facts.relations().iter().filter(|relation| matches!(relation.kind, Kind::Table))
+fn stored_tables(cx: &CatalogContext) -> impl Iterator<Item = &Relation> {
+    cx.relations().iter().filter(|relation| matches!(relation.kind, Kind::Table))
 }
 
-fn table_statistics(facts: &CatalogContext) -> Vec<Row> {
-    let rows = stored_tables(facts).map(|table| {
-        let rows = facts.usage(table).map_or(0, |usage| usage.rows as i64);
+fn table_statistics(cx: &CatalogContext) -> Vec<Row> {
+    let rows = stored_tables(cx).map(|table| {
+        let rows = cx.usage(table).map_or(0, |usage| usage.rows as i64);
         row! { relid: table.oid, schemaname: table.namespace.name, relname: table.name.as_str(), n_live_tup: rows }
     });
     rows.collect()
 }
 
-/// Without MONITOR, a user sees only his own sessions.
-fn activities(facts: &CatalogContext) -> Vec<Row> {
-    let all = facts.sessions.activities().into_iter();
-    let seen = all.filter(|(_, activity)| facts.may(Permission::Monitor) || activity.user == facts.user());
-    let rows = seen.map(|(process, activity)| {
+/// Returns the rows of `pg_stat_activity`. Users without the MONITOR permission see only their own sessions.
+fn activities(cx: &CatalogContext) -> Vec<Row> {
+    let all = cx.sessions.activities().into_iter();
+    let visible =
+        all.filter(|(_, activity)| cx.has_permission(Permission::Monitor) || activity.user == cx.user());
+    let rows = visible.map(|(process, activity)| {
         row! {
             datid: DATABASE_OID,
-            datname: facts.database(),
+            datname: cx.database(),
             pid: i64::from(process),
             usename: activity.user,
             application_name: activity.application,

@@ -1,21 +1,21 @@
-//! The types that only a catalogue has: `regclass` and its like, which compare as numbers and print as names,
-//! and `int2vector`. It never knows: which columns have them.
+//! Catalog-only types: `int2vector` and the OID alias types such as `regclass`, which compare as numbers and
+//! are displayed as names.
 
 use super::{CatalogContext, NAMESPACES, relations::quote_name};
 use crate::{tokens::Tokens, types};
 use std::sync::Arc;
 use tollgate_sql::{Datum, ErrorKind, Function, SqlError, SqlType};
 
-/// The name of a type, the number of a name in its parts, and the name of a number.
+/// An OID alias type: its name, a lookup from qualified name to OID, and a lookup from OID to name.
 type ReferenceType =
     (&'static str, fn(&CatalogContext, &[String]) -> Option<i64>, fn(&CatalogContext, i64) -> Option<String>);
 
 const REFERENCE_TYPES: [ReferenceType; 5] = [
     (
         "regclass",
-        |facts, name| facts.relation_named(name).map(|relation| relation.oid),
-        |facts, oid| {
-            let relation = facts.relation(oid)?;
+        |cx, name| cx.relation_named(name).map(|relation| relation.oid),
+        |cx, oid| {
+            let relation = cx.relation(oid)?;
             let schema = (!relation.is_visible()).then(|| format!("{}.", relation.namespace.name));
             Some(schema.unwrap_or_default() + &quote_name(&relation.name))
         },
@@ -28,27 +28,27 @@ const REFERENCE_TYPES: [ReferenceType; 5] = [
     ),
     (
         "regrole",
-        |facts, name| facts.roles().iter().find(|role| name == [role.name.as_str()]).map(|role| role.oid),
-        |facts, oid| facts.roles().iter().find(|role| role.oid == oid).map(|role| quote_name(&role.name)),
+        |cx, name| cx.roles().iter().find(|role| name == [role.name.as_str()]).map(|role| role.oid),
+        |cx, oid| cx.roles().iter().find(|role| role.oid == oid).map(|role| quote_name(&role.name)),
     ),
     (
         "regproc",
-        |facts, name| {
-            let mut known =
-                type_functions().chain(facts.routines().map(|routine| (routine.oid, routine.name)));
+        |cx, name| {
+            let mut known = type_functions().chain(cx.routines().map(|routine| (routine.oid, routine.name)));
             known.find(|(_, known)| Some(known) == name.last()).map(|(oid, _)| oid)
         },
-        |facts, oid| match facts.routine(oid) {
+        |cx, oid| match cx.routine(oid) {
             Some(routine) => Some(routine.name),
             None => type_functions().find(|(known, _)| *known == oid).map(|(_, name)| name),
         },
     ),
 ];
 
-/// Drivers tell types apart by the names of the functions that read and write them in PostgreSQL.
+/// Suffixes of a type's I/O functions. Some drivers identify types by the names of these functions.
 const TYPE_FUNCTIONS: [&str; 4] = ["in", "out", "recv", "send"];
 
-/// The numbers of those four for a type; for 0, those of all arrays.
+/// Returns the OIDs of a type's four I/O functions. A `type_oid` of 0 selects the functions shared by all
+/// array types.
 pub(super) fn type_function_oids(type_oid: u32) -> [i64; 4] {
     [0, 1, 2, 3].map(|function| 7000 + i64::from(type_oid) * 4 + function)
 }
@@ -56,10 +56,11 @@ pub(super) fn type_function_oids(type_oid: u32) -> [i64; 4] {
 fn type_functions() -> impl Iterator<Item = (i64, String)> {
     let types = types::TYPES.iter().map(|known| (known.oid, known.name)).chain([(0, "array")]);
     types.flat_map(|(oid, name)| {
-        let has_gap = ["array", "record", "json", "date", "timestamp", "timestamptz", "interval", "numeric"]
-            .contains(&name);
-        let names =
-            TYPE_FUNCTIONS.map(|function| format!("{name}{}{function}", if has_gap { "_" } else { "" }));
+        let has_underscore =
+            ["array", "record", "json", "date", "timestamp", "timestamptz", "interval", "numeric"]
+                .contains(&name);
+        let names = TYPE_FUNCTIONS
+            .map(|function| format!("{name}{}{function}", if has_underscore { "_" } else { "" }));
         type_function_oids(oid).into_iter().zip(names)
     })
 }
@@ -69,11 +70,11 @@ fn type_oid(name: &str) -> Option<i64> {
     known.map(|known| known.oid).or_else(|| SqlType::named(name).map(types::oid_of)).map(i64::from)
 }
 
-/// The parts of a name as SQL writes it. The words of a type's name stay together.
+/// Splits a qualified SQL name at its dots. A multi-word type name remains one part.
 pub(super) fn name_parts(text: &str) -> Vec<String> {
     let mut parts = vec![String::new()];
     for token in Tokens::new(text) {
-        let last = parts.last_mut().expect("there is one from the start");
+        let last = parts.last_mut().expect("parts is never empty");
         match token.text {
             "." => parts.push(String::new()),
             "[" | "]" => *last += token.text,
@@ -92,45 +93,46 @@ pub(super) fn type_named(name: &str) -> Option<SqlType> {
     kind_named(name).map(|kind| SqlType::Reference(kind as u8))
 }
 
-/// How a value of one of these types that is not NULL becomes its text.
+/// Returns the function that formats a non-NULL value, or `None` if `sql_type` is not a catalog-only type.
 fn to_text(sql_type: SqlType) -> Option<impl Fn(&CatalogContext, &Datum) -> Datum + use<>> {
     let name_of = match sql_type {
         SqlType::Reference(kind) => Some(REFERENCE_TYPES.get(usize::from(kind))?.2),
         SqlType::Vector => None,
         _ => return None,
     };
-    Some(move |facts: &CatalogContext, datum: &Datum| match (name_of, datum.integer()) {
+    Some(move |cx: &CatalogContext, datum: &Datum| match (name_of, datum.integer()) {
         (None, _) => datum.elements().iter().map(Datum::to_string).collect::<Vec<_>>().join(" ").into(),
         (Some(_), 0) => "-".into(),
-        (Some(name_of), oid) => name_of(facts, oid).unwrap_or_else(|| oid.to_string()).into(),
+        (Some(name_of), oid) => name_of(cx, oid).unwrap_or_else(|| oid.to_string()).into(),
     })
 }
 
-/// The number that a datum is, or that it names in the way of that type.
-pub(super) fn resolve(facts: &CatalogContext, type_name: &str, datum: &Datum) -> Result<i64, SqlError> {
+/// Converts `datum`, which is a number or an object name, to an OID of the alias type `type_name`.
+pub(super) fn resolve(cx: &CatalogContext, type_name: &str, datum: &Datum) -> Result<i64, SqlError> {
     let Datum::Text(text) = datum else { return Ok(datum.integer()) };
-    let (_, oid_of, _) = REFERENCE_TYPES[kind_named(type_name).expect("a name of REFERENCE_TYPES")];
-    text.parse().ok().or_else(|| oid_of(facts, &name_parts(text))).ok_or_else(|| {
+    let (_, oid_of, _) =
+        REFERENCE_TYPES[kind_named(type_name).expect("the type is listed in REFERENCE_TYPES")];
+    text.parse().ok().or_else(|| oid_of(cx, &name_parts(text))).ok_or_else(|| {
         let kind = if type_name == "regclass" { ErrorKind::UnknownTable } else { ErrorKind::Value };
-        SqlError::new(kind, format!("there is no {} {text:.80}", &type_name["reg".len()..]))
+        SqlError::new(kind, format!("{} {text:.80} does not exist", &type_name["reg".len()..]))
     })
 }
 
-/// A cast to one of these types, or from one of them to a text.
-pub(super) fn cast(facts: &Arc<CatalogContext>, from: SqlType, to: &str) -> Option<Function> {
-    let facts = facts.clone();
+/// Returns the cast to an OID alias type, or from a catalog-only type to `text`.
+pub(super) fn cast(cx: &Arc<CatalogContext>, from: SqlType, to: &str) -> Option<Function> {
+    let cx = cx.clone();
     if let Some(to_text) = to_text(from).filter(|_| SqlType::named(to) == Some(SqlType::Text)) {
-        return Some(Function::new(to, "any -> text", move |arguments| Ok(to_text(&facts, &arguments[0]))));
+        return Some(Function::new(to, "any -> text", move |arguments| Ok(to_text(&cx, &arguments[0]))));
     }
     let (type_name, ..) = REFERENCE_TYPES[kind_named(to)?];
     let signature = if from.is_integer() { "bigint -> bigint" } else { "text -> bigint" };
-    let code = move |arguments: &[Datum]| resolve(&facts, type_name, &arguments[0]).map(Datum::Integer);
-    Some(Function::new(to, signature, code).giving(type_named(to)?))
+    let code = move |arguments: &[Datum]| resolve(&cx, type_name, &arguments[0]).map(Datum::Integer);
+    Some(Function::new(to, signature, code).with_return_type(type_named(to)?))
 }
 
-/// `to_regclass` and its like, which give NULL where a cast would fail.
-pub(super) fn lookup(facts: &Arc<CatalogContext>, name: &str) -> Option<Function> {
-    let (facts, (type_name, ..)) = (facts.clone(), REFERENCE_TYPES[kind_named(name.strip_prefix("to_")?)?]);
-    let code = move |arguments: &[Datum]| Ok(resolve(&facts, type_name, &arguments[0]).ok().into());
-    Some(Function::new(name, "text -> bigint", code).giving(type_named(type_name)?))
+/// Returns `to_regclass` or a similar function. Unlike the casts, these return NULL for an unknown name.
+pub(super) fn lookup(cx: &Arc<CatalogContext>, name: &str) -> Option<Function> {
+    let (cx, (type_name, ..)) = (cx.clone(), REFERENCE_TYPES[kind_named(name.strip_prefix("to_")?)?]);
+    let code = move |arguments: &[Datum]| Ok(resolve(&cx, type_name, &arguments[0]).ok().into());
+    Some(Function::new(name, "text -> bigint", code).with_return_type(type_named(type_name)?))
 }

@@ -1,5 +1,4 @@
-//! Tables, streams, views and indexes as PostgreSQL sees them: relations with numbers and names in lower
-//! case. It never knows: which table of the catalogue shows what of them.
+//! Presents tables, streams, views and indexes as PostgreSQL relations, with OIDs and lowercase names.
 
 use super::{CatalogContext, NAMESPACES, Namespace, PG_CATALOG, PUBLIC};
 use crate::types;
@@ -12,22 +11,23 @@ use tollgate_schema::{
 use tollgate_services::status::storage::TableStatus;
 use tollgate_sql::{Column, Datum, PlanBudget, PlanContext, describe_view};
 
-/// A table's number comes of its id, so it stays. Its indexes, their constraints and its columns' defaults
-/// have the numbers behind it.
+/// Size of the OID range reserved for a table and its indexes, constraints and column defaults. The range is
+/// derived from the table ID, so OIDs are stable.
 const OIDS_PER_TABLE: i64 = 1 << 14;
 pub(super) const CONSTRAINT_OFFSET: i64 = 1 << 12;
 pub(super) const DEFAULT_OFFSET: i64 = 1 << 13;
 const QUERY_VIEW_OIDS: i64 = 5 << 28;
-/// Computed tables whose number no client knows.
+/// First OID for computed tables that have no well-known OID.
 const COMPUTED_OIDS: i64 = 12_000;
 
-/// PostgreSQL's reserved words, which a name is quoted for.
-pub(super) const KEYWORDS: &str = "all analyse analyze and any array as asc asymmetric both case cast check collate \
-    column constraint create current_catalog current_date current_role current_time current_timestamp \
-    current_user default deferrable desc distinct do else end except false fetch for foreign from full grant group \
-    having ilike in initially inner intersect into is join lateral leading left like limit localtime localtimestamp \
-    natural not null offset on only or order outer placing primary references returning right select session_user \
-    some symmetric table then to trailing true union unique user using variadic when where window with";
+/// PostgreSQL's reserved words, which must be quoted when used as identifiers.
+pub(super) const KEYWORDS: &str = "all analyse analyze and any array as asc asymmetric both case cast check collate column constraint \
+     create current_catalog current_date current_role current_time current_timestamp current_user default \
+     deferrable desc distinct do else end except false fetch for foreign from full grant group having ilike \
+     in initially inner intersect into is join lateral leading left like limit localtime localtimestamp \
+     natural not null offset on only or order outer placing primary references returning right select \
+     session_user some symmetric table then to trailing true union unique user using variadic when where \
+     window with";
 
 pub(super) struct Relation {
     pub(super) oid: i64,
@@ -35,15 +35,15 @@ pub(super) struct Relation {
     pub(super) namespace: Namespace,
     pub(super) kind: Kind,
     pub(super) attributes: Vec<Attribute>,
-    /// Where its rows are stored.
+    /// The underlying table, if the relation stores rows.
     pub(super) table: Option<TableId>,
     pub(super) description: Option<String>,
 }
 
 pub(super) enum Kind {
-    /// A stream is one, too.
+    /// A table or a stream.
     Table,
-    /// With its query. A computed table is a view without one.
+    /// A view and its query. Computed tables appear as views without a query.
     View(Option<String>),
     Index(Index),
 }
@@ -51,7 +51,7 @@ pub(super) enum Kind {
 pub(super) struct Index {
     pub(super) table_oid: i64,
     pub(super) table_name: String,
-    /// The numbers of its columns in the table, from 1.
+    /// One-based positions of the key columns in the table.
     pub(super) keys: Vec<i64>,
     pub(super) is_unique: bool,
     pub(super) constraint: Option<Constraint>,
@@ -85,7 +85,7 @@ pub(super) fn quote_text(text: &str) -> String {
 }
 
 impl Constraint {
-    pub(super) fn words(self) -> &'static str {
+    pub(super) fn keyword(self) -> &'static str {
         if self == Constraint::PrimaryKey { "PRIMARY KEY" } else { "UNIQUE" }
     }
 }
@@ -100,7 +100,8 @@ impl Attribute {
             Value::Varchar(_) | Value::Timestamp(_) => Some(quote_text(&column.default.to_string())),
             number => Some(number.to_string()),
         };
-        let description = column.personal.then_some("Personal: masked for roles without PERSONAL.");
+        let description =
+            column.personal.then_some("Personal data: masked for roles without the PERSONAL permission.");
         let (name, is_nullable) = (column.name.to_lowercase(), column.nullable);
         Attribute { name, type_oid, modifier, is_nullable, default, description }
     }
@@ -118,7 +119,7 @@ impl Relation {
         if let Kind::Index(index) = &self.kind { Some(index) } else { None }
     }
 
-    /// Its columns with their numbers.
+    /// Returns the columns with their one-based positions.
     pub(super) fn numbered(&self) -> impl Iterator<Item = (i64, &Attribute)> {
         (1..).zip(&self.attributes)
     }
@@ -127,7 +128,7 @@ impl Relation {
         self.attributes.get(usize::try_from(number.integer()).ok()?.checked_sub(1)?)
     }
 
-    /// Whether its name finds it without its schema's.
+    /// Returns whether the relation is on the search path.
     pub(super) fn is_visible(&self) -> bool {
         [PUBLIC, PG_CATALOG].contains(&self.namespace)
     }
@@ -145,23 +146,23 @@ impl Relation {
     }
 }
 
-/// What PostgreSQL has no word for is told in the comment.
+/// Builds the table comment, which describes properties that PostgreSQL's catalog cannot express.
 fn description(table: &TableDef) -> String {
     let name = |column: usize| table.columns[column].name.to_lowercase();
     let kind = match (&table.kind, table.partition_column) {
-        (TableKind::View(_), _) => "A view that each transaction keeps up to date.".to_string(),
-        (TableKind::Stream { .. }, _) => "A stream: rows are only appended, and the oldest go.".to_string(),
+        (TableKind::View(_), _) => "Materialized view, updated by every transaction.".to_string(),
+        (TableKind::Stream { .. }, _) => "Append-only stream. The oldest rows are discarded.".to_string(),
         (TableKind::Table(_), Some(column)) => format!("Partitioned by {}.", name(column)),
         (TableKind::Table(_), None) => "Replicated in every partition.".to_string(),
     };
     let ttl = table
         .ttl
         .as_ref()
-        .map(|ttl| format!(" Rows go {} s after {}.", ttl.period_us / 1_000_000, name(ttl.column)));
+        .map(|ttl| format!(" Rows expire {} s after {}.", ttl.period_us / 1_000_000, name(ttl.column)));
     kind + &ttl.unwrap_or_default()
 }
 
-/// A table, and behind it its indexes.
+/// Returns the relation for a table, followed by the relations for its indexes.
 fn stored(catalog: &Catalog, id: TableId) -> Vec<Relation> {
     let table = catalog.table(id);
     let (oid, name) = ((i64::from(id) + 1) * OIDS_PER_TABLE, table.name.to_lowercase());
@@ -206,7 +207,7 @@ fn stored(catalog: &Catalog, id: TableId) -> Vec<Relation> {
     relations
 }
 
-/// A view that is not stored has no id, so its number comes of its name.
+/// Returns the relation for a non-materialized view. It has no table ID, so its OID is a hash of its name.
 fn query_view(catalog: &Catalog, view: &QueryView) -> Option<Relation> {
     let columns = describe_view(view, &PlanContext::new(catalog), &PlanBudget::default()).ok()?;
     Some(Relation {
@@ -216,21 +217,21 @@ fn query_view(catalog: &Catalog, view: &QueryView) -> Option<Relation> {
         kind: Kind::View(Some(view.sql.clone())),
         attributes: columns.into_iter().map(Attribute::computed).collect(),
         table: None,
-        description: Some("A view whose query runs whenever it is read.".to_string()),
+        description: Some("Non-materialized view. Its query runs on every read.".to_string()),
     })
 }
 
 impl CatalogContext {
-    /// In the order of their numbers.
+    /// Returns the relations visible to the caller, sorted by OID.
     pub(super) fn relations(&self) -> &[Relation] {
         self.relations.get_or_init(|| {
-            let (catalog, rights) = (self.registry.catalog(), self.viewer.caller.rights());
-            let is_seen = |id: &TableId| {
-                self.may(Permission::SqlRead)
+            let (catalog, privileges) = (self.registry.catalog(), self.viewer.caller.privileges());
+            let is_readable = |id: &TableId| {
+                self.has_permission(Permission::SqlRead)
                     && !catalog.table(*id).is_internal()
-                    && !rights.is_kept_from(catalog, *id)
+                    && !privileges.is_denied_by_allow_clause(catalog, *id)
             };
-            let ids = (0..=TableId::MAX).take(catalog.tables.len()).filter(is_seen);
+            let ids = (0..=TableId::MAX).take(catalog.tables.len()).filter(is_readable);
             let computed =
                 (COMPUTED_OIDS..).zip(super::tables()).map(|(next_oid, (namespace, table))| Relation {
                     oid: if table.oid == 0 { next_oid } else { table.oid },
@@ -241,7 +242,7 @@ impl CatalogContext {
                     table: None,
                     description: None,
                 });
-            let views = catalog.query_views.iter().filter(|_| self.may(Permission::SqlRead));
+            let views = catalog.query_views.iter().filter(|_| self.has_permission(Permission::SqlRead));
             let views = views.filter_map(|view| query_view(catalog, view));
             let mut relations: Vec<Relation> =
                 computed.chain(ids.flat_map(|id| stored(catalog, id))).chain(views).collect();
@@ -258,14 +259,14 @@ impl CatalogContext {
             .map(|position| &relations[position])
     }
 
-    /// `name`: its parts, of which the last is the relation's own.
+    /// Looks up a relation by the parts of its optionally qualified name.
     pub(super) fn relation_named(&self, name: &[String]) -> Option<&Relation> {
         let (name, qualifiers) = name.split_last()?;
         let namespace = match qualifiers.last() {
             Some(schema) => Some(NAMESPACES.into_iter().find(|namespace| namespace.name == schema)?),
             None => None,
         };
-        // The user's tables have the highest numbers, and come first.
+        // Search in reverse so that user tables, which have the highest OIDs, take precedence.
         self.relations().iter().rev().find(|relation| {
             relation.name.eq_ignore_ascii_case(name)
                 && namespace.map_or(relation.is_visible(), |namespace| namespace == relation.namespace)
@@ -284,18 +285,18 @@ impl CatalogContext {
         self.relation(table.oid + 1).is_some_and(|next| next.index().is_some())
     }
 
-    /// How many rows it has and what they take, as the partitions have last told.
+    /// Returns the relation's row count and memory usage, as last reported by the partitions.
     pub(super) fn usage(&self, relation: &Relation) -> Option<&TableStatus> {
         self.storage().tables.get(usize::from(relation.table?))
     }
 
-    /// What the caller may do with its rows, with the letters of an ACL.
+    /// Returns the caller's privileges on the relation as pairs of ACL letter and privilege name.
     pub(super) fn privileges(&self, relation: &Relation) -> &'static [(char, &'static str)] {
         const ALL: [(char, &str); 5] =
             [('r', "SELECT"), ('a', "INSERT"), ('w', "UPDATE"), ('d', "DELETE"), ('D', "TRUNCATE")];
         match relation.table.map(|id| &self.registry.catalog().table(id).kind) {
-            Some(TableKind::Table(_)) if self.may(Permission::Sql) => &ALL,
-            Some(TableKind::Stream { .. }) if self.may(Permission::Sql) => &ALL[..2],
+            Some(TableKind::Table(_)) if self.has_permission(Permission::Sql) => &ALL,
+            Some(TableKind::Stream { .. }) if self.has_permission(Permission::Sql) => &ALL[..2],
             _ => &ALL[..1],
         }
     }

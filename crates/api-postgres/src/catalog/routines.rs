@@ -1,5 +1,5 @@
-//! The procedures that a caller may call, and the users and roles that he may know of, with the numbers that
-//! PostgreSQL would give them. It never knows: a password's keys, a procedure's code.
+//! Presents stored procedures, users and roles as PostgreSQL objects with OIDs, filtered by the caller's
+//! permissions.
 
 use super::{CatalogContext, OWNER, OWNER_OID, relations::quote_name};
 use crate::types;
@@ -15,14 +15,14 @@ const ROLE_OIDS: i64 = 7 << 28;
 pub(super) struct Routine {
     pub(super) oid: i64,
     pub(super) name: String,
-    /// Names, and the numbers of their types.
+    /// Parameter names and type OIDs.
     pub(super) parameters: Vec<(String, u32)>,
-    /// `None`: it is compiled.
+    /// The SQL body, or `None` for a compiled procedure.
     pub(super) sql: Option<String>,
 }
 
 impl Routine {
-    /// As CREATE PROCEDURE of PostgreSQL has them.
+    /// Formats the parameters as in PostgreSQL's CREATE PROCEDURE.
     pub(super) fn parameter_list(&self) -> String {
         let parameter = |(name, oid): &(String, u32)| {
             format!("IN {} {}", quote_name(name), types::format(*oid, -1).unwrap_or_default())
@@ -31,17 +31,17 @@ impl Routine {
     }
 }
 
-/// PostgreSQL has one kind for users and roles.
+/// A user or a role. PostgreSQL represents both as roles.
 pub(super) struct Role {
     pub(super) oid: i64,
     pub(super) name: String,
     pub(super) is_admin: bool,
     pub(super) can_log_in: bool,
-    /// The numbers of the roles that it has.
+    /// OIDs of the roles granted to this one.
     pub(super) memberships: Vec<i64>,
 }
 
-/// Nothing but its name stays of a user, so the number comes of that. A role may have the name of a user.
+/// Derives a stable OID from the name. The lowest bit distinguishes a user from a role of the same name.
 fn role_oid(name: &str, is_user: bool) -> i64 {
     ROLE_OIDS + i64::from(crc32c::crc32c(name.as_bytes()) >> 5 << 1) + i64::from(is_user)
 }
@@ -53,10 +53,10 @@ fn is_admin(accounts: &Accounts, role: &str) -> bool {
 impl CatalogContext {
     fn as_routine(&self, registered: &RegisteredProcedure) -> Option<Routine> {
         let (catalog, procedure) = (self.registry.catalog(), &registered.procedure);
-        let is_clients = !procedure.internal && !procedure.name.starts_with('@') && !registered.is_former();
-        if !is_clients
-            || registered.default_of(catalog).is_some()
-            || !self.viewer.caller.rights().may_call(catalog, registered)
+        let is_public = !procedure.internal && !procedure.name.starts_with('@') && !registered.is_retired();
+        if !is_public
+            || registered.default_procedure_table(catalog).is_some()
+            || !self.viewer.caller.privileges().may_call(catalog, registered)
         {
             return None;
         }
@@ -87,9 +87,10 @@ impl CatalogContext {
         role_oid(self.user(), true)
     }
 
-    /// An administrator sees all of them, anybody else himself and his roles.
+    /// Returns the visible users and roles. Administrators see all of them. Other users see only themselves
+    /// and their own roles.
     pub(super) fn roles(&self) -> Vec<Role> {
-        let (accounts, sees_all) = (self.context.security.accounts(), self.may(Permission::Admin));
+        let (accounts, sees_all) = (self.context.security.accounts(), self.has_permission(Permission::Admin));
         let user = |name: &str, roles: &[String], is_admin, can_log_in| Role {
             oid: role_oid(name, true),
             name: name.to_string(),
@@ -97,7 +98,7 @@ impl CatalogContext {
             can_log_in,
             memberships: roles.iter().map(|role| role_oid(role, false)).collect(),
         };
-        let own_roles = self.viewer.caller.rights().roles();
+        let own_roles = self.viewer.caller.privileges().roles();
         let mut all = vec![
             Role { oid: OWNER_OID, ..user(OWNER, &[], false, false) },
             user(self.user(), own_roles, sees_all, true),

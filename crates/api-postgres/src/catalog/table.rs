@@ -1,5 +1,5 @@
-//! How a computed table is written down: its columns as a text, and rows that name only the columns in which
-//! they differ. It never knows: which tables there are.
+//! A compact notation for computed catalog tables. Columns are declared in one string, and each row lists
+//! only the columns that differ from their defaults.
 
 use super::{CatalogContext, references};
 use tollgate_sql::{Column, Datum, ResultSet, SqlType, cast};
@@ -8,10 +8,11 @@ pub(super) type Row = Vec<(&'static str, Datum)>;
 
 pub(super) struct Table {
     pub(super) name: &'static str,
-    /// PostgreSQL's own number, where clients have it in their queries; else 0.
+    /// PostgreSQL's OID for the table if clients hard-code it, otherwise 0.
     pub(super) oid: i64,
-    /// `name type=default, …`. Without a type it is a text. Without a default, a number is 0, a truth value
-    /// is false, and the rest is NULL, as is a number whose type ends in `?`.
+    /// Column declarations in the form `name type=default, …`. The type defaults to `text`. Without an
+    /// explicit default, numbers are 0, booleans are false and other types are NULL. A `?` after the type
+    /// makes the default NULL.
     columns: &'static str,
     rows: fn(&CatalogContext) -> Vec<Row>,
 }
@@ -42,10 +43,13 @@ fn column(text: &str) -> (Column, Datum) {
     let (name, type_name) = text.split_once(' ').unwrap_or((text, "text"));
     let plain_name = type_name.trim_end_matches('?');
     let sql_type = references::type_named(plain_name).or_else(|| SqlType::named(plain_name));
-    let sql_type = sql_type.unwrap_or_else(|| panic!("{type_name} is no type"));
+    let sql_type = sql_type.unwrap_or_else(|| panic!("unknown type {type_name}"));
     let has_zero = plain_name == type_name && (sql_type.is_number() || sql_type == SqlType::Boolean);
     let default = default.or(has_zero.then_some("0"));
-    (Column::new(name, sql_type), cast(default.into(), sql_type).expect("a default is of its type"))
+    (
+        Column::new(name, sql_type),
+        cast(default.into(), sql_type).expect("the default is valid for the column type"),
+    )
 }
 
 impl Table {
@@ -53,7 +57,7 @@ impl Table {
         self.columns.split(',').map(|text| column(text).0)
     }
 
-    pub(super) fn compute(&self, facts: &CatalogContext) -> ResultSet {
+    pub(super) fn compute(&self, cx: &CatalogContext) -> ResultSet {
         let (columns, defaults): (Vec<Column>, Vec<Datum>) = self.columns.split(',').map(column).unzip();
         let fill = |row: Row| {
             let mut cells = defaults.clone();
@@ -63,7 +67,7 @@ impl Table {
             }
             cells
         };
-        let rows = (self.rows)(facts).into_iter().map(fill).collect();
+        let rows = (self.rows)(cx).into_iter().map(fill).collect();
         ResultSet { columns, rows }
     }
 }

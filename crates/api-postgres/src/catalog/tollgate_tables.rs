@@ -12,11 +12,11 @@ pub(super) const TABLES: &[Table] = &[
     table("rules", 0, "pack, policy, rule, condition, points int8, action", rules),
 ];
 
-fn partitions(facts: &CatalogContext) -> Vec<Row> {
+fn partitions(cx: &CatalogContext) -> Vec<Row> {
     let mut rows = Vec::new();
-    for partition in facts.storage().partitions.iter().filter(|_| facts.may(Permission::Monitor)) {
+    for partition in cx.storage().partitions.iter().filter(|_| cx.has_permission(Permission::Monitor)) {
         for usage in &partition.tables {
-            let relation = facts.relations().iter().find(|relation| relation.table == Some(usage.id));
+            let relation = cx.relations().iter().find(|relation| relation.table == Some(usage.id));
             rows.extend(relation.map(|relation| {
                 row! {
                     partition_id: i64::from(partition.partition),
@@ -30,8 +30,8 @@ fn partitions(facts: &CatalogContext) -> Vec<Row> {
     rows
 }
 
-fn rules(facts: &CatalogContext) -> Vec<Row> {
-    let policies = facts.registry.policies().iter().filter(|_| facts.may(Permission::Decisions));
+fn rules(cx: &CatalogContext) -> Vec<Row> {
+    let policies = cx.registry.policies().iter().filter(|_| cx.has_permission(Permission::Decisions));
     let rows = policies.flat_map(|policy| {
         policy.logic.rules.iter().map(|rule| {
             row! {

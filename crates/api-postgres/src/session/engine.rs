@@ -1,5 +1,5 @@
-//! Asks the SQL engine for a session, with PostgreSQL's conventions and its catalogue, and gives each refusal
-//! its SQLSTATE. It never knows: a message.
+//! Runs a session's statements in the SQL engine, using PostgreSQL conventions and system catalogs, and maps
+//! engine errors to SQLSTATE codes.
 
 use super::{PortalState, STOPPING, Session};
 use crate::{
@@ -18,7 +18,7 @@ use tollgate_services::sql::{self, Description, Reason, Request, StatementError,
 use tollgate_sql::{Constraint, Conventions, Datum, ErrorKind, SqlType};
 use tollgate_sys::clock;
 
-/// The values of a statement's parameters, and the types that the client takes them to have.
+/// A statement's parameter values and the types that the client expects them to have.
 #[derive(Clone, Default)]
 pub(super) struct Arguments {
     pub(super) values: Vec<Datum>,
@@ -35,11 +35,12 @@ pub(super) enum Mode {
 #[derive(Default)]
 pub(super) struct Output {
     pub(super) description: Description,
-    pub(super) answers: Vec<StatementResult>,
+    pub(super) results: Vec<StatementResult>,
 }
 
 impl Session {
-    /// A session lasts as long as its user may come in.
+    /// Refreshes the caller's permissions and invalidates open cursors if any were revoked. Returns a fatal
+    /// error if the user may no longer log in.
     pub(super) fn check_caller(&mut self) -> Result<()> {
         if self.caller.is_revoked() {
             let open =
@@ -51,10 +52,14 @@ impl Session {
         if self.caller.is_admitted() {
             return Ok(());
         }
-        Err(Error::fatal(code::INVALID_AUTHORIZATION, self.caller.deny("ask by SQL", "a login").to_string()))
+        Err(Error::fatal(
+            code::INVALID_AUTHORIZATION,
+            self.caller.deny("run SQL statements", "a login").to_string(),
+        ))
     }
 
-    /// Returns the cluster if statements have to be forwarded. Without a leader, the session ends.
+    /// Returns the cluster if statements must be forwarded to the leader. Returns a fatal error if there is
+    /// no leader.
     async fn route(&self) -> Result<Option<Arc<Cluster>>> {
         if self.context.router.is_stopping() {
             return Err(Error::fatal(code::SHUTDOWN, STOPPING));
@@ -65,7 +70,9 @@ impl Session {
             Ok(Route::Leader(_)) if self.remote.is_some() || cluster.supports_channels() => {
                 return Ok(Some(cluster.clone()));
             }
-            Ok(Route::Leader(_)) => "another node leads now, and nothing was run: connect again".to_string(),
+            Ok(Route::Leader(_)) => {
+                "the leader has changed and the statement was not run; reconnect and retry".to_string()
+            }
             Err(no_route) => no_route.to_string(),
         };
         Err(Error::fatal(code::SHUTDOWN, message))
@@ -79,7 +86,7 @@ impl Session {
     }
 
     pub(super) async fn run_sql(&mut self, sql: &Sql, arguments: Arguments) -> Result<Vec<StatementResult>> {
-        Ok(self.run_on_leader(Mode::Run, sql, arguments).await?.answers)
+        Ok(self.run_on_leader(Mode::Run, sql, arguments).await?.results)
     }
 
     async fn run_on_leader(&mut self, mode: Mode, sql: &Sql, arguments: Arguments) -> Result<Output> {
@@ -87,8 +94,9 @@ impl Session {
             Some(cluster) => cluster,
             None => {
                 self.remote = None;
-                match self.run_here(mode, sql, arguments.clone()).await {
-                    // Nothing was written, because a text's writes come last. A handover may be the cause.
+                match self.run_locally(mode, sql, arguments.clone()).await {
+                    // A leadership transfer may have caused this error. Retrying is safe because writes come
+                    // last in a batch, so nothing has been written.
                     Err(error) if error.code == code::INSUFFICIENT_RESOURCES => {
                         self.route().await?.ok_or(error)?
                     }
@@ -99,11 +107,16 @@ impl Session {
         self.forward(&cluster, mode, sql, &arguments).await
     }
 
-    pub(super) async fn run_here(&mut self, mode: Mode, sql: &Sql, arguments: Arguments) -> Result<Output> {
+    pub(super) async fn run_locally(
+        &mut self,
+        mode: Mode,
+        sql: &Sql,
+        arguments: Arguments,
+    ) -> Result<Output> {
         let mut output = Output::default();
         match mode {
-            Mode::Describe => output.description = self.describe_here(sql, arguments.types).await?,
-            Mode::Run => output.answers = self.execute_here(sql, arguments).await?,
+            Mode::Describe => output.description = self.describe_locally(sql, arguments.types).await?,
+            Mode::Run => output.results = self.execute_locally(sql, arguments).await?,
         }
         Ok(output)
     }
@@ -124,19 +137,19 @@ impl Session {
             extension: Some(catalog),
             timeout: Some(timeout).filter(|timeout| !timeout.is_zero()),
             may_be_stale: self.settings.get("tollgate.may_be_stale") == "on",
-            // The memory of a query bounds them.
+            // The query memory limit bounds the result size.
             rows_max: usize::MAX,
             ..Request::new(&sql.text)
         }
     }
 
-    async fn describe_here(&mut self, sql: &Sql, types: Vec<SqlType>) -> Result<Description> {
+    async fn describe_locally(&mut self, sql: &Sql, types: Vec<SqlType>) -> Result<Description> {
         let request = self.request(sql, Arguments { values: Vec::new(), types });
         let described = sql::describe(&self.context.sql, &self.caller, request).await;
-        described.map_err(|refusal| error_of(&refusal, sql))
+        described.map_err(|failure| to_client_error(&failure, sql))
     }
 
-    async fn execute_here(&mut self, sql: &Sql, arguments: Arguments) -> Result<Vec<StatementResult>> {
+    async fn execute_locally(&mut self, sql: &Sql, arguments: Arguments) -> Result<Vec<StatementResult>> {
         let request = self.request(sql, arguments);
         let (cancellation, cancel_request) =
             (request.cancellation.clone(), self.registration.cancellation.notified());
@@ -150,7 +163,7 @@ impl Session {
             }
         };
         let mut running = pin!(sql::run(&self.context.sql, &self.caller, request));
-        // The engine says what became of it, for a write may be past the point where it can be ended.
+        // Wait for the outcome even after canceling, because it may be too late to stop a write.
         let outcome = tokio::select! {
             outcome = &mut running => outcome,
             () = cancel_request => {
@@ -158,13 +171,13 @@ impl Session {
                 running.await
             }
         };
-        outcome.map_err(|refusal| error_of(&refusal, sql))
+        outcome.map_err(|failure| to_client_error(&failure, sql))
     }
 }
 
-fn error_of(refusal: &StatementError, sql: &Sql) -> Error {
-    let Reason::Statement(error) = &refusal.reason else {
-        return Error::new(code_of(&refusal.reason), refusal.to_string());
+fn to_client_error(failure: &StatementError, sql: &Sql) -> Error {
+    let Reason::Statement(error) = &failure.reason else {
+        return Error::new(sqlstate(&failure.reason), failure.to_string());
     };
     let position = error.position.map(|Position { line, column }| {
         let before = sql.text.split_inclusive('\n').take((line as usize).saturating_sub(1));
@@ -172,11 +185,11 @@ fn error_of(refusal: &StatementError, sql: &Sql) -> Error {
     });
     Error {
         position,
-        ..Error::new(code_of(&refusal.reason), format!("{}{}", error.message, refusal.progress()))
+        ..Error::new(sqlstate(&failure.reason), format!("{}{}", error.message, failure.progress()))
     }
 }
 
-fn code_of(reason: &Reason) -> Code {
+fn sqlstate(reason: &Reason) -> Code {
     match reason {
         Reason::Statement(error) => match error.kind {
             ErrorKind::Syntax => code::SYNTAX,
@@ -192,7 +205,7 @@ fn code_of(reason: &Reason) -> Code {
             ErrorKind::Constraint(Constraint::Other) => code::CONSTRAINT_VIOLATION,
             ErrorKind::Limit => code::LIMIT_EXCEEDED,
             ErrorKind::Busy => code::INSUFFICIENT_RESOURCES,
-            ErrorKind::Cancellation => code::QUERY_CANCELLED,
+            ErrorKind::Cancellation => code::QUERY_CANCELED,
             ErrorKind::Conflict => code::SERIALIZATION_FAILURE,
         },
         Reason::Denial(_) => code::INSUFFICIENT_PRIVILEGE,
@@ -200,7 +213,7 @@ fn code_of(reason: &Reason) -> Code {
         Reason::Call(CallError::Failed(failure)) => match failure.kind {
             FailureKind::Constraint => code::CONSTRAINT_VIOLATION,
             FailureKind::Aborted | FailureKind::Parameter | FailureKind::Statement => code::DATA_EXCEPTION,
-            FailureKind::Interrupted => code::QUERY_CANCELLED,
+            FailureKind::Interrupted => code::QUERY_CANCELED,
             FailureKind::Unavailable | FailureKind::NoSpace => code::INSUFFICIENT_RESOURCES,
             FailureKind::OutcomeUnknown => code::COMPLETION_UNKNOWN,
             FailureKind::Internal | FailureKind::KeyReused => code::INTERNAL,

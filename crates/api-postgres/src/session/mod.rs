@@ -1,6 +1,7 @@
-//! A client that has logged in: its messages one after the other, its prepared statements and portals.
-//! `statement` carries statements out, `engine` asks the SQL engine, `rows` sends answers. It never knows:
-//! how the client has logged in, or at which node.
+//! An authenticated session: the message loop, prepared statements and portals.
+//!
+//! `statement` executes commands, `engine` calls the SQL engine, `remote` forwards statements to the leader
+//! and `rows` sends results.
 
 mod codec;
 mod engine;
@@ -32,11 +33,11 @@ use tollgate_services::sql::Description;
 use tollgate_sql::{Column, Datum, SqlType};
 use tollgate_sys::{clock, memory_pool::Reservation, offload};
 
-/// What the user and the database are called where the client names none.
+/// The user and database name used if the client does not specify one.
 const DEFAULT_NAME: &str = "tollgate";
 
-const STOPPING: &str = "the server is stopping: connect again";
-const RELAY_ENDED: &str = "this node is stopping, or another one leads now: connect again";
+const STOPPING: &str = "the server is shutting down; reconnect and retry";
+const RELAY_ENDED: &str = "this node is shutting down or the leader has changed; reconnect and retry";
 
 pub(crate) struct Session {
     context: Arc<PostgresContext>,
@@ -44,46 +45,46 @@ pub(crate) struct Session {
     registration: Registration,
     link: Link,
     remote: Option<remote::Remote>,
-    place: Arc<ConnectionSlot>,
+    slot: Arc<ConnectionSlot>,
     caller: Caller,
-    /// There is one database, which answers to any name.
+    /// The database name requested by the client. Any name refers to the single database.
     database: String,
     settings: Settings,
-    /// The values of the reported settings that the client was told last.
+    /// Setting values last sent in `ParameterStatus` messages.
     reported: FxHashMap<&'static str, String>,
     transaction: Transaction,
     statements: FxHashMap<String, Arc<Statement>>,
-    /// Cursors are portals, too.
+    /// Portals by name, including cursors created with DECLARE.
     portals: FxHashMap<String, Portal>,
-    /// After an error in the extended protocol, messages are passed over until Sync.
+    /// Set after an error in the extended query protocol. Messages are then skipped until Sync.
     is_skipping: bool,
-    /// Writes since the last Sync, which PostgreSQL would take back at an error.
+    /// Number of writes committed since the last Sync. PostgreSQL would roll these back on an error.
     batch_writes: usize,
-    /// The memory of the current message.
+    /// Memory reserved for the current message.
     message_memory: Reservation,
-    /// The memory of the prepared statements and of the portals' parameters.
+    /// Memory reserved for prepared statements and portal parameters.
     state_memory: Reservation,
 }
 
-/// What Parse has made.
+/// A prepared statement.
 struct Statement {
     command: Command,
-    /// Characters of the client's text before the statement.
+    /// Character offset of the statement in the client's query string.
     offset: usize,
     bytes: usize,
     parameter_types: Vec<u32>,
-    /// The same for the engine, of those that the text has.
+    /// Engine types of the parameters that the statement references.
     sql_types: Vec<SqlType>,
-    /// Those of a query, as the client is told them.
+    /// Result columns as described to the client, if the statement is a query.
     columns: Option<Vec<Column>>,
 }
 
-/// A statement with its values, and its answer as far as that is not sent yet.
+/// A statement with bound parameters or, once it has run, its unsent rows.
 struct Portal {
     state: PortalState,
     formats: Formats,
     bytes: usize,
-    /// It outlives its transaction.
+    /// Whether the portal outlives its transaction (WITH HOLD).
     is_held: bool,
 }
 
@@ -98,9 +99,9 @@ enum PortalState {
     Done,
 }
 
-/// Why a message was not carried out.
+/// An error that occurred while handling a message.
 enum Failure {
-    Refusal(Error),
+    Statement(Error),
     Connection(io::Error),
 }
 
@@ -108,7 +109,7 @@ type Outcome<T = ()> = std::result::Result<T, Failure>;
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Failure {
-        Failure::Refusal(error)
+        Failure::Statement(error)
     }
 }
 
@@ -119,7 +120,7 @@ impl From<io::Error> for Failure {
 }
 
 fn unknown_portal(name: &str) -> Error {
-    Error::new(code::UNKNOWN_CURSOR, format!("there is no cursor or portal \"{name}\""))
+    Error::new(code::UNKNOWN_CURSOR, format!("cursor or portal \"{name}\" does not exist"))
 }
 
 fn revoked_portal(name: &str) -> Error {
@@ -130,7 +131,7 @@ fn revoked_portal(name: &str) -> Error {
 }
 
 fn unknown_statement(name: &str) -> Error {
-    Error::new(code::UNKNOWN_STATEMENT, format!("there is no prepared statement \"{name}\""))
+    Error::new(code::UNKNOWN_STATEMENT, format!("prepared statement \"{name}\" does not exist"))
 }
 
 impl Session {
@@ -138,7 +139,7 @@ impl Session {
         context: Arc<PostgresContext>,
         sessions: Arc<Sessions>,
         link: Link,
-        place: ConnectionSlot,
+        slot: ConnectionSlot,
         caller: Caller,
         startup: &Startup,
     ) -> Session {
@@ -147,8 +148,8 @@ impl Session {
             name[..name.floor_char_boundary(limits::ACCOUNT_NAME_BYTES_MAX)].to_string()
         };
         let user = caller.name().map_or_else(|| name("user"), str::to_string);
-        let settings = Settings::new(&user, caller.rights().has(Permission::Admin));
-        let (address, started_us) = (place.peer, clock::wall_us());
+        let settings = Settings::new(&user, caller.privileges().has(Permission::Admin));
+        let (address, started_us) = (slot.peer, clock::wall_us());
         let activity = Activity {
             user,
             application: String::new(),
@@ -165,7 +166,7 @@ impl Session {
             sessions,
             link,
             remote: None,
-            place: Arc::new(place),
+            slot: Arc::new(slot),
             caller,
             database: name("database"),
             settings,
@@ -178,14 +179,15 @@ impl Session {
         }
     }
 
-    /// `is_relayed`: another node passes the client on. `stop` ends when this one stops.
+    /// Handles messages until the session ends. `is_relayed` is true if another node proxies the connection.
+    /// `stop` completes when this node shuts down.
     pub(crate) async fn run(
         mut self,
         startup: &Startup,
         is_relayed: bool,
         stop: impl Future<Output = ()>,
     ) -> io::Result<()> {
-        if let Err(error) = login::take_settings(startup, &mut self.settings) {
+        if let Err(error) = login::apply_startup_settings(startup, &mut self.settings) {
             self.link.close(error).await;
             return Ok(());
         }
@@ -193,24 +195,24 @@ impl Session {
         self.ready().await?;
         let mut stop = pin!(stop);
         while let Some((kind, body)) = self.next_message(is_relayed, &mut stop).await? {
-            let _under_way = self.place.under_way();
+            let _in_flight = self.slot.begin_request();
             let outcome = match Message::read(kind, &body) {
                 Ok(Message::Terminate) => break,
-                Err(error) if error.is_fatal => return Err(self.link.refuse(error).await),
+                Err(error) if error.is_fatal => return Err(self.link.reject(error).await),
                 _ if self.is_skipping && kind != b'S' => continue,
-                Ok(message) => offload::if_large(body.len(), pin!(self.take(message))).await,
+                Ok(message) => offload::if_large(body.len(), pin!(self.handle_message(message))).await,
                 Err(error) => Err(error.into()),
             };
             match outcome {
                 Ok(()) => {}
                 Err(Failure::Connection(error)) => return Err(error),
-                Err(Failure::Refusal(error)) if error.is_fatal => {
-                    let error = self.with_batch(error);
-                    self.link.end(error).await;
+                Err(Failure::Statement(error)) if error.is_fatal => {
+                    let error = self.note_committed_writes(error);
+                    self.link.drain_and_close(error).await;
                     break;
                 }
-                Err(Failure::Refusal(error)) => {
-                    self.link.replies.error(&self.with_batch(error));
+                Err(Failure::Statement(error)) => {
+                    self.link.replies.error(&self.note_committed_writes(error));
                     self.transaction.fail();
                     self.is_skipping = true;
                     self.link.flush().await?;
@@ -224,39 +226,41 @@ impl Session {
         Ok(())
     }
 
-    /// `None`: the session is over, and a client that has not ended it knows why.
+    /// Returns the next message, or `None` if the session has ended. If the server ends the session, it sends
+    /// the reason to the client first.
     async fn next_message(
         &mut self,
         is_relayed: bool,
         stop: impl Future<Output = ()>,
     ) -> io::Result<Option<(u8, Vec<u8>)>> {
         self.message_memory.force_resize(0);
-        let why = tokio::select! {
+        let reason = tokio::select! {
             biased;
             () = stop => STOPPING,
             received = self.link.receive(limits::POSTGRES_MESSAGE_BYTES_MAX, &mut self.message_memory) => match received {
-                // That node sends no more, and still passes answers on.
+                // The relaying node has stopped sending, but it still forwards responses to the client.
                 Ok(None) if is_relayed => RELAY_ENDED,
                 Err(error) if is_relayed && error.kind() == io::ErrorKind::UnexpectedEof => RELAY_ENDED,
                 received => return received,
             },
         };
-        let error = self.with_batch(Error::new(code::SHUTDOWN, why));
-        self.link.end(error).await;
+        let error = self.note_committed_writes(Error::new(code::SHUTDOWN, reason));
+        self.link.drain_and_close(error).await;
         Ok(None)
     }
 
-    /// A client takes its batch for one transaction, so it has to hear that a part of it stays.
-    fn with_batch(&self, mut error: Error) -> Error {
+    /// Adds the number of committed writes to `error`, because clients assume that a failed batch is rolled
+    /// back.
+    fn note_committed_writes(&self, mut error: Error) -> Error {
         if self.batch_writes > 0 {
             let count = self.batch_writes;
             error.message +=
-                &format!("; NOT ROLLED BACK: {count} earlier write(s) of this batch are committed");
+                &format!("; NOT ROLLED BACK: {count} earlier write(s) in this batch were committed");
         }
         error
     }
 
-    async fn take(&mut self, message: Message<'_>) -> Outcome {
+    async fn handle_message(&mut self, message: Message<'_>) -> Outcome {
         self.check_caller()?;
         match message {
             Message::Query(text) => self.query(text).await?,
@@ -277,7 +281,7 @@ impl Session {
         Ok(())
     }
 
-    /// Ends a round of messages, and with it a transaction that no BEGIN has opened.
+    /// Ends the implicit transaction, if any, and sends `ReadyForQuery`.
     async fn ready(&mut self) -> io::Result<()> {
         (self.is_skipping, self.batch_writes) = (false, 0);
         if !self.transaction.is_open() {
@@ -309,39 +313,44 @@ impl Session {
         statements.chain(self.portals.values().map(|portal| portal.bytes)).sum()
     }
 
-    /// Reserves memory for another statement or portal, unless the session keeps too much.
-    fn check_room(&mut self, what: &str, count: usize, count_max: usize, bytes: usize) -> Result<()> {
+    /// Reserves memory for another statement or portal, subject to the per-session limits.
+    fn reserve_state(&mut self, noun: &str, count: usize, count_max: usize, bytes: usize) -> Result<()> {
         let held = self.state_bytes();
         let bytes_max = limits::POSTGRES_SESSION_BYTES_MAX;
         if count < count_max && held + bytes <= bytes_max {
             return Ok(self.state_memory.try_resize(held + bytes)?);
         }
-        let message =
-            format!("a connection keeps at most {count_max} {what} and {bytes_max} bytes: close some");
+        let message = format!(
+            "limit of {count_max} {noun} or {bytes_max} bytes per connection exceeded; close unused \
+                 ones"
+        );
         Err(Error::new(code::LIMIT_EXCEEDED, message))
     }
 
-    /// Makes way for a portal of that name. The one without a name is replaced.
-    fn check_portal(&mut self, name: &str, bytes: usize) -> Result<()> {
+    /// Checks that `name` is available and reserves memory for a new portal. The unnamed portal is replaced.
+    fn reserve_portal(&mut self, name: &str, bytes: usize) -> Result<()> {
         if name.is_empty() {
             self.portals.remove(name);
         } else if self.portals.contains_key(name) {
-            return Err(Error::new(code::DUPLICATE_CURSOR, format!("there is a cursor \"{name}\" already")));
+            return Err(Error::new(code::DUPLICATE_CURSOR, format!("cursor \"{name}\" already exists")));
         }
-        self.check_room("cursors", self.portals.len(), limits::POSTGRES_PORTALS_MAX, bytes)
+        self.reserve_state("cursors", self.portals.len(), limits::POSTGRES_PORTALS_MAX, bytes)
     }
 
     async fn parse(&mut self, name: &str, text: &str, mut parameter_types: Vec<u32>) -> Result<()> {
         if name.is_empty() {
             self.statements.remove(name);
         } else if self.statements.contains_key(name) {
-            let message = format!("there is a prepared statement \"{name}\" already");
+            let message = format!("prepared statement \"{name}\" already exists");
             return Err(Error::new(code::DUPLICATE_STATEMENT, message));
         }
         let mut commands = command::read_all(text)?;
         let (at, command) = commands.pop().unwrap_or((0..0, Command::Empty));
         if !commands.is_empty() {
-            return Err(Error::new(code::SYNTAX, "a prepared statement is one statement"));
+            return Err(Error::new(
+                code::SYNTAX,
+                "cannot insert multiple commands into a prepared statement",
+            ));
         }
         let (offset, mut description) = (text[..at.start].chars().count(), Description::default());
         if let Command::Query(sql)
@@ -351,7 +360,7 @@ impl Session {
         {
             self.transaction.check_usable()?;
             let given = parameter_types.iter().map(|oid| types::sql_type_of(*oid)).collect();
-            description = self.describe_sql(sql, given).await.map_err(|error| error.behind(offset))?;
+            description = self.describe_sql(sql, given).await.map_err(|error| error.offset_by(offset))?;
         }
         let Description { parameters: sql_types, columns, .. } = description;
         parameter_types.resize(parameter_types.len().max(sql_types.len()), 0);
@@ -365,7 +374,12 @@ impl Session {
             columns.iter().flatten().map(|column| size_of::<Column>() + column.name.len()).sum();
         let bytes =
             text.len() + size_of_val(&parameter_types[..]) + size_of_val(&sql_types[..]) + column_bytes;
-        self.check_room("prepared statements", self.statements.len(), limits::POSTGRES_PREPARED_MAX, bytes)?;
+        self.reserve_state(
+            "prepared statements",
+            self.statements.len(),
+            limits::POSTGRES_PREPARED_MAX,
+            bytes,
+        )?;
         let statement = Statement { command, offset, bytes, parameter_types, sql_types, columns };
         self.statements.insert(name.to_string(), Arc::new(statement));
         self.link.replies.signal(Signal::ParseComplete);
@@ -377,7 +391,9 @@ impl Session {
             self.statements.get(bind.statement).ok_or_else(|| unknown_statement(bind.statement))?.clone();
         let (given, needed) = (bind.values.len(), statement.parameter_types.len());
         if given != needed {
-            let message = format!("Bind has {given} values, and its statement takes {needed}");
+            let message = format!(
+                "Bind message supplies {given} parameters, but the prepared statement requires {needed}"
+            );
             return Err(Error::new(code::PROTOCOL_VIOLATION, message));
         }
         bind.formats.check(given, "values")?;
@@ -397,7 +413,7 @@ impl Session {
         }
         let bytes =
             statement.bytes + bind.result_formats.0.len() + values.iter().map(Datum::bytes).sum::<usize>();
-        self.check_portal(bind.portal, bytes)?;
+        self.reserve_portal(bind.portal, bytes)?;
         let state = PortalState::Ready { statement, values };
         let portal = Portal { state, formats: bind.result_formats, bytes, is_held: false };
         self.portals.insert(bind.portal.to_string(), portal);
@@ -406,20 +422,20 @@ impl Session {
     }
 
     fn describe(&mut self, target: &Target<'_>) -> Result<()> {
-        let of_statement = |statement: &Statement| {
-            statement.columns.clone().or_else(|| self.own_columns(&statement.command))
+        let statement_columns = |statement: &Statement| {
+            statement.columns.clone().or_else(|| self.session_command_columns(&statement.command))
         };
         let (columns, formats) = match *target {
             Target::Statement(name) => {
                 let statement = self.statements.get(name).ok_or_else(|| unknown_statement(name))?;
-                let columns = of_statement(statement);
+                let columns = statement_columns(statement);
                 self.link.replies.parameter_types(&statement.parameter_types);
                 (columns, &Formats::default())
             }
             Target::Portal(name) => {
                 let portal = self.portals.get(name).ok_or_else(|| unknown_portal(name))?;
                 let columns = match &portal.state {
-                    PortalState::Ready { statement, .. } => of_statement(statement),
+                    PortalState::Ready { statement, .. } => statement_columns(statement),
                     PortalState::Open(cursor) => Some(cursor.columns.clone()),
                     PortalState::Done | PortalState::Revoked => None,
                 };
@@ -438,22 +454,24 @@ impl Session {
         let formats = portal.formats.clone();
         let mut cursor = match std::mem::replace(&mut portal.state, PortalState::Done) {
             PortalState::Ready { statement, mut values } => {
-                // A client may have declared more parameters than the text has.
+                // A client may declare more parameters than the statement uses.
                 values.truncate(statement.sql_types.len());
                 let arguments = Arguments { values, types: statement.sql_types.clone() };
-                let answer = self.carry_out(&statement.command, arguments).await;
-                let Some(cursor) = answer.map_err(|failure| failure.behind(statement.offset))? else {
+                let result = self.run_command(&statement.command, arguments).await;
+                let Some(cursor) = result.map_err(|failure| failure.offset_by(statement.offset))? else {
                     return Ok(());
                 };
-                statement.columns.as_ref().map_or(Ok(()), |promised| cursor.check_columns(promised))?;
+                statement.columns.as_ref().map_or(Ok(()), |described| cursor.check_columns(described))?;
                 cursor
             }
             PortalState::Open(cursor) => self.transaction.check_usable().map(|()| cursor)?,
             PortalState::Revoked => return Err(revoked_portal(name).into()),
             PortalState::Done => {
-                return Err(
-                    Error::new(code::UNKNOWN_CURSOR, format!("portal \"{name}\" has run already")).into()
-                );
+                return Err(Error::new(
+                    code::UNKNOWN_CURSOR,
+                    format!("portal \"{name}\" has already been run"),
+                )
+                .into());
             }
         };
         cursor.send(&mut self.link, &mut self.message_memory, &formats, rows_max).await?;
@@ -465,9 +483,9 @@ impl Session {
 }
 
 impl Failure {
-    fn behind(self, characters: usize) -> Failure {
+    fn offset_by(self, characters: usize) -> Failure {
         match self {
-            Failure::Refusal(error) => error.behind(characters).into(),
+            Failure::Statement(error) => error.offset_by(characters).into(),
             other => other,
         }
     }

@@ -1,6 +1,6 @@
 //! Runs a session's statements on the leader. The session stays on the node that the client connected to, so
 //! its settings, prepared statements and cursors survive a failover. The leader keeps a stateless mirror of
-//! it, which cancel requests and `pg_stat_activity` find.
+//! the session to support cancel requests and `pg_stat_activity`.
 
 use super::{
     Session,
@@ -60,14 +60,14 @@ struct Statement {
 enum Reply {
     Description(Vec<WireType>, Option<WireColumns>),
     /// The rows of all results follow.
-    Answers(Vec<AnswerHead>),
+    Answers(Vec<ResultHeader>),
     Error(Error),
     /// The statement failed after the channel closed. The log shows whether it committed.
     ChannelClosed,
 }
 
 #[derive(Serialize, Deserialize)]
-enum AnswerHead {
+enum ResultHeader {
     Rows(WireColumns, usize),
     Change(u64),
     SchemaChange,
@@ -102,7 +102,7 @@ impl Session {
             let disconnect = self.link.disconnect();
             let reply = tokio::select! {
                 reply = self.exchange(&mut link, &statement, &arguments.values) => reply.ok(),
-                () = cluster.lost(upstream.leader) => None,
+                () = cluster.wait_until_lost(upstream.leader) => None,
                 // Dropping the link cancels the statement on the leader.
                 () = disconnect.wait() => {
                     return Err(Error::fatal(code::COMPLETION_UNKNOWN, "the client has disconnected"));
@@ -112,14 +112,14 @@ impl Session {
                 Some(Some(outcome)) => {
                     self.remote = Some(Remote(link, upstream));
                     return outcome.map_err(|error| {
-                        if ticket.has_committed() { error_of(response_lost()) } else { error }
+                        if ticket.has_committed() { to_client_error(response_lost()) } else { error }
                     });
                 }
                 Some(None) => ticket.running_since = None,
                 None => {}
             }
             drop(link);
-            ticket.end_attempt(cluster.resolve(&upstream).await).map_err(error_of)?;
+            ticket.end_attempt(cluster.resolve(&upstream).await).map_err(to_client_error)?;
         }
     }
 
@@ -127,10 +127,11 @@ impl Session {
         if let Some(remote) = self.remote.take().filter(|remote| !cluster.is_outdated(&remote.1)) {
             return Ok(remote);
         }
-        let voucher = self.caller.voucher(self.place.peer);
+        let identity = self.caller.client_identity(self.slot.peer);
         let opened =
-            cluster.open_upstream(Service::Postgres, Some(&voucher), ticket.receipts(), clock::now());
-        let (stream, upstream) = opened.await.map_err(|no_route| error_of(ticket.give_up(no_route)))?;
+            cluster.open_upstream(Service::Postgres, Some(&identity), ticket.receipts(), clock::now());
+        let (stream, upstream) =
+            opened.await.map_err(|no_route| to_client_error(ticket.give_up(no_route)))?;
         Ok(Remote(Link::new(stream), upstream))
     }
 
@@ -153,31 +154,31 @@ impl Session {
                     (types.into_iter().map(|it| it.0).collect(), columns.map(Vec::from));
                 Ok(Output {
                     description: Description { parameters, columns, ..Description::default() },
-                    answers: Vec::new(),
+                    results: Vec::new(),
                 })
             }
-            Reply::Answers(heads) => self
-                .receive_answers(link, heads)
+            Reply::Answers(headers) => self
+                .receive_results(link, headers)
                 .await?
-                .map(|answers| Output { answers, ..Output::default() }),
+                .map(|results| Output { results, ..Output::default() }),
         }))
     }
 
-    async fn receive_answers(
+    async fn receive_results(
         &self,
         link: &mut Link,
-        heads: Vec<AnswerHead>,
+        headers: Vec<ResultHeader>,
     ) -> io::Result<Result<Vec<StatementResult>>> {
-        let mut answers = Vec::new();
-        for head in heads {
-            answers.push(match head {
-                AnswerHead::Change(rows) => Ok(StatementResult::Change { rows }),
-                AnswerHead::SchemaChange => Ok(StatementResult::SchemaChange),
-                AnswerHead::Rows(columns, count) => self.receive_rows(link, columns, count).await?,
+        let mut results = Vec::new();
+        for header in headers {
+            results.push(match header {
+                ResultHeader::Change(rows) => Ok(StatementResult::Change { rows }),
+                ResultHeader::SchemaChange => Ok(StatementResult::SchemaChange),
+                ResultHeader::Rows(columns, count) => self.receive_rows(link, columns, count).await?,
             });
         }
-        let has_written = answers.iter().any(|answer| matches!(answer, Ok(StatementResult::Change { .. })));
-        Ok(Result::from_iter(answers).map_err(|error| match has_written {
+        let has_written = results.iter().any(|result| matches!(result, Ok(StatementResult::Change { .. })));
+        Ok(Result::from_iter(results).map_err(|error| match has_written {
             true => Error::new(code::COMPLETION_UNKNOWN, format!("{error} (all statements are committed)")),
             false => error,
         }))
@@ -219,22 +220,22 @@ impl Session {
         channel: Arc<Channel>,
     ) -> io::Result<()> {
         let cluster = context.cluster.clone().expect("only a cluster has channels");
-        let Client { stream, place, voucher, .. } = client;
-        let (security, origin) = (&context.security, Origin::new("postgres", voucher.address.ip()));
-        let caller = voucher
+        let Client { stream, slot, identity, .. } = client;
+        let (security, origin) = (&context.security, Origin::new("postgres", identity.address.ip()));
+        let caller = identity
             .user
             .as_deref()
-            .and_then(|name| security.log_in_vouched(name, voucher.user_id, origin).ok());
+            .and_then(|name| security.log_in_trusted(name, identity.user_id, origin).ok());
         let caller = caller.unwrap_or_else(|| security.anonymous(origin));
         let startup = Startup { minor_version: 0, parameters: Vec::new() };
-        place.logged_in();
-        let mut session = Session::new(context, sessions, Link::new(stream), place, caller, &startup);
+        slot.record_login();
+        let mut session = Session::new(context, sessions, Link::new(stream), slot, caller, &startup);
         loop {
             let [mut text_memory, mut values_memory] =
                 [(); 2].map(|()| session.context.memory_pool.reservation());
             let statement: Statement =
                 serde_json::from_slice(&receive(&mut session.link, JSON, &mut text_memory).await?)?;
-            let _under_way = session.place.under_way();
+            let _in_flight = session.slot.begin_request();
             let Statement { request, mode, sql, types, key, database, settings, is_in_transaction } =
                 statement;
             let types = types.into_iter().map(|it| it.0).collect();
@@ -247,7 +248,7 @@ impl Session {
             if cluster.is_open(&channel) {
                 let work = async {
                     session.check_caller()?;
-                    session.run_here(mode, &sql, arguments).await
+                    session.run_locally(mode, &sql, arguments).await
                 };
                 outcome = Some(
                     forwarded::scope(Some(forwarded::Request::new(&channel, request, None)), work).await,
@@ -261,10 +262,10 @@ impl Session {
 }
 
 async fn send_reply(link: &mut Link, mode: Mode, outcome: Option<Result<Output>>) -> io::Result<()> {
-    let head = |answer: &StatementResult| match answer {
-        StatementResult::Rows { rows, .. } => AnswerHead::Rows(rows.columns[..].into(), rows.rows.len()),
-        StatementResult::Change { rows } => AnswerHead::Change(*rows),
-        StatementResult::SchemaChange => AnswerHead::SchemaChange,
+    let header = |result: &StatementResult| match result {
+        StatementResult::Rows { rows, .. } => ResultHeader::Rows(rows.columns[..].into(), rows.rows.len()),
+        StatementResult::Change { rows } => ResultHeader::Change(*rows),
+        StatementResult::SchemaChange => ResultHeader::SchemaChange,
     };
     match (outcome, mode) {
         (None, _) => write_json(link, &Reply::ChannelClosed)?,
@@ -273,10 +274,10 @@ async fn send_reply(link: &mut Link, mode: Mode, outcome: Option<Result<Output>>
             let types = description.parameters.into_iter().map(WireType).collect();
             write_json(link, &Reply::Description(types, description.columns.as_deref().map(Into::into)))?;
         }
-        (Some(Ok(Output { mut answers, .. })), Mode::Run) => {
-            write_json(link, &Reply::Answers(answers.iter().map(head).collect()))?;
-            for answer in &mut answers {
-                let StatementResult::Rows { rows, .. } = answer else { continue };
+        (Some(Ok(Output { mut results, .. })), Mode::Run) => {
+            write_json(link, &Reply::Answers(results.iter().map(header).collect()))?;
+            for result in &mut results {
+                let StatementResult::Rows { rows, .. } = result else { continue };
                 for row in std::mem::take(&mut rows.rows) {
                     link.replies.message(VALUES, |out| codec::write_values(out, &row));
                     link.flush_if_full().await?;
@@ -304,7 +305,7 @@ async fn receive_values(link: &mut Link, memory: &mut Reservation) -> io::Result
     codec::read_values(&mut Cursor::new(&receive(link, VALUES, memory).await?), 0).map_err(io::Error::other)
 }
 
-fn error_of(failure: Failure) -> Error {
+fn to_client_error(failure: Failure) -> Error {
     match failure.kind {
         FailureKind::OutcomeUnknown => Error::new(code::COMPLETION_UNKNOWN, failure.text),
         _ => Error::new(code::INSUFFICIENT_RESOURCES, failure.text),

@@ -1,8 +1,8 @@
-//! An answer on its way to the client, in as many parts as it asks for. It never knows: how it was computed.
+//! Sends query results to the client, either all at once or in batches.
 
 use super::Outcome;
 use crate::{
-    copy::{BINARY_END, BINARY_HEAD, CopyFormat, CopyOptions},
+    copy::{BINARY_HEADER, BINARY_TRAILER, CopyFormat, CopyOptions},
     error::{Error, Result, code},
     link::Link,
     message::{Format, Formats},
@@ -16,16 +16,16 @@ use tollgate_sys::{
     offload::{self, NETWORK_THREAD_BYTES_MAX},
 };
 
-/// So many rows take longer to free than the net thread should be away from its sockets.
-const ROWS_FREED_ELSEWHERE: usize = 10_000;
+/// Row count from which a result is dropped on a blocking thread, to avoid stalling the network thread.
+const BACKGROUND_DROP_ROWS: usize = 10_000;
 
-/// The rows of an answer that are not sent yet.
+/// The unsent rows of a result.
 pub(super) struct Cursor {
     pub(super) columns: Vec<Column>,
     rows: vec::IntoIter<Vec<Datum>>,
-    /// What the client is told at the end, before the number of rows.
-    verb: &'static str,
-    /// The formats in which a simple query gets them.
+    /// The command tag, without the row count.
+    tag: &'static str,
+    /// Result formats to use in the simple query protocol.
     pub(super) formats: Formats,
     /// Charges the rows to the memory pool, until the cursor and its fetched parts are dropped.
     memory: Arc<Reservation>,
@@ -55,11 +55,11 @@ async fn send_row(
 }
 
 impl Cursor {
-    pub(super) fn new(answer: ResultSet, memory: Reservation, verb: &'static str) -> Cursor {
+    pub(super) fn new(result: ResultSet, memory: Reservation, tag: &'static str) -> Cursor {
         Cursor {
-            columns: answer.columns,
-            rows: answer.rows.into_iter(),
-            verb,
+            columns: result.columns,
+            rows: result.rows.into_iter(),
+            tag,
             formats: Formats::default(),
             memory: Arc::new(memory),
         }
@@ -69,7 +69,7 @@ impl Cursor {
         self.rows.len()
     }
 
-    /// Takes the next rows off. `None`: all of them.
+    /// Moves the next `count` rows into a new cursor, or all rows if `count` is `None`.
     pub(super) fn fetch(&mut self, count: Option<usize>) -> Cursor {
         let rows = match count.filter(|count| *count < self.rows.len()) {
             Some(count) => self.rows.by_ref().take(count).collect::<Vec<_>>().into_iter(),
@@ -78,32 +78,33 @@ impl Cursor {
         Cursor {
             columns: self.columns.clone(),
             rows,
-            verb: "FETCH",
+            tag: "FETCH",
             formats: self.formats.clone(),
             memory: self.memory.clone(),
         }
     }
 
-    /// The client reads the values by the types that it was told when it prepared the statement.
-    pub(super) fn check_columns(&self, promised: &[Column]) -> Result<()> {
+    /// Checks that the column types match those described at prepare time, which the client uses for
+    /// decoding.
+    pub(super) fn check_columns(&self, described: &[Column]) -> Result<()> {
         let oid = |column: &Column| types::oid_of(column.sql_type);
-        if self.columns.iter().map(oid).eq(promised.iter().map(oid)) {
+        if self.columns.iter().map(oid).eq(described.iter().map(oid)) {
             return Ok(());
         }
-        let message = "the columns of this statement have changed since it was prepared: prepare it again";
+        let message = "the result columns have changed since the statement was prepared; prepare it again";
         Err(Error::new(code::NOT_SUPPORTED, message))
     }
 
-    /// Sends rows, and then whether there may be more.
+    /// Sends up to `rows_max` rows, followed by `PortalSuspended` if rows remain or else `CommandComplete`.
     pub(super) async fn send(
         &mut self,
         link: &mut Link,
         memory: &mut Reservation,
         formats: &Formats,
-        most: Option<usize>,
+        rows_max: Option<usize>,
     ) -> Outcome {
         let mut count = 0;
-        for row in self.rows.by_ref().take(most.unwrap_or(usize::MAX)) {
+        for row in self.rows.by_ref().take(rows_max.unwrap_or(usize::MAX)) {
             let encode = |out: &mut Vec<u8>| {
                 out.extend((row.len() as u16).to_be_bytes());
                 for (position, (datum, column)) in row.iter().zip(&self.columns).enumerate() {
@@ -113,16 +114,16 @@ impl Cursor {
             send_row(link, memory, b'D', &row, encode).await?;
             count += 1;
         }
-        match self.verb {
+        match self.tag {
             _ if self.rows.len() > 0 => link.replies.signal(Signal::PortalSuspended),
-            "SHOW" => link.replies.complete(self.verb),
-            verb => link.replies.complete(&format!("{verb} {count}")),
+            "SHOW" => link.replies.complete(self.tag),
+            tag => link.replies.complete(&format!("{tag} {count}")),
         }
         Ok(())
     }
 
-    /// Sends all rows as COPY does, a message for each. ADBC expects the head of the binary format in the
-    /// message of the first row.
+    /// Sends each row as a `CopyData` message. ADBC expects the binary header in the same message as the
+    /// first row.
     pub(super) async fn copy(
         mut self,
         link: &mut Link,
@@ -130,20 +131,21 @@ impl Cursor {
         options: &CopyOptions,
     ) -> Outcome {
         let (is_binary, count) = (options.format == CopyFormat::Binary, self.rows.len());
-        link.replies.copy_begins(if is_binary { Format::Binary } else { Format::Text }, self.columns.len());
+        link.replies
+            .copy_out_response(if is_binary { Format::Binary } else { Format::Text }, self.columns.len());
         if options.has_header && !is_binary {
             link.replies.message(b'd', |out| options.write_header(out, &self.columns));
         }
-        let mut head = if is_binary { BINARY_HEAD } else { &[] };
+        let mut header = if is_binary { BINARY_HEADER } else { &[] };
         for row in self.rows.by_ref() {
             let encode = |out: &mut Vec<u8>| {
-                out.extend(std::mem::take(&mut head));
+                out.extend(std::mem::take(&mut header));
                 options.write_row(out, &row, &self.columns);
             };
             send_row(link, memory, b'd', &row, encode).await?;
         }
         if is_binary {
-            link.replies.message(b'd', |out| out.extend([head, BINARY_END].concat()));
+            link.replies.message(b'd', |out| out.extend([header, BINARY_TRAILER].concat()));
         }
         link.replies.signal(Signal::CopyDone);
         link.replies.complete(&format!("COPY {count}"));
@@ -153,7 +155,7 @@ impl Cursor {
 
 impl Drop for Cursor {
     fn drop(&mut self) {
-        if self.rows.len() >= ROWS_FREED_ELSEWHERE
+        if self.rows.len() >= BACKGROUND_DROP_ROWS
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
             let rows = std::mem::take(&mut self.rows);

@@ -1,5 +1,4 @@
-//! What each statement does in its session, and the simple protocol's text of several. It never knows: what a
-//! query means.
+//! Executes commands in a session, including multi-statement strings of the simple query protocol.
 
 use super::{
     Outcome, Portal, PortalState, Session,
@@ -22,7 +21,7 @@ use tollgate_sql::{Column, ResultSet, SqlType};
 
 type Script = [(Range<usize>, Command)];
 
-/// What PostgreSQL says of a statement that has changed so many rows.
+/// Returns PostgreSQL's command tag for a statement that affected `rows` rows.
 fn change_tag(tag: &str, rows: u64) -> String {
     match tag {
         "INSERT" | "UPSERT" | "WITH" => format!("INSERT 0 {rows}"),
@@ -41,12 +40,12 @@ impl Session {
             self.link.replies.signal(Signal::EmptyQuery);
         }
         if script.len() > 1 && script.iter().any(|(_, command)| matches!(command, Command::Change { .. })) {
-            return self.write_together(text, &script).await;
+            return self.run_write_batch(text, &script).await;
         }
         for (at, command) in &script {
-            let answer = self.carry_out(command, Arguments::default()).await;
+            let result = self.run_command(command, Arguments::default()).await;
             if let Some(cursor) =
-                answer.map_err(|failure| failure.behind(text[..at.start].chars().count()))?
+                result.map_err(|failure| failure.offset_by(text[..at.start].chars().count()))?
             {
                 self.send_all(cursor).await?;
             }
@@ -60,10 +59,11 @@ impl Session {
         cursor.send(&mut self.link, &mut self.message_memory, &formats, None).await
     }
 
-    /// PostgreSQL runs the statements of one message as one transaction, and so does the engine with
-    /// neighbouring writes. Here a BEGIN and its COMMIT can be kept, for both are known before anything is
-    /// written.
-    async fn write_together(&mut self, text: &str, script: &Script) -> Outcome {
+    /// Runs a multi-statement message that contains writes.
+    ///
+    /// PostgreSQL runs such a message as one transaction, and the engine does the same for consecutive
+    /// writes. An enclosing BEGIN and COMMIT are allowed, because the whole transaction is known up front.
+    async fn run_write_batch(&mut self, text: &str, script: &Script) -> Outcome {
         let (inner, is_block) = match script {
             [
                 (_, Command::Transaction(Control::Begin { is_read_only: false })),
@@ -74,22 +74,23 @@ impl Session {
         };
         self.transaction.check_usable()?;
         self.transaction.check_writable(&self.settings)?;
-        // Whatever came behind the writes could fail when they are committed.
+        // Writes must come last, because a later statement could fail after they have committed.
         let mut writes = inner.iter().skip_while(|(_, command)| matches!(command, Command::Query(_)));
         if !writes.all(|(_, command)| matches!(command, Command::Change { .. })) {
-            let message = "nothing was run: a message that writes takes queries and then writes, with or without \
-                BEGIN and COMMIT around them. Send the other statements by themselves";
+            let message = "no statements were run: a multi-statement message with writes may contain only queries \
+                 followed by writes, optionally enclosed in BEGIN and COMMIT; send other statements \
+                 separately";
             return Err(Error::new(code::NOT_SUPPORTED, message).into());
         }
         let (start, end) = (inner[0].0.start, inner[inner.len() - 1].0.end);
         let sql = Sql { text: text[start..end].to_string(), offset: text[..start].chars().count() };
-        let mut answers = self.run_sql(&sql, Arguments::default()).await?.into_iter();
+        let mut results = self.run_sql(&sql, Arguments::default()).await?.into_iter();
         if is_block {
             self.link.replies.complete("BEGIN");
         }
-        // All statements of DDL have one answer together.
+        // A group of DDL statements produces a single result.
         for (_, command) in inner {
-            if let Some(cursor) = self.answer(command, answers.next()) {
+            if let Some(cursor) = self.handle_result(command, results.next()) {
                 self.send_all(cursor).await?;
             }
         }
@@ -99,9 +100,9 @@ impl Session {
         Ok(())
     }
 
-    /// Tells the client of a change, or gives the rows that it is to get.
-    fn answer(&mut self, command: &Command, answer: Option<StatementResult>) -> Option<Cursor> {
-        let rows = match answer {
+    /// Returns a cursor if the result has rows. Otherwise sends the command tag.
+    fn handle_result(&mut self, command: &Command, result: Option<StatementResult>) -> Option<Cursor> {
+        let rows = match result {
             Some(StatementResult::Rows { rows, memory, .. }) => {
                 return Some(Cursor::new(rows, memory, "SELECT"));
             }
@@ -118,20 +119,21 @@ impl Session {
             PortalState::Open(cursor) => cursor.unread_rows(),
             _ => 0,
         });
-        let most = limits::POSTGRES_UNREAD_ROWS_MAX;
-        if unread.sum::<usize>() > most {
-            let message =
-                format!("the cursors of this connection hold more than {most} rows: read or close them");
+        let limit = limits::POSTGRES_UNREAD_ROWS_MAX;
+        if unread.sum::<usize>() > limit {
+            let message = format!(
+                "open cursors on this connection hold more than {limit} unread rows; fetch or close them"
+            );
             return Err(Error::new(code::LIMIT_EXCEEDED, message));
         }
         match self.run_sql(sql, arguments).await?.pop() {
             Some(StatementResult::Rows { rows, memory, .. }) => Ok(Cursor::new(rows, memory, "SELECT")),
-            _ => Err(Error::new(code::SYNTAX, "the statement gives no rows")),
+            _ => Err(Error::new(code::SYNTAX, "statement does not return rows")),
         }
     }
 
-    /// Gives the rows of a statement that has some for its portal; any other is answered here.
-    pub(super) async fn carry_out(
+    /// Executes a command. Returns a cursor if it produces rows, and otherwise writes the response itself.
+    pub(super) async fn run_command(
         &mut self,
         command: &Command,
         arguments: Arguments,
@@ -144,9 +146,9 @@ impl Session {
             Command::Query(sql) => return Ok(Some(self.select(sql, arguments).await?)),
             Command::Change { sql, .. } => {
                 self.transaction.check_writable(&self.settings)?;
-                let answer = self.run_sql(sql, arguments).await?.pop();
+                let result = self.run_sql(sql, arguments).await?.pop();
                 self.batch_writes += 1;
-                return Ok(self.answer(command, answer));
+                return Ok(self.handle_result(command, result));
             }
             Command::Copy { query, options } => {
                 self.select(query, arguments)
@@ -156,10 +158,10 @@ impl Session {
             }
             Command::Declare { name, query, is_binary, is_held } => {
                 if !is_held && !self.transaction.is_open() {
-                    let message = "a cursor needs a transaction block, or WITH HOLD";
+                    let message = "DECLARE CURSOR requires a transaction block or WITH HOLD";
                     return Err(Error::new(code::NO_TRANSACTION, message).into());
                 }
-                self.check_portal(name, 0)?;
+                self.reserve_portal(name, 0)?;
                 let mut cursor = self.select(query, arguments).await?;
                 cursor.formats = Formats(vec![if *is_binary { Format::Binary } else { Format::Text }]);
                 let formats = cursor.formats.clone();
@@ -188,15 +190,15 @@ impl Session {
                 )));
             }
             _ => {
-                let tag = self.change_session(command)?;
+                let tag = self.run_session_command(command)?;
                 self.link.replies.complete(tag);
             }
         }
         Ok(None)
     }
 
-    /// Carries out a statement that has nothing but its tag for an answer.
-    fn change_session(&mut self, command: &Command) -> Result<&'static str> {
+    /// Executes a command that only affects session state, and returns its command tag.
+    fn run_session_command(&mut self, command: &Command) -> Result<&'static str> {
         Ok(match command {
             Command::Close(Some(name)) => {
                 self.portals.remove(name).ok_or_else(|| unknown_portal(name))?;
@@ -239,8 +241,8 @@ impl Session {
                 outcome.warning.into_iter().for_each(|(code, text)| self.link.replies.warning(code, text));
                 outcome.tag
             }
-            Command::Nothing(tag) => tag,
-            _ => unreachable!("`carry_out` has the others"),
+            Command::NoOp(tag) => tag,
+            _ => unreachable!("`run_command` handles all other commands"),
         })
     }
 
@@ -258,10 +260,11 @@ impl Session {
         })
     }
 
-    /// The columns of a statement that the session answers itself. One that will fail has none.
-    pub(super) fn own_columns(&self, command: &Command) -> Option<Vec<Column>> {
+    /// Returns the result columns of SHOW or FETCH. Returns `None` for other commands and for ones that would
+    /// fail.
+    pub(super) fn session_command_columns(&self, command: &Command) -> Option<Vec<Column>> {
         match command {
-            Command::Show(name) => self.show(name).ok().map(|answer| answer.columns),
+            Command::Show(name) => self.show(name).ok().map(|result| result.columns),
             Command::Fetch { name, is_move: false, .. } => match &self.portals.get(name)?.state {
                 PortalState::Open(cursor) => Some(cursor.columns.clone()),
                 _ => None,

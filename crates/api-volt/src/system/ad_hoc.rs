@@ -1,6 +1,7 @@
-//! `@AdHoc(sql [, values of its ?])`, `@Explain`, `@ExplainProc` and `@ExplainView`: their parameters, and
-//! the answers and refusals of [`tollgate_services::sql`] as VoltDB's clients know them. A text of several
-//! statements is answered with a table for each. It never knows how SQL is run.
+//! The `@AdHoc(sql [, parameters...])`, `@Explain`, `@ExplainProc` and `@ExplainView` system procedures.
+//!
+//! This module decodes the parameters, calls [`tollgate_services::sql`] and converts its results and errors
+//! to VoltDB's format. The response has one table per statement.
 
 use super::state::SystemState;
 use crate::system_tables::ResultTables;
@@ -18,33 +19,33 @@ use tollgate_sql::{
 };
 use tollgate_sys::{memory_pool::Reservation, offload};
 
-/// What a response has besides its tables.
+/// The space reserved in a response frame for everything except the tables.
 const HEAD_BYTES_MAX: usize = 1024;
 
-/// `params`: the call's parameter set; `timeout_ms`: how long reading may take, if the caller says so.
-pub(super) async fn answer(
-    front: &SystemState,
+/// Executes `@AdHoc` with the encoded parameter set `params`. A positive `timeout_ms` sets the query timeout.
+pub(super) async fn execute(
+    state: &SystemState,
     caller: &Caller,
     params: &[u8],
     timeout_ms: Option<i32>,
     cancellation: &Cancellation,
 ) -> Result<ResultTables, SystemError> {
-    let (request, _memory) = decode(front, params).await?;
+    let (request, _memory) = decode(state, params).await?;
     let mut request = Request { cancellation: cancellation.clone(), ..request };
     if let Some(ms) = timeout_ms.and_then(|ms| u64::try_from(ms).ok()).filter(|&ms| ms > 0) {
         request.timeout = Some(Duration::from_millis(ms));
     }
-    let answers = sql::run(&front.context.sql, caller, request).await?;
-    let bytes = |answer: &StatementResult| match answer {
+    let results = sql::run(&state.context.sql, caller, request).await?;
+    let bytes = |result: &StatementResult| match result {
         StatementResult::Rows { rows, .. } if rows.rows.len() > 100 => usize::MAX,
         StatementResult::Rows { rows, .. } => rows.rows.iter().flatten().map(Datum::bytes).sum(),
         _ => 0,
     };
-    let bytes = answers.iter().map(bytes).fold(0, usize::saturating_add);
-    offload::if_large(bytes, async { tables(answers) }).await
+    let bytes = results.iter().map(bytes).fold(0, usize::saturating_add);
+    offload::if_large(bytes, async { tables(results) }).await
 }
 
-/// What is explained.
+/// The kind of object to explain.
 #[derive(Clone, Copy)]
 pub(super) enum Subject {
     Statements,
@@ -52,20 +53,20 @@ pub(super) enum Subject {
     View,
 }
 
-/// A table of the plan's lines for each statement.
+/// Returns one table per statement, with a row for each line of the query plan.
 pub(super) async fn explain(
-    front: &SystemState,
+    state: &SystemState,
     caller: &Caller,
     subject: Subject,
     params: &[u8],
     cancellation: &Cancellation,
 ) -> Result<ResultTables, SystemError> {
-    let (Request { text: given, .. }, _memory) = decode(front, params).await?;
+    let (Request { text: given, .. }, _memory) = decode(state, params).await?;
     let text = match subject {
         Subject::Statements => given,
         Subject::View => format!("SELECT * FROM \"{}\"", given.replace('"', "\"\"")),
         Subject::Procedure => {
-            let registry = front.context.router.registry();
+            let registry = state.context.router.registry();
             let declared = registry
                 .catalog()
                 .procedures
@@ -73,11 +74,13 @@ pub(super) async fn explain(
                 .find(|declared| declared.name.eq_ignore_ascii_case(&given));
             let text = declared.and_then(|declared| declared.statements().map(String::from));
             text.ok_or_else(|| {
-                SystemError::graceful(format!("there is no procedure {given:.80} that is written in SQL"))
+                SystemError::graceful(format!(
+                    "procedure {given:.80} does not exist or is not a SQL procedure"
+                ))
             })?
         }
     };
-    let statements = front.context.sql.plan_slots.clone().run(move || {
+    let statements = state.context.sql.plan_slots.clone().run(move || {
         // One statement beyond the limit is enough for the text to be rejected.
         lexer::statements(&text)
             .take(STATEMENTS_MAX + 1)
@@ -85,7 +88,7 @@ pub(super) async fn explain(
             .collect::<String>()
     });
     let description = sql::describe(
-        &front.context.sql,
+        &state.context.sql,
         caller,
         Request { cancellation: cancellation.clone(), ..Request::new(statements.await?) },
     )
@@ -97,29 +100,30 @@ pub(super) async fn explain(
             .map(|rows| StatementResult::Rows {
                 rows,
                 age: Duration::ZERO,
-                memory: front.context.memory_pool.reservation(),
+                memory: state.context.memory_pool.reservation(),
             })
             .collect(),
     )
 }
 
-fn tables(answers: Vec<StatementResult>) -> Result<ResultTables, SystemError> {
+fn tables(results: Vec<StatementResult>) -> Result<ResultTables, SystemError> {
     let mut tables = ResultTables::new();
-    for answer in answers {
-        tables = match answer {
+    for result in results {
+        tables = match result {
             StatementResult::Rows { rows, .. } => with_rows(tables, &rows),
             StatementResult::Change { rows, .. } => tables.and(ResultTables::modified(rows as i64)),
             StatementResult::SchemaChange => tables.and(ResultTables::status_ok()),
         };
         if tables.tables().bytes.len() > FRAME_BYTES_MAX - HEAD_BYTES_MAX {
-            let text = "the results together are longer than 50 MiB: narrow them by WHERE or LIMIT (all statements are done)";
+            let text = "all statements were executed, but their combined results exceed 50 MiB; narrow them with \
+                 WHERE or LIMIT";
             return Err(StatementError::from(SqlError::new(ErrorKind::Limit, text)).into());
         }
     }
     Ok(tables)
 }
 
-/// It stops at the row that no response can carry.
+/// Appends a result set as a table, stopping early once it exceeds the maximum frame size.
 fn with_rows(tables: ResultTables, ResultSet { columns, rows }: &ResultSet) -> ResultTables {
     let header = TableHeader::new(columns.iter().map(|column| (column.name.as_str(), column.column_type())));
     tables.with_header(&header, |table| {
@@ -136,34 +140,35 @@ fn with_rows(tables: ResultTables, ResultSet { columns, rows }: &ResultSet) -> R
 }
 
 /// Reserves memory for the decoded parameters, and decodes them.
-async fn decode(front: &SystemState, params: &[u8]) -> Result<(Request, Reservation), SystemError> {
+async fn decode(state: &SystemState, params: &[u8]) -> Result<(Request, Reservation), SystemError> {
     let decode = async {
         let values = ParamReader::new(params).into_iter().flatten().map_while(Result::ok);
         let datums: usize =
             values.map(|value| if let RawParam::Array(array) = value { array.count() } else { 1 }).sum();
-        let memory = front.context.memory_pool.try_reserve(params.len() + datums * size_of::<Datum>())?;
+        let memory = state.context.memory_pool.try_reserve(params.len() + datums * size_of::<Datum>())?;
         Ok((read_params(params)?, memory))
     };
     offload::if_large(params.len(), decode).await
 }
 
-/// The text, and the values of its `?`.
+/// Decodes the SQL string and the values of its `?` placeholders.
 fn read_params(params: &[u8]) -> Result<Request, SystemError> {
     let malformed = |error| SystemError::graceful(format!("@AdHoc: {error}"));
     let mut reader = ParamReader::new(params).map_err(malformed)?;
     let count = reader.total().saturating_sub(1);
     if count > PARAMETERS_MAX {
         return Err(SystemError::graceful(format!(
-            "@AdHoc: {count} values were given, {PARAMETERS_MAX} are allowed"
+            "@AdHoc: got {count} values, but the limit is {PARAMETERS_MAX}"
         )));
     }
     let text = reader.next_param().map_err(malformed)?.and_then(|param| param.as_str());
-    let text = text.ok_or_else(|| SystemError::graceful("@AdHoc takes a statement of SQL as text"))?;
+    let text =
+        text.ok_or_else(|| SystemError::graceful("@AdHoc: the first parameter must be a SQL string"))?;
     let mut values: Vec<Datum> = Vec::with_capacity(count);
     while let Some(param) = reader.next_param().map_err(malformed)? {
-        let refused =
+        let invalid =
             |reason| SystemError::graceful(format!("@AdHoc: parameter {}: {reason}", values.len() + 1));
-        values.push(datum_of(&param, SqlType::Unknown).map_err(refused)?);
+        values.push(datum_of(&param, SqlType::Unknown).map_err(invalid)?);
     }
     reader.finish().map_err(malformed)?;
     Ok(Request { values, ..Request::new(text) })
@@ -175,7 +180,7 @@ mod tests {
     use tollgate_schema::codec::ParamWriter;
 
     #[test]
-    fn values_follow_the_text() {
+    fn read_params_decodes_sql_and_placeholder_values() {
         let params = |fill: &dyn Fn(&mut ParamWriter<'_>)| {
             let mut out = Vec::new();
             let mut writer = ParamWriter::new(&mut out);
@@ -189,7 +194,7 @@ mod tests {
             vec![Datum::Integer(7), Datum::Null, Datum::Null, Datum::Array([Datum::Integer(1)].into())];
         assert_eq!(read, Ok(("SELECT ?".to_string(), values)));
         assert!(params(&|_| ()).is_err());
-        assert!(params(&|p| _ = p.put_i32(1)).unwrap_err().text.contains("as text"));
+        assert!(params(&|p| _ = p.put_i32(1)).unwrap_err().text.contains("must be a SQL string"));
         let many = params(&|p| {
             p.put_str("SELECT ?");
             (0..=PARAMETERS_MAX).for_each(|_| _ = p.put_i8(1));

@@ -15,12 +15,13 @@ use tollgate_services::status::{
     node_status::MachineStatus,
 };
 
-/// Who leads what. Without a known leader it is this node, where calls wait for one.
-pub(super) fn topology(front: &SystemState) -> ClusterInfo {
-    let context = &front.context;
-    let host = context.replication.leadership().other.map_or(context.identity.host_id(), host_id);
+/// Returns the cluster topology. If no leader is known, this node is reported as the leader, because it holds
+/// calls until one is elected.
+pub(super) fn topology(state: &SystemState) -> ClusterInfo {
+    let context = &state.context;
+    let host = context.replication.leadership().remote_leader.map_or(context.identity.host_id(), host_id);
     let mut nodes = match &context.cluster {
-        Some(cluster) => cluster.for_clients().into_iter().map(node_of).collect(),
+        Some(cluster) => cluster.advertised_nodes().into_iter().map(node_of).collect(),
         None => {
             vec![NodeInfo { host_id: host, start_ms: context.identity.started_ms, ..NodeInfo::default() }]
         }
@@ -29,7 +30,7 @@ pub(super) fn topology(front: &SystemState) -> ClusterInfo {
     let partition = PartitionInfo { leader: host, replicas: nodes.iter().map(|node| node.host_id).collect() };
     ClusterInfo {
         cluster_id: 0,
-        is_secured: !context.security.is_open(),
+        is_secured: !context.security.is_auth_disabled(),
         start_ms: context.identity.cluster_start_ms,
         coordinator: host,
         k_factor: nodes.len().saturating_sub(1) as u16,
@@ -38,16 +39,16 @@ pub(super) fn topology(front: &SystemState) -> ClusterInfo {
     }
 }
 
-/// Everything of the cluster, as one client sees it. `local`: the address that client connected to, for that
-/// is one it can reach, whatever the node listens on.
-pub(super) fn cluster(front: &SystemState, local: SocketAddr) -> ClusterInfo {
-    let mut cluster = topology(front);
-    let own = cluster.nodes.iter_mut().filter(|node| node.host_id == front.context.identity.host_id());
-    own.for_each(|node| *node = NodeInfo { start_ms: node.start_ms, ..this_node(front, local) });
+/// Returns the cluster topology with full details for this node. `local` is the address that the client
+/// connected to. It is advertised instead of the listen address because the client can reach it.
+pub(super) fn cluster(state: &SystemState, local: SocketAddr) -> ClusterInfo {
+    let mut cluster = topology(state);
+    let own = cluster.nodes.iter_mut().filter(|node| node.host_id == state.context.identity.host_id());
+    own.for_each(|node| *node = NodeInfo { start_ms: node.start_ms, ..this_node(state, local) });
     cluster
 }
 
-/// What clients need to connect to a node.
+/// Returns the addresses and version of a cluster member.
 fn node_of(profile: Profile) -> NodeInfo {
     NodeInfo {
         host_id: host_id(profile.member),
@@ -66,8 +67,8 @@ fn node_of(profile: Profile) -> NodeInfo {
     }
 }
 
-fn this_node(front: &SystemState, local: SocketAddr) -> NodeInfo {
-    let context: &SystemContext = &front.context;
+fn this_node(state: &SystemState, local: SocketAddr) -> NodeInfo {
+    let context: &SystemContext = &state.context;
     let listen = context.config.listen.volt.ip();
     let machine = MachineStatus::gather(&context.config);
     let paused = context.router.is_paused();
@@ -77,7 +78,7 @@ fn this_node(front: &SystemState, local: SocketAddr) -> NodeInfo {
         ip_address: local.ip().to_canonical().to_string(),
         client_interface: interface(listen),
         client_port: local.port(),
-        // There is one port for everything: who looks for the administrators' finds it here.
+        // There is no separate admin port.
         admin_port: local.port(),
         http_port: context.identity.addresses.http.port(),
         kafka_port: context.identity.addresses.kafka.port(),
@@ -92,22 +93,22 @@ fn this_node(front: &SystemState, local: SocketAddr) -> NodeInfo {
     }
 }
 
-/// Empty for all interfaces.
+/// Formats a listen address. The wildcard address becomes an empty string.
 fn interface(listen: IpAddr) -> String {
     if listen.is_unspecified() { String::new() } else { listen.to_string() }
 }
 
-/// What clients are shown: system procedures are not listed.
+/// Lists the procedures shown to clients, which excludes system procedures.
 pub(super) fn procedures(registry: &Registry) -> Vec<ProcedureInfo> {
-    let shown = registry.named().filter(|p| !p.procedure.name.starts_with('@'));
-    shown.map(|p| procedure_info(&p.procedure)).collect()
+    let visible = registry.named().filter(|p| !p.procedure.name.starts_with('@'));
+    visible.map(|p| procedure_info(&p.procedure)).collect()
 }
 
 fn procedure_info(procedure: &Procedure) -> ProcedureInfo {
     let routing = match procedure.kind {
         Kind::Single { parameter } => Routing::Partitioned { parameter },
         Kind::Directed => Routing::Directed,
-        // To clients it is the same: any node will do.
+        // Clients can send both kinds to any node.
         Kind::Anywhere | Kind::Multi => Routing::Everywhere,
     };
     let param = |p: &Parameter| ParamInfo { name: p.name.clone(), param_type: p.column_type, array: false };
@@ -119,44 +120,61 @@ fn procedure_info(procedure: &Procedure) -> ProcedureInfo {
     }
 }
 
-/// The configuration: name, value, description.
+/// Returns the main configuration settings as (name, value, description).
 pub(super) fn settings(config: &Config) -> Vec<(String, String, String)> {
-    let setting = |name: &str, value: String, meaning: &str| (name.to_string(), value, meaning.to_string());
+    let setting =
+        |name: &str, value: String, description: &str| (name.to_string(), value, description.to_string());
     let durability = format!("{:?}", config.durability).to_lowercase();
     vec![
-        setting("data_dir", config.data_dir.display().to_string(), "where the log and the snapshots are"),
-        setting("partitions", config.partitions.to_string(), "fixed when the data directory is made"),
+        setting(
+            "data_dir",
+            config.data_dir.display().to_string(),
+            "directory for the write-ahead log and snapshots",
+        ),
+        setting(
+            "partitions",
+            config.partitions.to_string(),
+            "partition count, fixed when the data directory is created",
+        ),
         setting("executors", config.executor_count().to_string(), "threads that run procedures"),
-        setting("durability", durability, "what a reply waits for"),
+        setting("durability", durability, "durability level required before replying"),
         setting(
             "sync_interval_ms",
             config.sync_interval_ms.to_string(),
-            "longest loss with durability async",
+            "maximum data loss window with async durability",
         ),
-        setting("listen.volt", config.listen.volt.to_string(), "the port of VoltDB's clients"),
-        setting("listen.http", config.listen.http.to_string(), "the port of HTTP"),
-        setting("limits.connections", config.limits.connections.to_string(), "connections at once"),
+        setting("listen.volt", config.listen.volt.to_string(), "VoltDB protocol listen address"),
+        setting("listen.http", config.listen.http.to_string(), "HTTP listen address"),
+        setting(
+            "limits.connections",
+            config.limits.connections.to_string(),
+            "maximum concurrent connections",
+        ),
         setting(
             "limits.memory_bytes",
             config.limits.memory_bytes.to_string(),
-            "0: four fifths of the machine's",
+            "memory limit; 0 means 80% of system memory",
         ),
         setting(
             "limits.disk_free_bytes",
             config.limits.disk_free_bytes.to_string(),
-            "left alone on the disk",
+            "minimum free disk space",
         ),
         setting(
             "limits.stream_rows",
             config.limits.stream_rows.to_string(),
-            "kept by a stream in a partition",
+            "rows retained per stream and partition",
         ),
         setting("snapshot.log_bytes", config.snapshot.log_bytes.to_string(), "log growth between snapshots"),
         setting(
             "snapshot.bytes_per_second",
             config.snapshot.bytes_per_second.to_string(),
-            "how fast snapshots are written; 0: no limit",
+            "snapshot write rate limit; 0 means unlimited",
         ),
-        setting("log.segment_bytes", config.log.segment_bytes.to_string(), "size of a file of the log"),
+        setting(
+            "log.segment_bytes",
+            config.log.segment_bytes.to_string(),
+            "size of a write-ahead log segment",
+        ),
     ]
 }

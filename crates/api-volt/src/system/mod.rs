@@ -1,12 +1,10 @@
-//! System procedures, whose names begin with `@`: answered by the front end, from what the node publishes and
-//! from frozen views, never by an executor's turn. What is quick is answered at once, so that `@Ping` waits
-//! for nothing; what waits or computes has a task of its own and a slot.
+//! System procedures, whose names start with `@`.
 //!
-//! In reading order: [`state`], what all connections share; [`subscribers`], who is told of changes;
-//! [`info`] and [`stats`], what is gathered; [`operations`], what operators ask for; [`ad_hoc`], SQL. The
-//! result tables are defined in [`crate::system_tables`].
+//! They run in the front end, using the node's published status and read snapshots, so they do not queue
+//! behind transactions. Cheap ones such as `@Ping` run inline on the network thread. The others run in a
+//! separate task and move blocking work to Tokio's blocking pool.
 //!
-//! Runs on: net threads, and tokio's blocking threads for what is slow.
+//! The result tables are defined in [`crate::system_tables`].
 
 mod ad_hoc;
 mod info;
@@ -16,7 +14,7 @@ mod stats;
 mod subscribers;
 
 pub use state::SystemState;
-pub use stats::answer_node;
+pub use stats::serve_peer_statistics;
 
 use crate::{
     system_tables::{
@@ -51,18 +49,18 @@ use tollgate_services::{
 };
 use tollgate_sys::{clock, offload};
 
-/// The system procedures as one connection calls them.
+/// The system procedure handler of one connection.
 pub(crate) struct SystemCalls {
     scope: Scope,
     sink: Arc<ConnectionSink>,
 }
 
-/// Where a call comes from.
+/// The context in which a system procedure is called.
 struct Scope {
-    front: Arc<SystemState>,
-    /// The address it connected to.
+    state: Arc<SystemState>,
+    /// The server address that the client connected to.
     local: SocketAddr,
-    /// `None`: a caller without a connection of this port, which nobody can tell of changes.
+    /// `None` if the caller has no VoltDB connection to push notifications to.
     subscriber: Option<Arc<Subscriber>>,
 }
 
@@ -89,26 +87,29 @@ impl SystemProcedures for SystemState {
     ) -> Pin<Box<dyn Future<Output = Vec<u8>> + Send + 'a>> {
         Box::pin(async move {
             let Ok(call) = Invocation::read(&invocation) else { return Vec::new() };
-            let scope = Scope { front: self, local, subscriber: None };
+            let scope = Scope { state: self, local, subscriber: None };
             let outcome = match scope.begin(caller, &call) {
-                Answer::Now(outcome) => outcome,
-                Answer::Later(slow) => slow.run(&scope.front, caller, local, &invocation, cancellation).await,
+                Dispatch::Ready(outcome) => outcome,
+                Dispatch::Deferred(slow) => {
+                    slow.run(&scope.state, caller, local, &invocation, cancellation).await
+                }
             };
-            written(call.handle, outcome)
+            encode_response(call.handle, outcome)
         })
     }
 }
 
-/// Whether a node answers that procedure itself although another one leads.
-pub(crate) fn is_about_this_node(name: &str) -> bool {
-    const OWN: [&str; 5] = ["@Ping", "@Subscribe", "@Statistics", "@SystemInformation", "@SnapshotSave"];
-    name.starts_with('@') && OWN.iter().any(|own| own.eq_ignore_ascii_case(name))
+/// Returns whether a follower runs this procedure itself instead of forwarding it to the leader.
+pub(crate) fn is_node_local(name: &str) -> bool {
+    const NODE_LOCAL: [&str; 5] =
+        ["@Ping", "@Subscribe", "@Statistics", "@SystemInformation", "@SnapshotSave"];
+    name.starts_with('@') && NODE_LOCAL.iter().any(|local_name| local_name.eq_ignore_ascii_case(name))
 }
 
-/// What is answered at once, or what has to be waited for.
-enum Answer {
-    Now(Result<ResultTables, SystemError>),
-    Later(AsyncProcedure),
+/// An immediate result, or a procedure that must run asynchronously.
+enum Dispatch {
+    Ready(Result<ResultTables, SystemError>),
+    Deferred(AsyncProcedure),
 }
 
 /// System procedures that wait for executors, are CPU-intensive, or perform disk I/O.
@@ -125,29 +126,32 @@ enum AsyncProcedure {
 
 impl SystemCalls {
     pub(crate) fn new(
-        front: Arc<SystemState>,
+        state: Arc<SystemState>,
         sink: Arc<ConnectionSink>,
         client: Arc<ConnectionMetrics>,
     ) -> SystemCalls {
-        let subscriber = Some(front.subscribers.add(sink.clone()));
-        SystemCalls { scope: Scope { front, local: client.local, subscriber }, sink }
+        let subscriber = Some(state.subscribers.add(sink.clone()));
+        SystemCalls { scope: Scope { state, local: client.local, subscriber }, sink }
     }
 
-    /// Answers one call, perhaps later. `frame`: a frame's body that was read as an invocation before.
-    pub(crate) fn answer(&self, caller: &Caller, frame: Bytes, received_us: u64) {
+    /// Runs a call, inline or in a new task, and sends its response. `frame` is a validated invocation
+    /// without its length prefix.
+    pub(crate) fn respond(&self, caller: &Caller, frame: Bytes, received_us: u64) {
         let Ok(call) = Invocation::read(&frame) else { return };
         let handle = call.handle;
         match self.scope.begin(caller, &call) {
-            Answer::Now(outcome) => self.sink.send(written(handle, outcome), &[Arrival::one(received_us)]),
-            Answer::Later(slow) => {
-                let (front, local, sink) = (self.scope.front.clone(), self.scope.local, self.sink.clone());
+            Dispatch::Ready(outcome) => {
+                self.sink.send(encode_response(handle, outcome), &[Arrival::one(received_us)])
+            }
+            Dispatch::Deferred(slow) => {
+                let (state, local, sink) = (self.scope.state.clone(), self.scope.local, self.sink.clone());
                 let caller = caller.clone();
                 tokio::spawn(offload::task(async move {
                     let request =
                         sink.channel.as_ref().map(|it| forwarded::Request::new(it, handle as u64, None));
-                    let work = slow.run(&front, &caller, local, &frame, &sink.cancellation);
+                    let work = slow.run(&state, &caller, local, &frame, &sink.cancellation);
                     let outcome = forwarded::scope(request, work).await;
-                    sink.send(written(handle, outcome), &[Arrival::one(received_us)]);
+                    sink.send(encode_response(handle, outcome), &[Arrival::one(received_us)]);
                 }));
             }
         }
@@ -155,99 +159,99 @@ impl SystemCalls {
 }
 
 impl Scope {
-    fn begin(&self, caller: &Caller, call: &Invocation<'_>) -> Answer {
+    fn begin(&self, caller: &Caller, call: &Invocation<'_>) -> Dispatch {
         let name = NAMES.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(call.name));
         let Some((name, procedure)) = name else {
-            return Answer::Now(Err(unknown(call.name)));
+            return Dispatch::Ready(Err(unknown(call.name)));
         };
-        if let Err(denial) = procedure.check(caller, name, call.params) {
-            return Answer::Now(Err(denial.into()));
+        if let Err(denial) = procedure.authorize(caller, name, call.params) {
+            return Dispatch::Ready(Err(denial.into()));
         }
         let outcome = match procedure {
             SystemProcedure::Ping => Ok(ResultTables::new()),
             SystemProcedure::Subscribe => {
-                subscribe::answer(call.params).inspect(|_| self.told(Subscriber::subscribe))
+                subscribe::respond(call.params).inspect(|_| self.with_subscriber(Subscriber::subscribe))
             }
             SystemProcedure::Statistics => match statistics::Request::read(call.params) {
                 Ok(request) if self.is_slow(request) => {
-                    return Answer::Later(AsyncProcedure::Statistics(request));
+                    return Dispatch::Deferred(AsyncProcedure::Statistics(request));
                 }
                 Ok(request) => Ok(self.statistics(request)),
                 Err(error) => Err(error),
             },
             SystemProcedure::SystemInformation => information::Selector::read(call.params).map(|selector| {
-                let cluster = info::cluster(&self.front, self.local);
-                information::answer(selector, &cluster, clock::wall_us() / 1000)
+                let cluster = info::cluster(&self.state, self.local);
+                information::respond(selector, &cluster, clock::wall_us() / 1000)
             }),
             SystemProcedure::SystemCatalog => match catalog::Selector::read(call.params) {
-                Ok(catalog::Selector::Columns) => return Answer::Later(AsyncProcedure::Columns),
+                Ok(catalog::Selector::Columns) => return Dispatch::Deferred(AsyncProcedure::Columns),
                 selector => selector.map(|selector| self.catalog(selector)),
             },
             SystemProcedure::GetPartitionKeys => {
-                partition_keys::answer(call.params, self.front.context.router.ring())
+                partition_keys::respond(call.params, self.state.context.router.ring())
             }
             SystemProcedure::Pause(pause) => {
-                operations::pause(&self.front.context, pause);
-                return Answer::Later(AsyncProcedure::ConfirmPause(pause));
+                operations::pause(&self.state.context, pause);
+                return Dispatch::Deferred(AsyncProcedure::ConfirmPause(pause));
             }
-            SystemProcedure::Slow(slow) => return Answer::Later(slow()),
-            SystemProcedure::Refused(why) => Err(SystemError::graceful(format!("{name}: {why}"))),
+            SystemProcedure::Slow(slow) => return Dispatch::Deferred(slow()),
+            SystemProcedure::Unsupported(reason) => Err(SystemError::graceful(format!("{name}: {reason}"))),
         };
-        Answer::Now(outcome)
+        Dispatch::Ready(outcome)
     }
 
-    /// Whether executors or other nodes have to be asked, or much is to be computed.
+    /// Returns whether the request is CPU-intensive or must query executors or other nodes.
     fn is_slow(&self, request: statistics::Request) -> bool {
         match request.selector {
             Selector::Topo => request.flag,
             Selector::PartitionCount => false,
             Selector::Latency | Selector::LiveClients | Selector::Limits | Selector::IoStats => {
-                self.front.context.cluster.is_some()
+                self.state.context.cluster.is_some()
             }
             _ => true,
         }
     }
 
-    fn told(&self, what: impl FnOnce(&Subscriber)) {
+    fn with_subscriber(&self, action: impl FnOnce(&Subscriber)) {
         if let Some(subscriber) = &self.subscriber {
-            what(subscriber);
+            action(subscriber);
         }
     }
 
     fn statistics(&self, request: statistics::Request) -> ResultTables {
-        let cluster = info::cluster(&self.front, self.local);
+        let cluster = info::cluster(&self.state, self.local);
         if request.selector == Selector::Topo {
-            self.told(|subscriber| subscriber.was_told_topology(&cluster));
+            self.with_subscriber(|subscriber| subscriber.mark_topology_sent(&cluster));
         }
-        let stats = stats::gather(&self.front, request);
-        statistics::answer(request, &cluster, self.front.context.router.ring(), &stats)
+        let stats = stats::gather(&self.state, request);
+        statistics::respond(request, &cluster, self.state.context.router.ring(), &stats)
     }
 
     fn catalog(&self, selector: catalog::Selector) -> ResultTables {
-        let context = &self.front.context;
+        let context = &self.state.context;
         if selector == catalog::Selector::Procedures {
-            self.told(|subscriber| subscriber.was_told_procedures(&self.front.procedures()));
+            self.with_subscriber(|subscriber| subscriber.mark_procedures_sent(&self.state.procedures()));
         }
         let settings = info::settings(&context.config);
-        catalog::answer(selector, context.router.registry().catalog(), &self.front.procedures(), &settings)
+        catalog::respond(selector, context.router.registry().catalog(), &self.state.procedures(), &settings)
     }
 }
 
 impl AsyncProcedure {
-    /// `frame`: the call's, read before.
+    /// Runs the procedure. `frame` must be a valid invocation.
     async fn run(
         self,
-        front: &Arc<SystemState>,
+        state: &Arc<SystemState>,
         caller: &Caller,
         local: SocketAddr,
         frame: &Bytes,
         cancellation: &Cancellation,
     ) -> Result<ResultTables, SystemError> {
         match self {
-            AsyncProcedure::Statistics(request) => stats::answer(front, local, request).await,
+            AsyncProcedure::Statistics(request) => stats::respond(state, local, request).await,
             AsyncProcedure::Columns => {
-                let scope = Scope { front: front.clone(), local, subscriber: None };
-                Ok(front
+                let scope = Scope { state: state.clone(), local, subscriber: None };
+                Ok(state
                     .context
                     .sql
                     .plan_slots
@@ -256,22 +260,22 @@ impl AsyncProcedure {
                     .await?)
             }
             AsyncProcedure::Explain(subject) => {
-                let call = Invocation::read(frame).expect("it was read before");
-                ad_hoc::explain(front, caller, subject, call.params, cancellation).await
+                let call = Invocation::read(frame).expect("the invocation was already validated");
+                ad_hoc::explain(state, caller, subject, call.params, cancellation).await
             }
             AsyncProcedure::AdHoc => {
-                let call = Invocation::read(frame).expect("it was read before");
-                ad_hoc::answer(front, caller, call.params, call.query_timeout_ms, cancellation).await
+                let call = Invocation::read(frame).expect("the invocation was already validated");
+                ad_hoc::execute(state, caller, call.params, call.query_timeout_ms, cancellation).await
             }
             AsyncProcedure::ConfirmPause(pause) => {
                 let record = caller.begin_change(if pause { "@Pause" } else { "@Resume" }.to_string());
-                record.around(operations::confirm_pause(&front.context, pause)).await
+                record.around(operations::confirm_pause(&state.context, pause)).await
             }
-            AsyncProcedure::Quiesce => operations::quiesce(front).await,
+            AsyncProcedure::Quiesce => operations::quiesce(state).await,
             AsyncProcedure::SnapshotSave => {
                 caller
                     .begin_change("@SnapshotSave".to_string())
-                    .around(operations::snapshot_save(front))
+                    .around(operations::snapshot_save(state))
                     .await
             }
         }
@@ -290,12 +294,13 @@ enum SystemProcedure {
     Pause(bool),
     Slow(fn() -> AsyncProcedure),
     /// An unsupported VoltDB procedure, with the reason.
-    Refused(&'static str),
+    Unsupported(&'static str),
 }
 
 impl SystemProcedure {
-    /// What clients ask by themselves, to find nodes and procedures, needs no permission.
-    fn check(self, caller: &Caller, name: &str, params: &[u8]) -> Result<(), PermissionDenied> {
+    /// Checks the caller's permissions. The calls that client libraries make automatically to discover nodes
+    /// and procedures require only a login.
+    fn authorize(self, caller: &Caller, name: &str, params: &[u8]) -> Result<(), PermissionDenied> {
         let permission = match self {
             SystemProcedure::Statistics => {
                 match statistics::Request::read(params).map(|request| request.selector) {
@@ -319,7 +324,7 @@ impl SystemProcedure {
             | SystemProcedure::SystemInformation
             | SystemProcedure::SystemCatalog
             | SystemProcedure::GetPartitionKeys
-            | SystemProcedure::Refused(_) => None,
+            | SystemProcedure::Unsupported(_) => None,
         };
         match permission {
             Some(permission) => caller.require(permission, format_args!("call {name}")),
@@ -329,9 +334,11 @@ impl SystemProcedure {
     }
 }
 
-const COMPILED_IN: &str = "there are no Java classes here: write procedures in SQL, by CREATE PROCEDURE … AS, or build the server with yours";
-const BY_SIGNAL: &str = "end the server by SIGTERM; it makes everything durable first";
-const BY_ITSELF: &str = "snapshots are the server's own: it loads the newest when it starts";
+const NO_JAVA_CLASSES: &str = "Java classes are not supported; define procedures in SQL with CREATE PROCEDURE … AS, or compile them \
+     into the server";
+const USE_SIGTERM: &str = "not supported; send SIGTERM to shut the server down gracefully";
+const AUTOMATIC_SNAPSHOTS: &str =
+    "not supported; the server manages snapshots automatically and loads the latest one at startup";
 
 const NAMES: [(&str, SystemProcedure); 26] = [
     ("@Ping", SystemProcedure::Ping),
@@ -349,32 +356,37 @@ const NAMES: [(&str, SystemProcedure); 26] = [
     ("@Explain", SystemProcedure::Slow(|| AsyncProcedure::Explain(ad_hoc::Subject::Statements))),
     ("@ExplainProc", SystemProcedure::Slow(|| AsyncProcedure::Explain(ad_hoc::Subject::Procedure))),
     ("@ExplainView", SystemProcedure::Slow(|| AsyncProcedure::Explain(ad_hoc::Subject::View))),
-    ("@UpdateClasses", SystemProcedure::Refused(COMPILED_IN)),
-    ("@UpdateApplicationCatalog", SystemProcedure::Refused(COMPILED_IN)),
+    ("@UpdateClasses", SystemProcedure::Unsupported(NO_JAVA_CLASSES)),
+    ("@UpdateApplicationCatalog", SystemProcedure::Unsupported(NO_JAVA_CLASSES)),
     (
         "@UpdateSettings",
-        SystemProcedure::Refused("settings are read from the configuration file at the start"),
+        SystemProcedure::Unsupported("not supported; edit the configuration file and restart the server"),
     ),
-    ("@UpdateLogging", SystemProcedure::Refused("logging is set by the environment at the start")),
-    ("@SnapshotRestore", SystemProcedure::Refused(BY_ITSELF)),
-    ("@SnapshotScan", SystemProcedure::Refused(BY_ITSELF)),
-    ("@SnapshotDelete", SystemProcedure::Refused(BY_ITSELF)),
-    ("@Shutdown", SystemProcedure::Refused(BY_SIGNAL)),
-    ("@PrepareShutdown", SystemProcedure::Refused(BY_SIGNAL)),
-    ("@StopNode", SystemProcedure::Refused(BY_SIGNAL)),
-    ("@SwapTables", SystemProcedure::Refused("tables cannot be swapped")),
+    (
+        "@UpdateLogging",
+        SystemProcedure::Unsupported(
+            "not supported; logging is configured by environment variables at startup",
+        ),
+    ),
+    ("@SnapshotRestore", SystemProcedure::Unsupported(AUTOMATIC_SNAPSHOTS)),
+    ("@SnapshotScan", SystemProcedure::Unsupported(AUTOMATIC_SNAPSHOTS)),
+    ("@SnapshotDelete", SystemProcedure::Unsupported(AUTOMATIC_SNAPSHOTS)),
+    ("@Shutdown", SystemProcedure::Unsupported(USE_SIGTERM)),
+    ("@PrepareShutdown", SystemProcedure::Unsupported(USE_SIGTERM)),
+    ("@StopNode", SystemProcedure::Unsupported(USE_SIGTERM)),
+    ("@SwapTables", SystemProcedure::Unsupported("swapping tables is not supported")),
 ];
 
 fn unknown(name: &str) -> SystemError {
-    // An outside text as long as it likes is not repeated whole.
+    // The name is untrusted and may be arbitrarily long.
     let shown: String = name.chars().take(NAME_CHARS_SHOWN).collect();
-    let known = NAMES.iter().filter(|(_, known)| !matches!(known, SystemProcedure::Refused(_)));
+    let known = NAMES.iter().filter(|(_, known)| !matches!(known, SystemProcedure::Unsupported(_)));
     let hint = did_you_mean(name, known.map(|(name, _)| *name));
     SystemError { status: Status::UnexpectedFailure, text: format!("Procedure {shown} was not found{hint}") }
 }
 
-/// The response as a frame.
-fn written(handle: i64, outcome: Result<ResultTables, SystemError>) -> Vec<u8> {
+/// Encodes a result or an error as a response frame.
+fn encode_response(handle: i64, outcome: Result<ResultTables, SystemError>) -> Vec<u8> {
     let mut out = Vec::new();
     match &outcome {
         Ok(tables) => response::write_success(&mut out, handle, tables.tables()),

@@ -1,4 +1,4 @@
-//! What operators ask for: `@Quiesce`, `@SnapshotSave`, `@Pause`, `@Resume`.
+//! The administrative procedures `@Quiesce`, `@SnapshotSave`, `@Pause` and `@Resume`.
 
 use super::state::SystemState;
 use crate::{
@@ -10,41 +10,42 @@ use tollgate_config::limits;
 use tollgate_node::calls::volt::SystemError;
 use tollgate_schema::codec::status::Status;
 
-/// Refuses writes until [`pause`] is asked to admit them again, or all nodes have ended.
+/// Pauses or resumes writes. A pause lasts until writes are resumed or all nodes have stopped.
 pub(super) fn pause(context: &SystemContext, pause: bool) {
-    tracing::warn!(pause, "writes are paused or resumed by a client");
+    tracing::warn!(pause, "a client paused or resumed writes");
     context.replication.change(|consensus| consensus.set_paused(pause));
     context.router.pause(pause);
 }
 
-/// The answer to that, once a failover would not undo it.
+/// Waits until the change made by `pause` would survive a failover.
 pub(super) async fn confirm_pause(context: &SystemContext, pause: bool) -> Result<ResultTables, SystemError> {
     match &context.cluster {
         Some(cluster) if !cluster.agree_on_pause(pause).await => {
-            let text = "the outcome is unknown: the other nodes have not confirmed it; please try again";
+            let text =
+                "the outcome is unknown because the other nodes did not confirm the change; retry the call";
             Err(SystemError { status: Status::ResponseUnknown, text: text.to_string() })
         }
         _ => Ok(ResultTables::status_ok()),
     }
 }
 
-/// Waits until everything that was answered, or is on its way to be, is committed and durable: then views of
-/// it can be had.
-pub(super) async fn quiesce(front: &Arc<SystemState>) -> Result<ResultTables, SystemError> {
-    let context = front.context.clone();
-    let longest = Duration::from_millis(limits::QUIESCE_MAX_MS);
-    let frozen =
-        front.context.sql.slots.clone().run(move || context.executors.freeze_all(longest).map(drop)).await?;
-    frozen.map_err(|error| unavailable(&error)).map(|()| ResultTables::status_ok())
+/// Waits until all acknowledged and in-flight transactions are committed and durable. It does so by taking a
+/// read snapshot of every partition, which only succeeds once that is true.
+pub(super) async fn quiesce(state: &Arc<SystemState>) -> Result<ResultTables, SystemError> {
+    let context = state.context.clone();
+    let timeout = Duration::from_millis(limits::QUIESCE_MAX_MS);
+    let outcome =
+        state.context.sql.slots.clone().run(move || context.executors.freeze_all(timeout).map(drop)).await?;
+    outcome.map_err(|error| unavailable(&error)).map(|()| ResultTables::status_ok())
 }
 
-/// Takes a snapshot now and waits for it, whatever the call says of where and how: the server knows its
-/// directory.
-pub(super) async fn snapshot_save(front: &Arc<SystemState>) -> Result<ResultTables, SystemError> {
-    let context = front.context.clone();
-    let taken = front.context.sql.slots.clone().run(move || context.snapshots.take()).await?;
-    let saved = snapshot_save::Saved { error: taken.map_err(|error| unavailable(&error))?.err() };
-    Ok(snapshot_save::answer(front.context.identity.host_id(), &front.hostname, &saved))
+/// Takes a snapshot and waits for it to complete. The call's parameters are ignored, because snapshots are
+/// always written to the data directory.
+pub(super) async fn snapshot_save(state: &Arc<SystemState>) -> Result<ResultTables, SystemError> {
+    let context = state.context.clone();
+    let outcome = state.context.sql.slots.clone().run(move || context.snapshots.take()).await?;
+    let saved = snapshot_save::SnapshotOutcome { error: outcome.map_err(|error| unavailable(&error))?.err() };
+    Ok(snapshot_save::respond(state.context.identity.host_id(), &state.hostname, &saved))
 }
 
 fn unavailable(error: &anyhow::Error) -> SystemError {

@@ -18,15 +18,15 @@ pub struct SystemState {
     /// The procedures that clients can call, with the catalog they were listed for.
     procedures: Mutex<(Arc<Catalog>, Arc<Vec<ProcedureInfo>>)>,
     /// Each executor's counters at the last request for interval statistics.
-    pub(super) counted: Mutex<Vec<Counters>>,
+    pub(super) last_executor_counters: Mutex<Vec<Counters>>,
     /// Each connection's call counters at the last request for interval statistics.
-    pub(super) initiated: Mutex<BTreeMap<(i64, ProcedureId), Calls>>,
+    pub(super) last_connection_counters: Mutex<BTreeMap<(i64, ProcedureId), Calls>>,
 }
 
-/// How often a change of members is looked for; a new leader and new procedures are told at once.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// Looks in an interval of latency and processor time: five seconds.
-const LOOKS_PER_INTERVAL: u32 = 10;
+/// The polling interval for membership changes. Leader and schema changes are pushed immediately.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The number of polls in the five-second sampling interval for latency and CPU usage.
+const POLLS_PER_SAMPLE: u32 = 10;
 
 impl SystemState {
     pub fn new(context: Arc<SystemContext>) -> Arc<SystemState> {
@@ -37,39 +37,39 @@ impl SystemState {
             subscribers: Subscribers::default(),
             hostname: process::hostname(),
             procedures,
-            counted: Mutex::default(),
-            initiated: Mutex::default(),
+            last_executor_counters: Mutex::default(),
+            last_connection_counters: Mutex::default(),
         })
     }
 
-    /// What clients can call.
+    /// Returns the procedures that clients can call. The list is cached until the catalog changes.
     pub(super) fn procedures(&self) -> Arc<Vec<ProcedureInfo>> {
         let registry = self.context.router.registry();
-        let mut known = self.procedures.lock();
-        if !Arc::ptr_eq(&known.0, registry.catalog()) {
-            *known = (registry.catalog().clone(), Arc::new(info::procedures(&registry)));
+        let mut cached = self.procedures.lock();
+        if !Arc::ptr_eq(&cached.0, registry.catalog()) {
+            *cached = (registry.catalog().clone(), Arc::new(info::procedures(&registry)));
         }
-        known.1.clone()
+        cached.1.clone()
     }
 
-    /// Tells subscribers what changed and ends intervals, for ever.
+    /// Pushes changes to subscribers and rolls over the latency and CPU sampling intervals. Never returns.
     pub async fn watch(self: Arc<SystemState>) {
-        let mut every = tokio::time::interval(LOOK_EVERY);
-        let mut looks = 0;
+        let mut ticker = tokio::time::interval(POLL_INTERVAL);
+        let mut polls = 0;
         loop {
             let replication = &self.context.replication;
-            let known = replication.leadership().other;
+            let leader = replication.leadership().remote_leader;
             tokio::select! {
-                _ = every.tick() => looks += 1,
-                () = self.context.schema_changes.next() => {}
-                _ = replication.wait_for(|now| now.other != known) => {}
+                _ = ticker.tick() => polls += 1,
+                () = self.context.schema_changes.next_change() => {}
+                _ = replication.wait_for(|now| now.remote_leader != leader) => {}
             }
             if !self.subscribers.is_empty() {
                 let ring = self.context.router.ring();
-                self.subscribers.tell_changes(&info::topology(&self), &self.procedures(), ring);
+                self.subscribers.push_changes(&info::topology(&self), &self.procedures(), ring);
             }
-            if looks == LOOKS_PER_INTERVAL {
-                looks = 0;
+            if polls == POLLS_PER_SAMPLE {
+                polls = 0;
                 self.context.latency.end_interval(clock::wall_us() / 1000);
                 self.context.process.cpu_load.end_interval();
             }

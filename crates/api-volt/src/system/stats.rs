@@ -1,5 +1,5 @@
-//! What `@Statistics` may be asked about this node, as VoltDB tells it, for one question. In a cluster the
-//! node that is asked has the others gather theirs.
+//! Collects the data for an `@Statistics` call. In a cluster, the node that receives the call also queries
+//! the other nodes.
 
 use super::{info, state::SystemState};
 use crate::{
@@ -35,79 +35,79 @@ use tollgate_services::status::{
 };
 use tollgate_sys::{clock, tls::Stream};
 
-/// Executors are asked for what is newest, but not waited for longer.
+/// The maximum wait for executors to publish fresh statistics.
 const REFRESH_MAX: Duration = Duration::from_secs(1);
-/// Another node sends its question as soon as it is connected.
-const QUESTION_MAX: Duration = Duration::from_secs(3);
+/// The maximum wait for a peer's request, which it sends immediately after connecting.
+const PEER_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The rows of this node, then those of the others that answer, in the order of their host ids.
-pub(super) async fn answer(
-    front: &Arc<SystemState>,
+/// Returns this node's rows, followed by those of the reachable peers in host ID order.
+pub(super) async fn respond(
+    state: &Arc<SystemState>,
     local: SocketAddr,
     request: Request,
 ) -> Result<ResultTables, SystemError> {
-    let mut others: Vec<NodeStats> = match &front.context.cluster {
-        Some(cluster) if request.selector.is_by_node() => {
-            cluster.ask_others(Service::Statistics, request).await
+    let mut others: Vec<NodeStats> = match &state.context.cluster {
+        Some(cluster) if request.selector.is_per_node() => {
+            cluster.query_peers(Service::Statistics, request).await
         }
         _ => Vec::new(),
     };
     others.sort_by_key(|node| node.host_id);
-    let (front, slots) = (front.clone(), front.context.sql.slots.clone());
+    let (state, slots) = (state.clone(), state.context.sql.slots.clone());
     let write = move || {
-        let cluster = info::cluster(&front, local);
+        let cluster = info::cluster(&state, local);
         let tables_of =
-            |node: &NodeStats| statistics::answer(request, &cluster, front.context.router.ring(), node);
+            |node: &NodeStats| statistics::respond(request, &cluster, state.context.router.ring(), node);
         others
             .iter()
-            .fold(tables_of(&gather(&front, request)), |all, node| all.with_rows_of(&tables_of(node)))
+            .fold(tables_of(&gather(&state, request)), |all, node| all.with_rows_of(&tables_of(node)))
     };
     Ok(slots.run(write).await?)
 }
 
-/// Tells another node this one's part. That node has checked the caller's permission.
-pub async fn answer_node(front: Arc<SystemState>, stream: Stream) -> anyhow::Result<()> {
-    let (mut link, slots) = (Link::new(stream), front.context.sql.slots.clone());
-    let request = tokio::time::timeout(QUESTION_MAX, link.receive_json()).await??;
-    Ok(link.send_json(&slots.run(move || gather(&front, request)).await?).await?)
+/// Sends this node's statistics to a peer, which has already authorized the caller.
+pub async fn serve_peer_statistics(state: Arc<SystemState>, stream: Stream) -> anyhow::Result<()> {
+    let (mut link, slots) = (Link::new(stream), state.context.sql.slots.clone());
+    let request = tokio::time::timeout(PEER_REQUEST_TIMEOUT, link.receive_json()).await??;
+    Ok(link.send_json(&slots.run(move || gather(&state, request)).await?).await?)
 }
 
-/// May block: see [`SystemState`].
-pub(super) fn gather(front: &SystemState, request: Request) -> NodeStats {
-    let context: &SystemContext = &front.context;
+/// Collects this node's statistics for `request`. Blocks for up to `REFRESH_MAX` if it needs the executors.
+pub(super) fn gather(state: &SystemState, request: Request) -> NodeStats {
+    let context: &SystemContext = &state.context;
     let now_ms = clock::wall_us() / 1000;
     let mut stats = NodeStats {
         now_ms,
         host_id: context.identity.host_id(),
-        hostname: front.hostname.clone(),
+        hostname: state.hostname.clone(),
         ..NodeStats::default()
     };
     let all = request.selector == Selector::Management;
-    let is = |selector| all || request.selector == selector;
-    let asks_executors =
+    let is_selected = |selector| all || request.selector == selector;
+    let executor_selectors =
         [Selector::Table, Selector::Index, Selector::Memory, Selector::Procedure, Selector::Ttl];
-    if asks_executors.into_iter().any(is) {
+    if executor_selectors.into_iter().any(is_selected) {
         context.executors.refresh(REFRESH_MAX);
     }
-    if [Selector::Table, Selector::Index, Selector::Memory, Selector::Ttl].into_iter().any(is) {
+    if [Selector::Table, Selector::Index, Selector::Memory, Selector::Ttl].into_iter().any(is_selected) {
         storage(context, &mut stats);
     }
-    if is(Selector::Procedure) || is(Selector::ProcedureProfile) {
-        stats.procedures = procedures(front, request.flag);
+    if is_selected(Selector::Procedure) || is_selected(Selector::ProcedureProfile) {
+        stats.procedures = procedures(state, request.flag);
     }
-    if is(Selector::Initiator) {
-        stats.initiators = initiators(front, request.flag);
+    if is_selected(Selector::Initiator) {
+        stats.initiators = initiators(state, request.flag);
     }
-    if is(Selector::Latency) {
+    if is_selected(Selector::Latency) {
         stats.latency = vec![latency(&RecentLatency::gather(&context.latency, now_ms))];
     }
-    if is(Selector::LiveClients) || is(Selector::IoStats) {
-        stats.connections = context.clients.list().iter().map(|facts| connection(facts)).collect();
+    if is_selected(Selector::LiveClients) || is_selected(Selector::IoStats) {
+        stats.connections = context.clients.list().iter().map(|metrics| connection(metrics)).collect();
     }
-    if is(Selector::LiveClients) || is(Selector::Limits) {
+    if is_selected(Selector::LiveClients) || is_selected(Selector::Limits) {
         stats.limits = limits(context);
     }
-    if is(Selector::Queue) || is(Selector::IdleTime) {
+    if is_selected(Selector::Queue) || is_selected(Selector::IdleTime) {
         stats.executors = executors(context);
     }
     stats.log = log(context);
@@ -123,91 +123,89 @@ fn storage(context: &SystemContext, stats: &mut NodeStats) {
         ..MemoryStats::default()
     };
     let partitions = StorageStatus::gather(&context.board, &context.router).partitions;
-    // Asked last, it knows every table that was counted.
+    // Load the registry after the statistics, so that its catalog includes every table they mention.
     let registry = context.router.registry();
     let catalog = registry.catalog();
     for partition in partitions {
-        for taken in &partition.tables {
-            let def = catalog.table(taken.id);
-            memory.rows += taken.rows;
-            memory.fixed_bytes += taken.row_bytes;
-            memory.tail_bytes += taken.tail_bytes;
-            memory.index_bytes += taken.index_bytes;
-            memory.allocated_bytes += taken.row_bytes + taken.tail_bytes;
-            stats.tables.push(table(partition.partition, def, taken));
-            stats.indexes.extend(indexes(partition.partition, def, taken));
-            stats.ttl.extend(ttl(partition.partition, taken));
+        for status in &partition.tables {
+            let def = catalog.table(status.id);
+            memory.rows += status.rows;
+            memory.fixed_bytes += status.row_bytes;
+            memory.tail_bytes += status.tail_bytes;
+            memory.index_bytes += status.index_bytes;
+            memory.allocated_bytes += status.row_bytes + status.tail_bytes;
+            stats.tables.push(table(partition.partition, def, status));
+            stats.indexes.extend(indexes(partition.partition, def, status));
+            stats.ttl.extend(ttl(partition.partition, status));
         }
     }
     stats.memory = memory;
 }
 
-fn table(partition: u16, def: &TableDef, taken: &TableStatus) -> TableStats {
+fn table(partition: u16, def: &TableDef, status: &TableStatus) -> TableStats {
     TableStats {
         partition,
-        name: taken.name.clone(),
+        name: status.name.clone(),
         is_stream: def.is_stream(),
-        rows: taken.rows,
-        allocated_bytes: taken.row_bytes + taken.tail_bytes,
-        fixed_bytes: taken.row_bytes,
-        tail_bytes: taken.tail_bytes,
+        rows: status.rows,
+        allocated_bytes: status.row_bytes + status.tail_bytes,
+        fixed_bytes: status.row_bytes,
+        tail_bytes: status.tail_bytes,
     }
 }
 
-/// `None`: the table has no TTL.
-fn ttl(partition: u16, taken: &TableStatus) -> Option<TtlStats> {
-    let expiry = taken.expiry?;
+/// Returns `None` if the table has no TTL.
+fn ttl(partition: u16, status: &TableStatus) -> Option<TtlStats> {
+    let expiry = status.expiry?;
     Some(TtlStats {
         partition,
-        table: taken.name.clone(),
+        table: status.name.clone(),
         rows_deleted: expiry.rows,
         rows_deleted_last_round: expiry.last_rows,
-        rows_remaining: taken.rows,
+        rows_remaining: status.rows,
         last_round_ms: expiry.last_us / 1000,
     })
 }
 
-/// The store measures the indexes of a table together: each is shown with an even share.
-fn indexes(partition: u16, def: &TableDef, taken: &TableStatus) -> Vec<IndexStats> {
+/// Returns one entry per index. Index memory is only measured per table, so it is divided evenly among them.
+fn indexes(partition: u16, def: &TableDef, status: &TableStatus) -> Vec<IndexStats> {
     let keys = def.primary_key.iter().chain(&def.uniques).map(|key| (&key.name, true, false));
     let indexes = def.indexes.iter().map(|index| (&index.name, index.unique, true));
     let named: Vec<_> = keys.chain(indexes).collect();
-    let share = taken.index_bytes / named.len().max(1) as u64;
+    let share = status.index_bytes / named.len().max(1) as u64;
     let stats = |(name, is_unique, is_ordered): (&String, bool, bool)| IndexStats {
         partition,
         name: name.clone(),
         table: def.name.clone(),
         is_unique,
         is_ordered,
-        entries: taken.rows,
+        entries: status.rows,
         bytes: share,
     };
     named.into_iter().map(stats).collect()
 }
 
-/// A row for each procedure that was called and each executor; an executor stands under the first of its
-/// partitions.
-fn procedures(front: &SystemState, since_last_time: bool) -> Vec<ProcedureStats> {
-    let counted = front.context.board.counters();
-    let shown = if since_last_time {
-        let mut before = front.counted.lock();
-        let nothing = Counters::default();
+/// Returns one row per executor and called procedure. Each executor is listed under its first partition.
+fn procedures(state: &SystemState, is_delta: bool) -> Vec<ProcedureStats> {
+    let counted = state.context.board.counters();
+    let rows = if is_delta {
+        let mut before = state.last_executor_counters.lock();
+        let zero = Counters::default();
         let since = counted.iter().enumerate();
-        let since = since.map(|(e, now)| now.since(before.get(e).unwrap_or(&nothing))).collect();
+        let since = since.map(|(e, now)| now.since(before.get(e).unwrap_or(&zero))).collect();
         *before = counted;
         since
     } else {
         counted
     };
-    let registry = front.context.router.registry();
-    shown
-        .iter()
+    let registry = state.context.router.registry();
+    rows.iter()
         .zip(0..)
-        .flat_map(|(counters, executor)| of_executor(executor, counters, &registry))
+        .flat_map(|(counters, executor)| executor_procedures(executor, counters, &registry))
         .collect()
 }
 
-fn of_executor(executor: u16, counters: &Counters, registry: &Registry) -> Vec<ProcedureStats> {
+fn executor_procedures(executor: u16, counters: &Counters, registry: &Registry) -> Vec<ProcedureStats> {
     let called = counters.procedures.iter().zip(registry.procedures()).filter(|(c, _)| c.invocations > 0);
     called
         .map(|(counted, registered)| ProcedureStats {
@@ -236,29 +234,29 @@ fn size(range: counters::Range, calls: u64) -> SizeStats {
     }
 }
 
-/// A row for each procedure that was called and each open connection that called it.
-fn initiators(front: &SystemState, since_last_time: bool) -> Vec<InitiatorStats> {
-    let connections = front.context.clients.list();
+/// Returns one row per open connection and procedure that it has called.
+fn initiators(state: &SystemState, is_delta: bool) -> Vec<InitiatorStats> {
+    let connections = state.context.clients.list();
     let counted: BTreeMap<_, _> = connections
         .iter()
-        .flat_map(|facts| {
-            facts.initiated.calls().into_iter().map(move |(p, calls)| ((facts.id, p), (facts, calls)))
+        .flat_map(|metrics| {
+            metrics.call_stats.calls().into_iter().map(move |(p, calls)| ((metrics.id, p), (metrics, calls)))
         })
         .collect();
-    let before = if since_last_time {
+    let before = if is_delta {
         let now = counted.iter().map(|(key, (_, calls))| (*key, *calls)).collect();
-        std::mem::replace(&mut *front.initiated.lock(), now)
+        std::mem::replace(&mut *state.last_connection_counters.lock(), now)
     } else {
         BTreeMap::new()
     };
-    let registry = front.context.router.registry();
-    let nothing = Calls::default();
-    let shown = counted.into_iter().map(|(key, (facts, calls))| {
-        let calls = calls.since(before.get(&key).unwrap_or(&nothing));
+    let registry = state.context.router.registry();
+    let zero = Calls::default();
+    let rows = counted.into_iter().map(|(key, (metrics, calls))| {
+        let calls = calls.since(before.get(&key).unwrap_or(&zero));
         let ms = |us: u64| u32::try_from(us / 1000).unwrap_or(u32::MAX);
         InitiatorStats {
-            connection_id: facts.id,
-            hostname: hostname(facts),
+            connection_id: metrics.id,
+            hostname: hostname(metrics),
             procedure: registry.get(key.1).procedure.name.clone(),
             calls: calls.invocations,
             mean_ms: ms(calls.mean_us()),
@@ -268,11 +266,11 @@ fn initiators(front: &SystemState, since_last_time: bool) -> Vec<InitiatorStats>
             failures: calls.failures,
         }
     });
-    shown.collect()
+    rows.collect()
 }
 
-fn hostname(facts: &ConnectionMetrics) -> String {
-    facts.peer.ip().to_canonical().to_string()
+fn hostname(metrics: &ConnectionMetrics) -> String {
+    metrics.peer.ip().to_canonical().to_string()
 }
 
 fn latency(recent: &RecentLatency) -> LatencyStats {
@@ -290,23 +288,23 @@ fn latency(recent: &RecentLatency) -> LatencyStats {
     }
 }
 
-fn connection(facts: &ConnectionMetrics) -> ConnectionStats {
-    let get = |figure: &std::sync::atomic::AtomicU64| figure.load(Ordering::Relaxed);
-    let (calls, bytes) = (get(&facts.calls_read), get(&facts.bytes_read));
-    let (made, written) = (get(&facts.replies_made), get(&facts.replies_written));
+fn connection(metrics: &ConnectionMetrics) -> ConnectionStats {
+    let get = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
+    let (calls, bytes) = (get(&metrics.calls_read), get(&metrics.bytes_read));
+    let (made, written) = (get(&metrics.replies_made), get(&metrics.replies_written));
     let calls_waiting = calls.saturating_sub(made);
     ConnectionStats {
-        connection_id: facts.id,
-        hostname: hostname(facts),
-        // There is one port for everything.
+        connection_id: metrics.id,
+        hostname: hostname(metrics),
+        // There is no separate admin port.
         is_admin: false,
-        // Those that wait are taken for as long as the others were.
+        // This is an estimate based on the connection's mean request size.
         request_bytes_waiting: bytes.checked_div(calls).unwrap_or(0) * calls_waiting,
         responses_waiting: made.saturating_sub(written),
         calls_waiting,
         bytes_read: bytes,
         messages_read: calls,
-        bytes_written: get(&facts.bytes_written),
+        bytes_written: get(&metrics.bytes_written),
         messages_written: written,
     }
 }
@@ -344,15 +342,15 @@ fn log(context: &SystemContext) -> LogStats {
     }
 }
 
-/// The last one.
+/// Returns the most recent snapshot, if any.
 fn snapshots(context: &SystemContext) -> Vec<SnapshotStats> {
-    let facts = context.board.snapshots.lock().clone();
+    let status = context.board.snapshots.lock().clone();
     let path = context.config.data_dir.display().to_string();
-    let last = (facts.last_at_ms != 0).then(|| SnapshotStats {
+    let last = (status.last_at_ms != 0).then(|| SnapshotStats {
         path: path.clone(),
-        start_ms: facts.last_at_ms - facts.last_ms as i64,
-        end_ms: facts.last_at_ms,
-        bytes: facts.last_bytes,
+        start_ms: status.last_at_ms - status.last_ms as i64,
+        end_ms: status.last_at_ms,
+        bytes: status.last_bytes,
         succeeded: true,
         ..SnapshotStats::default()
     });

@@ -1,5 +1,7 @@
-//! Connections that asked by `@Subscribe` to be told of changes: of who leads which partition, and of the
-//! list of procedures. Each is told what differs from what it was told last, by an answer or by a push.
+//! Pushes topology and procedure list changes to connections that called `@Subscribe`.
+//!
+//! Each connection tracks the last values it was sent, in a response or a push, so that only changes are
+//! pushed.
 
 use crate::{
     system_tables::{
@@ -14,14 +16,14 @@ use std::sync::{Arc, Weak};
 use tollgate_protocol::volt::invocation::{HANDLE_PUSH_PROCEDURES, HANDLE_PUSH_TOPOLOGY};
 use tollgate_schema::{catalog::Catalog, codec::response, ring::Ring};
 
-/// The connections that subscribed and are still open.
+/// Weak references to the subscription state of all connections.
 #[derive(Default)]
 pub(super) struct Subscribers(Mutex<Vec<Weak<Subscriber>>>);
 
-/// One connection.
+/// The subscription state of one connection.
 pub(super) struct Subscriber {
     sink: Arc<ConnectionSink>,
-    told: Mutex<SentVersions>,
+    sent: Mutex<SentVersions>,
 }
 
 /// The topology and procedure list last sent to a connection.
@@ -32,12 +34,13 @@ struct SentVersions {
     procedures: Option<Arc<Vec<ProcedureInfo>>>,
 }
 
-/// What clients route by.
+/// The cluster state that clients use for routing.
 #[derive(Clone, PartialEq, Eq)]
 struct Topology {
     coordinator: i32,
     partitions: Vec<PartitionInfo>,
-    /// A node may be back before anybody has missed it. Clients connect to it again only after a push.
+    /// Node start times. They reveal a restart that was too quick to change the membership, which matters
+    /// because clients only reconnect to a node after a push.
     starts_ms: Vec<i64>,
 }
 
@@ -49,15 +52,15 @@ impl Topology {
 }
 
 impl Subscribers {
-    /// A connection that may subscribe; forgotten when it is dropped.
+    /// Registers a connection, initially unsubscribed. Dropping the result unregisters it.
     pub(super) fn add(&self, sink: Arc<ConnectionSink>) -> Arc<Subscriber> {
-        let subscriber = Arc::new(Subscriber { sink, told: Mutex::default() });
+        let subscriber = Arc::new(Subscriber { sink, sent: Mutex::default() });
         self.0.lock().push(Arc::downgrade(&subscriber));
         subscriber
     }
 
-    /// Sends each subscriber what it does not know.
-    pub(super) fn tell_changes(
+    /// Pushes the topology and the procedure list to each subscriber whose copy is out of date.
+    pub(super) fn push_changes(
         &self,
         cluster: &ClusterInfo,
         procedures: &Arc<Vec<ProcedureInfo>>,
@@ -69,9 +72,9 @@ impl Subscribers {
             all.iter().filter_map(Weak::upgrade).collect()
         };
         for subscriber in subscribers {
-            let frames = subscriber.told.lock().news(cluster, procedures, ring);
+            let frames = subscriber.sent.lock().encode_updates(cluster, procedures, ring);
             if !frames.is_empty() {
-                subscriber.sink.answer(frames, 0);
+                subscriber.sink.enqueue(frames, 0);
             }
         }
     }
@@ -83,21 +86,26 @@ impl Subscribers {
 
 impl Subscriber {
     pub(super) fn subscribe(&self) {
-        self.told.lock().subscribed = true;
+        self.sent.lock().subscribed = true;
     }
 
-    pub(super) fn was_told_topology(&self, cluster: &ClusterInfo) {
-        self.told.lock().topology = Some(Topology::of(cluster));
+    pub(super) fn mark_topology_sent(&self, cluster: &ClusterInfo) {
+        self.sent.lock().topology = Some(Topology::of(cluster));
     }
 
-    pub(super) fn was_told_procedures(&self, procedures: &Arc<Vec<ProcedureInfo>>) {
-        self.told.lock().procedures = Some(procedures.clone());
+    pub(super) fn mark_procedures_sent(&self, procedures: &Arc<Vec<ProcedureInfo>>) {
+        self.sent.lock().procedures = Some(procedures.clone());
     }
 }
 
 impl SentVersions {
-    /// Frames of what the connection does not know; from now on it does.
-    fn news(&mut self, cluster: &ClusterInfo, procedures: &Arc<Vec<ProcedureInfo>>, ring: &Ring) -> Vec<u8> {
+    /// Returns a push frame for each value that has changed, and marks those values as sent.
+    fn encode_updates(
+        &mut self,
+        cluster: &ClusterInfo,
+        procedures: &Arc<Vec<ProcedureInfo>>,
+        ring: &Ring,
+    ) -> Vec<u8> {
         let mut frames = Vec::new();
         if !self.subscribed {
             return frames;
@@ -105,14 +113,14 @@ impl SentVersions {
         let topology = Topology::of(cluster);
         if self.topology.as_ref() != Some(&topology) {
             let request = Request { selector: Selector::Topo, flag: false };
-            let answer = statistics::answer(request, cluster, ring, &NodeStats::default());
-            response::write_success(&mut frames, HANDLE_PUSH_TOPOLOGY, answer.tables());
+            let result = statistics::respond(request, cluster, ring, &NodeStats::default());
+            response::write_success(&mut frames, HANDLE_PUSH_TOPOLOGY, result.tables());
             self.topology = Some(topology);
         }
         if self.procedures.as_ref() != Some(procedures) {
             let selector = catalog::Selector::Procedures;
-            let answer = catalog::answer(selector, &Catalog::default(), procedures, &[]);
-            response::write_success(&mut frames, HANDLE_PUSH_PROCEDURES, answer.tables());
+            let result = catalog::respond(selector, &Catalog::default(), procedures, &[]);
+            response::write_success(&mut frames, HANDLE_PUSH_PROCEDURES, result.tables());
             self.procedures = Some(procedures.clone());
         }
         frames
@@ -138,27 +146,28 @@ mod tests {
         Arc::new(vec![ProcedureInfo { name, read_only: true, routing, params: Vec::new() }])
     }
 
-    /// Handles of the frames.
     fn handles(mut frames: &[u8]) -> Vec<i64> {
         let mut handles = Vec::new();
         while let Ok(Frame::Whole { body, rest }) = frame::split(frames) {
-            handles.push(Response::read(body).expect("a push is a response").handle);
+            handles.push(Response::read(body).expect("a push is a valid response frame").handle);
             frames = rest;
         }
         handles
     }
 
     #[test]
-    fn who_did_not_subscribe_is_told_nothing() {
-        assert!(SentVersions::default().news(&cluster(0), &procedures("A"), &Ring::new(1)).is_empty());
+    fn unsubscribed_connection_gets_no_pushes() {
+        assert!(
+            SentVersions::default().encode_updates(&cluster(0), &procedures("A"), &Ring::new(1)).is_empty()
+        );
     }
 
     #[test]
-    fn what_differs_from_what_was_told_is_pushed_once() {
+    fn each_change_is_pushed_once() {
         let ring = Ring::new(1);
-        let mut told = SentVersions { subscribed: true, ..SentVersions::default() };
+        let mut sent = SentVersions { subscribed: true, ..SentVersions::default() };
         let mut check = |leader, name, expected: &[i64]| {
-            assert_eq!(handles(&told.news(&cluster(leader), &procedures(name), &ring)), expected);
+            assert_eq!(handles(&sent.encode_updates(&cluster(leader), &procedures(name), &ring)), expected);
         };
         check(0, "A", &[HANDLE_PUSH_TOPOLOGY, HANDLE_PUSH_PROCEDURES]);
         check(0, "A", &[]);
@@ -169,23 +178,24 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_that_nobody_noticed_is_pushed() {
-        let mut told = SentVersions { subscribed: true, ..SentVersions::default() };
+    fn node_restart_triggers_topology_push() {
+        let mut sent = SentVersions { subscribed: true, ..SentVersions::default() };
         let pushes = [1, 1, 2].map(|start_ms| {
             let cluster =
                 ClusterInfo { nodes: vec![NodeInfo { start_ms, ..NodeInfo::default() }], ..cluster(0) };
-            handles(&told.news(&cluster, &procedures("A"), &Ring::new(1))).contains(&HANDLE_PUSH_TOPOLOGY)
+            handles(&sent.encode_updates(&cluster, &procedures("A"), &Ring::new(1)))
+                .contains(&HANDLE_PUSH_TOPOLOGY)
         });
         assert_eq!(pushes, [true, false, true]);
     }
 
     #[test]
-    fn what_was_answered_is_not_pushed() {
-        let mut told = SentVersions {
+    fn values_already_sent_are_not_pushed() {
+        let mut sent = SentVersions {
             subscribed: true,
             topology: Some(Topology::of(&cluster(0))),
             procedures: Some(procedures("A")),
         };
-        assert!(told.news(&cluster(0), &procedures("A"), &Ring::new(1)).is_empty());
+        assert!(sent.encode_updates(&cluster(0), &procedures("A"), &Ring::new(1)).is_empty());
     }
 }

@@ -44,11 +44,11 @@ pub struct NodeInfo {
     pub http_port: u16,
     pub kafka_port: u16,
     pub internal_port: u16,
-    /// Such as `1.2.3`.
+    /// The server version, such as `1.2.3`.
     pub version: String,
     pub build: String,
     pub start_ms: i64,
-    /// Such as `RUNNING` or `PAUSED`.
+    /// `RUNNING` or `PAUSED`.
     pub state: String,
     pub cpu_threads: u32,
     pub memory_kb: u64,
@@ -64,6 +64,7 @@ pub struct ProcedureInfo {
     pub params: Vec<ParamInfo>,
 }
 
+/// A procedure parameter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ParamInfo {
     pub name: String,
@@ -71,22 +72,22 @@ pub struct ParamInfo {
     pub array: bool,
 }
 
-/// Where a procedure runs.
+/// The way calls to a procedure are routed to partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Routing {
-    /// On the partition of the key in this parameter, from 0.
+    /// Runs on the partition that owns the key in this zero-based parameter.
     Partitioned { parameter: usize },
-    /// On the partition the caller names.
+    /// Runs on the partition that the caller specifies.
     Directed,
-    /// On all partitions, as one transaction.
+    /// Runs on all partitions as one transaction.
     Everywhere,
 }
 
-/// What `@Statistics` may be asked about one node. Nodes tell it to each other in JSON, by these names.
+/// The `@Statistics` data of one node. Nodes exchange it as JSON, so field names must not change.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeStats {
-    /// When these were gathered.
+    /// The collection time, in milliseconds since the Unix epoch.
     pub now_ms: i64,
     pub host_id: i32,
     pub hostname: String,
@@ -105,7 +106,7 @@ pub struct NodeStats {
     pub snapshots: Vec<SnapshotStats>,
 }
 
-/// One table, stream or view in one partition.
+/// The size of a table, stream or view in one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TableStats {
@@ -118,7 +119,7 @@ pub struct TableStats {
     pub tail_bytes: u64,
 }
 
-/// One index in one partition.
+/// The size of an index in one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct IndexStats {
@@ -131,18 +132,18 @@ pub struct IndexStats {
     pub bytes: u64,
 }
 
-/// One procedure in one partition.
+/// The execution statistics of a procedure in one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ProcedureStats {
     pub partition: u16,
     pub name: String,
     pub calls: u64,
-    /// Calls whose duration was measured.
+    /// The number of calls whose duration was measured.
     pub timed_calls: u64,
     pub min_ns: u64,
     pub max_ns: u64,
-    /// Sum over the timed calls.
+    /// The total duration of the timed calls.
     pub total_ns: u64,
     pub result_bytes: SizeStats,
     pub parameter_bytes: SizeStats,
@@ -151,7 +152,7 @@ pub struct ProcedureStats {
     pub transactional: bool,
 }
 
-/// Smallest, largest and mean of a size in bytes.
+/// The minimum, maximum and mean size in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SizeStats {
@@ -160,7 +161,7 @@ pub struct SizeStats {
     pub mean: u32,
 }
 
-/// One procedure as called over one connection.
+/// The statistics of one connection's calls to one procedure.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct InitiatorStats {
@@ -175,6 +176,7 @@ pub struct InitiatorStats {
     pub failures: u64,
 }
 
+/// The memory usage of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MemoryStats {
@@ -187,11 +189,11 @@ pub struct MemoryStats {
     pub physical_bytes: u64,
 }
 
-/// Round trips over an interval that has ended.
+/// Call latency percentiles over a completed sampling interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LatencyStats {
-    /// End of the interval.
+    /// The end of the interval, in milliseconds since the Unix epoch.
     pub at_ms: i64,
     pub interval_ms: u32,
     pub calls: u64,
@@ -204,6 +206,7 @@ pub struct LatencyStats {
     pub max_us: u64,
 }
 
+/// The traffic and backlog of a client connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ConnectionStats {
@@ -219,6 +222,7 @@ pub struct ConnectionStats {
     pub messages_written: u64,
 }
 
+/// File descriptor and connection usage, with their limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LimitStats {
@@ -230,10 +234,11 @@ pub struct LimitStats {
     pub connections_refused: u32,
 }
 
+/// Write-ahead log statistics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LogStats {
-    /// Appended, not yet durable.
+    /// Bytes that have been appended but are not yet durable.
     pub bytes_waiting: u64,
     pub calls_waiting: u64,
     pub segments: u32,
@@ -241,7 +246,7 @@ pub struct LogStats {
     pub sync_interval_ms: u32,
 }
 
-/// One partition's executor.
+/// The queue and idle time statistics of an executor.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ExecutorStats {
@@ -250,7 +255,7 @@ pub struct ExecutorStats {
     pub polls: u64,
     pub mean_wait_us: u64,
     pub max_wait_us: u64,
-    /// Times it had nothing to do, and how long.
+    /// The number of idle periods.
     pub idle_count: u64,
     pub idle_percent: f64,
     pub mean_idle_us: u64,
@@ -259,7 +264,7 @@ pub struct ExecutorStats {
     pub idle_deviation_us: u64,
 }
 
-/// Expiry in one table of one partition.
+/// The TTL expiry statistics of a table in one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TtlStats {
@@ -271,7 +276,7 @@ pub struct TtlStats {
     pub last_round_ms: i64,
 }
 
-/// A snapshot that was taken or is being taken.
+/// A completed or in-progress snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SnapshotStats {
@@ -281,7 +286,7 @@ pub struct SnapshotStats {
     pub name: String,
     pub transaction_id: i64,
     pub start_ms: i64,
-    /// 0 while it is being taken.
+    /// The completion time, or 0 while in progress.
     pub end_ms: i64,
     pub bytes: u64,
     pub succeeded: bool,

@@ -1,4 +1,4 @@
-//! `@SystemInformation([OVERVIEW | DEPLOYMENT | LICENSE])`: keys and values about each node and the cluster.
+//! `@SystemInformation([OVERVIEW | DEPLOYMENT | LICENSE])`, which returns node and cluster properties.
 
 use super::{
     info::{ClusterInfo, NodeInfo},
@@ -7,7 +7,7 @@ use super::{
 };
 use tollgate_node::calls::volt::SystemError;
 
-/// What is asked for. Without a parameter, as the JDBC driver calls it, the overview.
+/// The set of properties to return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Selector {
     Overview,
@@ -16,13 +16,14 @@ pub enum Selector {
 }
 
 impl Selector {
-    /// `params`: the call's parameter set.
+    /// Decodes the selector from a call's parameter set. Defaults to `Overview`, because the JDBC driver
+    /// passes no parameter.
     pub fn read(params: &[u8]) -> Result<Selector, SystemError> {
         let params = read_params("@SystemInformation", params)?;
         let name = match params[..] {
             [] => return Ok(Selector::Overview),
             [param] => param.as_str().unwrap_or(param.type_name()),
-            _ => return Err(SystemError::graceful("@SystemInformation takes one parameter at most")),
+            _ => return Err(SystemError::graceful("@SystemInformation takes at most one parameter")),
         };
         [
             ("OVERVIEW", Selector::Overview),
@@ -34,13 +35,15 @@ impl Selector {
         .map(|(_, selector)| selector)
         .ok_or_else(|| {
             SystemError::graceful(format!(
-                "Invalid @SystemInformation selector {name}. Known here: OVERVIEW, DEPLOYMENT, LICENSE."
+                "Invalid @SystemInformation selector {name}. Supported selectors: OVERVIEW, DEPLOYMENT, \
+                 LICENSE."
             ))
         })
     }
 }
 
-pub fn answer(selector: Selector, cluster: &ClusterInfo, now_ms: i64) -> ResultTables {
+/// Builds the result table for `selector`.
+pub fn respond(selector: Selector, cluster: &ClusterInfo, now_ms: i64) -> ResultTables {
     match selector {
         Selector::Overview => overview(cluster, now_ms),
         Selector::Deployment => properties(deployment(cluster)),
@@ -49,17 +52,16 @@ pub fn answer(selector: Selector, cluster: &ClusterInfo, now_ms: i64) -> ResultT
 }
 
 fn overview(cluster: &ClusterInfo, now_ms: i64) -> ResultTables {
-    let rows = cluster
-        .nodes
-        .iter()
-        .flat_map(|node| facts_of(node, cluster, now_ms).into_iter().map(|fact| (node.host_id, fact)));
+    let rows = cluster.nodes.iter().flat_map(|node| {
+        node_properties(node, cluster, now_ms).into_iter().map(|property| (node.host_id, property))
+    });
     let columns = [("HOST_ID", INTEGER), ("KEY", STRING), ("VALUE", STRING)];
     ResultTables::new().with(&columns, rows, |r, (host, (key, value))| {
         r.put_i32(host).put_str(key).put_str(&value);
     })
 }
 
-fn facts_of(node: &NodeInfo, cluster: &ClusterInfo, now_ms: i64) -> Vec<(&'static str, String)> {
+fn node_properties(node: &NodeInfo, cluster: &ClusterInfo, now_ms: i64) -> Vec<(&'static str, String)> {
     let full = cluster.partitions.iter().all(|p| p.replicas.len() > usize::from(cluster.k_factor));
     vec![
         ("HOSTNAME", node.hostname.clone()),
@@ -98,7 +100,7 @@ fn facts_of(node: &NodeInfo, cluster: &ClusterInfo, now_ms: i64) -> Vec<(&'stati
     ]
 }
 
-/// Days, hours, minutes, seconds and milliseconds, as consoles show it.
+/// Formats a duration as VoltDB consoles expect, for example `1 days 01:01:01.001`.
 fn uptime(ms: i64) -> String {
     let ms = ms.max(0);
     let (seconds, ms) = (ms / 1000, ms % 1000);
@@ -107,19 +109,20 @@ fn uptime(ms: i64) -> String {
     format!("{} days {:02}:{minutes:02}:{seconds:02}.{ms:03}", hours / 24, hours % 24)
 }
 
-/// The Java bulk loader computes the number of partitions from the first three, which must be whole numbers.
+/// Returns the deployment properties. The first three must be integers, because the Java bulk loader derives
+/// the partition count from them.
 fn deployment(cluster: &ClusterInfo) -> Vec<(&'static str, String)> {
     let nodes = cluster.nodes.len().max(1);
     let copies = usize::from(cluster.k_factor) + 1;
-    let this = cluster.nodes.first();
-    let data_dir = this.map_or(String::new(), |n| n.data_dir.clone());
+    let first_node = cluster.nodes.first();
+    let data_dir = first_node.map_or(String::new(), |n| n.data_dir.clone());
     vec![
         ("hostcount", nodes.to_string()),
         ("sitesperhost", (cluster.partitions.len() * copies / nodes).to_string()),
         ("kfactor", cluster.k_factor.to_string()),
         ("voltdbroot", data_dir),
-        ("httpenabled", this.is_some_and(|n| n.http_port != 0).to_string()),
-        ("jsonenabled", this.is_some_and(|n| n.http_port != 0).to_string()),
+        ("httpenabled", first_node.is_some_and(|n| n.http_port != 0).to_string()),
+        ("jsonenabled", first_node.is_some_and(|n| n.http_port != 0).to_string()),
         ("securityenabled", cluster.is_secured.to_string()),
         ("snapshotenabled", "true".to_owned()),
         ("commandlogenabled", "true".to_owned()),
@@ -158,7 +161,7 @@ mod tests {
 
     #[test]
     fn selectors() {
-        let read = |values: &[&str]| Selector::read(&texts(values));
+        let read = |values: &[&str]| Selector::read(&string_params(values));
         assert_eq!(read(&[]), Ok(Selector::Overview));
         assert_eq!(read(&["deployment"]), Ok(Selector::Deployment));
         assert_eq!(read(&["License"]), Ok(Selector::License));
@@ -167,8 +170,8 @@ mod tests {
     }
 
     #[test]
-    fn the_overview_has_what_clients_connect_by() {
-        let rendered = render(&answer(Selector::Overview, &cluster(), 90_061_001 + 1_000));
+    fn overview_includes_connection_details() {
+        let rendered = render(&respond(Selector::Overview, &cluster(), 90_061_001 + 1_000));
         for line in [
             "HOST_ID | KEY | VALUE",
             "  0 | IPADDRESS | 127.0.0.1",
@@ -186,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn the_deployment_gives_the_number_of_partitions() {
+    fn deployment_reflects_partition_count() {
         expect![[r#"
             PROPERTY | VALUE
               hostcount | 1
@@ -199,6 +202,6 @@ mod tests {
               snapshotenabled | true
               commandlogenabled | true
         "#]]
-        .assert_eq(&render(&answer(Selector::Deployment, &cluster(), 0)));
+        .assert_eq(&render(&respond(Selector::Deployment, &cluster(), 0)));
     }
 }

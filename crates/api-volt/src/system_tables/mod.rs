@@ -1,9 +1,7 @@
-//! The answers to system procedures, whose names begin with `@`: tables in the shapes that clients and
-//! consoles know. Pure functions over plain facts ([`info`]); gathering the facts is the server's business.
-//! Knows nothing of partitions' rows, threads or sockets.
+//! Builds the result tables of system procedures, in the layouts that VoltDB clients and consoles expect.
 //!
-//! In reading order: [`info`]; [`tables`], how an answer is put together; then one module for each
-//! procedure. `@Ping` has none: its answer is success without tables.
+//! There is one module per procedure. Each consists of pure functions that turn the plain values in [`info`]
+//! into [`ResultTables`].
 
 pub mod catalog;
 pub mod info;
@@ -19,21 +17,21 @@ pub use tables::ResultTables;
 use tollgate_node::calls::volt::SystemError;
 use tollgate_schema::codec::{ParamReader, RawParam};
 
-/// Most parameters that any system procedure here takes, `@AdHoc` apart.
+/// The maximum parameter count of any system procedure except `@AdHoc`.
 const PARAMS_MAX: usize = 4;
 
-/// The parameters of a system procedure: at most [`PARAMS_MAX`].
+/// Decodes the parameters of a system procedure. Fails if there are more than `PARAMS_MAX`.
 fn read_params<'a>(procedure: &str, params: &'a [u8]) -> Result<Vec<RawParam<'a>>, SystemError> {
-    let refuse = |e| SystemError::graceful(format!("{procedure}: {e}"));
-    let mut reader = ParamReader::new(params).map_err(refuse)?;
+    let invalid = |e| SystemError::graceful(format!("{procedure}: {e}"));
+    let mut reader = ParamReader::new(params).map_err(invalid)?;
     if reader.total() > PARAMS_MAX {
         return Err(SystemError::graceful(format!(
-            "{procedure} takes fewer than {} parameters",
+            "too many parameters for {procedure}: got {}",
             reader.total()
         )));
     }
-    let read = reader.by_ref().collect::<Result<_, _>>().map_err(refuse)?;
-    reader.finish().map_err(refuse)?;
+    let read = reader.by_ref().collect::<Result<_, _>>().map_err(invalid)?;
+    reader.finish().map_err(invalid)?;
     Ok(read)
 }
 
@@ -42,8 +40,8 @@ mod testing {
     use super::*;
     use tollgate_schema::{codec::ParamWriter, value::Value};
 
-    /// A parameter set of texts.
-    pub(super) fn texts(values: &[&str]) -> Vec<u8> {
+    /// Encodes strings as a parameter set.
+    pub(super) fn string_params(values: &[&str]) -> Vec<u8> {
         let mut out = Vec::new();
         let mut params = ParamWriter::new(&mut out);
         for value in values {
@@ -53,14 +51,14 @@ mod testing {
         out
     }
 
-    /// Tables as text: a line of column names, then a line for each row.
-    pub(super) fn render(answer: &ResultTables) -> String {
+    /// Renders each table as a line of column names followed by one line per row.
+    pub(super) fn render(result: &ResultTables) -> String {
         let mut out = String::new();
-        for table in answer.tables().iter() {
-            let table = table.expect("an answer reads back");
+        for table in result.tables().iter() {
+            let table = table.expect("valid result table");
             let names: Vec<_> = table.columns().map(|(name, _)| name).collect();
             out += &format!("{}\n", names.join(" | "));
-            for row in table.to_values().expect("an answer reads back") {
+            for row in table.to_values().expect("valid result rows") {
                 let cells: Vec<_> = row.iter().map(cell).collect();
                 out += &format!("  {}\n", cells.join(" | "));
             }

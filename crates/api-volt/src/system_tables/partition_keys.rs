@@ -1,5 +1,5 @@
-//! `@GetPartitionKeys(type)`: for each partition a key that belongs to it. Clients use them to call every
-//! partition.
+//! `@GetPartitionKeys(type)`, which returns one key per partition. Clients use these keys to call a procedure
+//! on every partition.
 
 use super::{
     read_params,
@@ -8,8 +8,8 @@ use super::{
 use tollgate_node::calls::volt::SystemError;
 use tollgate_schema::ring::{KeyKind, Ring};
 
-/// `params`: the call's parameter set.
-pub fn answer(params: &[u8], ring: &Ring) -> Result<ResultTables, SystemError> {
+/// Builds the result table for the key type named in the parameter set `params`.
+pub fn respond(params: &[u8], ring: &Ring) -> Result<ResultTables, SystemError> {
     let params = read_params("@GetPartitionKeys", params)?;
     let [name] = params[..] else {
         return Err(SystemError::graceful("@GetPartitionKeys takes one parameter, the type of the key"));
@@ -21,7 +21,7 @@ pub fn answer(params: &[u8], ring: &Ring) -> Result<ResultTables, SystemError> {
         "VARBINARY" => (KeyKind::Varbinary, BINARY),
         _ => {
             return Err(SystemError::graceful(format!(
-                "{name} is not a type of partitioning keys: INTEGER, STRING or VARBINARY"
+                "invalid partition key type {name}: expected INTEGER, STRING or VARBINARY"
             )));
         }
     };
@@ -50,10 +50,10 @@ mod tests {
               0 | 0
               1 | 2
         "#]]
-        .assert_eq(&render(&answer(&texts(&["integer"]), &ring).unwrap()));
-        assert!(answer(&texts(&["VARCHAR"]), &ring).is_ok());
-        assert!(render(&answer(&texts(&["VARBINARY"]), &ring).unwrap()).contains("4 bytes"));
-        assert!(answer(&texts(&["FLOAT"]), &ring).is_err());
-        assert!(answer(&texts(&[]), &ring).is_err());
+        .assert_eq(&render(&respond(&string_params(&["integer"]), &ring).unwrap()));
+        assert!(respond(&string_params(&["VARCHAR"]), &ring).is_ok());
+        assert!(render(&respond(&string_params(&["VARBINARY"]), &ring).unwrap()).contains("4 bytes"));
+        assert!(respond(&string_params(&["FLOAT"]), &ring).is_err());
+        assert!(respond(&string_params(&[]), &ring).is_err());
     }
 }

@@ -1,16 +1,17 @@
-//! `@SnapshotSave`: a row for each node, or for each table where a snapshot has files of tables; here all
-//! tables are in one, so the row names none.
+//! The result table of `@SnapshotSave`. The `TABLE` column is empty, because Tollgate does not write a
+//! separate snapshot file per table.
 
 use super::tables::{INTEGER, ResultTables, STRING};
 
-/// A snapshot of every partition of one node, as it ended.
+/// The outcome of a snapshot of all partitions on one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Saved {
-    /// Why it failed.
+pub struct SnapshotOutcome {
+    /// The error message, if the snapshot failed.
     pub error: Option<String>,
 }
 
-pub fn answer(host: i32, hostname: &str, saved: &Saved) -> ResultTables {
+/// Builds the single-row result table.
+pub fn respond(host: i32, hostname: &str, saved: &SnapshotOutcome) -> ResultTables {
     let columns = [
         ("HOST_ID", INTEGER),
         ("HOSTNAME", STRING),
@@ -32,15 +33,15 @@ mod tests {
     use super::{super::testing::*, *};
 
     #[test]
-    fn a_snapshot_taken_and_one_that_failed() {
-        let failed = Saved { error: Some("the disk is full".into()) };
-        let answer = answer(0, "north", &Saved { error: None }).and(answer(0, "north", &failed));
+    fn reports_success_and_failure() {
+        let failed = SnapshotOutcome { error: Some("the disk is full".into()) };
+        let result = respond(0, "north", &SnapshotOutcome { error: None }).and(respond(0, "north", &failed));
         expect![[r#"
             HOST_ID | HOSTNAME | TABLE | RESULT | ERR_MSG
               0 | north |  | SUCCESS | 
             HOST_ID | HOSTNAME | TABLE | RESULT | ERR_MSG
               0 | north |  | FAILURE | the disk is full
         "#]]
-        .assert_eq(&render(&answer));
+        .assert_eq(&render(&result));
     }
 }

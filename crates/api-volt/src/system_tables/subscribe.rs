@@ -1,14 +1,14 @@
-//! `@Subscribe("TOPOLOGY")`: from then on the server sends topology and the list of procedures unasked,
-//! whenever they change, under the handles of [`tollgate_protocol::volt::invocation`].
+//! `@Subscribe("TOPOLOGY")`, which makes the server push the topology and the procedure list whenever they
+//! change. Pushes use the reserved handles in [`tollgate_protocol::volt::invocation`].
 
 use super::{ResultTables, read_params};
 use tollgate_node::calls::volt::SystemError;
 
-/// `params`: the call's parameter set. After success the connection is subscribed.
-pub fn answer(params: &[u8]) -> Result<ResultTables, SystemError> {
+/// Validates the parameter set and returns an empty result. On success, the caller subscribes the connection.
+pub fn respond(params: &[u8]) -> Result<ResultTables, SystemError> {
     let params = read_params("@Subscribe", params)?;
     if params.is_empty() {
-        return Err(SystemError::graceful("@Subscribe takes the name of what to subscribe to: TOPOLOGY"));
+        return Err(SystemError::graceful("@Subscribe requires the parameter TOPOLOGY"));
     }
     for param in params {
         let name = param.as_str().unwrap_or(param.type_name());
@@ -24,10 +24,10 @@ mod tests {
     use super::{super::testing::*, *};
 
     #[test]
-    fn topology_and_nothing_else() {
-        assert_eq!(answer(&texts(&["TOPOLOGY"])), Ok(ResultTables::new()));
-        let error = answer(&texts(&["x"])).unwrap_err();
+    fn only_topology_is_accepted() {
+        assert_eq!(respond(&string_params(&["TOPOLOGY"])), Ok(ResultTables::new()));
+        let error = respond(&string_params(&["x"])).unwrap_err();
         assert_eq!(error.text, "Parameter \"x\" is not recognized/supported");
-        assert!(answer(&texts(&[])).is_err());
+        assert!(respond(&string_params(&[])).is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! How an answer is put together: tables one behind the other, each with its length in front.
+//! A builder for the tables of a response, which are encoded as a sequence of length-prefixed tables.
 
 use tollgate_schema::{
     codec::{RowWriter, TableHeader, TableWriter, code, response::Tables},
@@ -6,7 +6,7 @@ use tollgate_schema::{
     value::Value,
 };
 
-// The column types of system tables, short enough for their lists.
+// Short aliases keep the column lists readable.
 pub(super) const TINYINT: Type = Type::TinyInt;
 pub(super) const SMALLINT: Type = Type::SmallInt;
 pub(super) const INTEGER: Type = Type::Integer;
@@ -17,7 +17,7 @@ pub(super) const BINARY: Type = Type::Varbinary { max: VALUE_BYTES_MAX };
 
 pub(super) type Column = (&'static str, Type);
 
-/// The tables of an answer, owned.
+/// An owned buffer of encoded result tables.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ResultTables {
     count: u16,
@@ -29,21 +29,21 @@ impl ResultTables {
         ResultTables::default()
     }
 
-    /// What actions answer: one BIGINT column `STATUS`, value 0.
+    /// Returns the result of a successful command: one BIGINT column `STATUS` with the value 0.
     pub fn status_ok() -> ResultTables {
         ResultTables::new().with(&[("STATUS", BIGINT)], [()], |r, ()| {
             r.put_i64(0);
         })
     }
 
-    /// What writing SQL answers: one BIGINT column `modified_tuples`.
+    /// Returns the result of a DML statement: one BIGINT column `modified_tuples`.
     pub fn modified(rows: i64) -> ResultTables {
         ResultTables::new().with(&[("modified_tuples", BIGINT)], [rows], |r, rows| {
             r.put_i64(rows);
         })
     }
 
-    /// Appends a table of these columns with a row for each item; `fill` puts the item's cells.
+    /// Appends a table with one row per item. `fill` writes the cells of each row.
     #[must_use]
     pub fn with<I>(
         self,
@@ -58,7 +58,7 @@ impl ResultTables {
         })
     }
 
-    /// Appends a table of that shape; `fill` writes its rows.
+    /// Appends a table with the given header. `fill` writes its rows.
     #[must_use]
     pub fn with_header(
         mut self,
@@ -72,10 +72,11 @@ impl ResultTables {
         self
     }
 
-    /// Appends a table of values, as queries give them.
+    /// Appends a table built from rows of values.
     ///
     /// # Panics
-    /// If a value is neither NULL nor of its column's type.
+    ///
+    /// Panics if a non-NULL value does not match its column's type.
     #[must_use]
     pub fn with_values(self, columns: &[(String, Type)], rows: &[Vec<Value>]) -> ResultTables {
         let header = TableHeader::new(columns.iter().map(|(name, t)| (name.as_str(), *t)));
@@ -90,7 +91,7 @@ impl ResultTables {
         })
     }
 
-    /// Appends another answer's tables.
+    /// Appends the tables of `other`.
     #[must_use]
     pub fn and(mut self, other: ResultTables) -> ResultTables {
         self.count += other.count;
@@ -98,20 +99,20 @@ impl ResultTables {
         self
     }
 
-    /// Each table with the rows of its counterpart behind its own. Both answers are of one shape, and have
-    /// only the types of system tables.
+    /// Appends the rows of each table in `other` to the corresponding table in `self`. Both must have the
+    /// same layout and use only the column types that have aliases in this module.
     #[must_use]
     pub fn with_rows_of(self, other: &ResultTables) -> ResultTables {
-        const WRITTEN_HERE: &str = "the table was written here";
+        const VALID_TABLE: &str = "ResultTables holds only valid tables";
         let type_of = |code| {
             let mut types = [TINYINT, SMALLINT, INTEGER, BIGINT, FLOAT, STRING, BINARY].into_iter();
-            types.find(|known| code::of(*known) == code).expect("it is a type of system tables")
+            types.find(|known| code::of(*known) == code).expect("unsupported column type in a system table")
         };
-        self.tables().iter().zip(other.tables().iter()).fold(ResultTables::new(), |all, (own, more)| {
-            let pair = [own, more].map(|table| table.expect(WRITTEN_HERE));
+        self.tables().iter().zip(other.tables().iter()).fold(ResultTables::new(), |all, (first, second)| {
+            let pair = [first, second].map(|table| table.expect(VALID_TABLE));
             let columns: Vec<_> =
                 pair[0].columns().map(|(name, code)| (name.to_string(), type_of(code))).collect();
-            all.with_values(&columns, &pair.map(|table| table.to_values().expect(WRITTEN_HERE)).concat())
+            all.with_values(&columns, &pair.map(|table| table.to_values().expect(VALID_TABLE)).concat())
         })
     }
 

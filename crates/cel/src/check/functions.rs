@@ -1,4 +1,5 @@
-//! Calls of functions: which one is meant, by its name and the types of its arguments.
+//! Type checking of function calls: overload resolution and compile-time arguments such as regular
+//! expressions and time zones.
 
 use super::{Checked, Checker, Resolved};
 use crate::{
@@ -14,18 +15,18 @@ use crate::{
 };
 use tollgate_schema::suggest::did_you_mean;
 
-/// Bytes that a regular expression may take when it is compiled: the smallest of these that is enough counts
-/// against [`PATTERNS_BYTES_MAX`], for nobody tells the exact number.
+/// Size classes for a compiled regular expression, in bytes. The `regex` crate does not report the actual
+/// size, so the smallest class that fits is charged against `PATTERNS_BYTES_MAX`.
 const PATTERN_BYTES: [usize; 3] = [1 << 14, 1 << 17, 1 << 20];
 
-/// Bytes that all regular expressions of a program may take: ten letters can ask for a megabyte.
+/// The total size limit for a program's regular expressions. A ten-character pattern can compile to 1 MiB.
 pub(super) const PATTERNS_BYTES_MAX: usize = 32 << 20;
 
-/// Each may come to take megabytes.
+/// The maximum number of timetables per program. Each can grow to several megabytes.
 const TIMETABLES_MAX: usize = 4;
 
-/// Functions under `math`.
-pub(crate) const MATHEMATICS: [(&str, Function); 8] = [
+/// The functions in the `math` namespace.
+pub(crate) const MATH_FUNCTIONS: [(&str, Function); 8] = [
     ("least", Function::Least),
     ("greatest", Function::Greatest),
     ("abs", Function::Absolute),
@@ -37,46 +38,46 @@ pub(crate) const MATHEMATICS: [(&str, Function); 8] = [
 ];
 
 impl Checker<'_> {
-    /// `given(x)`, `size(x)`
+    /// Checks a call without a receiver, such as `given(x)` or `size(x)`.
     pub(super) fn function(
         &mut self,
         function: Name<'_>,
         arguments: &[Syntax<'_>],
         span: Span,
     ) -> Checked<NodeId> {
-        if let ("given", [of]) = (function.text, arguments) {
-            return self.given(of, span);
+        if let ("given", [operand]) = (function.text, arguments) {
+            return self.given(operand, span);
         }
         let mut first = None;
-        if let ("size", [of]) = (function.text, arguments) {
-            first = match self.meaning(of)? {
+        if let ("size", [operand]) = (function.text, arguments) {
+            first = match self.resolve(operand)? {
                 Resolved::Rows(rows) => {
-                    return match self.of_rows(rows, function, &[], span)? {
+                    return match self.history_method(rows, function, &[], span)? {
                         Resolved::Scalar(node) => Ok(node),
-                        other => Err(self.no_scalar(span, &other)),
+                        other => Err(self.not_scalar_error(span, &other)),
                     };
                 }
                 Resolved::Scalar(node) => Some(node),
-                other => return Err(self.no_scalar(of.span, &other)),
+                other => return Err(self.not_scalar_error(operand.span, &other)),
             };
         }
         let arguments: Vec<&Syntax<'_>> = arguments.iter().collect();
         self.call(function, &arguments, first, span)
     }
 
-    fn given(&mut self, of: &Syntax<'_>, span: Span) -> Checked<NodeId> {
-        match self.meaning(of)? {
-            Resolved::Scalar(node) => self.node(Node::Given(node), Kind::Truth, span),
-            Resolved::Entity(entity) => self.asked(Node::Known(entity as u16), Kind::Truth, span),
+    fn given(&mut self, operand: &Syntax<'_>, span: Span) -> Checked<NodeId> {
+        match self.resolve(operand)? {
+            Resolved::Scalar(node) => self.node(Node::Given(node), Kind::Bool, span),
+            Resolved::Entity(entity) => self.query_node(Node::Known(entity as u16), Kind::Bool, span),
             Resolved::Rows(_) => {
-                let text = self.text(of.span);
-                Err(self.error(span, format!("a history is always there; write {text}.size() > 0")))
+                let text = self.text(operand.span);
+                Err(self.error(span, format!("given() does not apply to a history; use {text}.size() > 0")))
             }
-            other => Err(self.no_scalar(of.span, &other)),
+            other => Err(self.not_scalar_error(operand.span, &other)),
         }
     }
 
-    /// `x.f(y)`, which is `f(x, y)` but for histories and `math`.
+    /// Checks a method call. `x.f(y)` is equivalent to `f(x, y)` unless `x` is a history or `math`.
     pub(super) fn method(
         &mut self,
         target: &Syntax<'_>,
@@ -84,21 +85,23 @@ impl Checker<'_> {
         arguments: &[Syntax<'_>],
         span: Span,
     ) -> Checked<Resolved> {
-        if let SyntaxKind::Name("math") = target.form {
-            return self.mathematics(function, arguments, span).map(Resolved::Scalar);
+        if let SyntaxKind::Name("math") = target.kind {
+            return self.math_call(function, arguments, span).map(Resolved::Scalar);
         }
-        match self.meaning(target)? {
-            Resolved::Rows(rows) => self.of_rows(rows, function, arguments, span),
+        match self.resolve(target)? {
+            Resolved::Rows(rows) => self.history_method(rows, function, arguments, span),
             Resolved::Scalar(node) => {
                 let arguments: Vec<&Syntax<'_>> = [target].into_iter().chain(arguments).collect();
                 self.call(function, &arguments, Some(node), span).map(Resolved::Scalar)
             }
-            other => Err(self.no_scalar(target.span, &other)),
+            other => Err(self.not_scalar_error(target.span, &other)),
         }
     }
 
-    /// `first`: the first argument, if it was checked before. To check it again would double the work for
-    /// each call that stands in another.
+    /// Resolves the overload and builds the call node.
+    ///
+    /// `first` is the first argument if the caller has already checked it. Checking it twice would take
+    /// exponential time for nested calls.
     fn call(
         &mut self,
         function: Name<'_>,
@@ -106,20 +109,20 @@ impl Checker<'_> {
         first: Option<NodeId>,
         span: Span,
     ) -> Checked<NodeId> {
-        let named = || SIGNATURES.iter().filter(|signature| signature.name == function.text);
-        if named().next().is_none() {
+        let overloads = || SIGNATURES.iter().filter(|signature| signature.name == function.text);
+        if overloads().next().is_none() {
             let known = SIGNATURES.iter().map(|signature| signature.name).chain(["given"]);
-            let hint = match MATHEMATICS.iter().find(|(name, _)| *name == function.text) {
+            let hint = match MATH_FUNCTIONS.iter().find(|(name, _)| *name == function.text) {
                 Some((name, _)) => format!("; did you mean math.{name}?"),
-                // CEL's own word for it.
+                // `has` is the closest equivalent in standard CEL.
                 None if function.text == "has" => "; did you mean given?".to_string(),
                 None => did_you_mean(function.text, known),
             };
-            return Err(self.error(function.span, format!("there is no function `{}`{hint}", function.text)));
+            return Err(self.error(function.span, format!("unknown function `{}`{hint}", function.text)));
         }
-        // What is made ready beforehand is no value of its own.
-        let is_ready = |position: usize| {
-            named().any(|signature| {
+        // A resource argument is compiled from its string literal instead of being evaluated.
+        let is_resource = |position: usize| {
+            overloads().any(|signature| {
                 !matches!(
                     signature.parameters.get(position),
                     None | Some(Parameter::Value(_) | Parameter::Number)
@@ -128,17 +131,17 @@ impl Checker<'_> {
         };
         let mut nodes = Vec::with_capacity(arguments.len());
         for (position, argument) in arguments.iter().enumerate() {
-            let is_text = matches!(argument.form, SyntaxKind::Text(_));
+            let is_text = matches!(argument.kind, SyntaxKind::Text(_));
             nodes.push(match first.filter(|_| position == 0) {
                 Some(node) => Some(node),
-                None if is_ready(position) && is_text => None,
+                None if is_resource(position) && is_text => None,
                 None => Some(self.scalar(argument)?),
             });
         }
         let kinds = nodes.iter().map(|node| node.map(|node| self.builder.code.kind(node)));
         let kinds: Vec<Option<Kind>> = kinds.collect();
-        let Some(signature) = named().find(|signature| fits(signature, &kinds)) else {
-            return Err(self.misused(function, &nodes, span));
+        let Some(signature) = overloads().find(|signature| accepts(signature, &kinds)) else {
+            return Err(self.argument_error(function, &nodes, span));
         };
         for ((node, parameter), argument) in nodes.iter_mut().zip(signature.parameters).zip(arguments) {
             *node = Some(match (*node, parameter) {
@@ -161,25 +164,33 @@ impl Checker<'_> {
         }
         let call = Node::Call(signature.function, nodes.into_iter().flatten().collect());
         if signature.function.may_change() {
-            return self.asked(call, signature.result, span);
+            return self.query_node(call, signature.result, span);
         }
         self.node(call, signature.result, span)
     }
 
-    fn misused(&self, function: Name<'_>, nodes: &[Option<NodeId>], span: Span) -> super::ExpressionError {
-        let given = nodes.iter().flatten().map(|node| self.builder.code.kind(*node).described());
+    fn argument_error(
+        &self,
+        function: Name<'_>,
+        nodes: &[Option<NodeId>],
+        span: Span,
+    ) -> super::ExpressionError {
+        let given = nodes.iter().flatten().map(|node| self.builder.code.kind(*node).description());
         let given: Vec<&str> = given.collect();
-        let given = if given.is_empty() { "nothing".to_owned() } else { given.join(", ") };
+        let given = if given.is_empty() { "no arguments".to_owned() } else { given.join(", ") };
         let name = function.text;
-        let named = SIGNATURES.iter().filter(|signature| signature.name == name);
-        let mut examples: Vec<&str> = named.map(|signature| signature.example).collect();
+        let overloads = SIGNATURES.iter().filter(|signature| signature.name == name);
+        let mut examples: Vec<&str> = overloads.map(|signature| signature.example).collect();
         examples.dedup();
-        self.error(span, format!("{name} is written {}; it was given {given}", examples.join(" or ")))
+        self.error(
+            span,
+            format!("invalid arguments for {name}: got {given}; usage: {}", examples.join(" or ")),
+        )
     }
 
     fn pattern(&mut self, argument: &Syntax<'_>) -> Checked<NodeId> {
-        let SyntaxKind::Text(text) = &argument.form else {
-            return Err(self.error(argument.span, "a regular expression is a text in quotes"));
+        let SyntaxKind::Text(text) = &argument.kind else {
+            return Err(self.error(argument.span, "regular expression must be a string literal"));
         };
         if let Some(known) = self.patterns.get(text) {
             return self.node(Node::Resource(*known), Kind::Text, argument.span);
@@ -187,7 +198,7 @@ impl Checker<'_> {
         let build = |bytes: &usize| regex::RegexBuilder::new(text).size_limit(*bytes).build();
         let mut sizes = PATTERN_BYTES.iter().filter(|bytes| **bytes <= self.pattern_bytes_left);
         let Some(smallest) = sizes.next() else {
-            return Err(self.error(argument.span, "the regular expressions are too large together"));
+            return Err(self.error(argument.span, "regular expressions exceed the total size limit"));
         };
         let (mut bytes, mut pattern) = (*smallest, build(smallest));
         while let (Err(regex::Error::CompiledTooBig(_)), Some(larger)) = (&pattern, sizes.next()) {
@@ -198,50 +209,53 @@ impl Checker<'_> {
             let last = error.lines().last().unwrap_or_default();
             self.error(
                 argument.span,
-                format!("no regular expression: {}", last.trim_start_matches("error: ")),
+                format!("invalid regular expression: {}", last.trim_start_matches("error: ")),
             )
         })?;
-        let place = self.add_resource(Resource::Pattern(MeteredRegex::new(pattern)), argument.span)?;
+        let index = self.add_resource(Resource::Pattern(MeteredRegex::new(pattern)), argument.span)?;
         self.pattern_bytes_left -= bytes;
-        self.patterns.insert(text.clone(), place);
-        self.node(Node::Resource(place), Kind::Text, argument.span)
+        self.patterns.insert(text.clone(), index);
+        self.node(Node::Resource(index), Kind::Text, argument.span)
     }
 
     fn network(&mut self, argument: &Syntax<'_>) -> Checked<NodeId> {
-        let SyntaxKind::Text(text) = &argument.form else {
-            return Err(self.error(argument.span, "a network is a text in quotes"));
+        let SyntaxKind::Text(text) = &argument.kind else {
+            return Err(self.error(argument.span, "network must be a string literal"));
         };
         let network = Network::parse(text).ok_or_else(|| {
-            self.error(argument.span, format!("\"{text}\" is no network; write it as in \"10.0.0.0/8\""))
+            self.error(
+                argument.span,
+                format!("invalid network \"{text}\"; use CIDR notation, as in \"10.0.0.0/8\""),
+            )
         })?;
         self.resource(Resource::Network(network), argument.span)
     }
 
     fn timetable(&mut self, argument: &Syntax<'_>) -> Checked<NodeId> {
-        let (SyntaxKind::Text(name), span) = (&argument.form, argument.span) else {
-            return Err(self.error(argument.span, "a timetable is the name of a file in quotes"));
+        let (SyntaxKind::Text(name), span) = (&argument.kind, argument.span) else {
+            return Err(self.error(argument.span, "timetable file name must be a string literal"));
         };
         if let Some(known) = self.timetables.get(name) {
             return self.node(Node::Resource(*known), Kind::Text, span);
         }
-        let (_, text) = find_file(self.names.files, name).map_err(|why| self.error(span, why))?;
+        let (_, text) = find_file(self.names.files, name).map_err(|error| self.error(span, error))?;
         if self.timetables.len() == TIMETABLES_MAX {
-            return Err(self.error(span, format!("a policy has at most {TIMETABLES_MAX} timetables")));
+            return Err(self.error(span, format!("a policy can use at most {TIMETABLES_MAX} timetables")));
         }
-        // An error may quote a cell of any length.
+        // Truncate the error because it may quote an arbitrarily long cell.
         let timetable =
-            Timetable::read(text).map_err(|why| self.error(span, format!("{name}: {why:.300}")))?;
-        let place = self.add_resource(Resource::Timetable(Box::new(timetable)), span)?;
-        self.timetables.insert(name.clone(), place);
-        self.node(Node::Resource(place), Kind::Text, span)
+            Timetable::read(text).map_err(|error| self.error(span, format!("{name}: {error:.300}")))?;
+        let index = self.add_resource(Resource::Timetable(Box::new(timetable)), span)?;
+        self.timetables.insert(name.clone(), index);
+        self.node(Node::Resource(index), Kind::Text, span)
     }
 
-    /// Refuses a station that the timetable can't have, for its rule would never hit.
+    /// Rejects a station argument that cannot be in the timetable, because the rule would never match.
     fn check_station(&self, station: NodeId, file: NodeId, span: Span) -> Checked<()> {
         let code = &self.builder.code;
-        let Node::Resource(place) = code.node(file) else { return Ok(()) };
-        let Resource::Timetable(timetable) = &code.resources[usize::from(*place)] else { return Ok(()) };
-        let refusal = match code.constant(station) {
+        let Node::Resource(index) = code.node(file) else { return Ok(()) };
+        let Resource::Timetable(timetable) = &code.resources[usize::from(*index)] else { return Ok(()) };
+        let message = match code.constant(station) {
             Some(Scalar::Text(name)) if timetable.named(&name).is_none() => {
                 format!("the timetable has no station {name}{}", timetable.hint(&name))
             }
@@ -249,29 +263,31 @@ impl Checker<'_> {
                 format!("the timetable has no station {number}")
             }
             None if code.kind(station) == Kind::Integer && !timetable.has_numbers() => {
-                format!("`{}` is an integer, and the timetable's stations have names", self.text(span))
+                format!("`{}` is an integer, but the timetable has no numeric station IDs", self.text(span))
             }
             _ => return Ok(()),
         };
-        Err(self.error(span, refusal))
+        Err(self.error(span, message))
     }
 
     fn resource(&mut self, resource: Resource, span: Span) -> Checked<NodeId> {
-        let place = self.add_resource(resource, span)?;
-        self.node(Node::Resource(place), Kind::Text, span)
+        let index = self.add_resource(resource, span)?;
+        self.node(Node::Resource(index), Kind::Text, span)
     }
 
     fn add_resource(&mut self, resource: Resource, span: Span) -> Checked<u16> {
         let resources = &mut self.builder.code.resources;
-        let place = u16::try_from(resources.len());
+        let index = u16::try_from(resources.len());
         resources.push(resource);
-        place.map_err(|_| self.error(span, "there are too many patterns, networks and zones"))
+        index.map_err(|_| self.error(span, "too many regular expressions, networks and time zones"))
     }
 
-    /// Where a time zone is, among the resources.
+    /// Resolves a time zone literal and returns its resource index.
     pub(super) fn zone(&mut self, argument: &Syntax<'_>) -> Checked<u16> {
-        let SyntaxKind::Text(name) = &argument.form else {
-            return Err(self.error(argument.span, "a time zone is a text in quotes: \"Europe/Berlin\""));
+        let SyntaxKind::Text(name) = &argument.kind else {
+            return Err(
+                self.error(argument.span, "time zone must be a string literal, such as \"Europe/Berlin\"")
+            );
         };
         if let Some((_, known)) = self.zones.iter().find(|(other, _)| other == name) {
             return Ok(*known);
@@ -279,47 +295,50 @@ impl Checker<'_> {
         let Some(zone) = Zone::find(name) else {
             let names = Zone::names();
             let hint = did_you_mean(name, names.iter().map(String::as_str));
-            return Err(self.error(argument.span, format!("there is no time zone \"{name}\"{hint}")));
+            return Err(self.error(argument.span, format!("unknown time zone \"{name}\"{hint}")));
         };
-        let place = self.add_resource(Resource::Zone(zone), argument.span)?;
-        self.zones.push((name.clone(), place));
-        Ok(place)
+        let index = self.add_resource(Resource::Zone(zone), argument.span)?;
+        self.zones.push((name.clone(), index));
+        Ok(index)
     }
 
-    fn mathematics(&mut self, function: Name<'_>, arguments: &[Syntax<'_>], span: Span) -> Checked<NodeId> {
-        let Some((_, known)) = MATHEMATICS.iter().find(|(name, _)| *name == function.text) else {
-            let hint = did_you_mean(function.text, MATHEMATICS.iter().map(|(name, _)| *name));
-            return Err(self.error(function.span, format!("there is no math.{}{hint}", function.text)));
+    fn math_call(&mut self, function: Name<'_>, arguments: &[Syntax<'_>], span: Span) -> Checked<NodeId> {
+        let Some((_, known)) = MATH_FUNCTIONS.iter().find(|(name, _)| *name == function.text) else {
+            let hint = did_you_mean(function.text, MATH_FUNCTIONS.iter().map(|(name, _)| *name));
+            return Err(self.error(function.span, format!("unknown function math.{}{hint}", function.text)));
         };
-        let takes_many = matches!(known, Function::Least | Function::Greatest);
+        let is_variadic = matches!(known, Function::Least | Function::Greatest);
         let mut numbers = Vec::with_capacity(arguments.len());
         for argument in arguments {
-            match self.meaning(argument)? {
-                Resolved::Constants(items) if takes_many && arguments.len() == 1 => numbers.extend(items),
+            match self.resolve(argument)? {
+                Resolved::Constants(items) if is_variadic && arguments.len() == 1 => numbers.extend(items),
                 Resolved::Scalar(node) => numbers.push(node),
-                other => return Err(self.no_scalar(argument.span, &other)),
+                other => return Err(self.not_scalar_error(argument.span, &other)),
             }
         }
         let is_number = |node: &NodeId| self.builder.code.kind(*node).is_number();
-        let is_count_right = !numbers.is_empty() && (takes_many || numbers.len() == 1);
-        if !is_count_right || !numbers.iter().all(is_number) {
-            let example = if takes_many { "(a, b), with numbers" } else { "(a), with a number" };
-            return Err(self.error(span, format!("write math.{}{example}", function.text)));
+        let is_arity_valid = !numbers.is_empty() && (is_variadic || numbers.len() == 1);
+        if !is_arity_valid || !numbers.iter().all(is_number) {
+            let example =
+                if is_variadic { "(a, b) with numeric arguments" } else { "(a) with a numeric argument" };
+            return Err(
+                self.error(span, format!("invalid arguments; expected math.{}{example}", function.text))
+            );
         }
         let mut result = numbers[0];
-        if !takes_many {
+        if !is_variadic {
             let kind = self.builder.code.kind(result);
             return self.node(Node::Call(*known, [result].into()), kind, span);
         }
         for number in &numbers[1..] {
-            let (left, right, kind) = self.alike(result, *number, span)?;
+            let (left, right, kind) = self.promote(result, *number, span)?;
             result = self.node(Node::Call(*known, [left, right].into()), kind, span)?;
         }
         Ok(result)
     }
 }
 
-fn fits(signature: &Signature, given: &[Option<Kind>]) -> bool {
+fn accepts(signature: &Signature, given: &[Option<Kind>]) -> bool {
     signature.parameters.len() == given.len()
         && signature.parameters.iter().zip(given).all(|(parameter, kind)| match (parameter, kind) {
             (Parameter::Value(wanted), Some(kind)) => wanted == kind,

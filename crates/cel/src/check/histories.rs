@@ -1,5 +1,5 @@
-//! An entity's earlier events: windows, conditions and what is computed in the end. None of it is ever built
-//! as a list.
+//! Type checking of history methods. A chain of windows, filters and a reducer compiles to one aggregate, so
+//! no intermediate list is materialized.
 
 use super::{Checked, Checker, Resolved};
 use crate::{
@@ -11,7 +11,7 @@ use crate::{
 };
 use tollgate_schema::{row::Slot, suggest::did_you_mean};
 
-/// Rows of a history, or what they were mapped to, before anything is computed of them.
+/// A history method chain that has not yet been reduced to a scalar.
 #[derive(Clone, Debug)]
 pub(crate) struct Rows {
     entity: usize,
@@ -22,7 +22,7 @@ pub(crate) struct Rows {
     is_distinct: bool,
 }
 
-/// Everything that can be asked of a history.
+/// The names of all history methods.
 pub(crate) const METHODS: [&str; 19] = [
     "within",
     "this",
@@ -50,8 +50,8 @@ impl Checker<'_> {
         Rows { entity, history, windows: Vec::new(), steps: Vec::new(), element: None, is_distinct: false }
     }
 
-    /// What is asked of a history.
-    pub(super) fn of_rows(
+    /// Checks a method call on a history.
+    pub(super) fn history_method(
         &mut self,
         mut rows: Rows,
         function: Name<'_>,
@@ -63,23 +63,25 @@ impl Checker<'_> {
                 "count" | "length" | "len" => "; did you mean size?".to_string(),
                 other => did_you_mean(other, METHODS),
             };
-            return Err(self.error(function.span, format!("a history has no `{}`{hint}", function.text)));
+            return Err(
+                self.error(function.span, format!("unknown history method `{}`{hint}", function.text))
+            );
         }
         if rows.is_distinct && matches!(function.text, "recent" | "session" | "map") {
-            let message = format!("distinct() comes after {}()", function.text);
+            let message = format!("distinct() must come after {}()", function.text);
             return Err(self.error(function.span, message));
         }
         match function.text {
             "within" => {
-                let width = self.time_span(function, arguments)?;
+                let width = self.duration_argument(function, arguments)?;
                 rows.add(Window::Within(width));
             }
             "around" => {
-                let width = self.time_span(function, arguments)?;
+                let width = self.duration_argument(function, arguments)?;
                 rows.add(Window::Around(width));
             }
             "session" => {
-                let gap = self.time_span(function, arguments)?;
+                let gap = self.duration_argument(function, arguments)?;
                 rows.add_step(Step::Session(gap));
             }
             "this" => {
@@ -87,47 +89,50 @@ impl Checker<'_> {
                 rows.add(window);
             }
             "since" => {
-                let [time] = arguments else { return Err(self.usage(function, "since(account.opened_at)")) };
+                let [time] = arguments else {
+                    return Err(self.usage_error(function, "since(account.opened_at)"));
+                };
                 let node = self.scalar(time)?;
                 if self.builder.code.kind(node) != Kind::Time {
                     let text = self.text(time.span);
-                    let message = format!("`{text}` is no time; for a time span, write .within(…)");
+                    let message = format!("`{text}` is not a timestamp; for a duration, use .within(…)");
                     return Err(self.error(time.span, message));
                 }
                 rows.add(Window::Since(node));
             }
             "recent" => {
                 let count = match arguments {
-                    [Syntax { form: SyntaxKind::Integer(count), .. }] => {
+                    [Syntax { kind: SyntaxKind::Integer(count), .. }] => {
                         u32::try_from(*count).ok().filter(|n| *n > 0)
                     }
                     _ => None,
                 };
-                let Some(count) = count else { return Err(self.usage(function, "recent(10)")) };
+                let Some(count) = count else { return Err(self.usage_error(function, "recent(10)")) };
                 rows.add_step(Step::Recent(count));
             }
             "filter" => {
-                let condition = self.lambda(&rows, function, arguments, Checker::truth)?;
+                let condition = self.lambda(&rows, function, arguments, Checker::boolean)?;
                 rows.steps.push(Step::Filter(condition));
             }
             "map" => rows.element = Some(self.lambda(&rows, function, arguments, Checker::scalar)?),
             "distinct" => {
                 let ([], Some(_)) = (arguments, rows.element) else {
-                    return Err(self.usage(function, "map(e, e.merchant_id).distinct()"));
+                    return Err(self.usage_error(function, "map(e, e.merchant_id).distinct()"));
                 };
                 rows.is_distinct = true;
             }
             _ => {
-                let node = self.end_of_rows(rows, function, arguments, span)?;
-                // Not the aggregate below it: `all` asks for a row that fails, and `exists_one` counts.
-                self.see(span, node);
+                let node = self.reduce_rows(rows, function, arguments, span)?;
+                // Explain the final result, because the underlying aggregate would mislead: `all` searches
+                // for a failing row, and `exists_one` counts rows.
+                self.record(span, node);
                 return Ok(Resolved::Scalar(node));
             }
         }
         Ok(Resolved::Rows(rows))
     }
 
-    fn end_of_rows(
+    fn reduce_rows(
         &mut self,
         mut rows: Rows,
         function: Name<'_>,
@@ -137,71 +142,73 @@ impl Checker<'_> {
         match (function.text, arguments) {
             ("size", []) => self.aggregate(rows, Reducer::Size, Kind::Integer, span),
             ("exists", _) => {
-                let condition = self.lambda(&rows, function, arguments, Checker::truth)?;
+                let condition = self.lambda(&rows, function, arguments, Checker::boolean)?;
                 rows.steps.push(Step::Filter(condition));
-                self.aggregate(rows, Reducer::Exists, Kind::Truth, span)
+                self.aggregate(rows, Reducer::Exists, Kind::Bool, span)
             }
             ("all", _) => {
-                let condition = self.lambda(&rows, function, arguments, Checker::truth)?;
-                let fails = self.node(Node::Fails(condition), Kind::Truth, span)?;
+                let condition = self.lambda(&rows, function, arguments, Checker::boolean)?;
+                let fails = self.node(Node::Fails(condition), Kind::Bool, span)?;
                 rows.steps.push(Step::Filter(fails));
-                let exists = self.aggregate(rows, Reducer::Exists, Kind::Truth, span)?;
-                self.node(Node::Not(exists), Kind::Truth, span)
+                let exists = self.aggregate(rows, Reducer::Exists, Kind::Bool, span)?;
+                self.node(Node::Not(exists), Kind::Bool, span)
             }
             ("exists_one", _) => {
-                let condition = self.lambda(&rows, function, arguments, Checker::truth)?;
+                let condition = self.lambda(&rows, function, arguments, Checker::boolean)?;
                 rows.steps.push(Step::Filter(condition));
                 let size = self.aggregate(rows, Reducer::Size, Kind::Integer, span)?;
                 let one = self.constant(&Scalar::Integer(1), span)?;
-                self.node(Node::CompareIntegers(Operator::Equal, size, one), Kind::Truth, span)
+                self.node(Node::CompareIntegers(Operator::Equal, size, one), Kind::Bool, span)
             }
             ("sum" | "min" | "max" | "avg" | "last" | "first", _) => {
                 // payments.sum(p, p.cents) is short for payments.map(p, p.cents).sum().
                 if !arguments.is_empty() {
                     let element = Some(self.lambda(&rows, function, arguments, Checker::scalar)?);
-                    // The least and the greatest are the same however often a value comes.
+                    // Duplicates do not affect `min` and `max`.
                     if rows.is_distinct && rows.element != element && !matches!(function.text, "min" | "max")
                     {
                         let origin = self.origin(span);
-                        self.builder.code.mappings_of_distinct.push(origin);
+                        self.builder.code.maps_after_distinct.push(origin);
                     }
                     rows.element = element;
                 }
-                self.value_of_rows(rows, function, span)
+                self.reduce_elements(rows, function, span)
             }
-            _ => Err(self.usage(function, "size(), or filter(e, …).size()")),
+            _ => Err(self.usage_error(function, "size(), or filter(e, …).size()")),
         }
     }
 
-    fn value_of_rows(&mut self, rows: Rows, function: Name<'_>, span: Span) -> Checked<NodeId> {
+    fn reduce_elements(&mut self, rows: Rows, function: Name<'_>, span: Span) -> Checked<NodeId> {
         let name = function.text;
         let Some(element) = rows.element else {
             let message = match name {
-                "last" | "first" => format!("name a column of that event, as in .{name}().amount"),
-                _ => format!("say of what, as in .map(e, e.amount).{name}()"),
+                "last" | "first" => {
+                    format!("{name}() returns an event; select a column, as in .{name}().amount")
+                }
+                _ => format!("{name}() requires a value to aggregate, as in .map(e, e.amount).{name}()"),
             };
             return Err(self.error(function.span, message));
         };
         let kind = self.builder.code.kind(element);
-        let is_amount = kind.is_number() || kind == Kind::Duration;
-        let (end, result) = match name {
-            "sum" if is_amount => (Reducer::Sum, kind),
-            "avg" if is_amount => {
+        let is_summable = kind.is_number() || kind == Kind::Duration;
+        let (reducer, result) = match name {
+            "sum" if is_summable => (Reducer::Sum, kind),
+            "avg" if is_summable => {
                 (Reducer::Average, if kind == Kind::Integer { Kind::Decimal } else { kind })
             }
-            "min" if kind != Kind::Truth => (Reducer::Least, kind),
-            "max" if kind != Kind::Truth => (Reducer::Greatest, kind),
+            "min" if kind != Kind::Bool => (Reducer::Least, kind),
+            "max" if kind != Kind::Bool => (Reducer::Greatest, kind),
             "last" => (Reducer::Newest, kind),
             "first" => (Reducer::Oldest, kind),
             _ => {
-                let message = format!("there is no {name}() of this: each element is {}", kind.described());
+                let message = format!("cannot apply {name}() when each element is {}", kind.description());
                 return Err(self.error(function.span, message));
             }
         };
-        self.aggregate(rows, end, result, span)
+        self.aggregate(rows, reducer, result, span)
     }
 
-    /// `rows.last().column`
+    /// Checks `rows.last().column` or `rows.first().column`.
     pub(super) fn row_member(
         &mut self,
         mut rows: Rows,
@@ -210,21 +217,21 @@ impl Checker<'_> {
         span: Span,
     ) -> Checked<NodeId> {
         if rows.element.is_some() {
-            return Err(self.error(name.span, format!("this is a single value and has no `{}`", name.text)));
+            return Err(self.error(name.span, format!("a mapped value has no field `{}`", name.text)));
         }
         let element = self.column(rows.entity, rows.history, name, 0, span)?;
         rows.element = Some(element);
-        let end = if is_newest { Reducer::OfNewestRow } else { Reducer::OfOldestRow };
+        let reducer = if is_newest { Reducer::OfNewestRow } else { Reducer::OfOldestRow };
         let kind = self.builder.code.kind(element);
-        self.aggregate(rows, end, kind, span).inspect(|node| self.see(span, *node))
+        self.aggregate(rows, reducer, kind, span).inspect(|node| self.record(span, *node))
     }
 
-    fn aggregate(&mut self, rows: Rows, end: Reducer, kind: Kind, span: Span) -> Checked<NodeId> {
-        let described = &self.names.entities[rows.entity].histories[rows.history];
-        let table = self.names.catalog.table(described.table);
-        let time_offset = match table.layout.slots.get(described.time) {
+    fn aggregate(&mut self, rows: Rows, reducer: Reducer, kind: Kind, span: Span) -> Checked<NodeId> {
+        let history = &self.names.entities[rows.entity].histories[rows.history];
+        let table = self.names.catalog.table(history.table);
+        let time_offset = match table.layout.slots.get(history.time) {
             Some(Slot::Fixed { offset }) => *offset,
-            _ => return Err(self.error(span, format!("{} has no time column", described.name))),
+            _ => return Err(self.error(span, format!("{} has no time column", history.name))),
         };
         let aggregate = Aggregate {
             entity: rows.entity as u16,
@@ -234,13 +241,13 @@ impl Checker<'_> {
             steps: rows.steps,
             element: rows.element,
             is_distinct: rows.is_distinct,
-            end,
+            reducer,
         };
         let origin = self.origin(span);
         self.builder.aggregate(aggregate, kind, origin).map_err(|TooLarge| self.too_large(span))
     }
 
-    /// The second argument, which may name the row by what the first one says.
+    /// Checks the arguments `(name, body)`, with `name` bound to the current row or element inside `body`.
     fn lambda(
         &mut self,
         rows: &Rows,
@@ -248,71 +255,73 @@ impl Checker<'_> {
         arguments: &[Syntax<'_>],
         check: impl FnOnce(&mut Self, &Syntax<'_>) -> Checked<NodeId>,
     ) -> Checked<NodeId> {
-        let [Syntax { form: SyntaxKind::Name(name), span, .. }, body] = arguments else {
+        let [Syntax { kind: SyntaxKind::Name(name), span, .. }, body] = arguments else {
             let example = match function.text {
                 "map" => "map(e, e.amount)".to_owned(),
                 "sum" | "min" | "max" | "avg" | "first" | "last" => format!("{}(e, e.amount)", function.text),
                 name => format!("{name}(e, e.amount > 100)"),
             };
-            return Err(self.usage(function, &example));
+            return Err(self.usage_error(function, &example));
         };
-        if let Some(other) = self.named(name) {
-            let message = format!("`{name}` is {other} already; choose another name for the row");
+        if let Some(other) = self.name_conflict(name) {
+            let message = format!("`{name}` is already {other}; choose another name for the row");
             return Err(self.error(*span, message));
         }
         if self.depth == LEVELS_MAX {
-            let message = format!("at most {LEVELS_MAX} histories may stand in each other");
+            let message = format!("history scans can be nested at most {LEVELS_MAX} levels deep");
             return Err(self.error(function.span, message));
         }
         self.depth += 1;
         let depth = self.depth;
-        let meaning = match rows.element {
+        let resolved = match rows.element {
             Some(node) => Resolved::Element { node, depth },
             None => Resolved::Row { entity: rows.entity, history: rows.history, depth },
         };
-        self.bound.push(((*name).to_owned(), meaning));
+        self.bound.push(((*name).to_owned(), resolved));
         let node = check(self, body);
         self.bound.pop();
         self.depth -= 1;
         node
     }
 
-    fn usage(&self, function: Name<'_>, example: &str) -> super::ExpressionError {
-        self.error(function.span, format!("{} is written so: .{example}", function.text))
+    fn usage_error(&self, function: Name<'_>, example: &str) -> super::ExpressionError {
+        self.error(function.span, format!("invalid call to {}; usage: .{example}", function.text))
     }
 
-    fn time_span(&mut self, function: Name<'_>, arguments: &[Syntax<'_>]) -> Checked<i64> {
+    fn duration_argument(&mut self, function: Name<'_>, arguments: &[Syntax<'_>]) -> Checked<i64> {
         let (micros, at) = match arguments {
-            [Syntax { form: SyntaxKind::Text(text), span, .. }] => {
+            [Syntax { kind: SyntaxKind::Text(text), span, .. }] => {
                 (durations::parse(text).map_err(|message| self.error(*span, message))?, *span)
             }
             [argument] => {
                 let node = self.scalar(argument)?;
                 match self.builder.code.constant(node) {
                     Some(Scalar::Duration(micros)) => (micros, argument.span),
-                    _ => return Err(self.usage(function, &format!("{}(\"1h\")", function.text))),
+                    _ => return Err(self.usage_error(function, &format!("{}(\"1h\")", function.text))),
                 }
             }
-            _ => return Err(self.usage(function, &format!("{}(\"1h\")", function.text))),
+            _ => return Err(self.usage_error(function, &format!("{}(\"1h\")", function.text))),
         };
         if micros <= 0 {
-            return Err(self.error(at, "a time span here is longer than nothing"));
+            return Err(self.error(at, "duration must be positive"));
         }
         Ok(micros)
     }
 
     fn calendar_unit(&mut self, function: Name<'_>, arguments: &[Syntax<'_>]) -> Checked<Window> {
-        let (Some(Syntax { form: SyntaxKind::Text(text), span, .. }), 1..=2) =
+        let (Some(Syntax { kind: SyntaxKind::Text(text), span, .. }), 1..=2) =
             (arguments.first(), arguments.len())
         else {
-            return Err(self.usage(function, "this(\"day\"), or .this(\"day\", \"Europe/Berlin\")"));
+            return Err(self.usage_error(function, "this(\"day\"), or .this(\"day\", \"Europe/Berlin\")"));
         };
         let zone = arguments.get(1).map(|zone| self.zone(zone)).transpose()?;
         match UNITS.iter().find(|(name, _)| name == text) {
             Some((_, unit)) => Ok(Window::This(*unit, zone)),
             None => {
                 let hint = did_you_mean(text, UNITS.iter().map(|(name, _)| *name));
-                let message = format!("\"{text}\" is none of hour, day, week, month, year{hint}");
+                let message = format!(
+                    "unknown calendar unit \"{text}\": expected hour, day, week, month or year{hint}"
+                );
                 Err(self.error(*span, message))
             }
         }
@@ -326,7 +335,8 @@ impl Rows {
         }
     }
 
-    /// A step that goes by the order of rows begins at the event, whatever windows follow.
+    /// Adds an order-dependent step. Unless a window precedes it, the step starts at the event time, even if
+    /// a later window extends past the event.
     fn add_step(&mut self, step: Step) {
         if self.windows.is_empty() {
             self.windows.push(Window::Past);

@@ -1,5 +1,5 @@
-//! Finds out what an expression means: its names ([`names`]), operators ([`operators`]), histories
-//! ([`histories`]) and functions ([`functions`]). What it lets through has a type, an end and a limited size.
+//! Name resolution and type checking. The checker lowers a syntax tree to nodes and folds constants. Every
+//! accepted expression is well typed, terminates and is bounded in size.
 
 mod functions;
 mod histories;
@@ -8,7 +8,7 @@ mod names;
 mod operators;
 
 #[cfg(test)]
-pub(crate) use functions::MATHEMATICS;
+pub(crate) use functions::MATH_FUNCTIONS;
 #[cfg(test)]
 pub(crate) use histories::METHODS;
 pub(crate) use histories::Rows;
@@ -28,11 +28,12 @@ use std::sync::Arc;
 
 type Checked<T> = Result<T, ExpressionError>;
 
-/// A longer text is not computed beforehand: a few letters of a rule could ask for a megabyte.
+/// The longest string that constant folding may produce. Without a limit, a short expression could expand to
+/// a megabyte.
 const CONSTANT_BYTES_MAX: usize = 1 << 10;
 
-/// So many values are shown for a part of a condition at most.
-const SEEN_MAX: usize = 64;
+/// The maximum number of values that an explanation shows for one part of a condition.
+const RECORDED_MAX: usize = 64;
 
 /// The result of resolving a subexpression.
 #[derive(Clone, Debug)]
@@ -57,37 +58,38 @@ pub(crate) enum Resolved {
     Null,
 }
 
-/// A `[let]`.
+/// A named expression from a `[let]` section, or a model score.
 #[derive(Debug)]
 struct Definition {
     name: String,
-    meaning: Resolved,
-    /// What it looks at, for explanations.
-    seen: Vec<Subexpression>,
+    resolved: Resolved,
+    /// The subexpressions to show in explanations.
+    recorded: Vec<Subexpression>,
 }
 
-/// Everything that was compiled so far, and the text that is being read.
+/// The type checker, which holds the code compiled so far and the state of the current expression.
 #[derive(Debug)]
 pub(crate) struct Checker<'a> {
     names: Names<'a>,
     pub(crate) builder: CodeBuilder,
     pub(crate) texts: Vec<Arc<str>>,
     definitions: Vec<Definition>,
-    /// The names of definitions that had an error.
-    pub(crate) faulty_names: Vec<String>,
-    /// Time zones by name, and their places among the resources.
+    /// The names of definitions that failed to compile.
+    pub(crate) failed_names: Vec<String>,
+    /// The resource index of each time zone, by name.
     zones: Vec<(String, u16)>,
-    /// Regular expressions by their texts, and their places.
+    /// The resource index of each regular expression, by pattern.
     patterns: FxHashMap<String, u16>,
-    /// Timetables by the names of their files, and their places.
+    /// The resource index of each timetable, by file name.
     timetables: FxHashMap<String, u16>,
-    /// What compiled regular expressions may still take.
+    /// The remaining size budget for compiled regular expressions.
     pattern_bytes_left: usize,
-    /// Names that histories give to their rows, the innermost last.
+    /// The lambda variables in scope, innermost last.
     bound: Vec<(String, Resolved)>,
-    /// So many histories are around.
+    /// The number of enclosing history lambdas.
     depth: usize,
-    seen: Vec<Subexpression>,
+    /// The subexpressions of the current expression to show in explanations.
+    recorded: Vec<Subexpression>,
 }
 
 impl<'a> Checker<'a> {
@@ -97,71 +99,75 @@ impl<'a> Checker<'a> {
             builder: CodeBuilder::default(),
             texts: Vec::new(),
             definitions: Vec::new(),
-            faulty_names: Vec::new(),
+            failed_names: Vec::new(),
             zones: Vec::new(),
             patterns: FxHashMap::default(),
             timetables: FxHashMap::default(),
             pattern_bytes_left: PATTERNS_BYTES_MAX,
             bound: Vec::new(),
             depth: 0,
-            seen: Vec::new(),
+            recorded: Vec::new(),
         }
     }
 
-    /// Begins with another text: all spans are its own from now on.
+    /// Starts checking a new expression. Subsequent spans refer to `text`.
     pub(crate) fn begin(&mut self, text: &str) {
         self.texts.push(text.into());
         self.bound.clear();
         self.depth = 0;
-        self.seen.clear();
+        self.recorded.clear();
     }
 
     fn check_new_name(&self, name: &str) -> Checked<()> {
-        if !is_name(name) {
+        if !is_identifier(name) {
             return Err(ExpressionError::new(
                 0,
-                format!("`{name}` is no name: letters, digits and _ make one"),
+                format!(
+                    "invalid name `{name}`: use letters, digits and _, and avoid keywords and a leading \
+                     digit"
+                ),
             ));
         }
-        if let Some(other) = self.named(name) {
-            return Err(ExpressionError::new(0, format!("`{name}` is {other} already; choose another name")));
+        if let Some(other) = self.name_conflict(name) {
+            return Err(ExpressionError::new(0, format!("`{name}` is already {other}; choose another name")));
         }
         Ok(())
     }
 
     pub(crate) fn define(&mut self, name: &str, syntax: &Syntax<'_>) -> Checked<()> {
         self.check_new_name(name)?;
-        let meaning = self.meaning(syntax)?;
-        if let Resolved::Null | Resolved::Lists = meaning {
-            return Err(self.error(syntax.span, "this can't be given a name"));
+        let resolved = self.resolve(syntax)?;
+        if let Resolved::Null | Resolved::Lists = resolved {
+            return Err(self.error(syntax.span, "cannot assign a name to `null` or `lists`"));
         }
-        let seen = self.take_seen(0);
-        self.definitions.push(Definition { name: name.to_owned(), meaning, seen });
+        let recorded = self.take_recorded(0);
+        self.definitions.push(Definition { name: name.to_owned(), resolved, recorded });
         Ok(())
     }
 
-    /// What was looked at since so many had been seen, in the order of the text.
-    pub(crate) fn take_seen(&mut self, from: usize) -> Vec<Subexpression> {
-        let mut seen = self.seen.split_off(from);
-        seen.sort_by_key(|seen| (seen.origin.text, seen.origin.span.start));
-        seen.dedup();
-        seen
+    /// Removes the recorded subexpressions from index `from` onward and returns them in source order.
+    pub(crate) fn take_recorded(&mut self, from: usize) -> Vec<Subexpression> {
+        let mut recorded = self.recorded.split_off(from);
+        recorded.sort_by_key(|recorded| (recorded.origin.text, recorded.origin.span.start));
+        recorded.dedup();
+        recorded
     }
 
-    pub(crate) fn count_seen(&self) -> usize {
-        self.seen.len()
+    pub(crate) fn recorded_count(&self) -> usize {
+        self.recorded.len()
     }
 
-    fn see(&mut self, span: Span, node: NodeId) {
+    /// Records a node for explanations, unless it is constant or depends on a history row.
+    fn record(&mut self, span: Span, node: NodeId) {
         let code = &self.builder.code;
-        if code.facet(node).levels == 0 && code.constant(node).is_none() {
-            self.add_seen(Subexpression { origin: self.origin(span), node });
+        if code.info(node).levels == 0 && code.constant(node).is_none() {
+            self.push_recorded(Subexpression { origin: self.origin(span), node });
         }
     }
 
-    fn add_seen(&mut self, seen: Subexpression) {
-        if self.seen.len() < SEEN_MAX && !self.seen.contains(&seen) {
-            self.seen.push(seen);
+    fn push_recorded(&mut self, recorded: Subexpression) {
+        if self.recorded.len() < RECORDED_MAX && !self.recorded.contains(&recorded) {
+            self.recorded.push(recorded);
         }
     }
 
@@ -177,32 +183,32 @@ impl<'a> Checker<'a> {
         ExpressionError::new(span.start as usize, message)
     }
 
-    /// A node of that content, or its value if it is the same for every event.
+    /// Interns a node, folding it to a constant if possible.
     fn node(&mut self, node: Node, kind: Kind, span: Span) -> Checked<NodeId> {
         let origin = self.origin(span);
         let built = self.builder.node(node, kind, origin);
         let id = built.map_err(|TooLarge| self.too_large(span))?;
-        match constant_of(&self.builder.code, id) {
+        match fold_constant(&self.builder.code, id) {
             Some(value) => self.constant(&value, span),
             None => Ok(id),
         }
     }
 
-    /// A node that looks at the store.
-    fn asked(&mut self, node: Node, kind: Kind, span: Span) -> Checked<NodeId> {
+    /// Interns a node that reads the store, and records it for explanations.
+    fn query_node(&mut self, node: Node, kind: Kind, span: Span) -> Checked<NodeId> {
         let origin = self.origin(span);
-        let id = self.builder.asked(node, kind, origin).map_err(|TooLarge| self.too_large(span))?;
-        self.see(span, id);
+        let id = self.builder.query_node(node, kind, origin).map_err(|TooLarge| self.too_large(span))?;
+        self.record(span, id);
         Ok(id)
     }
 
     fn too_large(&self, span: Span) -> ExpressionError {
-        self.error(span, "the expression is too large, counted with what [let] stands for")
+        self.error(span, "expression is too large after expanding [let] definitions")
     }
 
     fn constant(&mut self, value: &Scalar<'_>, span: Span) -> Checked<NodeId> {
         let node = match value {
-            Scalar::Truth(truth) => Node::Truth(*truth),
+            Scalar::Bool(boolean) => Node::Bool(*boolean),
             Scalar::Integer(number) | Scalar::Time(number) | Scalar::Duration(number) => {
                 Node::Integer(*number)
             }
@@ -215,67 +221,80 @@ impl<'a> Checker<'a> {
         self.builder.node(node, value.kind(), origin).map_err(|TooLarge| self.too_large(span))
     }
 
-    /// A single value.
+    /// Checks an expression that must be a scalar.
     pub(crate) fn scalar(&mut self, syntax: &Syntax<'_>) -> Checked<NodeId> {
-        match self.meaning(syntax)? {
+        match self.resolve(syntax)? {
             Resolved::Scalar(node) => Ok(node),
-            other => Err(self.no_scalar(syntax.span, &other)),
+            other => Err(self.not_scalar_error(syntax.span, &other)),
         }
     }
 
-    fn no_scalar(&self, span: Span, meaning: &Resolved) -> ExpressionError {
+    fn not_scalar_error(&self, span: Span, resolved: &Resolved) -> ExpressionError {
         let text = self.text(span);
-        let message = match meaning {
+        let message = match resolved {
             Resolved::Entity(entity) => {
                 let entity = &self.names.entities[*entity];
                 let example = match entity.histories.first() {
-                    Some(history) => format!("a history of it, as in {text}.{}", history.name),
-                    None => "a column of its row".to_owned(),
+                    Some(history) => format!("one of its histories, as in {text}.{}", history.name),
+                    None => "one of its columns".to_owned(),
                 };
-                format!("`{text}` is no single value; name {example}")
+                format!("`{text}` is an entity, not a value; select {example}")
             }
             Resolved::Rows(rows) if rows.element.is_some() => {
-                format!("`{text}` is a list; end it with .size(), .sum(), .max(), .exists(x, …) or the like")
+                format!(
+                    "`{text}` is a list; reduce it with a method such as .size(), .sum(), .max() or \
+                     .exists(x, …)"
+                )
             }
             Resolved::Rows(_) => {
                 format!(
-                    "`{text}` is a list of events; end it with .size(), .exists(e, …), .last().column or the like"
+                    "`{text}` is a list of events; reduce it with a method such as .size(), .exists(e, …) \
+                     or .last().column"
                 )
             }
-            Resolved::Row { .. } => format!("`{text}` is a whole row; name a column of it"),
+            Resolved::Row { .. } => format!("`{text}` is a row, not a value; select one of its columns"),
             Resolved::Element { .. } => {
-                format!("`{text}` can't be used inside of another history; write there what it stands for")
+                format!(
+                    "mapped value `{text}` cannot be used in a nested history scan; remove map() and use \
+                     the row's columns instead"
+                )
             }
-            Resolved::Lists => "lists are asked with `in`: merchant_id in lists.NAME".to_owned(),
-            Resolved::List(_) => format!("`{text}` is a list; ask it with `in`: merchant_id in {text}"),
+            Resolved::Lists => {
+                "`lists` is not a value; test membership with `in`: merchant_id in lists.NAME".to_owned()
+            }
+            Resolved::List(_) => {
+                format!("`{text}` is a list; test membership with `in`: merchant_id in {text}")
+            }
             Resolved::Constants(_) => {
-                "a list of values stands behind `in`: country in [\"AT\", \"DE\"]".to_owned()
+                "a list literal must follow `in`, as in country in [\"AT\", \"DE\"]".to_owned()
             }
-            Resolved::Null => "null is no value here; given(x) asks whether there is one".to_owned(),
+            Resolved::Null => {
+                "null is not supported; use given(x) to test whether a value is present".to_owned()
+            }
             Resolved::Scalar(_) => "a value".to_owned(),
         };
         self.error(span, message)
     }
 
-    /// A condition.
-    pub(crate) fn truth(&mut self, syntax: &Syntax<'_>) -> Checked<NodeId> {
+    /// Checks an expression that must be a boolean.
+    pub(crate) fn boolean(&mut self, syntax: &Syntax<'_>) -> Checked<NodeId> {
         let node = self.scalar(syntax)?;
         let kind = self.builder.code.kind(node);
-        if kind == Kind::Truth {
+        if kind == Kind::Bool {
             return Ok(node);
         }
         let text = self.text(syntax.span);
         let hint = match kind {
             Kind::Integer | Kind::Decimal | Kind::Float => format!("; compare it, as in {text} == 1"),
-            Kind::Text => format!("; compare it, as in {text} == \"x\", or ask given({text})"),
+            Kind::Text => format!("; compare it, as in {text} == \"x\", or use given({text})"),
             _ => String::new(),
         };
-        Err(self.error(syntax.span, format!("`{text}` is {}, not true or false{hint}", kind.described())))
+        Err(self.error(syntax.span, format!("`{text}` is {}, not a boolean{hint}", kind.description())))
     }
 
-    pub(crate) fn meaning(&mut self, syntax: &Syntax<'_>) -> Checked<Resolved> {
+    pub(crate) fn resolve(&mut self, syntax: &Syntax<'_>) -> Checked<Resolved> {
         let span = syntax.span;
-        let node = match &syntax.form {
+        let node = match &syntax.kind {
             SyntaxKind::Integer(number) => self.constant(&Scalar::Integer(*number), span)?,
             SyntaxKind::Number(text) => {
                 let number = self.number(text, span)?;
@@ -283,10 +302,10 @@ impl<'a> Checker<'a> {
             }
             SyntaxKind::Text(text) => self.constant(&Scalar::Text(text.as_str().into()), span)?,
             SyntaxKind::Binary(bytes) => self.constant(&Scalar::Binary(bytes.as_slice().into()), span)?,
-            SyntaxKind::Truth(truth) => self.constant(&Scalar::Truth(*truth), span)?,
+            SyntaxKind::Bool(boolean) => self.constant(&Scalar::Bool(*boolean), span)?,
             SyntaxKind::Null => return Ok(Resolved::Null),
             SyntaxKind::Name(name) => return self.name(name, span),
-            SyntaxKind::Member(of, name) => return self.member(of, *name, span),
+            SyntaxKind::Member(operand, name) => return self.member(operand, *name, span),
             SyntaxKind::Call { target: None, function, arguments } => {
                 self.function(*function, arguments, span)?
             }
@@ -297,32 +316,32 @@ impl<'a> Checker<'a> {
                 let items = items.iter().map(|item| self.scalar(item));
                 return Ok(Resolved::Constants(items.collect::<Checked<_>>()?));
             }
-            SyntaxKind::Not(of) => {
-                let of = self.truth(of)?;
-                self.node(Node::Not(of), Kind::Truth, span)?
+            SyntaxKind::Not(operand) => {
+                let operand = self.boolean(operand)?;
+                self.node(Node::Not(operand), Kind::Bool, span)?
             }
-            SyntaxKind::Negative(of) => self.negative(of, span)?,
+            SyntaxKind::Negative(operand) => self.negative(operand, span)?,
             SyntaxKind::Operation(operator, sides) => {
                 self.operation(*operator, &sides[0], &sides[1], span)?
             }
-            SyntaxKind::Both(parts) => self.joined(parts, Node::And, span)?,
-            SyntaxKind::Either(parts) => self.joined(parts, Node::Or, span)?,
-            SyntaxKind::Choice(parts) => self.choice(&parts[..], span)?,
+            SyntaxKind::And(parts) => self.logical(parts, Node::And, span)?,
+            SyntaxKind::Or(parts) => self.logical(parts, Node::Or, span)?,
+            SyntaxKind::Conditional(parts) => self.conditional(&parts[..], span)?,
         };
         Ok(Resolved::Scalar(node))
     }
 }
 
-/// Whether it can be written as a name in an expression.
-fn is_name(name: &str) -> bool {
-    let words = ["true", "false", "null", "in"];
+/// Returns whether `name` is a valid identifier.
+fn is_identifier(name: &str) -> bool {
+    let keywords = ["true", "false", "null", "in"];
     name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
         && name.bytes().next().is_some_and(|byte| !byte.is_ascii_digit())
-        && !words.contains(&name)
+        && !keywords.contains(&name)
 }
 
-/// The value of a node that is made of constants alone and has one.
-fn constant_of(code: &Code, id: NodeId) -> Option<Scalar<'static>> {
+/// Evaluates a node whose operands are all constant. Returns `None` if it cannot be folded.
+fn fold_constant(code: &Code, id: NodeId) -> Option<Scalar<'static>> {
     let (mut parts, mut constants) = (0, 0);
     code.visit_parts(id, |part| {
         parts += 1;

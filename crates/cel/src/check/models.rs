@@ -1,4 +1,4 @@
-//! The inputs of a model, and the name of its score.
+//! Type checking of model inputs, and registration of a model's score as a named value.
 
 use super::{Checked, Checker, Definition, Resolved};
 use crate::{
@@ -12,11 +12,13 @@ impl Checker<'_> {
     pub(crate) fn model_input(&mut self, syntax: &Syntax<'_>) -> Checked<ModelInput> {
         let node = self.scalar(syntax)?;
         let kind = self.builder.code.kind(node);
-        if kind.is_number() || kind == Kind::Truth {
+        if kind.is_number() || kind == Kind::Bool {
             return Ok(ModelInput(Subexpression { origin: self.origin(syntax.span), node }));
         }
-        let (text, kind) = (self.text(syntax.span), kind.described());
-        let message = format!("`{text}` is {kind}; for a model, compare it or make a number of it");
+        let (text, kind) = (self.text(syntax.span), kind.description());
+        let message = format!(
+            "`{text}` is {kind}, but a model input must be a number or a boolean; convert or compare it"
+        );
         Err(self.error(syntax.span, message))
     }
 
@@ -26,10 +28,10 @@ impl Checker<'_> {
         self.begin(&name);
         let node = Node::Score(self.builder.code.models.len() as u32);
         self.builder.code.models.push(call);
-        let score = self.asked(node, Kind::Decimal, Span { start: 0, end: name.len() as u32 });
+        let score = self.query_node(node, Kind::Decimal, Span { start: 0, end: name.len() as u32 });
         let score = score.inspect_err(|_| drop(self.builder.code.models.pop()))?;
         self.builder.code.scores.push(score);
-        self.definitions.push(Definition { name, meaning: Resolved::Scalar(score), seen: Vec::new() });
+        self.definitions.push(Definition { name, resolved: Resolved::Scalar(score), recorded: Vec::new() });
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! What names stand for: rows of histories, definitions, the event's values, entities and their columns.
+//! Name resolution for lambda variables, definitions, event fields, entities and columns.
 
 use super::{Checked, Checker, Resolved};
 use crate::{
@@ -9,53 +9,55 @@ use crate::{
 use tollgate_schema::{catalog::TableDef, suggest::did_you_mean};
 
 impl Checker<'_> {
-    /// What a name is already, apart from histories' rows.
-    pub(super) fn named(&self, name: &str) -> Option<&'static str> {
-        let is_it = |other: &str| other.eq_ignore_ascii_case(name);
+    /// Describes what `name` already refers to, for use in name conflict errors. Ignores lambda variables.
+    pub(super) fn name_conflict(&self, name: &str) -> Option<&'static str> {
+        let matches_name = |other: &str| other.eq_ignore_ascii_case(name);
         if self.definitions.iter().any(|definition| definition.name == name) {
             Some("defined")
-        } else if self.names.variables.iter().any(|variable| is_it(&variable.name)) {
-            Some("a value of the event")
-        } else if self.names.entities.iter().any(|entity| is_it(&entity.name)) {
+        } else if self.names.variables.iter().any(|variable| matches_name(&variable.name)) {
+            Some("an event field")
+        } else if self.names.entities.iter().any(|entity| matches_name(&entity.name)) {
             Some("an entity")
         } else {
-            ["now", "lists", "math"].contains(&name).then_some("taken by the language")
+            ["now", "lists", "math"].contains(&name).then_some("a reserved name")
         }
     }
 
     pub(super) fn name(&mut self, name: &str, span: Span) -> Checked<Resolved> {
-        if let Some((_, meaning)) = self.bound.iter().rev().find(|(bound, _)| bound == name) {
-            return Ok(match meaning {
+        if let Some((_, resolved)) = self.bound.iter().rev().find(|(bound, _)| bound == name) {
+            return Ok(match resolved {
                 Resolved::Element { node, depth } if *depth == self.depth => Resolved::Scalar(*node),
                 other => other.clone(),
             });
         }
         if let Some(definition) = self.definitions.iter().find(|definition| definition.name == name) {
-            let meaning = definition.meaning.clone();
-            match meaning {
-                // What a condition looked at tells more than that it holds.
-                Resolved::Scalar(node) if self.builder.code.kind(node) != Kind::Truth => self.see(span, node),
-                _ => definition.seen.clone().into_iter().for_each(|seen| self.add_seen(seen)),
+            let resolved = definition.resolved.clone();
+            match resolved {
+                // For a boolean definition, its inputs make a more useful explanation than its result.
+                Resolved::Scalar(node) if self.builder.code.kind(node) != Kind::Bool => {
+                    self.record(span, node)
+                }
+                _ => definition.recorded.clone().into_iter().for_each(|seen| self.push_recorded(seen)),
             }
-            return Ok(meaning);
+            return Ok(resolved);
         }
-        let is_it = |other: &str| other.eq_ignore_ascii_case(name);
+        let matches_name = |other: &str| other.eq_ignore_ascii_case(name);
         if let Some((position, kind)) = self.variable(name) {
             let node = self.node(Node::Variable(position), kind, span)?;
-            self.see(span, node);
+            self.record(span, node);
             return Ok(Resolved::Scalar(node));
         }
-        if let Some(entity) = self.names.entities.iter().position(|entity| is_it(&entity.name)) {
+        if let Some(entity) = self.names.entities.iter().position(|entity| matches_name(&entity.name)) {
             return Ok(Resolved::Entity(entity));
         }
         match name {
             "now" => self.node(Node::Now, Kind::Time, span).map(Resolved::Scalar),
             "lists" => Ok(Resolved::Lists),
-            _ => Err(self.unknown(name, span)),
+            _ => Err(self.unknown_name_error(name, span)),
         }
     }
 
-    /// The position and the kind of the event's value of that name.
+    /// Returns the index and type of the event field called `name`.
     pub(crate) fn variable(&self, name: &str) -> Option<(u16, Kind)> {
         let mut variables = self.names.variables.iter().enumerate();
         let (position, variable) =
@@ -63,34 +65,34 @@ impl Checker<'_> {
         Some((position as u16, Kind::of(variable.column_type)))
     }
 
-    fn unknown(&self, name: &str, span: Span) -> super::ExpressionError {
-        if self.faulty_names.iter().any(|faulty| faulty == name) {
-            return self.error(span, format!("`{name}` has an error where it is defined"));
+    fn unknown_name_error(&self, name: &str, span: Span) -> super::ExpressionError {
+        if self.failed_names.iter().any(|faulty| faulty == name) {
+            return self.error(span, format!("the definition of `{name}` has an error"));
         }
-        let has_it = |(_, meaning): &&(String, Resolved)| {
-            let Resolved::Row { entity, history, .. } = meaning else { return false };
+        let has_column = |(_, resolved): &&(String, Resolved)| {
+            let Resolved::Row { entity, history, .. } = resolved else { return false };
             self.history_table(*entity, *history).column(name).is_some()
         };
-        if let Some((row, _)) = self.bound.iter().rfind(has_it) {
-            return self.error(span, format!("`{name}` is not known; did you mean {row}.{name}?"));
+        if let Some((row, _)) = self.bound.iter().rfind(has_column) {
+            return self.error(span, format!("unknown name `{name}`; did you mean {row}.{name}?"));
         }
         let bound = self.bound.iter().rev().map(|(name, _)| name.as_str());
         let definitions = self.definitions.iter().map(|definition| definition.name.as_str());
         let variables = self.names.variables.iter().map(|variable| variable.name.as_str());
         let entities = self.names.entities.iter().map(|entity| entity.name.as_str());
         let known = bound.chain(definitions).chain(variables).chain(entities).chain(["now", "lists", "math"]);
-        self.error(span, format!("`{name}` is not known{}", did_you_mean(name, known)))
+        self.error(span, format!("unknown name `{name}`{}", did_you_mean(name, known)))
     }
 
-    pub(super) fn member(&mut self, of: &Syntax<'_>, name: Name<'_>, span: Span) -> Checked<Resolved> {
-        if let SyntaxKind::Call { target: Some(target), function, arguments } = &of.form
+    pub(super) fn member(&mut self, receiver: &Syntax<'_>, name: Name<'_>, span: Span) -> Checked<Resolved> {
+        if let SyntaxKind::Call { target: Some(target), function, arguments } = &receiver.kind
             && matches!(function.text, "last" | "first")
             && arguments.is_empty()
-            && let Resolved::Rows(rows) = self.meaning(target)?
+            && let Resolved::Rows(rows) = self.resolve(target)?
         {
             return self.row_member(rows, function.text == "last", name, span).map(Resolved::Scalar);
         }
-        match self.meaning(of)? {
+        match self.resolve(receiver)? {
             Resolved::Entity(entity) => self.entity_member(entity, name, span),
             Resolved::Row { entity, history, depth } => {
                 self.column(entity, history, name, self.depth - depth, span).map(Resolved::Scalar)
@@ -99,26 +101,26 @@ impl Checker<'_> {
                 let found = self.names.lists.iter().position(|list| list.eq_ignore_ascii_case(name.text));
                 found.map(Resolved::List).ok_or_else(|| {
                     let hint = did_you_mean(name.text, self.names.lists.iter().map(String::as_str));
-                    self.error(name.span, format!("there is no list `{}`{hint}", name.text))
+                    self.error(name.span, format!("unknown list `{}`{hint}", name.text))
                 })
             }
             Resolved::Rows(rows) => {
-                let text = self.text(of.span);
+                let text = self.text(receiver.span);
                 let message = match rows.element {
                     None => format!(
-                        "`{text}` is a list of events; {text}.last().{0} is the newest one's {0}, and \
-                         {text}.map(e, e.{0}) all of them",
+                        "`{text}` is a list of events; use {text}.last().{0} for the newest value or \
+                         {text}.map(e, e.{0}) for all values",
                         name.text
                     ),
-                    Some(_) => format!("`{text}` is a list and has no `{}`", name.text),
+                    Some(_) => format!("`{text}` is a list and has no field `{}`", name.text),
                 };
                 Err(self.error(name.span, message))
             }
             Resolved::Scalar(node) => {
-                let (text, kind) = (self.text(of.span), self.builder.code.kind(node).described());
-                Err(self.error(name.span, format!("`{text}` is {kind} and has no `{}`", name.text)))
+                let (text, kind) = (self.text(receiver.span), self.builder.code.kind(node).description());
+                Err(self.error(name.span, format!("`{text}` is {kind} and has no field `{}`", name.text)))
             }
-            other => Err(self.no_scalar(of.span, &other)),
+            other => Err(self.not_scalar_error(receiver.span, &other)),
         }
     }
 
@@ -126,7 +128,7 @@ impl Checker<'_> {
         self.names.catalog.table(self.names.entities[entity].histories[history].table)
     }
 
-    /// A column of a history's row, so many histories further out.
+    /// Resolves a column of a history row. `level` is 0 for the innermost scan and increases outward.
     pub(super) fn column(
         &mut self,
         entity: usize,
@@ -139,53 +141,55 @@ impl Checker<'_> {
         let Some(column) = table.column(name.text) else {
             let hint = did_you_mean(name.text, table.columns.iter().map(|column| column.name.as_str()));
             let table = table.name.to_ascii_lowercase();
-            return Err(
-                self.error(name.span, format!("{table} has no column `{}`{}", name.text, folded(&hint)))
-            );
+            return Err(self.error(
+                name.span,
+                format!("{table} has no column `{}`{}", name.text, lowercase_hint(&hint)),
+            ));
         };
         let column_type = table.columns[column].column_type;
-        let place = ColumnLocation::new(table.layout.slots[column], column_type);
-        let column = Node::Column { level: level as u8, place, is_nullable: table.columns[column].nullable };
+        let location = ColumnLocation::new(table.layout.slots[column], column_type);
+        let column =
+            Node::Column { level: level as u8, location, is_nullable: table.columns[column].nullable };
         self.node(column, Kind::of(column_type), span)
     }
 
     fn entity_member(&mut self, entity: usize, name: Name<'_>, span: Span) -> Checked<Resolved> {
-        let described = &self.names.entities[entity];
-        let is_it = |other: &str| other.eq_ignore_ascii_case(name.text);
-        if let Some(history) = described.histories.iter().position(|history| is_it(&history.name)) {
+        let definition = &self.names.entities[entity];
+        let matches_name = |other: &str| other.eq_ignore_ascii_case(name.text);
+        if let Some(history) = definition.histories.iter().position(|history| matches_name(&history.name)) {
             return Ok(Resolved::Rows(self.rows(entity, history)));
         }
-        if let Some(ledger) = described.ledgers.iter().position(|ledger| is_it(&ledger.name)) {
-            let kind = if described.ledgers[ledger].is_tag { Kind::Truth } else { Kind::Integer };
+        if let Some(ledger) = definition.ledgers.iter().position(|ledger| matches_name(&ledger.name)) {
+            let kind = if definition.ledgers[ledger].is_tag { Kind::Bool } else { Kind::Integer };
             let node = Node::Balance { entity: entity as u16, ledger: ledger as u16 };
-            return self.asked(node, kind, span).map(Resolved::Scalar);
+            return self.query_node(node, kind, span).map(Resolved::Scalar);
         }
-        let table = described.row.map(|row| self.names.catalog.table(row));
+        let table = definition.row.map(|row| self.names.catalog.table(row));
         let column = table.and_then(|table| Some((table, table.column(name.text)?)));
         let Some((table, column)) = column else {
-            let histories = described.histories.iter().map(|history| history.name.as_str());
+            let histories = definition.histories.iter().map(|history| history.name.as_str());
             let columns = table.iter().flat_map(|table| table.columns.iter().map(|c| c.name.as_str()));
-            let ledgers = described.ledgers.iter().map(|ledger| ledger.name.as_str());
-            let hint = folded(&did_you_mean(name.text, histories.chain(columns).chain(ledgers)));
+            let ledgers = definition.ledgers.iter().map(|ledger| ledger.name.as_str());
+            let hint = lowercase_hint(&did_you_mean(name.text, histories.chain(columns).chain(ledgers)));
             let missing = if table.is_some() { "history or column" } else { "history" };
-            let message = format!("`{}` has no {missing} `{}`{hint}", described.name, name.text);
+            let message = format!("`{}` has no {missing} `{}`{hint}", definition.name, name.text);
             return Err(self.error(name.span, message));
         };
-        let described = &table.columns[column];
-        let (column_type, default_now) = (described.column_type, described.default_now);
-        let place = ColumnLocation::new(table.layout.slots[column], column_type);
-        let value = described.default.clone();
+        let definition = &table.columns[column];
+        let (column_type, default_now) = (definition.column_type, definition.default_now);
+        let location = ColumnLocation::new(table.layout.slots[column], column_type);
+        let value = definition.default.clone();
         let default = if default_now {
             Some(self.node(Node::Now, Kind::Time, span)?)
         } else {
             Scalar::of(&value).map(|value| self.constant(&value, span)).transpose()?
         };
-        let node = Node::EntityColumn { entity: entity as u16, place, default };
-        self.asked(node, Kind::of(column_type), span).map(Resolved::Scalar)
+        let node = Node::EntityColumn { entity: entity as u16, location, default };
+        self.query_node(node, Kind::of(column_type), span).map(Resolved::Scalar)
     }
 }
 
-/// Names of columns are written small in expressions.
-fn folded(hint: &str) -> String {
+/// Lowercases a suggestion, because expressions conventionally spell column names in lower case.
+fn lowercase_hint(hint: &str) -> String {
     hint.to_ascii_lowercase()
 }

@@ -4,10 +4,10 @@
 use super::{Arguments, Function};
 use crate::{code::Resource, evaluate::Outcome, scalar::Scalar};
 
-/// The mean radius.
+/// The mean radius of the Earth.
 const EARTH_KM: f64 = 6371.0088;
 const MICROS_PER_HOUR: f64 = 3.6e9;
-/// Two events are counted as at least that far apart in time: clocks differ, and no speed is infinite.
+/// The minimum interval for speed calculations. It absorbs clock skew and prevents division by zero.
 const MICROS_MIN: u64 = 1_000_000;
 
 pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Outcome<Option<Scalar<'a>>> {
@@ -20,7 +20,7 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
         return Ok(ends.and_then(|(from, to)| timetable.shortest_us(from, to)).map(Scalar::Duration));
     }
     if function == Function::Distance {
-        let [from, to] = [[0, 1], [2, 3]].map(|place| place.map(|position| arguments.float(position)));
+        let [from, to] = [[0, 1], [2, 3]].map(|point| point.map(|position| arguments.float(position)));
         let distance = distance_km([from[0]?, from[1]?], [to[0]?, to[1]?]);
         return Ok(distance.and_then(Scalar::float));
     }
@@ -31,7 +31,7 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
     Ok(speed.and_then(Scalar::float))
 }
 
-/// The shortest way over the surface; `None` if a place is none.
+/// Returns the great-circle distance, or `None` if a coordinate is out of range.
 fn distance_km(from: [f64; 2], to: [f64; 2]) -> Option<f64> {
     if [from, to].iter().any(|[latitude, longitude]| latitude.abs() > 90.0 || longitude.abs() > 180.0) {
         return None;

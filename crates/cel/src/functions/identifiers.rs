@@ -1,13 +1,13 @@
-//! What identifies people and machines: e-mail addresses, card numbers, network addresses.
+//! Functions for email addresses, card numbers and IP addresses.
 
 use super::{Arguments, Function};
 use crate::{code::Resource, evaluate::Outcome, scalar::Scalar};
 
-/// Providers at which dots in the name before the `@` do not count.
-const WITHOUT_DOTS: [&str; 2] = ["gmail.com", "googlemail.com"];
+/// Providers that ignore dots in the local part of an address.
+const DOT_INSENSITIVE_DOMAINS: [&str; 2] = ["gmail.com", "googlemail.com"];
 
-/// Providers at which the name ends at a `+`: what follows is the user's own mark.
-const WITHOUT_MARKS: [&str; 17] = [
+/// Providers that ignore a `+tag` suffix in the local part.
+const PLUS_ADDRESSING_DOMAINS: [&str; 17] = [
     "gmail.com",
     "googlemail.com",
     "outlook.com",
@@ -27,21 +27,21 @@ const WITHOUT_MARKS: [&str; 17] = [
     "mailbox.org",
 ];
 
-/// Domains that lead to the same mailbox as another one.
-const SAME_MAILBOX: [(&str, &str); 3] =
+/// Pairs of an alias domain and its canonical domain.
+const DOMAIN_ALIASES: [(&str, &str); 3] =
     [("googlemail.com", "gmail.com"), ("protonmail.com", "proton.me"), ("pm.me", "proton.me")];
 
-/// Digits of a card number that say who issued it.
+/// The default length of a bank identification number (BIN).
 const BIN_DIGITS: usize = 6;
 
 pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Outcome<Option<Scalar<'a>>> {
     let text = arguments.scalar(0)?.to_string();
     Ok(match function {
-        Function::EmailNormal => normal_address(&text).map(|address| Scalar::Text(address.into())),
+        Function::EmailNormal => normalize_address(&text).map(|address| Scalar::Text(address.into())),
         Function::EmailDomain => split_address(&text).map(|(_, domain)| Scalar::Text(domain.into())),
         Function::InNetwork => {
             let Some(Resource::Network(network)) = arguments.resource(1) else { return Ok(None) };
-            text.trim().parse().ok().map(|address| Scalar::Truth(network.contains(address)))
+            text.trim().parse().ok().map(|address| Scalar::Bool(network.contains(address)))
         }
         _ => {
             let digits = match function {
@@ -53,29 +53,29 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
     })
 }
 
-/// The name and the domain of an e-mail address. The domain has small letters, and no point at its end:
-/// neither tells two of them apart.
+/// Splits an email address into its local part and domain. The domain is lowercased and stripped of trailing
+/// dots.
 fn split_address(text: &str) -> Option<(&str, String)> {
     let (name, domain) = text.trim().trim_end_matches('.').rsplit_once('@')?;
     (!name.is_empty() && !domain.is_empty()).then(|| (name, domain.to_lowercase()))
 }
 
-/// The address in the one form that all its spellings have in common.
-fn normal_address(text: &str) -> Option<String> {
+/// Returns the canonical form of an email address.
+fn normalize_address(text: &str) -> Option<String> {
     let (name, domain) = split_address(text)?;
     let mut name = name.to_lowercase();
-    if WITHOUT_MARKS.contains(&domain.as_str()) {
-        name.truncate(name.find('+').filter(|place| *place > 0).unwrap_or(name.len()));
+    if PLUS_ADDRESSING_DOMAINS.contains(&domain.as_str()) {
+        name.truncate(name.find('+').filter(|index| *index > 0).unwrap_or(name.len()));
     }
-    if WITHOUT_DOTS.contains(&domain.as_str()) {
+    if DOT_INSENSITIVE_DOMAINS.contains(&domain.as_str()) {
         name.retain(|character| character != '.');
     }
-    let same = SAME_MAILBOX.iter().find(|(other, _)| *other == domain);
-    let domain = same.map_or(domain.as_str(), |(_, main)| main);
+    let alias = DOMAIN_ALIASES.iter().find(|(other, _)| *other == domain);
+    let domain = alias.map_or(domain.as_str(), |(_, main)| main);
     Some(format!("{name}@{domain}"))
 }
 
-/// The first digits of a card number, written with or without blanks.
+/// Returns the first `count` digits of a card number, ignoring spaces and hyphens.
 fn first_digits(text: &str, count: usize) -> Option<String> {
     let is_number = text.bytes().all(|byte| byte.is_ascii_digit() || matches!(byte, b' ' | b'-'));
     let digits: String = text.chars().filter(char::is_ascii_digit).take(count).collect();
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_have_one_form() {
+    fn normalizes_email_addresses() {
         for (text, normal) in [
             ("J.o.e+shop@GMail.com", "joe@gmail.com"),
             ("joe@googlemail.com", "joe@gmail.com"),
@@ -97,15 +97,15 @@ mod tests {
             ("x@MÜLLER.example", "x@müller.example"),
             ("+x@gmail.com", "+x@gmail.com"),
         ] {
-            assert_eq!(normal_address(text).as_deref(), Some(normal), "{text}");
+            assert_eq!(normalize_address(text).as_deref(), Some(normal), "{text}");
         }
         for text in ["", "@", "joe", "joe@", "@gmail.com"] {
-            assert_eq!(normal_address(text), None, "{text}");
+            assert_eq!(normalize_address(text), None, "{text}");
         }
     }
 
     #[test]
-    fn card_numbers_begin_with_their_issuer() {
+    fn extracts_bin_from_card_number() {
         assert_eq!(first_digits("4111 1111-1111 1111", 6).as_deref(), Some("411111"));
         assert_eq!(first_digits("41111", 6), None);
         assert_eq!(first_digits("tok_4111111111", 6), None);

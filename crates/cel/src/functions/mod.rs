@@ -19,16 +19,16 @@ impl Function {
     pub(crate) fn call<'a>(self, scope: &Scope<'a>, arguments: &[NodeId]) -> Outcome<Option<Scalar<'a>>> {
         let arguments = Arguments { scope, nodes: arguments };
         match self.family() {
-            Family::Texts => strings::call(self, &arguments),
+            Family::Strings => strings::call(self, &arguments),
             Family::Numbers => numbers::call(self, &arguments),
             Family::Times => times::call(self, &arguments),
             Family::Identifiers => identifiers::call(self, &arguments),
-            Family::Places => geo::call(self, &arguments),
+            Family::Geo => geo::call(self, &arguments),
         }
     }
 }
 
-/// The arguments of a call, of the types of its signature.
+/// The type-checked arguments of a call, evaluated on demand.
 struct Arguments<'s, 'a> {
     scope: &'s Scope<'a>,
     nodes: &'s [NodeId],
@@ -51,7 +51,7 @@ impl<'a> Arguments<'_, 'a> {
         self.scope.float(self.nodes[position])
     }
 
-    /// What was made ready beforehand.
+    /// Returns the precompiled argument at `position`, if it is a resource.
     fn resource(&self, position: usize) -> Option<&'a Resource> {
         match self.scope.code.node(self.nodes[position]) {
             Node::Resource(resource) => self.scope.code.resources.get(usize::from(*resource)),

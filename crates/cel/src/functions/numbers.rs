@@ -1,4 +1,4 @@
-//! Functions of numbers, and conversions to them.
+//! Math functions and numeric conversions.
 
 use super::{Arguments, Function};
 use crate::{
@@ -28,19 +28,19 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
             Scalar::Float(number) => Some(Scalar::Float(number.abs())),
             _ => None,
         },
-        Function::Floor | Function::Ceiling | Function::Round | Function::Truncate => whole(function, first),
+        Function::Floor | Function::Ceiling | Function::Round | Function::Truncate => round(function, first),
         Function::FloatOfNumber => arguments.float(0).map(|number| Some(Scalar::Float(number)))?,
         _ => match first {
-            Scalar::Text(text) => return of_text(function, text.trim()),
-            Scalar::Truth(truth) => Some(Scalar::Integer(i64::from(truth))),
-            number => converted(function, number),
+            Scalar::Text(text) => return parse_number(function, text.trim()),
+            Scalar::Bool(boolean) => Some(Scalar::Integer(i64::from(boolean))),
+            number => convert(function, number),
         },
     };
     result.ok_or(NoValue::Overflow).map(Some)
 }
 
-/// The number without a fraction.
-fn whole(function: Function, number: Scalar<'_>) -> Option<Scalar<'static>> {
+/// Applies `floor`, `ceil`, `round` or `trunc`, preserving the number's type.
+fn round(function: Function, number: Scalar<'_>) -> Option<Scalar<'static>> {
     match number {
         Scalar::Integer(number) => Some(Scalar::Integer(number)),
         Scalar::Float(number) => Scalar::float(match function {
@@ -51,32 +51,32 @@ fn whole(function: Function, number: Scalar<'_>) -> Option<Scalar<'static>> {
         }),
         Scalar::Decimal(Decimal(unscaled)) => {
             let (below, rest) = (unscaled.div_euclid(DECIMAL_ONE), unscaled.rem_euclid(DECIMAL_ONE));
-            let goes_up = match function {
+            let rounds_up = match function {
                 Function::Floor => false,
                 Function::Ceiling => rest > 0,
-                // Halves go away from zero.
+                // Ties round away from zero.
                 Function::Round if unscaled < 0 => rest * 2 > DECIMAL_ONE,
                 Function::Round => rest * 2 >= DECIMAL_ONE,
                 _ => unscaled < 0 && rest > 0,
             };
-            Decimal::from_unscaled((below + i128::from(goes_up)) * DECIMAL_ONE).map(Scalar::Decimal)
+            Decimal::from_unscaled((below + i128::from(rounds_up)) * DECIMAL_ONE).map(Scalar::Decimal)
         }
         _ => None,
     }
 }
 
-fn of_text(function: Function, text: &str) -> Outcome<Option<Scalar<'static>>> {
+fn parse_number(function: Function, text: &str) -> Outcome<Option<Scalar<'static>>> {
     let number = match function {
         Function::IntegerOfText => text.parse().ok().map(Scalar::Integer),
         Function::FloatOfText => text.parse().ok().and_then(Scalar::float),
         _ => text.parse().ok().map(Scalar::Decimal),
     };
-    let is_enormous = || text.parse::<f64>().is_ok_and(|number| number.abs() >= i64::MAX as f64);
-    if number.is_none() && is_enormous() { Err(NoValue::Overflow) } else { Ok(number) }
+    let is_out_of_range = || text.parse::<f64>().is_ok_and(|number| number.abs() >= i64::MAX as f64);
+    if number.is_none() && is_out_of_range() { Err(NoValue::Overflow) } else { Ok(number) }
 }
 
-/// Towards zero, when there is a fraction and no place for it.
-fn converted(function: Function, number: Scalar<'_>) -> Option<Scalar<'static>> {
+/// Converts between numeric types. Conversion to an integer truncates toward zero.
+fn convert(function: Function, number: Scalar<'_>) -> Option<Scalar<'static>> {
     match (function, number) {
         (Function::IntegerOfInteger, Scalar::Integer(number)) => Some(Scalar::Integer(number)),
         (Function::IntegerOfDecimal, Scalar::Decimal(number)) => {

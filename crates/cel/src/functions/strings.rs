@@ -12,32 +12,32 @@ use tollgate_schema::types::VALUE_BYTES_MAX;
 pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Outcome<Option<Scalar<'a>>> {
     let text = match arguments.scalar(0)? {
         Scalar::Text(text) => text,
-        Scalar::Binary(bytes) => return Ok(of_binary(function, bytes)),
-        Scalar::Truth(truth) if function == Function::TruthOfTruth => return Ok(Some(Scalar::Truth(truth))),
-        other => return Ok(Some(Scalar::Text(written(&other).into()))),
+        Scalar::Binary(bytes) => return Ok(call_on_bytes(function, bytes)),
+        Scalar::Bool(boolean) if function == Function::BoolOfBool => return Ok(Some(Scalar::Bool(boolean))),
+        other => return Ok(Some(Scalar::Text(to_cel_string(&other).into()))),
     };
-    let truth = |truth: bool| Ok(Some(Scalar::Truth(truth)));
+    let boolean = |boolean: bool| Ok(Some(Scalar::Bool(boolean)));
     let result = match function {
         Function::Characters => return Ok(Some(Scalar::Integer(text.chars().count() as i64))),
-        Function::Contains => return truth(text.contains(&*arguments.text(1)?)),
-        Function::StartsWith => return truth(text.starts_with(&*arguments.text(1)?)),
-        Function::EndsWith => return truth(text.ends_with(&*arguments.text(1)?)),
+        Function::Contains => return boolean(text.contains(&*arguments.text(1)?)),
+        Function::StartsWith => return boolean(text.starts_with(&*arguments.text(1)?)),
+        Function::EndsWith => return boolean(text.ends_with(&*arguments.text(1)?)),
         Function::Matches => {
             let Some(Resource::Pattern(pattern)) = arguments.resource(1) else { return Ok(None) };
-            return truth(pattern.is_match(&text));
+            return boolean(pattern.is_match(&text));
         }
         Function::IndexOf | Function::LastIndexOf => {
             let part = arguments.text(1)?;
             let found = if function == Function::IndexOf { text.find(&*part) } else { text.rfind(&*part) };
-            let place = found.map_or(-1, |byte| text[..byte].chars().count() as i64);
-            return Ok(Some(Scalar::Integer(place)));
+            let index = found.map_or(-1, |byte| text[..byte].chars().count() as i64);
+            return Ok(Some(Scalar::Integer(index)));
         }
-        Function::TruthOfText => {
+        Function::BoolOfText => {
             let known =
                 [("true", true), ("false", false), ("1", true), ("0", false), ("t", true), ("f", false)];
             let folded = text.to_ascii_lowercase();
             let found = known.iter().find(|(name, _)| *name == folded);
-            return Ok(found.map(|(_, truth)| Scalar::Truth(*truth)));
+            return Ok(found.map(|(_, boolean)| Scalar::Bool(*boolean)));
         }
         Function::BinaryOfText => return Ok(Some(Scalar::Binary(text.into_owned().into_bytes().into()))),
         Function::LowerAscii => Some(text.to_ascii_lowercase().into()),
@@ -49,34 +49,34 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
         Function::Reverse => Some(text.chars().rev().collect::<String>().into()),
         Function::Replace => {
             let (part, with) = (arguments.text(1)?, arguments.text(2)?);
-            let grown = text.matches(&*part).count().saturating_mul(with.len()).saturating_add(text.len());
-            (grown <= VALUE_BYTES_MAX as usize).then(|| text.replace(&*part, &with).into())
+            let max_len = text.matches(&*part).count().saturating_mul(with.len()).saturating_add(text.len());
+            (max_len <= VALUE_BYTES_MAX as usize).then(|| text.replace(&*part, &with).into())
         }
         Function::CharacterAt => {
-            let place = arguments.integer(1)?;
-            between(&text, place, Some(place.saturating_add(1))).or_else(|| between(&text, place, None))
+            let index = arguments.integer(1)?;
+            substring(&text, index, Some(index.saturating_add(1))).or_else(|| substring(&text, index, None))
         }
-        Function::Substring => between(&text, arguments.integer(1)?, None),
-        Function::Between => between(&text, arguments.integer(1)?, Some(arguments.integer(2)?)),
+        Function::Substring => substring(&text, arguments.integer(1)?, None),
+        Function::Between => substring(&text, arguments.integer(1)?, Some(arguments.integer(2)?)),
         _ => Some(text),
     };
     Ok(result.map(Scalar::Text))
 }
 
-/// The characters from one place up to another; `None` if the text has no such places.
-fn between<'a>(text: &str, from: i64, to: Option<i64>) -> Option<Cow<'a, str>> {
-    let mut places = text.char_indices().map(|(byte, _)| byte).chain([text.len()]);
+/// Returns the characters in `from..to`, or `None` if the range is out of bounds.
+fn substring<'a>(text: &str, from: i64, to: Option<i64>) -> Option<Cow<'a, str>> {
+    let mut offsets = text.char_indices().map(|(byte, _)| byte).chain([text.len()]);
     let from = usize::try_from(from).ok()?;
-    let start = places.nth(from)?;
+    let start = offsets.nth(from)?;
     let end = match usize::try_from(to.unwrap_or(i64::MAX)).ok()?.checked_sub(from)? {
         0 => start,
         _ if to.is_none() => text.len(),
-        count => places.nth(count - 1)?,
+        count => offsets.nth(count - 1)?,
     };
     Some(text[start..end].to_owned().into())
 }
 
-fn of_binary(function: Function, bytes: Cow<'_, [u8]>) -> Option<Scalar<'static>> {
+fn call_on_bytes(function: Function, bytes: Cow<'_, [u8]>) -> Option<Scalar<'static>> {
     match function {
         Function::Bytes => Some(Scalar::Integer(bytes.len() as i64)),
         Function::TextOfBinary => {
@@ -86,8 +86,8 @@ fn of_binary(function: Function, bytes: Cow<'_, [u8]>) -> Option<Scalar<'static>
     }
 }
 
-/// As CEL writes it, so that it can be read back.
-fn written(value: &Scalar<'_>) -> String {
+/// Formats a value as CEL's `string()` does, so that it can be parsed back.
+fn to_cel_string(value: &Scalar<'_>) -> String {
     let text = value.to_string();
     match (value.kind(), value) {
         (Kind::Time, _) if text.len() > 10 => text.replacen(' ', "T", 1) + "Z",

@@ -1,4 +1,4 @@
-//! Functions of times and durations. Months and days are counted as CEL counts them.
+//! Timestamp and duration functions. As in CEL, month and day numbers are zero-based, except in `getDate`.
 
 use super::{Arguments, Function};
 use crate::{
@@ -7,7 +7,7 @@ use crate::{
     evaluate::{NoValue, Outcome},
     scalar::Scalar,
 };
-use tollgate_schema::timestamp::{MICROS_PER_DAY, date_of, days_since_sunday, parse_moment};
+use tollgate_schema::timestamp::{MICROS_PER_DAY, date_of, days_since_sunday, parse_iso8601};
 
 const MICROS_PER_SECOND: i64 = 1_000_000;
 
@@ -16,11 +16,11 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
         Scalar::Text(text) if function == Function::DurationOfText => {
             return Ok(durations::parse(&text).ok().map(Scalar::Duration));
         }
-        Scalar::Text(text) => return Ok(parse_moment(text.trim()).map(Scalar::Time)),
+        Scalar::Text(text) => return Ok(parse_iso8601(text.trim()).map(Scalar::Time)),
         Scalar::Integer(seconds) => {
             return Ok(Some(Scalar::Time(seconds.checked_mul(MICROS_PER_SECOND).ok_or(NoValue::Overflow)?)));
         }
-        Scalar::Duration(micros) => return Ok(Some(of_duration(function, micros))),
+        Scalar::Duration(micros) => return Ok(Some(call_on_duration(function, micros))),
         Scalar::Time(micros) => micros,
         _ => return Ok(None),
     };
@@ -37,14 +37,14 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
             _ => return Ok(None),
         },
     };
-    Ok(micros.checked_add(offset_us).map(|local_us| Scalar::Integer(part(function, local_us))))
+    Ok(micros.checked_add(offset_us).map(|local_us| Scalar::Integer(component(function, local_us))))
 }
 
-/// A part of what clocks and calendars show at that moment.
-fn part(function: Function, local_us: i64) -> i64 {
+/// Extracts a date or time component from a local timestamp.
+fn component(function: Function, local_us: i64) -> i64 {
     let date = date_of(local_us);
-    let of_day = local_us.rem_euclid(MICROS_PER_DAY);
-    let seconds = of_day / MICROS_PER_SECOND;
+    let time_of_day_us = local_us.rem_euclid(MICROS_PER_DAY);
+    let seconds = time_of_day_us / MICROS_PER_SECOND;
     match function {
         Function::Year | Function::YearIn => i64::from(date.year),
         Function::Month | Function::MonthIn => i64::from(date.month) - 1,
@@ -55,11 +55,11 @@ fn part(function: Function, local_us: i64) -> i64 {
         Function::Hours | Function::HoursIn => seconds / 3600,
         Function::Minutes | Function::MinutesIn => seconds / 60 % 60,
         Function::Seconds | Function::SecondsIn => seconds % 60,
-        _ => of_day / 1000 % 1000,
+        _ => time_of_day_us / 1000 % 1000,
     }
 }
 
-fn of_duration(function: Function, micros: i64) -> Scalar<'static> {
+fn call_on_duration(function: Function, micros: i64) -> Scalar<'static> {
     Scalar::Integer(match function {
         Function::HoursOf => micros / (3600 * MICROS_PER_SECOND),
         Function::MinutesOf => micros / (60 * MICROS_PER_SECOND),

@@ -1,4 +1,4 @@
-//! Makes an index of conditions.
+//! Construction of the rule index from a program's conditions.
 
 use super::{
     Case, Index,
@@ -6,73 +6,74 @@ use super::{
     words_for,
 };
 use crate::{
-    cases::{Comparison, Constant, Key, cases, common, is_at_hand},
+    cases::{Comparison, Constant, Key, cases, intersect_ranges, is_cheap},
     code::{Code, NodeId},
     syntax::Operator,
 };
 use rustc_hash::FxHashMap;
 
-/// A value that has to be computed is worth it when so many comparisons ask for it.
+/// The minimum number of comparisons that justifies indexing a computed value.
 const COMPARISONS_MIN: usize = 4;
 
-/// So few are faster evaluated as they are.
-const COMPARISONS_FEW: usize = 12;
+/// The number of comparisons up to which direct evaluation is faster than an index.
+const UNINDEXED_COMPARISONS_MAX: usize = 12;
 
-/// Segments from the first up to, but not with, the second.
+/// Half-open ranges of segment numbers.
 type Segments = Vec<(u32, u32)>;
 
 impl Index {
-    /// `conditions`: their places among the expressions, ascending, and what they are.
+    /// Builds the index from pairs of expression index and node, sorted by expression index.
     pub(crate) fn new(code: &Code, conditions: &[(u32, NodeId)]) -> Index {
         let mut parts: Vec<(u32, Vec<Comparison>)> = Vec::with_capacity(conditions.len());
-        for (place, condition) in conditions {
+        for (index, condition) in conditions {
             match cases(code, *condition, false) {
-                Some(cases) => parts.extend(cases.into_iter().map(|case| (*place, case))),
+                Some(cases) => parts.extend(cases.into_iter().map(|case| (*index, case))),
                 None => {
                     let whole = Comparison { condition: *condition, is_negated: false, constant: None };
-                    parts.push((*place, vec![whole]));
+                    parts.push((*index, vec![whole]));
                 }
             }
         }
-        if parts.iter().map(|(_, case)| case.len()).sum::<usize>() <= COMPARISONS_FEW {
-            let few = conditions.to_vec();
-            return Index { few, ..Index::default() };
+        if parts.iter().map(|(_, case)| case.len()).sum::<usize>() <= UNINDEXED_COMPARISONS_MAX {
+            let unindexed = conditions.to_vec();
+            return Index { unindexed, ..Index::default() };
         }
         let words = words_for(parts.len());
         let mut counts: FxHashMap<NodeId, usize> = FxHashMap::default();
         for constant in parts.iter().flat_map(|(_, case)| case).filter_map(|part| part.constant.as_ref()) {
             *counts.entry(constant.value).or_default() += 1;
         }
-        // To go through all cases for a value that few of them ask for costs more than to ask these.
-        let is_worth_it = |constant: &Constant| {
-            let least = if is_at_hand(code, constant.value) { 1 } else { COMPARISONS_MIN };
+        // A feature costs a pass over the whole case bitset, so rarely compared values are evaluated
+        // directly.
+        let should_index = |constant: &Constant| {
+            let least = if is_cheap(code, constant.value) { 1 } else { COMPARISONS_MIN };
             counts[&constant.value] >= least.max(words / 8)
         };
 
-        let mut places: FxHashMap<NodeId, usize> = FxHashMap::default();
-        let mut asked: Vec<(NodeId, Vec<(u32, Constant)>)> = Vec::new();
-        let (mut cases, mut others) = (Vec::with_capacity(parts.len()), Vec::new());
+        let mut feature_indexes: FxHashMap<NodeId, usize> = FxHashMap::default();
+        let mut by_value: Vec<(NodeId, Vec<(u32, Constant)>)> = Vec::new();
+        let (mut cases, mut residuals) = (Vec::with_capacity(parts.len()), Vec::new());
         for (number, (condition, case)) in parts.into_iter().enumerate() {
-            let first = others.len() as u32;
+            let first = residuals.len() as u32;
             for Comparison { condition, is_negated, constant } in case {
-                let Some(constant) = constant.filter(is_worth_it) else {
-                    others.push((condition, is_negated));
+                let Some(constant) = constant.filter(should_index) else {
+                    residuals.push((condition, is_negated));
                     continue;
                 };
-                let place = *places.entry(constant.value).or_insert_with(|| {
-                    asked.push((constant.value, Vec::new()));
-                    asked.len() - 1
+                let index = *feature_indexes.entry(constant.value).or_insert_with(|| {
+                    by_value.push((constant.value, Vec::new()));
+                    by_value.len() - 1
                 });
-                asked[place].1.push((number as u32, constant));
+                by_value[index].1.push((number as u32, constant));
             }
-            cases.push(Case { condition, others: (first, others.len() as u32) });
+            cases.push(Case { condition, residuals: (first, residuals.len() as u32) });
         }
-        let features = asked.into_iter().map(|(value, constants)| feature(code, value, constants, words));
+        let features = by_value.into_iter().map(|(value, constants)| feature(code, value, constants, words));
         let mut features: Vec<_> = features.collect();
         features.sort_by_key(|feature| !feature.is_direct());
         let mut all_cases = vec![0; words];
         (0..cases.len()).for_each(|case| all_cases[case / 64] |= 1 << (case % 64));
-        Index { few: Vec::new(), cases, all_cases, others, features }
+        Index { unindexed: Vec::new(), cases, all_cases, residuals, features }
     }
 }
 
@@ -83,9 +84,9 @@ fn feature(code: &Code, value: NodeId, comparisons: Vec<(u32, Constant)>, words:
     for (case, constant) in comparisons {
         cases[case as usize / 64] |= 1 << (case % 64);
         let segments = segments(&constants, &constant);
-        // A case's comparisons follow each other.
+        // The comparisons of one case are adjacent.
         match allowed.last_mut().filter(|(other, _)| *other == case) {
-            Some((_, both)) => *both = common(both, &segments),
+            Some((_, both)) => *both = intersect_ranges(both, &segments),
             None => allowed.push((case, segments)),
         }
     }
@@ -96,12 +97,12 @@ fn feature(code: &Code, value: NodeId, comparisons: Vec<(u32, Constant)>, words:
             changes.push(Change { segment: to, case, is_allowed: false });
         }
     }
-    // Where one range ends and another begins, the case stays allowed.
+    // Removals sort first, so a case stays allowed where one of its ranges ends and another begins.
     changes.sort_by_key(|change| (change.segment, change.case, change.is_allowed));
     Feature::new(code, value, constants, cases, changes)
 }
 
-/// All constants that a value is compared with, and what comes next after those that end a segment.
+/// Returns the sorted segment boundaries for the comparisons of one value.
 fn constants(comparisons: &[(u32, Constant)]) -> Constants {
     let (mut numbers, mut texts) = (Vec::new(), Vec::new());
     for (_, constant) in comparisons {
@@ -124,12 +125,12 @@ fn constants(comparisons: &[(u32, Constant)]) -> Constants {
     Constants::Numbers(numbers)
 }
 
-/// The segments in which a comparison holds.
+/// Returns the segments in which a comparison is true.
 fn segments(constants: &Constants, constant: &Constant) -> Segments {
     let (equal, count) = match (constants, &constant.key) {
         (Constants::Numbers(keys), Key::Number(key)) => {
             let count = keys.len() as u32 + 1;
-            // The segment that begins with a number.
+            // Finds the segment that starts at `key`.
             let start = |key: i128| keys.partition_point(|other| *other < key) as u32 + 1;
             match constant.operator {
                 Operator::Less => return vec![(0, start(*key))],
@@ -140,10 +141,10 @@ fn segments(constants: &Constants, constant: &Constant) -> Segments {
             }
         }
         (Constants::Texts(texts), Key::Text(text)) => {
-            let place = texts.partition_point(|other| other < text) as u32 + 1;
-            ((place, place + 1), texts.len() as u32 + 1)
+            let index = texts.partition_point(|other| other < text) as u32 + 1;
+            ((index, index + 1), texts.len() as u32 + 1)
         }
-        // A value has one type, and so have its constants.
+        // Type checking ensures that a value is never compared with both numbers and strings.
         _ => return Vec::new(),
     };
     if constant.operator == Operator::Equal { vec![equal] } else { vec![(0, equal.0), (equal.1, count)] }

@@ -1,8 +1,8 @@
-//! A value that conditions compare with constants, and which cases each of its values allows.
+//! A feature of the rule index: an expression that conditions compare with constants.
 //!
-//! The constants cut the values into segments; in each of them the same cases are allowed. Where a set of
-//! cases for each segment would take megabytes, only some segments have one. What changes from there to the
-//! segment at hand is a short list.
+//! The constants divide the feature's domain into segments, and each segment has a bitset of the cases it
+//! allows. If these bitsets would use too much memory, only some are stored. The others are encoded as a
+//! short list of changes to the preceding stored bitset.
 
 use super::thresholds::Thresholds;
 use crate::{
@@ -20,16 +20,16 @@ pub(super) struct Feature {
     value: NodeId,
     kind: Kind,
     keys: Keys,
-    /// Cases that compare it with anything.
+    /// The bitset of cases that test this feature.
     cases: Vec<u64>,
-    /// Sets of allowed cases, one after another, each of as many words as `cases`.
+    /// The concatenated bitsets of allowed cases, each as long as `cases`.
     sets: AlignedWords,
-    /// Empty if each segment has a set of its own.
+    /// The delta encoding of each segment. Empty if all bitsets are stored.
     segments: Vec<Segment>,
     changes: Vec<Change>,
 }
 
-/// Words that begin where a cache line does: a set of two lines would else lie in three.
+/// Words aligned to a cache line, so that a 128-byte bitset spans two lines instead of three.
 #[derive(Debug)]
 struct AlignedWords {
     memory: Vec<u64>,
@@ -46,27 +46,27 @@ impl AlignedWords {
     }
 
     #[inline(always)]
-    fn starting_at(&self, place: usize) -> &[u64] {
-        &self.memory[self.first.wrapping_add(place)..]
+    fn starting_at(&self, index: usize) -> &[u64] {
+        &self.memory[self.first.wrapping_add(index)..]
     }
 }
 
-/// What the values are compared with.
+/// The constants that divide a feature's domain into segments.
 #[derive(Debug)]
 pub(super) enum Constants {
-    /// Keys in their order. Segment n has the values that n of them are not above.
+    /// Sorted keys. A value's segment is the number of keys less than or equal to it.
     Numbers(Vec<i128>),
-    /// In their order. Segment 0 has all other texts, segment n + 1 the text n.
+    /// Sorted strings. String `n` is segment `n + 1`, and all unlisted strings are segment 0.
     Texts(Vec<Arc<str>>),
 }
 
-/// The same, as values are looked up.
+/// The lookup structure built from `Constants`.
 #[derive(Debug)]
 #[repr(u8)]
 enum Keys {
-    /// Of an integer that was observed, as counts and sums are, with its question. Each segment has a set.
+    /// The fast path for an integer query result, such as a count. Requires that all bitsets are stored.
     Observed(u16, Thresholds),
-    /// The same of an integer that the event has, with its position.
+    /// The fast path for an integer event field. Requires that all bitsets are stored.
     Variable(u16, Thresholds),
     Small(Thresholds),
     Large(Vec<i128>),
@@ -79,28 +79,28 @@ impl Keys {
             Constants::Numbers(keys) => keys,
             Constants::Texts(texts) => return Keys::Texts(texts),
         };
-        // A value that is cut off at the ends must not meet a key there.
+        // Lookups clamp values to `i64`, so keys must lie strictly inside that range.
         let is_small = |key: &i128| i128::from(i64::MIN) < *key && *key < i128::from(i64::MAX);
         if !keys.iter().all(is_small) {
             return Keys::Large(keys);
         }
         let keys = Thresholds::new(keys.into_iter().map(|key| key as i64).collect());
         match (code.node(value), code.kind(value)) {
-            (Node::Observed(question), Kind::Integer) if has_all_sets => Keys::Observed(*question, keys),
+            (Node::Observed(query), Kind::Integer) if has_all_sets => Keys::Observed(*query, keys),
             (Node::Variable(position), Kind::Integer) if has_all_sets => Keys::Variable(*position, keys),
             _ => Keys::Small(keys),
         }
     }
 }
 
-/// A set, and what changes from there on.
+/// The index of a stored bitset and the range of changes to apply to it.
 #[derive(Clone, Copy, Debug)]
 struct Segment {
     set: u32,
     changes: (u32, u32),
 }
 
-/// A case that is allowed from a segment on, or not any more.
+/// A case that becomes allowed or disallowed at the start of a segment.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Change {
     pub(super) segment: u32,
@@ -108,16 +108,16 @@ pub(super) struct Change {
     pub(super) is_allowed: bool,
 }
 
-/// Words of a cache line.
+/// The number of words in a cache line.
 const LINE_WORDS: usize = 8;
-/// More changes than this are not followed: there is a set of its own instead.
+/// The maximum number of changes per segment before a new bitset is stored.
 const CHANGES_MAX: usize = 32;
-/// Each segment has a set of its own if all of them together take no more words than this: 128 KiB.
+/// The total size in words (128 KiB) up to which every segment's bitset is stored.
 const SET_WORDS_MAX: usize = if cfg!(test) { 1 << 8 } else { 1 << 14 };
 
 impl Feature {
-    /// `cases`: a bit for each that compares the value. `changes`: which of them are allowed, in the order of
-    /// segments; before the first change none is.
+    /// Builds a feature. `cases` is the bitset of cases that test `value`. These start out disallowed and are
+    /// toggled by `changes`, which must be sorted by segment.
     pub(super) fn new(
         code: &Code,
         value: NodeId,
@@ -133,37 +133,38 @@ impl Feature {
         let changes_max = CHANGES_MAX.min(cases.len() / 2);
         let mut allowed: Vec<u64> = cases.iter().map(|cases| !cases).collect();
         let (mut sets, mut segments) = (Vec::new(), Vec::new());
-        let (mut kept, mut next) = (0, 0);
+        let (mut saved, mut next) = (0, 0);
         for segment in 0..count as u32 {
             while let Some(change) = changes.get(next).filter(|change| change.segment <= segment) {
                 let (word, bit) = (change.case as usize / 64, 1 << (change.case % 64));
                 allowed[word] = if change.is_allowed { allowed[word] | bit } else { allowed[word] & !bit };
                 next += 1;
             }
-            if has_all_sets || segment == 0 || next - kept > changes_max {
+            if has_all_sets || segment == 0 || next - saved > changes_max {
                 sets.extend_from_slice(&allowed);
-                kept = next;
+                saved = next;
             }
             if !has_all_sets {
                 let set = (sets.len() / allowed.len()) as u32 - 1;
-                segments.push(Segment { set, changes: (kept as u32, next as u32) });
+                segments.push(Segment { set, changes: (saved as u32, next as u32) });
             }
         }
         let (kind, keys) = (code.kind(value), Keys::new(code, value, constants, has_all_sets));
         Feature { value, kind, keys, cases, sets: AlignedWords::new(&sets), segments, changes }
     }
 
-    /// Whether its value is mostly an integer that need not be computed, and its set is found by one look.
+    /// Returns whether the feature supports the `direct_set` fast path.
     pub(super) fn is_direct(&self) -> bool {
         matches!(self.keys, Keys::Observed(..) | Keys::Variable(..))
     }
 
-    /// The cases that today's value allows, if it is [direct](Feature::is_direct). It calls nothing, so
-    /// that a loop over features keeps its own set in registers. `WORDS`: those of a set.
+    /// Returns the bitset of cases allowed for this event, or `None` if the fast path does not apply.
+    ///
+    /// This function makes no out-of-line calls, so the caller's loop can keep its bitset in registers.
     #[inline(always)]
     pub(super) fn direct_set<const WORDS: usize>(&self, scope: &Scope<'_>) -> Option<&[u64; WORDS]> {
         let (number, keys) = match &self.keys {
-            Keys::Observed(question, keys) => match scope.observed.get(usize::from(*question))? {
+            Keys::Observed(query, keys) => match scope.observed.get(usize::from(*query))? {
                 Observed::Integer(number) => (*number, keys),
                 _ => return None,
             },
@@ -173,21 +174,21 @@ impl Feature {
             },
             _ => return None,
         };
-        self.sets.starting_at(keys.reached_by(number).wrapping_mul(WORDS)).first_chunk()
+        self.sets.starting_at(keys.rank(number).wrapping_mul(WORDS)).first_chunk()
     }
 
-    /// The segment that today's value lies in.
+    /// Returns the segment that contains the feature's value for this event.
     pub(super) fn segment(&self, scope: &Scope<'_>) -> Outcome<usize> {
         match &self.keys {
             Keys::Observed(_, keys) | Keys::Variable(_, keys) | Keys::Small(keys) => {
                 let key = match self.kind {
-                    Kind::Truth => i64::from(scope.truth(self.value)?),
-                    // Beyond the largest key all values are alike.
+                    Kind::Bool => i64::from(scope.boolean(self.value)?),
+                    // Clamping is safe because all values beyond the outermost key share a segment.
                     Kind::Decimal => clamped(scope.decimal(self.value)?.0),
                     Kind::Float => float_key(scope.float(self.value)?),
                     _ => scope.integer(self.value)?,
                 };
-                Ok(keys.reached_by(key))
+                Ok(keys.rank(key))
             }
             Keys::Large(keys) => {
                 let key = match self.kind {
@@ -199,12 +200,12 @@ impl Feature {
             Keys::Texts(texts) => {
                 let text = scope.bytes(self.value)?;
                 let found = texts.binary_search_by(|other| other.as_bytes().cmp(&text));
-                Ok(found.map_or(0, |place| place + 1))
+                Ok(found.map_or(0, |index| index + 1))
             }
         }
     }
 
-    /// Takes out the cases that a segment does not allow.
+    /// Removes the cases that `segment` does not allow from `cases`.
     #[inline(always)]
     pub(super) fn restrict(&self, segment: usize, cases: &mut [u64]) {
         if !self.segments.is_empty() {
@@ -214,29 +215,29 @@ impl Feature {
         cases.iter_mut().zip(set).for_each(|(cases, allowed)| *cases &= allowed);
     }
 
-    /// The same where segments have no sets of their own.
+    /// Implements `restrict` for delta-encoded segments.
     #[inline(never)]
     fn restrict_by_changes(&self, segment: usize, cases: &mut [u64]) {
         let Segment { set, changes: (from, to) } = self.segments[segment];
         let set = self.sets.starting_at(set as usize * cases.len());
         let changes = &self.changes[from as usize..to as usize];
-        // A case that is allowed since then may be in the set or not, whatever the older set says of it.
-        let mut kept = 0_u32;
-        for (place, change) in changes.iter().enumerate() {
+        // Save the bits of the changed cases, because the base bitset may clear a case that a change allows.
+        let mut saved = 0_u32;
+        for (index, change) in changes.iter().enumerate() {
             let is_in = cases[change.case as usize / 64] >> (change.case % 64) & 1;
-            kept |= (is_in as u32) << place;
+            saved |= (is_in as u32) << index;
         }
         cases.iter_mut().zip(set).for_each(|(cases, allowed)| *cases &= allowed);
-        for (place, change) in changes.iter().enumerate() {
+        for (index, change) in changes.iter().enumerate() {
             let (word, bit) = (change.case as usize / 64, change.case % 64);
-            let is_in = change.is_allowed && kept >> place & 1 == 1;
+            let is_in = change.is_allowed && saved >> index & 1 == 1;
             cases[word] = cases[word] & !(1 << bit) | u64::from(is_in) << bit;
         }
     }
 
-    /// Takes out the cases that ask for the value.
+    /// Removes all cases that test this feature from `cases`.
     pub(super) fn exclude(&self, cases: &mut [u64]) {
-        cases.iter_mut().zip(&self.cases).for_each(|(cases, asking)| *cases &= !asking);
+        cases.iter_mut().zip(&self.cases).for_each(|(cases, dependent)| *cases &= !dependent);
     }
 }
 

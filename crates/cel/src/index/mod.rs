@@ -1,8 +1,9 @@
-//! Which of many conditions hold, found without looking at each: a thousand cost little more than a hundred.
+//! The rule index, which finds the true conditions without evaluating each one.
 //!
-//! Each condition is written as cases: `a && (b || c)` has the cases `a && b` and `a && c`. For each value
-//! that conditions compare with constants, a [`Feature`] knows which cases a value of today allows. What all
-//! features allow holds; comparisons of other forms are the case's `others` and evaluated only then.
+//! Each condition is expanded into cases: `a && (b || c)` has the cases `a && b` and `a && c`. Each value
+//! that is compared with constants becomes a `Feature`, which maps the event's value to a bitset of allowed
+//! cases. Intersecting these bitsets yields the candidate cases. Comparisons that are not indexed
+//! (*residuals*) are evaluated only for the candidates.
 
 mod build;
 mod feature;
@@ -15,11 +16,11 @@ use crate::{
 use feature::Feature;
 use smallvec::SmallVec;
 
-/// Conditions by their places among the program's expressions, in ascending order. Few of many hold.
+/// Expression indexes of conditions, in ascending order.
 type Conditions = SmallVec<[u32; 24]>;
 
-/// The words of a set of so many cases. Up to a thousand fit the processor's registers, and code is compiled
-/// for each of these widths.
+/// Returns the bitset length in words for `cases` cases. Up to 1,024 cases, the length is rounded up to a
+/// width that has specialized code and fits in CPU registers.
 fn words_for(cases: usize) -> usize {
     match cases.div_ceil(64) {
         ..=2 => 2,
@@ -28,15 +29,17 @@ fn words_for(cases: usize) -> usize {
     }
 }
 
-/// Shows the places of the bits that are set, the lowest first, some at a time. The processor can't guess how
-/// many a word has, but few have more than two: those are taken without asking whether they are there.
+/// Passes the indexes of all set bits to `visit` in ascending order, in batches.
+///
+/// The number of bits per word is unpredictable but rarely above two, so the first two are extracted without
+/// branching.
 #[inline(always)]
 fn visit_set_bits(words: &[u64], mut visit: impl FnMut(&mut [u32])) {
-    const ROOM: usize = 128;
-    let (mut places, mut count) = ([0; ROOM], 0_usize);
+    const CAPACITY: usize = 128;
+    let (mut indexes, mut count) = ([0; CAPACITY], 0_usize);
     for (word, mut bits) in words.iter().copied().enumerate() {
         let mut take = |bits: &mut u64| {
-            places[count % ROOM] = (word as u32) << 6 | bits.trailing_zeros();
+            indexes[count % CAPACITY] = (word as u32) << 6 | bits.trailing_zeros();
             count = count.wrapping_add(usize::from(*bits != 0));
             *bits &= bits.wrapping_sub(1);
         };
@@ -45,58 +48,58 @@ fn visit_set_bits(words: &[u64], mut visit: impl FnMut(&mut [u32])) {
         while bits != 0 {
             take(&mut bits);
         }
-        if count >= ROOM / 2 {
-            visit(&mut places[..std::mem::take(&mut count)]);
+        if count >= CAPACITY / 2 {
+            visit(&mut indexes[..std::mem::take(&mut count)]);
         }
     }
-    visit(&mut places[..count]);
+    visit(&mut indexes[..count]);
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Index {
-    /// Conditions that are evaluated as they are, when there are no others.
-    few: Vec<(u32, NodeId)>,
-    /// In the order of their conditions.
+    /// The conditions of a program that is too small to index. They are evaluated directly.
+    unindexed: Vec<(u32, NodeId)>,
+    /// All cases, sorted by condition.
     cases: Vec<Case>,
-    /// The set of them all.
+    /// The bitset that contains every case.
     all_cases: Vec<u64>,
-    /// Conditions that no feature stands for, and whether each has to fail.
-    others: Vec<(NodeId, bool)>,
-    /// The direct ones come first.
+    /// The comparisons that no feature covers, each with a flag that is set if it is negated.
+    residuals: Vec<(NodeId, bool)>,
+    /// All features, starting with those that support the fast path.
     features: Vec<Feature>,
 }
 
-/// Comparisons that together make a condition hold.
+/// A conjunction of comparisons that makes a condition true.
 #[derive(Debug)]
 struct Case {
     condition: u32,
-    /// Which of the others have to hold, too.
-    others: (u32, u32),
+    /// The range of `Index::residuals` that must also be true.
+    residuals: (u32, u32),
 }
 
-/// For every condition whether it holds.
+/// The true and unknown conditions for one event. All other conditions are false.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Verdicts {
-    pub(crate) holding: Conditions,
+pub(crate) struct IndexResults {
+    pub(crate) matched: Conditions,
     pub(crate) unknown: Vec<u32>,
-    /// Some number was too large, which may be why one is unknown.
+    /// Whether an overflow occurred, which may have made a condition unknown.
     pub(crate) has_overflow: bool,
 }
 
-impl Verdicts {
+impl IndexResults {
     pub(crate) fn holds(&self, condition: u32) -> bool {
-        self.holding.binary_search(&condition).is_ok()
+        self.matched.binary_search(&condition).is_ok()
     }
 
-    /// The value, if there is one.
+    /// Converts an outcome to an `Option`, recording any overflow.
     #[inline(always)]
-    fn known<T>(&mut self, outcome: Outcome<T>) -> Option<T> {
-        outcome.inspect_err(|absence| self.has_overflow |= *absence == NoValue::Overflow).ok()
+    fn note_overflow<T>(&mut self, outcome: Outcome<T>) -> Option<T> {
+        outcome.inspect_err(|no_value| self.has_overflow |= *no_value == NoValue::Overflow).ok()
     }
 
-    /// A condition is unknown once, and only if none of its cases holds.
+    /// Sorts and deduplicates `unknown`, and removes the conditions that another case made true.
     #[cold]
-    fn settle_unknown(&mut self) {
+    fn normalize_unknown(&mut self) {
         let mut unknown = std::mem::take(&mut self.unknown);
         unknown.sort_unstable();
         unknown.dedup();
@@ -107,114 +110,121 @@ impl Verdicts {
 
 impl Index {
     #[inline(always)]
-    pub(crate) fn judge(&self, scope: &Scope<'_>) -> Verdicts {
-        let mut verdicts = Verdicts::default();
-        for (condition, node) in &self.few {
-            match verdicts.known(scope.truth(*node)) {
-                Some(true) => verdicts.holding.push(*condition),
+    pub(crate) fn evaluate(&self, scope: &Scope<'_>) -> IndexResults {
+        let mut results = IndexResults::default();
+        for (condition, node) in &self.unindexed {
+            match results.note_overflow(scope.boolean(*node)) {
+                Some(true) => results.matched.push(*condition),
                 Some(false) => {}
-                None => verdicts.unknown.push(*condition),
+                None => results.unknown.push(*condition),
             }
         }
         match self.all_cases.len() {
             0 => {}
-            2 => self.judge_in_registers::<2>(scope, &mut verdicts),
-            6 => self.judge_in_registers::<6>(scope, &mut verdicts),
-            16 => self.judge_in_registers::<16>(scope, &mut verdicts),
-            _ => self.judge_cases(scope, &self.features, &mut self.all_cases.clone(), &mut verdicts),
+            2 => self.evaluate_in_registers::<2>(scope, &mut results),
+            6 => self.evaluate_in_registers::<6>(scope, &mut results),
+            16 => self.evaluate_in_registers::<16>(scope, &mut results),
+            _ => self.evaluate_cases(scope, &self.features, &mut self.all_cases.clone(), &mut results),
         }
-        verdicts
+        results
     }
 
     #[inline(never)]
-    fn judge_in_registers<const WORDS: usize>(&self, scope: &Scope<'_>, verdicts: &mut Verdicts) {
-        let mut possible: [u64; WORDS] = *self.all_cases.first_chunk().expect("a set has so many words");
+    fn evaluate_in_registers<const WORDS: usize>(&self, scope: &Scope<'_>, results: &mut IndexResults) {
+        let mut possible: [u64; WORDS] = *self.all_cases.first_chunk().expect("the bitset has WORDS words");
         let mut rest = &self.features[..];
-        while let [feature, others @ ..] = rest
+        while let [feature, tail @ ..] = rest
             && let Some(set) = feature.direct_set::<WORDS>(scope)
         {
-            (possible, rest) = (std::array::from_fn(|word| possible[word] & set[word]), others);
+            (possible, rest) = (std::array::from_fn(|word| possible[word] & set[word]), tail);
         }
-        // Most events hit no rule, and end here. Only a copy of the set is lent out.
+        // Most events match no rule and stop here. Pass a copy so that the bitset can stay in registers.
         if possible.iter().fold(0, |any, word| any | word) != 0 {
-            self.judge_cases(scope, rest, &mut { possible }, verdicts);
+            self.evaluate_cases(scope, rest, &mut { possible }, results);
         }
     }
 
-    /// `possible`: the cases that no value of the event speaks against, but for those of `features`.
+    /// Narrows the candidate cases in `possible` by the remaining `features`, then evaluates them.
     #[inline(always)]
-    fn judge_cases(
+    fn evaluate_cases(
         &self,
         scope: &Scope<'_>,
         features: &[Feature],
         possible: &mut [u64],
-        verdicts: &mut Verdicts,
+        results: &mut IndexResults,
     ) {
         let mut missing = Vec::new();
         for feature in features {
-            match verdicts.known(feature.segment(scope)) {
+            match results.note_overflow(feature.segment(scope)) {
                 Some(segment) => feature.restrict(segment, possible),
                 None => missing.push(feature),
             }
         }
         if missing.is_empty() {
-            self.decide(scope, possible, true, verdicts);
+            self.evaluate_candidates(scope, possible, true, results);
         } else {
             let mut certain = possible.to_vec();
             missing.iter().for_each(|feature| feature.exclude(&mut certain));
-            self.decide(scope, &certain, true, verdicts);
+            self.evaluate_candidates(scope, &certain, true, results);
             possible.iter_mut().zip(&certain).for_each(|(possible, certain)| *possible &= !certain);
-            self.decide(scope, possible, false, verdicts);
+            self.evaluate_candidates(scope, possible, false, results);
         }
-        debug_assert!(verdicts.holding.is_sorted());
-        if !verdicts.unknown.is_empty() {
-            verdicts.settle_unknown();
+        debug_assert!(results.matched.is_sorted());
+        if !results.unknown.is_empty() {
+            results.normalize_unknown();
         }
     }
 
-    /// Enters the conditions that a set of cases speaks for: those that hold, as far as no other part is in
-    /// the way, if the cases are certain.
-    fn decide(&self, scope: &Scope<'_>, cases: &[u64], are_certain: bool, verdicts: &mut Verdicts) {
+    /// Evaluates the residuals of the candidate `cases` and records the results. If `are_certain` is false,
+    /// the cases depend on a missing value and can only be false or unknown.
+    fn evaluate_candidates(
+        &self,
+        scope: &Scope<'_>,
+        cases: &[u64],
+        are_certain: bool,
+        results: &mut IndexResults,
+    ) {
         visit_set_bits(cases, |numbers| {
-            // The conditions that hold take the places of the cases, each once.
-            let (mut count, mut last) = (0, verdicts.holding.last().copied());
-            for place in 0..numbers.len() {
-                let case = &self.cases[numbers[place] as usize];
-                let is_settled = are_certain && case.others.0 == case.others.1;
+            // Overwrite the case numbers in place with the deduplicated true conditions.
+            let (mut count, mut last) = (0, results.matched.last().copied());
+            for index in 0..numbers.len() {
+                let case = &self.cases[numbers[index] as usize];
+                let is_settled = are_certain && case.residuals.0 == case.residuals.1;
                 if last != Some(case.condition)
-                    && (is_settled || self.holds_by_others(scope, case, are_certain, verdicts))
+                    && (is_settled || self.evaluate_case(scope, case, are_certain, results))
                 {
                     (numbers[count], last) = (case.condition, Some(case.condition));
                     count += 1;
                 }
             }
-            verdicts.holding.extend(numbers[..count].iter().copied());
+            results.matched.extend(numbers[..count].iter().copied());
         });
     }
 
-    /// Whether a case makes its condition hold. If that is unknown, it is entered so.
+    /// Returns whether `case` is the first to make its condition true. An unknown result is added to
+    /// `results`.
     #[inline(never)]
-    fn holds_by_others(
+    fn evaluate_case(
         &self,
         scope: &Scope<'_>,
         case: &Case,
         is_certain: bool,
-        verdicts: &mut Verdicts,
+        results: &mut IndexResults,
     ) -> bool {
-        if verdicts.holds(case.condition) {
+        if results.holds(case.condition) {
             return false;
         }
-        let holds = self.others_hold(scope, case, verdicts).filter(|holds| is_certain || !holds);
-        verdicts.unknown.extend(holds.is_none().then_some(case.condition));
+        let holds = self.evaluate_residuals(scope, case, results).filter(|holds| is_certain || !holds);
+        results.unknown.extend(holds.is_none().then_some(case.condition));
         holds == Some(true)
     }
 
-    /// `None`: it is unknown.
-    fn others_hold(&self, scope: &Scope<'_>, case: &Case, verdicts: &mut Verdicts) -> Option<bool> {
+    /// Returns whether all residuals of `case` are true, or `None` if the result is unknown.
+    fn evaluate_residuals(&self, scope: &Scope<'_>, case: &Case, results: &mut IndexResults) -> Option<bool> {
         let mut result = Some(true);
-        for (condition, is_negated) in &self.others[case.others.0 as usize..case.others.1 as usize] {
-            match verdicts.known(scope.truth(*condition)) {
-                Some(truth) if truth == *is_negated => return Some(false),
+        for (condition, is_negated) in &self.residuals[case.residuals.0 as usize..case.residuals.1 as usize] {
+            match results.note_overflow(scope.boolean(*condition)) {
+                Some(boolean) if boolean == *is_negated => return Some(false),
                 Some(_) => {}
                 None => result = None,
             }
@@ -230,13 +240,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn each_set_bit_is_shown_once_and_in_order(
+        fn visits_each_set_bit_once_in_order(
             words in prop::collection::vec(prop_oneof![0..8_u64, any::<u64>(), Just(u64::MAX)], 0..20),
         ) {
-            let mut places = Vec::new();
-            visit_set_bits(&words, |some| places.extend_from_slice(some));
-            let is_set = |place: &u32| words[*place as usize / 64] >> (place % 64) & 1 == 1;
-            prop_assert_eq!(places, Vec::from_iter((0..64 * words.len() as u32).filter(is_set)));
+            let mut indexes = Vec::new();
+            visit_set_bits(&words, |some| indexes.extend_from_slice(some));
+            let is_set = |index: &u32| words[*index as usize / 64] >> (index % 64) & 1 == 1;
+            prop_assert_eq!(indexes, Vec::from_iter((0..64 * words.len() as u32).filter(is_set)));
         }
     }
 }

@@ -1,35 +1,35 @@
-//! How many of some numbers a value reaches, mostly told by one look into a table. Knows nothing of
-//! conditions.
+//! Computes the rank of a value among sorted thresholds, usually with a single table lookup.
 //!
-//! The numbers from the lowest threshold to the highest are cut into buckets of equal width. There are more
-//! buckets than thresholds, so most of them have one or none. Only the others are searched. Most values
-//! reach no threshold at all, so those below the lowest have a bucket of their own, as those above all have.
+//! The range from the lowest to the highest threshold is divided into equal-width buckets. Most buckets
+//! contain at most one threshold, and only the others need a binary search. Two extra buckets cover the
+//! values below and above the range, since most values are below every threshold.
 
 use std::hint::select_unpredictable;
 
-/// There are at most so many buckets for each threshold.
+/// The maximum ratio of buckets to thresholds.
 const BUCKETS_PER_THRESHOLD: u64 = 4;
 
 #[derive(Debug)]
 pub(super) struct Thresholds {
     sorted: Vec<i64>,
     lowest: i64,
-    /// A bucket is `1 << shift` wide, but for the first and the last.
+    /// The base-2 logarithm of the bucket width. The first and last buckets are unbounded.
     shift: u32,
     buckets: Vec<Bucket>,
 }
 
 #[derive(Debug)]
 struct Bucket {
-    /// How many thresholds are below it, and how many in it.
+    /// The number of thresholds below the bucket.
     below: u32,
+    /// The number of thresholds in the bucket.
     within: u32,
-    /// The first that is not below it. The last bucket has the highest, which all of its values reach.
+    /// The first threshold that is not below the bucket. The last bucket stores the highest threshold.
     next: i64,
 }
 
 impl Thresholds {
-    /// `sorted`: ascending, at least one.
+    /// Builds the table. `sorted` must be non-empty and in ascending order.
     pub(super) fn new(sorted: Vec<i64>) -> Thresholds {
         let (lowest, highest) = (sorted[0], sorted[sorted.len() - 1]);
         let span = highest.abs_diff(lowest);
@@ -46,9 +46,9 @@ impl Thresholds {
         Thresholds { sorted, lowest, shift, buckets }
     }
 
-    /// How many thresholds are not above the value.
+    /// Returns the number of thresholds less than or equal to `value`.
     #[inline(always)]
-    pub(super) fn reached_by(&self, value: i64) -> usize {
+    pub(super) fn rank(&self, value: i64) -> usize {
         let widths = (value.wrapping_sub(self.lowest) as u64).wrapping_shr(self.shift) as usize;
         let number = widths.min(self.buckets.len().wrapping_sub(2)).wrapping_add(1);
         let bucket = &self.buckets[select_unpredictable(value < self.lowest, 0, number)];
@@ -71,11 +71,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_value_reaches_what_a_count_says(all in prop::collection::btree_set(number(), 1..8), any in number()) {
+        fn rank_matches_naive_count(all in prop::collection::btree_set(number(), 1..8), any in number()) {
             let thresholds = Thresholds::new(all.iter().copied().collect());
             let near = all.iter().flat_map(|one| [one.saturating_sub(1), *one, one.saturating_add(1)]);
             for value in near.chain([any]) {
-                prop_assert_eq!(thresholds.reached_by(value), all.range(..=value).count());
+                prop_assert_eq!(thresholds.rank(value), all.range(..=value).count());
             }
         }
     }

@@ -1,16 +1,16 @@
-//! Decision trees whose leaves are added up, in integers: the sum is exact in any order, and each comparison
-//! comes out as that of the trainer's 32-bit floats does. Knows no file format.
+//! Decision tree ensembles, evaluated with integer arithmetic. Leaves are fixed-point, so their sum does not
+//! depend on order. Splits give the same results as the training library's `f32` comparisons.
 
 use super::require;
 use smallvec::SmallVec;
 
-/// What a leaf of 1 is stored as.
+/// The fixed-point representation of 1.
 const ONE: f64 = (1_u64 << 32) as f64;
 
-/// The key of a missing input, which no number has.
+/// The key of a missing input. It differs from the key of every number.
 const MISSING: i32 = i32::MIN;
 
-/// How a branch compares its input with its threshold.
+/// The operator that a branch uses to compare its input with its threshold.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Comparison {
     Less,
@@ -20,19 +20,19 @@ pub(super) enum Comparison {
     Greater,
 }
 
-/// The positions of the nodes that follow a branch.
+/// The node indexes of a branch's children.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Children {
     pub(super) yes: u32,
     pub(super) no: u32,
-    /// One of the other two.
+    /// The child for a missing input, which equals either `yes` or `no`.
     pub(super) missing: u32,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Node {
     Leaf(i64),
-    /// Asks whether the input's key lies from `low` to `high`.
+    /// A split that tests whether the input's key is in `low..=high`.
     Branch {
         input: u16,
         low: i32,
@@ -43,7 +43,7 @@ pub(super) enum Node {
 
 impl Node {
     pub(super) fn leaf(value: f64) -> Result<Node, String> {
-        fixed(value).map(Node::Leaf)
+        to_fixed_point(value).map(Node::Leaf)
     }
 
     pub(super) fn branch(
@@ -52,8 +52,8 @@ impl Node {
         threshold: f32,
         children: Children,
     ) -> Result<Node, String> {
-        require!(!threshold.is_nan(), "a threshold is no number");
-        let input = u16::try_from(input).map_err(|_| format!("a tree asks for input {input}"))?;
+        require!(!threshold.is_nan(), "split threshold is NaN");
+        let input = u16::try_from(input).map_err(|_| format!("tree references invalid input {input}"))?;
         let key = key(threshold);
         let (low, high) = match comparison {
             Comparison::Less => (i32::MIN, key - 1),
@@ -74,15 +74,15 @@ impl Node {
     }
 }
 
-fn fixed(value: f64) -> Result<i64, String> {
+fn to_fixed_point(value: f64) -> Result<i64, String> {
     require!(
         value.abs() <= 2e9,
-        "a leaf or base value of {value:e} is not within ±2e9; train in a larger unit"
+        "leaf or base value {value:e} is outside the range ±2e9; scale the target to a larger unit"
     );
     Ok((value * ONE).round() as i64)
 }
 
-/// An integer that is ordered as the numbers are. Both zeros have the same.
+/// Maps a float to an order-preserving integer key. `0.0` and `-0.0` have the same key.
 fn key(number: f32) -> i32 {
     let magnitude = number.abs().to_bits() as i32;
     match (number.is_nan(), number.is_sign_negative()) {
@@ -97,33 +97,38 @@ pub(super) struct Forest {
     nodes: Vec<Node>,
     roots: Vec<usize>,
     base: i64,
-    /// How many nodes one sum visits at most.
+    /// The maximum number of nodes that one evaluation visits.
     pub(super) operations: usize,
 }
 
 impl Forest {
-    /// Checks that every way from a root ends in a leaf, and asks for none but so many inputs.
+    /// Builds a forest, validating that every path ends in a leaf and every input index is below `inputs`.
     pub(super) fn new(
         nodes: Vec<Node>,
         roots: Vec<usize>,
         base: f64,
         inputs: usize,
     ) -> Result<Forest, String> {
-        require!(!roots.is_empty(), "it has no tree");
+        require!(!roots.is_empty(), "model has no trees");
         for node in &nodes {
             if let Node::Branch { input, .. } = node {
                 require!(
                     usize::from(*input) < inputs,
-                    "a tree asks for input {input}, and there are {inputs}"
+                    "tree references input {input}, but the model has only {inputs} inputs"
                 );
             }
         }
         let heights = heights(&nodes)?;
         let operations: Option<usize> = roots.iter().map(|root| heights.get(*root)).sum();
-        Ok(Forest { nodes, roots, base: fixed(base)?, operations: operations.ok_or("a tree has no node")? })
+        Ok(Forest {
+            nodes,
+            roots,
+            base: to_fixed_point(base)?,
+            operations: operations.ok_or("tree has no nodes")?,
+        })
     }
 
-    /// The base value and a leaf of each tree. An input that is NaN is missing.
+    /// Returns the base value plus the selected leaf of each tree. A NaN input counts as missing.
     pub(super) fn sum(&self, inputs: &[f32]) -> f32 {
         let keys: SmallVec<[i32; 128]> = inputs.iter().copied().map(key).collect();
         let leaves: i128 = self.roots.iter().map(|root| i128::from(self.leaf(*root, &keys))).sum();
@@ -146,25 +151,25 @@ impl Forest {
     }
 }
 
-/// The length of the longest way down from each node. Branches may share a child: that is how a set of
-/// categories is written as a chain of equalities.
+/// Returns the length of the longest path from each node to a leaf. Branches may share a child, because
+/// converters encode a categorical split as a chain of equality tests.
 fn heights(nodes: &[Node]) -> Result<Vec<usize>, String> {
     let mut parents = vec![0_usize; nodes.len()];
     for child in nodes.iter().flat_map(|node| node.children()) {
-        *parents.get_mut(child).ok_or("a branch leads to no node")? += 1;
+        *parents.get_mut(child).ok_or("branch references a nonexistent node")? += 1;
     }
-    let mut open: Vec<usize> = (0..nodes.len()).filter(|node| parents[*node] == 0).collect();
+    let mut ready: Vec<usize> = (0..nodes.len()).filter(|node| parents[*node] == 0).collect();
     let mut order = Vec::with_capacity(nodes.len());
-    while let Some(node) = open.pop() {
+    while let Some(node) = ready.pop() {
         order.push(node);
         for child in nodes[node].children() {
             parents[child] -= 1;
             if parents[child] == 0 {
-                open.push(child);
+                ready.push(child);
             }
         }
     }
-    require!(order.len() == nodes.len(), "the branches of a tree lead in a circle");
+    require!(order.len() == nodes.len(), "tree contains a cycle");
     let mut heights = vec![0; nodes.len()];
     for node in order.into_iter().rev() {
         heights[node] = 1 + nodes[node].children().map(|child| heights[child]).max().unwrap_or(0);

@@ -1,8 +1,7 @@
-//! Trained models that give an event a score: [`xgboost`] and [`onnx`] read a pack's file into the [`steps`]
-//! that compute it, of which a [`forest`] is one. What was read can't fail or loop, and scores the same on
-//! every machine. docs/guides/models.md is the user's side of it.
+//! Loading and scoring of XGBoost and ONNX models.
 //!
-//! Never knows: expressions, events, the store.
+//! Both formats are validated and translated to a common list of steps. Scoring a loaded model always
+//! terminates and gives the same result on every machine. See `docs/guides/models.md` for the user guide.
 
 mod forest;
 mod onnx;
@@ -30,12 +29,12 @@ use require;
 
 const ONNX_SUFFIX: &str = ".onnx";
 
-/// Whether a file of a pack is a model, by its name.
+/// Returns whether the file name has a model extension (`.onnx` or `.json`).
 pub fn is_model(file: &str) -> bool {
     file.ends_with(ONNX_SUFFIX) || file.ends_with(".json")
 }
 
-/// The text that a pack keeps of a model's file: base64 if its format is binary.
+/// Converts a model file to the string that a pack stores. ONNX files are encoded as base64.
 pub fn model_text(file: &str, bytes: &[u8]) -> String {
     if file.ends_with(ONNX_SUFFIX) { STANDARD.encode(bytes) } else { String::from_utf8_lossy(bytes).into() }
 }
@@ -48,17 +47,24 @@ pub fn file_bytes(file: &str, text: &str) -> Result<Vec<u8>, String> {
     if !file.ends_with(ONNX_SUFFIX) {
         return Ok(text.into());
     }
-    // The program `base64` breaks its lines.
-    let letters: String = text.split_ascii_whitespace().collect();
-    STANDARD.decode(letters).map_err(|error| format!("send it in base64: {error}"))
+    // The `base64` command wraps its output, so ignore whitespace.
+    let encoded: String = text.split_ascii_whitespace().collect();
+    STANDARD.decode(encoded).map_err(|error| format!("ONNX model must be encoded as base64: {error}"))
 }
 
-/// Reads what [`model_text`] made. An error says what is wrong with the file.
+/// Parses a model from the output of [`model_text`].
+///
+/// # Errors
+///
+/// Returns a user-facing message if the model is malformed, too large or unsupported.
 pub fn read(file: &str, text: &str) -> Result<Model, String> {
-    require!(text.len() <= DDL_BYTES_MAX, "it has more than {DDL_BYTES_MAX} bytes; train a smaller model");
+    require!(
+        text.len() <= DDL_BYTES_MAX,
+        "model is larger than {DDL_BYTES_MAX} bytes; train a smaller model"
+    );
     if file.ends_with(".json") {
         return xgboost::read(text);
     }
-    require!(file.ends_with(ONNX_SUFFIX), "the file of a model is an .onnx, or a .json of XGBoost");
+    require!(file.ends_with(ONNX_SUFFIX), "model must be an .onnx file or an XGBoost .json file");
     onnx::read(&file_bytes(file, text)?)
 }

@@ -1,5 +1,4 @@
-//! Reads the JSON that XGBoost's `save_model` writes. The structs have the members that a score depends on,
-//! under the file's names.
+//! Parses the JSON written by XGBoost's `save_model`. The structs declare only the fields needed for scoring.
 
 use super::{
     forest::{Children, Comparison, Forest, Node},
@@ -53,7 +52,7 @@ struct Booster {
 
 #[derive(Deserialize)]
 struct Trees {
-    /// The first tree of each round of training, and the end of the last round.
+    /// The index of the first tree of each boosting round, followed by the total number of trees.
     #[serde(default)]
     iteration_indptr: Vec<usize>,
     trees: Vec<Tree>,
@@ -61,27 +60,27 @@ struct Trees {
 
 #[derive(Deserialize)]
 struct Tree {
-    /// A leaf has -1.
+    /// The left child of each node, or -1 for a leaf.
     left_children: Vec<i64>,
     right_children: Vec<i64>,
     default_left: Vec<u8>,
     split_indices: Vec<i64>,
-    /// The threshold of a branch, the value of a leaf.
+    /// The threshold of each branch, or the value of each leaf.
     split_conditions: Vec<f32>,
     #[serde(default)]
     split_type: Vec<u8>,
 }
 
 pub(super) fn read(text: &str) -> Result<Model, String> {
-    // Another booster has other members, so its name is looked at before they are missed.
+    // Check the booster first. Other boosters have different fields and would cause a confusing parse error.
     let booster = learner::<Name>(text)?.gradient_booster.name;
-    require!(booster == "gbtree", "the booster {booster} is not supported; train with gbtree");
+    require!(booster == "gbtree", "booster {booster} is not supported; train with gbtree");
     let learner = learner::<Booster>(text)?;
     let (objective, parameters) = (learner.objective.name.as_str(), &learner.learner_model_param);
     let is_probability = PROBABILITIES.contains(&objective);
     require!(
         is_probability || SUMS.contains(&objective),
-        "the objective {objective} is not supported; these are: {}",
+        "objective {objective} is not supported; use one of: {}",
         [&PROBABILITIES[..], &SUMS].concat().join(", ")
     );
     let targets = parameters.num_target.as_deref().unwrap_or("1");
@@ -95,10 +94,12 @@ pub(super) fn read(text: &str) -> Result<Model, String> {
         base = libm::log(base / (1.0 - base));
     }
     let Trees { iteration_indptr, mut trees } = learner.gradient_booster.model;
-    // Early stopping leaves the rounds after the best one in the file, and `predict_proba` passes over them.
+    // Early stopping leaves the rounds after the best one in the file. Skip them, as `predict_proba` does.
     if let Some(best) = &learner.attributes.best_iteration {
         let end = iteration_indptr.get(number::<usize>("best_iteration", best)?.saturating_add(1));
-        trees.truncate(*end.ok_or("iteration_indptr lacks best_iteration; save it with a newer XGBoost")?);
+        trees.truncate(*end.ok_or(
+            "iteration_indptr has no entry for best_iteration; save the model with a newer XGBoost version",
+        )?);
     }
     let (mut nodes, mut roots) = (Vec::new(), Vec::new());
     for (position, tree) in trees.iter().enumerate() {
@@ -114,11 +115,11 @@ pub(super) fn read(text: &str) -> Result<Model, String> {
 
 fn learner<'a, B: Deserialize<'a>>(text: &'a str) -> Result<Learner<B>, String> {
     let learner = serde_json::from_str(text).map(|Document { learner }| learner);
-    learner.map_err(|error| format!("it is not what XGBoost's save_model writes: {error}"))
+    learner.map_err(|error| format!("file is not valid output of XGBoost's save_model: {error}"))
 }
 
 fn number<T: FromStr>(name: &str, text: &str) -> Result<T, String> {
-    text.parse().map_err(|_| format!("{name} can't be '{text}'"))
+    text.parse().map_err(|_| format!("invalid value '{text}' for {name}"))
 }
 
 impl Tree {
@@ -134,10 +135,10 @@ impl Tree {
             self.split_indices.len(),
             self.split_conditions.len(),
         ];
-        require!(count > 0 && lengths == [count; 4], "its lists are empty or differ in length");
+        require!(count > 0 && lengths == [count; 4], "node arrays are empty or differ in length");
         let child = |child: i64| match usize::try_from(child) {
             Ok(child) if child < count => Ok((root + child) as u32),
-            _ => Err(format!("it has no node {child}")),
+            _ => Err(format!("node {child} does not exist")),
         };
         for (node, value) in self.split_conditions.iter().enumerate() {
             nodes.push(if self.left_children[node] == -1 {

@@ -1,5 +1,5 @@
-//! CEL's conformance tests, whose form the language has. An expression that it takes has CEL's value;
-//! conformance.txt says how many do, which don't, and why the others are left out.
+//! Runs the CEL conformance suite. `conformance.txt` records the number of passing cases, the unsupported
+//! cases and the intentional differences.
 
 use std::{collections::BTreeMap, path::PathBuf};
 
@@ -11,14 +11,14 @@ use tollgate_schema::{timestamp::parse_timestamp, value::Value};
 
 use super::support::{NOW, Policy};
 
-/// One of CEL's tests, without what only its protocol buffers need.
+/// A conformance case, without the fields that are specific to Protocol Buffers.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Case {
     path: String,
     name: String,
     expr: String,
-    /// What it gives, by its kind, as in `{"int64Value": "1"}`.
+    /// The expected value, keyed by type, as in `{"int64Value": "1"}`.
     value: Option<Json>,
     typed_result: Option<Json>,
     eval_error: Option<Json>,
@@ -28,8 +28,8 @@ struct Case {
 
 enum Outcome {
     Same,
-    /// The language's error.
-    LeftOut(String),
+    /// The expression does not compile, with this error.
+    Unsupported(String),
     Different(String),
 }
 
@@ -40,7 +40,7 @@ impl Case {
         let id = match compiler.value(&self.expr) {
             Ok(id) => id,
             Err(_) if self.eval_error.is_some() => return Outcome::Same,
-            Err(error) => return Outcome::LeftOut(kind_of(&error.to_string())),
+            Err(error) => return Outcome::Unsupported(error_category(&error.to_string())),
         };
         let program = compiler.finish();
         let (event, world) = (policy.event(&[]), policy.world());
@@ -57,21 +57,21 @@ impl Case {
     }
 }
 
-/// An error without what it quotes and its place.
-fn kind_of(error: &str) -> String {
+/// Strips the offset and quoted source from an error, so that similar errors can be grouped.
+fn error_category(error: &str) -> String {
     let error = error.split_once(": ").map_or(error, |(_, error)| error);
-    // A backtick may be what is quoted.
+    // The quoted source may itself be a backtick.
     let error = error.replace("```", "`…`");
     let mut parts = error.split('`').enumerate();
     let first = parts.next().map_or("", |(_, part)| part).to_owned();
     parts.fold(first, |text, (at, part)| text + if at % 2 == 1 { "…" } else { part })
 }
 
-/// Numbers are compared as such: what CEL has as a double is exact here.
+/// Compares a result with the expected value. A CEL double may correspond to a DECIMAL or a FLOAT.
 fn is_same(value: &Value, expected: Option<&Json>) -> bool {
     let (kind, expected) = match expected.and_then(Json::as_object).and_then(|one| one.iter().next()) {
         Some((kind, expected)) => (kind.as_str(), expected),
-        // A test without a value is true.
+        // The expected value defaults to true.
         None => ("boolValue", &Json::Bool(true)),
     };
     let text = expected.as_str().map_or_else(|| expected.to_string(), str::to_owned);
@@ -84,7 +84,7 @@ fn is_same(value: &Value, expected: Option<&Json>) -> bool {
         (Value::BigInt(value), "int64Value") => value.to_string() == text,
         (Value::Float(value), "doubleValue") => text.parse::<f64>().is_ok_and(|text| text == *value),
         (Value::Decimal(value), "doubleValue") => {
-            let value = value.to_string().parse::<f64>().expect("a decimal is a number");
+            let value = value.to_string().parse::<f64>().expect("a decimal parses as f64");
             text.parse::<f64>().is_ok_and(|text| text == value)
         }
         (value, "objectValue") => {
@@ -102,38 +102,44 @@ fn is_same(value: &Value, expected: Option<&Json>) -> bool {
     }
 }
 
-/// What `cargo xtask tools` has made of the package that brings the tests.
+/// Finds the suite installed by `cargo xtask tools`.
 fn file() -> Option<PathBuf> {
-    let binary = std::env::current_exe().expect("a test has a file");
+    let binary = std::env::current_exe().expect("the test executable has a path");
     let files = binary.ancestors().map(|directory| directory.join("test-tools/cel/conformance.json"));
     files.into_iter().find(|file| file.is_file())
 }
 
 #[test]
 #[ignore = "requires the CEL conformance suite; run by `cargo xtask compat`"]
-fn expressions_have_the_values_of_cel_s_conformance_tests() {
+fn cel_conformance_suite() {
     let file = file().expect("the CEL conformance suite is not installed; run `cargo xtask tools`");
     let cases = std::fs::read(file).expect("the file is readable");
-    let cases: Vec<Case> = serde_json::from_slice(&cases).expect("the file has the tests");
+    let cases: Vec<Case> = serde_json::from_slice(&cases).expect("the suite is valid JSON");
     let (mut same, mut different) = (0, String::new());
-    let mut left_out: BTreeMap<String, usize> = BTreeMap::new();
+    let mut unsupported: BTreeMap<String, usize> = BTreeMap::new();
     for case in cases.iter().filter(|case| !case.check_only) {
         match case.outcome() {
             Outcome::Same => same += 1,
-            Outcome::LeftOut(why) => *left_out.entry(why).or_default() += 1,
-            Outcome::Different(how) => {
-                different.push_str(&format!("{} {}: {} is {how}\n", case.path, case.name, case.expr.trim()));
+            Outcome::Unsupported(reason) => *unsupported.entry(reason).or_default() += 1,
+            Outcome::Different(difference) => {
+                different.push_str(&format!(
+                    "{} {}: {} is {difference}\n",
+                    case.path,
+                    case.name,
+                    case.expr.trim()
+                ));
             }
         }
     }
-    let mut left_out: Vec<_> = left_out.into_iter().collect();
-    left_out.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
-    let left_out: String = left_out.iter().map(|(why, count)| format!("{count:5} {why}\n")).collect();
+    let mut unsupported: Vec<_> = unsupported.into_iter().collect();
+    unsupported.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
+    let unsupported: String =
+        unsupported.iter().map(|(reason, count)| format!("{count:5} {reason}\n")).collect();
     let text = format!(
-        "{same} expressions have the value, or the error, that CEL gives them.\n\n\
-         Left out, and what the language says instead:\n{left_out}\n\
-         Different on purpose: what has no value is unknown and fails nothing; times and durations have \
-         microseconds and no\nlimits of their own; decimals are exact and have a remainder:\n{different}"
+        "{same} expressions produce the value or error that CEL specifies.\n\n\
+         Unsupported expressions, counted by compile error:\n{unsupported}\n\
+         Intentional differences: undefined results are unknown; timestamps and durations have microsecond\n\
+         precision and a wider range; decimals are exact and support %:\n{different}"
     );
     expect_file!["conformance.txt"].assert_eq(&text);
 }

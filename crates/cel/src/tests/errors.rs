@@ -1,4 +1,4 @@
-//! What is refused, and how it is said.
+//! Tests for compile errors: their messages and source offsets.
 
 use super::support::Policy;
 
@@ -12,10 +12,10 @@ fn policy() -> Policy {
     policy.entity("account", Some("accounts"), &[("payments", "payments", "at")])
 }
 
-/// The text with a `^` in it where the error is, and a part of the message.
+/// Asserts that compilation fails at the `^` in `marked` with a message that contains `part`.
 fn check(marked: &str, part: &str) {
     let policy = policy();
-    let at = marked.find('^').expect("a mark");
+    let at = marked.find('^').expect("the input contains ^");
     let text = marked.replacen('^', "", 1);
     let error = policy.compiler().condition(&text).expect_err(&text);
     assert_eq!(error.at, at, "{text}: {error}");
@@ -23,14 +23,14 @@ fn check(marked: &str, part: &str) {
 }
 
 #[test]
-fn a_column_that_only_the_history_has_is_told_with_its_row() {
+fn unqualified_history_column_suggests_row_variable() {
     let policy = Policy::new(DDL, "accounts", &[]).entity("account", None, &[("payments", "payments", "at")]);
     let error = policy.compiler().condition("account.payments.exists(p, amount > 5)").expect_err("unknown");
-    assert_eq!(error.message, "`amount` is not known; did you mean p.amount?");
+    assert_eq!(error.message, "unknown name `amount`; did you mean p.amount?");
 }
 
 #[test]
-fn names_that_are_not_known() {
+fn unknown_names() {
     check("^amonut > 5", "did you mean amount?");
     check("account.^paymens.size() > 5", "did you mean payments?");
     check("account.^opened > now", "`account` has no history or column");
@@ -42,9 +42,9 @@ fn names_that_are_not_known() {
 }
 
 #[test]
-fn types_that_do_not_go_together() {
-    check("^amount > \"5\"", "`amount` is a number, but `\"5\"` is a text");
-    check("^country == 5", "write \"5\" for the text");
+fn type_mismatches() {
+    check("^amount > \"5\"", "`amount` is a number, but `\"5\"` is a string");
+    check("^country == 5", "use the string \"5\"");
     check("^emulator == true", "compare it with 1");
     check("^emulator", "as in emulator == 1");
     check("amount > 5 && ^country", "given(country)");
@@ -52,14 +52,14 @@ fn types_that_do_not_go_together() {
     check("^account.opened_at > \"2024-01-01\"", "timestamp(\"2024-01-01\")");
     check("^\"2024-01-01\" < account.opened_at", "timestamp(\"2024-01-01\")");
     check("^now - account.opened_at > 90", "as in duration(\"90s\")");
-    check("^duration(\"1h\") * 0.8 > 1", "compute with (duration(\"1h\")).getSeconds()");
-    check("^country + 5 == country", "no + of them");
+    check("^duration(\"1h\") * 0.8 > 1", "convert the duration with (duration(\"1h\")).getSeconds()");
+    check("^country + 5 == country", "operator + is not defined");
     check("^-country == country", "not a number");
 }
 
 #[test]
-fn histories_that_do_not_end() {
-    check("^account.payments.within(\"1h\") > 5", "end it with .size()");
+fn invalid_history_expressions() {
+    check("^account.payments.within(\"1h\") > 5", "reduce it with a method such as .size()");
     check("^account > 5", "account.payments");
     check("account.payments.within(^\"1hour\").size() > 5", "did you mean \"1h\"?");
     check("account.payments.this(^\"dya\").size() > 5", "did you mean day?");
@@ -69,16 +69,16 @@ fn histories_that_do_not_end() {
 }
 
 #[test]
-fn forms_that_are_none() {
-    check("amount ^= 5", "write ==");
-    check("amount > 5 ^and emulator == 1", "write &&");
-    check("amount >^", "ends too early");
-    check("(amount > 5^", "ends too early");
-    check("amount > 5 ^5", "should end here");
+fn syntax_errors() {
+    check("amount ^= 5", "use ==");
+    check("amount > 5 ^and emulator == 1", "use &&");
+    check("amount >^", "unexpected end of input");
+    check("(amount > 5^", "unexpected end of input");
+    check("amount > 5 ^5", "expected the end of the expression");
 }
 
 #[test]
-fn enormous_and_deep_texts_are_refused() {
+fn oversized_and_deeply_nested_input_is_rejected() {
     let policy = policy();
     for text in [
         "(".repeat(10_000),
@@ -93,19 +93,19 @@ fn enormous_and_deep_texts_are_refused() {
     ] {
         assert!(policy.compiler().condition(&text).is_err(), "{:.60}", text);
     }
-    // Many conditions in a row are nothing unusual.
+    // A long, flat chain of conditions must still compile.
     let many = vec!["amount > 5"; 1000].join(" || ");
     policy.compiler().condition(&many).unwrap();
 }
 
 #[test]
-fn definitions_can_not_grow_without_end() {
+fn exponential_definitions_are_rejected() {
     let policy = policy();
     let mut compiler = policy.compiler();
     compiler.define("a0", "amount + 1").unwrap();
-    let refused = (1..100).find_map(|n| {
+    let error = (1..100).find_map(|n| {
         let text = format!("a{0} * a{0}", n - 1);
         compiler.define(&format!("a{n}"), &text).err()
     });
-    assert!(refused.expect("it doubles each time").message.contains("too large"));
+    assert!(error.expect("doubling must eventually exceed the limit").message.contains("too large"));
 }

@@ -1,4 +1,4 @@
-//! Every function, by expressions that hold.
+//! Tests for the built-in scalar functions.
 
 use super::{
     semantics::{policy, truth},
@@ -7,7 +7,7 @@ use super::{
 use crate::{Truth, signatures::SIGNATURES};
 use tollgate_schema::value::{Decimal, Value};
 
-const HOLDING: &str = r#"
+const TRUE_EXPRESSIONS: &str = r#"
 size(country) == 2 && "né".size() == 2 && size(b"\xff\x00") == 2
 merchant.contains("hop") && merchant.startsWith("Sh") && merchant.endsWith("op") && !merchant.startsWith("op")
 merchant.matches("^S.*p$") && !matches(merchant, "^op")
@@ -48,7 +48,7 @@ travel_time("DE", country, "hops.csv") == duration("1h")
 "#;
 
 #[test]
-fn what_holds() {
+fn functions_return_expected_values() {
     let event = [
         ("at", Value::Timestamp(1_772_445_600 * SECOND)),
         ("cents", Value::Integer(5)),
@@ -57,18 +57,18 @@ fn what_holds() {
         ("country", Value::from("AT")),
         ("merchant", Value::from("Shop")),
     ];
-    for text in HOLDING.lines().filter(|line| !line.is_empty()) {
+    for text in TRUE_EXPRESSIONS.lines().filter(|line| !line.is_empty()) {
         for part in text.split(" && ") {
             assert_eq!(truth(part, &event, &[]), Truth::Yes, "{part}");
         }
     }
     for signature in SIGNATURES {
-        assert!(HOLDING.contains(&format!("{}(", signature.name)), "{} is tried", signature.name);
+        assert!(TRUE_EXPRESSIONS.contains(&format!("{}(", signature.name)), "{} has no test", signature.name);
     }
 }
 
 #[test]
-fn what_has_no_result_is_unknown() {
+fn undefined_results_are_unknown() {
     for text in [
         "int(\"x\") == 0",
         "int(double(\"1e300\")) == 0",
@@ -94,19 +94,19 @@ fn what_has_no_result_is_unknown() {
 }
 
 #[test]
-fn wrong_uses_say_how_it_is_written() {
+fn invalid_calls_show_usage() {
     for (text, part) in [
         ("country.startsWith(5)", "merchant_id.startsWith(\"m-\")"),
         ("country.matches(\"(\")", "unclosed group"),
         ("country.matches(country)", "name.matches(\"^[A-Z]+$\")"),
-        ("country.matches(\"(a{1000}){1000}\")", "no regular expression"),
+        ("country.matches(\"(a{1000}){1000}\")", "invalid regular expression"),
         ("in_network(country, \"10.0.0\")", "10.0.0.0/8"),
         ("now.getHours(\"Europe/Berlni\") > 5", "did you mean Europe/Berlin?"),
         ("country.startWith(\"a\")", "did you mean startsWith?"),
         ("least(5, 6) > 5", "did you mean math.least?"),
-        ("math.least(country) > 5", "write math.least(a, b)"),
+        ("math.least(country) > 5", "expected math.least(a, b)"),
         ("distance_km(1, 2, 3) > 5", "distance_km(lat, lon, p.lat, p.lon)"),
-        ("account.payments.this(\"day\", \"Europe/Wien\").size() > 5", "no time zone"),
+        ("account.payments.this(\"day\", \"Europe/Wien\").size() > 5", "unknown time zone"),
     ] {
         let error = policy().compiler().condition(text).expect_err(text);
         assert!(error.message.contains(part), "{text}: {error}");

@@ -1,4 +1,4 @@
-//! Tests of the whole language: texts go in, values come out.
+//! End-to-end tests that compile and evaluate expressions.
 
 mod conformance;
 mod errors;

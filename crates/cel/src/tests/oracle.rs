@@ -1,6 +1,6 @@
-//! Random expressions of CEL's part of the language: another implementation, the crate `cel`, gives each the
-//! same value, or an error where it is unknown here. Where the two differ on purpose, the writer of the
-//! expressions says so, and writes none of that kind.
+//! Differential tests against the `cel` crate. For random standard CEL expressions, both implementations must
+//! return the same value, with an error in `cel` corresponding to unknown in Tollgate. The generator avoids
+//! the intentional differences.
 
 use super::support::{NOW, Policy, SECOND, World};
 use crate::Truth;
@@ -13,21 +13,22 @@ use tollgate_schema::value::Value;
 const DDL: &str = "CREATE TABLE events (user_id BIGINT NOT NULL, at TIMESTAMP NOT NULL, i BIGINT NOT NULL,
     j BIGINT NOT NULL, x FLOAT NOT NULL, y FLOAT NOT NULL, s VARCHAR(20) NOT NULL, t VARCHAR(20) NOT NULL);";
 
-/// Writes expressions of each type. None is of a type that the two don't share: whole numbers and such with
-/// fractions are not added up without a conversion, since CEL refuses that.
-struct Writer(SmallRng);
+/// A generator of well-typed expressions. It never mixes integers and floats in arithmetic, which standard
+/// CEL rejects.
+struct Generator(SmallRng);
 
-impl Writer {
+impl Generator {
     fn one_of(&mut self, texts: &[&str]) -> String {
         (*texts.choose(&mut self.0).unwrap()).to_owned()
     }
 
-    /// An operation, half of them without parentheses: the two have to group what is in it alike.
+    /// Parenthesizes half of all operations, so that the rest exercise operator precedence.
     fn operation(&mut self, text: String) -> String {
         if self.0.random() { format!("({text})") } else { text }
     }
 
-    /// Small enough to be the same as FLOAT: a larger one is compared exactly here, and rounded there.
+    /// Returns an integer expression that is exact as a FLOAT. Tollgate compares larger integers exactly,
+    /// whereas `cel` rounds them.
     fn small(&mut self) -> String {
         self.one_of(&["size(s)", "0", "1", "(-2)", "3", "t.size()"])
     }
@@ -50,9 +51,9 @@ impl Writer {
             7 => format!("{}.indexOf({})", self.text(depth), self.text(depth)),
             8 => format!("{}.lastIndexOf({})", self.text(depth), self.text(depth)),
             9 => format!("int({})", self.float(depth)),
-            // A text with blanks around its number is one here.
+            // Avoid arbitrary strings, because only Tollgate accepts whitespace around a number.
             10 => format!("int(string({}))", self.integer(depth)),
-            11 => format!("({} ? {} : {})", self.truth(depth), self.integer(depth), self.integer(depth)),
+            11 => format!("({} ? {} : {})", self.boolean(depth), self.integer(depth), self.integer(depth)),
             12 => {
                 let function = self.one_of(&["least", "greatest"]);
                 format!("math.{function}({}, {})", self.integer(depth), self.integer(depth))
@@ -62,8 +63,8 @@ impl Writer {
         }
     }
 
-    /// Written with a point, a number is an exact decimal here until it is made a FLOAT. What would be
-    /// infinite is unknown here, so that nothing is divided by what may be 0.
+    /// Returns a float expression. Literals are wrapped in `double()` because Tollgate would treat them as
+    /// decimals. Divisors are nonzero because Tollgate has no infinity.
     fn float(&mut self, depth: u32) -> String {
         if depth == 0 {
             return self.one_of(&["x", "y", "double(0.1)", "double(2.5)", "double(-7)", "double(\"1e3\")"]);
@@ -78,7 +79,7 @@ impl Writer {
             3 => format!("{} / {}", self.float(depth), self.one_of(&["double(0.3)", "double(-4)"])),
             4 => format!("-({})", self.float(depth)),
             5 => format!("double({})", self.integer(depth)),
-            6 => format!("({} ? {} : {})", self.truth(depth), self.float(depth), self.float(depth)),
+            6 => format!("({} ? {} : {})", self.boolean(depth), self.float(depth), self.float(depth)),
             7 => {
                 let function = self.one_of(&["abs", "sign", "floor", "ceil", "round", "trunc"]);
                 format!("math.{function}({})", self.float(depth))
@@ -113,13 +114,15 @@ impl Writer {
             4 => format!("{}.substring({})", self.text(depth), self.integer(depth)),
             5 => format!("{}.substring({}, {})", self.text(depth), self.small(), self.integer(depth)),
             6 => format!("{}.charAt({})", self.text(depth), self.integer(depth)),
-            // Numbers with fractions are written in other ways.
-            7 => format!("string({})", if self.0.random() { self.integer(depth) } else { self.truth(depth) }),
-            _ => format!("({} ? {} : {})", self.truth(depth), self.text(depth), self.text(depth)),
+            // Avoid floats, which the implementations format differently.
+            7 => {
+                format!("string({})", if self.0.random() { self.integer(depth) } else { self.boolean(depth) })
+            }
+            _ => format!("({} ? {} : {})", self.boolean(depth), self.text(depth), self.text(depth)),
         }
     }
 
-    fn truth(&mut self, depth: u32) -> String {
+    fn boolean(&mut self, depth: u32) -> String {
         let comparison = self.one_of(&["==", "!=", "<", "<=", ">", ">="]);
         if depth == 0 {
             return match self.0.random_range(0..6) {
@@ -135,11 +138,11 @@ impl Writer {
         match self.0.random_range(0..14) {
             0..6 => {
                 let operator = self.one_of(&["&&", "||"]);
-                let text = format!("{} {operator} {}", self.truth(depth), self.truth(depth));
+                let text = format!("{} {operator} {}", self.boolean(depth), self.boolean(depth));
                 self.operation(text)
             }
-            6 => format!("!({})", self.truth(depth)),
-            7 => format!("({} ? {} : {})", self.truth(depth), self.truth(depth), self.truth(depth)),
+            6 => format!("!({})", self.boolean(depth)),
+            7 => format!("({} ? {} : {})", self.boolean(depth), self.boolean(depth), self.boolean(depth)),
             8 => format!("{} {comparison} {}", self.integer(depth), self.integer(depth)),
             9 => format!("{} {comparison} {}", self.float(depth), self.float(depth)),
             10 => format!("{} {comparison} {}", self.text(depth), self.text(depth)),
@@ -155,22 +158,22 @@ impl Writer {
             ),
             _ => {
                 let function = self.one_of(&["exists", "all", "exists_one"]);
-                format!("{}.{function}(p, {})", self.events(), self.of_event())
+                format!("{}.{function}(p, {})", self.events(), self.row_condition())
             }
         }
     }
 
-    /// Earlier events: a history here, a list there.
+    /// Returns an expression for earlier events, which are a history in Tollgate and a list in `cel`.
     fn events(&mut self) -> String {
         match self.0.random_range(0..3) {
             0 => "user.events".to_owned(),
-            1 => format!("user.events.filter(p, {})", self.of_event()),
-            _ => format!("user.events.filter(p, {}).filter(q, q.i != j)", self.of_event()),
+            1 => format!("user.events.filter(p, {})", self.row_condition()),
+            _ => format!("user.events.filter(p, {}).filter(q, q.i != j)", self.row_condition()),
         }
     }
 
-    /// A condition that always has a value: an event for which it is unknown does not count here.
-    fn of_event(&mut self) -> String {
+    /// Returns a row condition that is never unknown, because Tollgate would skip a row where `cel` fails.
+    fn row_condition(&mut self) -> String {
         let comparison = self.one_of(&["==", "!=", "<", "<=", ">", ">="]);
         match self.0.random_range(0..6) {
             0 => format!("p.i {comparison} {}", self.integer(0)),
@@ -183,7 +186,7 @@ impl Writer {
     }
 }
 
-/// An event's values; CEL gets them as members of an object.
+/// An event, which is passed to `cel` as an object.
 #[derive(Clone, Debug, Serialize)]
 struct Event {
     i: i64,
@@ -196,7 +199,7 @@ struct Event {
 
 impl Event {
     fn new(random: &mut SmallRng) -> Event {
-        // The smallest number is NULL in a table.
+        // Avoid `i64::MIN`, which represents NULL in a table.
         let integers = [0, 1, 2, 3, -3, 7, 12, i64::MAX, -i64::MAX];
         let floats = [0.0, 0.5, 1.0, -2.5, 3.0, 0.1, 1e6];
         let texts = ["", "a", "A-a", "é", " b ", "12", "Zaé"];
@@ -218,7 +221,7 @@ impl Event {
         ]
     }
 
-    /// Its values as variables, and the earlier events as a list of the user's.
+    /// Builds a `cel` context with the event's fields as variables and `earlier` as `user.events`.
     fn context(&self, env: &Arc<Env>, earlier: &[Event]) -> Context<'static, 'static> {
         let mut context = Context::with_env(env.clone());
         for (name, number) in [("i", self.i), ("j", self.j)] {
@@ -237,7 +240,7 @@ impl Event {
 
 fn is_same(value: &Value, expected: &cel::Value) -> bool {
     match (value, expected) {
-        (Value::TinyInt(truth), cel::Value::Bool(expected)) => (*truth == 1) == *expected,
+        (Value::TinyInt(boolean), cel::Value::Bool(expected)) => (*boolean == 1) == *expected,
         (Value::BigInt(number), cel::Value::Int(expected)) => number == expected,
         (Value::Float(number), cel::Value::Float(expected)) => number == expected,
         (Value::Varchar(text), cel::Value::String(expected)) => *text == **expected,
@@ -246,7 +249,7 @@ fn is_same(value: &Value, expected: &cel::Value) -> bool {
 }
 
 #[test]
-fn another_implementation_of_cel_gives_the_same_values() {
+fn random_expressions_match_cel_crate() {
     const EXPRESSIONS: usize = 150;
     const ROUNDS: u64 = 20;
     const EVENTS: usize = 12;
@@ -257,16 +260,16 @@ fn another_implementation_of_cel_gives_the_same_values() {
     let env = Arc::new(env);
     let (mut values, mut errors) = (0, 0);
     for round in 0..ROUNDS {
-        let mut writer = Writer(SmallRng::seed_from_u64(round));
+        let mut generator = Generator(SmallRng::seed_from_u64(round));
         let mut compiler = policy.compiler();
         let expressions: Vec<_> = (0..EXPRESSIONS)
             .map(|number| {
-                let depth = writer.0.random_range(0..4);
+                let depth = generator.0.random_range(0..4);
                 let text = match number % 5 {
-                    0 => writer.integer(depth),
-                    1 => writer.float(depth),
-                    2 => writer.text(depth),
-                    _ => writer.truth(depth),
+                    0 => generator.integer(depth),
+                    1 => generator.float(depth),
+                    2 => generator.text(depth),
+                    _ => generator.boolean(depth),
                 };
                 let id = compiler.value(&text).unwrap_or_else(|error| panic!("{text}: {error}"));
                 let condition = (number % 5 > 2).then(|| compiler.condition(&text).unwrap());
@@ -276,32 +279,35 @@ fn another_implementation_of_cel_gives_the_same_values() {
             .collect();
         let program = compiler.finish();
         for _ in 0..EVENTS {
-            let event = Event::new(&mut writer.0);
+            let event = Event::new(&mut generator.0);
             let earlier: Vec<Event> =
-                (0..writer.0.random_range(0..4)).map(|_| Event::new(&mut writer.0)).collect();
+                (0..generator.0.random_range(0..4)).map(|_| Event::new(&mut generator.0)).collect();
             let mut world: World = policy.world();
             for (at, earlier) in (NOW - SECOND..).zip(&earlier) {
                 world.add(0, 0, at, policy.row("events", &earlier.columns(at)));
             }
             let context = event.context(&env, &earlier);
-            let values_of_event = policy.event(&event.columns(NOW));
-            let seen = program.observe(&values_of_event, NOW, &world);
-            let judgement = program.judge(&values_of_event, NOW, &seen);
+            let fields = policy.event(&event.columns(NOW));
+            let seen = program.observe(&fields, NOW, &world);
+            let results = program.evaluate(&fields, NOW, &seen);
             for (text, id, condition, expected) in &expressions {
-                let found = program.value(*id, &values_of_event, NOW, &seen);
+                let found = program.value(*id, &fields, NOW, &seen);
                 let expected = expected.execute(&context);
                 let is_same = match (&found, &expected) {
                     (Ok(found), Ok(expected)) => is_same(found, expected),
                     (found, expected) => found.is_err() && expected.is_err(),
                 };
-                assert!(is_same, "{text} is {found:?}, not {expected:?}, of {event:?} after {earlier:?}");
+                assert!(
+                    is_same,
+                    "{text} is {found:?}, expected {expected:?}, for {event:?} after {earlier:?}"
+                );
                 if let Some(condition) = condition {
-                    let truth = match &expected {
+                    let boolean = match &expected {
                         Ok(cel::Value::Bool(true)) => Truth::Yes,
                         Ok(_) => Truth::No,
                         Err(_) => Truth::Unknown,
                     };
-                    assert_eq!(judgement.holds(*condition), truth, "{text} of {event:?} after {earlier:?}");
+                    assert_eq!(results.holds(*condition), boolean, "{text} of {event:?} after {earlier:?}");
                 }
                 if expected.is_ok() { values += 1 } else { errors += 1 }
             }

@@ -1,4 +1,4 @@
-//! Whole policies, judged as the code or the words that they come from say.
+//! Tests of realistic policies against independent implementations and hand-written expectations.
 
 use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 use tollgate_schema::value::{Decimal, Value};
@@ -29,7 +29,7 @@ pub(super) fn transit() -> (Policy, Rules) {
 }
 
 #[test]
-fn taps_are_judged_as_the_metro_wants() {
+fn transit_rules_match_reference_model() {
     let (policy, rules) = transit();
     let mut random = SmallRng::seed_from_u64(1);
     let mut seen = [0; 4];
@@ -42,7 +42,7 @@ fn taps_are_judged_as_the_metro_wants() {
             clock += *[0, SECOND / 2, SECOND, 200 * SECOND, 300 * SECOND, 360 * SECOND]
                 .choose(&mut random)
                 .unwrap();
-            // Some come late.
+            // Some taps arrive out of order.
             let late = [0, 0, 0, SECOND - 1, SECOND, 600 * SECOND, HOUR - 1, HOUR].choose(&mut random);
             let at = clock - late.unwrap();
             let (station, code) =
@@ -104,7 +104,7 @@ const ASSESS: [(&str, &str); 12] = [
 ];
 
 #[test]
-fn reasons_have_figures() {
+fn reason_templates_render_aggregates() {
     let (policy, _) = transit();
     let mut compiler = policy.compiler();
     compiler.define("entries", ENTRIES).unwrap();
@@ -129,7 +129,7 @@ fn reasons_have_figures() {
 }
 
 #[test]
-fn payments_are_judged_as_by_the_service_that_kept_counters() {
+fn payment_rules_match_counter_model() {
     let lists = ["blocked_users", "blocked_merchants", "risky_countries"];
     let policy = Policy::new(ASSESSMENTS, "risk_assessments", &lists).entity(
         "user",
@@ -143,7 +143,7 @@ fn payments_are_judged_as_by_the_service_that_kept_counters() {
         let listed = [vec!["u3"], vec!["m7"], vec!["XX", "YY"]];
         world.lists = listed.map(|list| list.into_iter().map(Value::from).collect()).to_vec();
     }
-    // Payments and their sum by user and calendar unit.
+    // The payment count and total for each user and calendar period.
     let mut counters: std::collections::BTreeMap<(usize, i64, i64), (u32, i64)> = Default::default();
     let (mut at, mut hit) = (NOW, std::collections::BTreeSet::new());
     for _ in 0..4000 {
@@ -195,11 +195,11 @@ fn payments_are_judged_as_by_the_service_that_kept_counters() {
             policy.row("risk_assessments", &[("created_at", Value::Timestamp(at)), ("amount", decimal)]);
         worlds[user].add(0, 0, at, row);
     }
-    assert_eq!(hit.len(), ASSESS.len(), "every rule hits now and then");
+    assert_eq!(hit.len(), ASSESS.len(), "every rule must match at least once");
 }
 
 #[test]
-fn points_become_a_score() {
+fn score_formula_scales_and_caps_points() {
     let policy = Policy::new("CREATE TABLE scores (points INTEGER NOT NULL);", "scores", &[]);
     let mut compiler = policy.compiler();
     let score = compiler.value("math.least(points * 4 / 5, 100)").unwrap();
@@ -216,7 +216,7 @@ const CARDS: &str = "CREATE TABLE payments (
     PARTITION TABLE payments ON COLUMN customer_id;";
 
 #[test]
-fn card_payments_are_judged_as_counted_without_rules() {
+fn card_rules_match_reference_model() {
     let histories = [("payments", "payments", "at")];
     let policy = Policy::new(CARDS, "payments", &[])
         .entity("customer", None, &histories)
@@ -234,12 +234,12 @@ fn card_payments_are_judged_as_counted_without_rules() {
     let mut payments: Vec<(i64, i32, i32, i32, bool)> = Vec::new();
     let (mut at, mut seen) = (NOW, [0; 3]);
     for _ in 0..1500 {
-        // Whole hours, so that some lie on the windows' boundaries.
+        // Use whole hours so that some payments fall exactly on window boundaries.
         at += random.random_range(0..12) * HOUR;
         let (customer, terminal) = (random.random_range(0..6), random.random_range(0..6));
         let cents = *[100, 900, 1000, 4000, 22_000, 22_001].choose(&mut random).unwrap();
         let label = |payment: &(i64, i32, i32, i32, bool)| {
-            // Labels come a week late.
+            // Labels arrive one week after the payment.
             (payment.0 <= at - 7 * DAY).then_some(if payment.4 { "fraud" } else { "genuine" })
         };
         let mut world = policy.world();
@@ -291,7 +291,8 @@ fn bonuses_are_granted_once() {
         .entity("device", None, &claims)
         .entity("card", None, &claims);
     let had = "player.claims.within(\"90d\").exists(c, c.bonus == bonus && c.action == \"GRANT\")";
-    let device = "given(device_id) && device.claims.within(\"30d\").exists(c, c.bonus == bonus && c.action == \"GRANT\")";
+    let device = "given(device_id) && device.claims.within(\"30d\").exists(c, c.bonus == bonus && c.action == \
+         \"GRANT\")";
     let card = "given(card_token) && card.claims.within(\"30d\").map(c, c.player_id).distinct().size() >= 3";
     let rules = Rules::new(&policy, &[], &[("had_it", had), ("same_device", device), ("card_of_many", card)]);
     let granted = |world: &mut World, entity: usize, player: i64, age: i64, bonus: &str| {
@@ -323,10 +324,11 @@ fn bonuses_are_granted_once() {
 }
 
 #[test]
-fn a_bonus_is_not_withdrawn_without_a_bet() {
+fn nested_scan_detects_claim_without_bet() {
     let histories = [("claims", "claims", "at"), ("bets", "bets", "at")];
     let policy = Policy::new(BONUS, "bets", &[]).entity("player", None, &histories);
-    let rule = "player.claims.within(\"1d\").exists(c, c.action == \"GRANT\" && player.bets.since(c.at).size() == 0)";
+    let rule = "player.claims.within(\"1d\").exists(c, c.action == \"GRANT\" && player.bets.since(c.at).size() == \
+         0)";
     let rules = Rules::new(&policy, &[], &[("claim_and_run", rule)]);
     let check = |claims: &[i64], bets: &[i64], hits: bool| {
         let mut world = policy.world();
@@ -343,7 +345,7 @@ fn a_bonus_is_not_withdrawn_without_a_bet() {
     };
     check(&[60 * SECOND], &[], true);
     check(&[60 * SECOND], &[50 * SECOND], false);
-    // At the very moment of the claim it is no bet since then.
+    // `since` excludes a bet at exactly the time of the claim.
     check(&[60 * SECOND], &[60 * SECOND, 70 * SECOND], true);
     check(&[60 * SECOND, 10 * SECOND], &[50 * SECOND], true);
     check(&[DAY], &[], false);
@@ -381,7 +383,7 @@ fn transactions_of_tagged_accounts_are_blocked() {
 }
 
 #[test]
-fn levels_follow_from_the_last_90_days() {
+fn risk_level_rules_use_90_day_window() {
     let histories = [("transactions", "transactions", "at")];
     let policy =
         Policy::new(TRANSACTIONS, "transactions", &[]).entity("account", Some("risk_tags"), &histories);

@@ -1,4 +1,4 @@
-//! Random conditions and histories: every way to compute a value gives the same one.
+//! Randomized tests that compare the optimized evaluation paths with naive implementations.
 
 use super::{
     semantics::policy,
@@ -8,7 +8,7 @@ use crate::{ExpressionId, Truth};
 use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 use tollgate_schema::value::{Decimal, Value};
 
-/// A comparison of something that an event has.
+/// Returns a random atomic condition.
 fn comparison(random: &mut SmallRng) -> String {
     let operator = ["==", "!=", "<", "<=", ">", ">="].choose(random).unwrap();
     let number = random.random_range(-3..4);
@@ -55,11 +55,11 @@ fn event(policy: &Policy, random: &mut SmallRng) -> Vec<Value> {
 }
 
 #[test]
-fn all_conditions_at_once_are_judged_as_one_by_one() {
+fn index_matches_individual_evaluation() {
     let policy = policy();
     let mut random = SmallRng::seed_from_u64(5);
     let mut seen = [0; 3];
-    // With many conditions of few values, sets of cases are kept for some segments only.
+    // The larger counts exercise delta-encoded segments.
     for count in [1, 3, 20, 70, 200, 2000] {
         let mut compiler = policy.compiler();
         let texts: Vec<String> = (0..count)
@@ -76,11 +76,11 @@ fn all_conditions_at_once_are_judged_as_one_by_one() {
             world.lists[0] = vec![Value::from(*["shop", "other"].choose(&mut random).unwrap())];
             world.entities[0].is_unknown = random.random_ratio(1, 6);
             let observations = program.observe(&event, NOW, &world);
-            let judgement = program.judge(&event, NOW, &observations);
-            let mut hits = judgement.hits();
+            let results = program.evaluate(&event, NOW, &observations);
+            let mut hits = results.hits();
             for (text, id) in texts.iter().zip(&ids) {
                 let expected = program.holds(*id, &event, NOW, &observations);
-                assert_eq!(judgement.holds(*id), expected, "{text} of {event:?}");
+                assert_eq!(results.holds(*id), expected, "{text} of {event:?}");
                 if expected == Truth::Yes {
                     assert_eq!(hits.next(), Some(*id));
                 }
@@ -92,7 +92,7 @@ fn all_conditions_at_once_are_judged_as_one_by_one() {
     assert!(seen.iter().all(|count| *count > 5000), "{seen:?}");
 }
 
-/// A payment of the naive list: when, cents, cents as a decimal, country.
+/// A payment in the naive model.
 #[derive(Clone, Debug)]
 struct Payment {
     at: i64,
@@ -100,17 +100,17 @@ struct Payment {
     country: Option<&'static str>,
 }
 
-/// A text, and the same over a list that has the newest payment first.
+/// An expression fragment and its naive implementation over a newest-first list.
 type Model<T> = (&'static str, fn(Vec<Payment>, i64) -> T);
 
 const WINDOWS: [Model<Vec<Payment>>; 9] = [
-    ("", |list, now| kept(list, |p| p.at <= now)),
-    (".within(\"1h\")", |list, now| kept(list, |p| now - HOUR < p.at && p.at <= now)),
-    (".within(\"1s\")", |list, now| kept(list, |p| now - SECOND < p.at && p.at <= now)),
-    (".around(\"1s\")", |list, now| kept(list, |p| (now - p.at).abs() < SECOND)),
-    (".around(\"1h\")", |list, now| kept(list, |p| (now - p.at).abs() < HOUR)),
-    (".this(\"hour\")", |list, now| kept(list, |p| now.div_euclid(HOUR) * HOUR <= p.at && p.at <= now)),
-    (".recent(3)", |list, now| kept(list, |p| p.at <= now).into_iter().take(3).collect()),
+    ("", |list, now| filtered(list, |p| p.at <= now)),
+    (".within(\"1h\")", |list, now| filtered(list, |p| now - HOUR < p.at && p.at <= now)),
+    (".within(\"1s\")", |list, now| filtered(list, |p| now - SECOND < p.at && p.at <= now)),
+    (".around(\"1s\")", |list, now| filtered(list, |p| (now - p.at).abs() < SECOND)),
+    (".around(\"1h\")", |list, now| filtered(list, |p| (now - p.at).abs() < HOUR)),
+    (".this(\"hour\")", |list, now| filtered(list, |p| now.div_euclid(HOUR) * HOUR <= p.at && p.at <= now)),
+    (".recent(3)", |list, now| filtered(list, |p| p.at <= now).into_iter().take(3).collect()),
     (".session(\"10s\")", |list, now| {
         let mut last = now;
         let follows = |p: &Payment| {
@@ -118,30 +118,34 @@ const WINDOWS: [Model<Vec<Payment>>; 9] = [
             last = p.at;
             is_near
         };
-        kept(list, |p| p.at <= now).into_iter().take_while(follows).collect()
+        filtered(list, |p| p.at <= now).into_iter().take_while(follows).collect()
     }),
-    (".since(now - duration(\"1m\"))", |list, now| kept(list, |p| now - 60 * SECOND < p.at && p.at <= now)),
+    (".since(now - duration(\"1m\"))", |list, now| {
+        filtered(list, |p| now - 60 * SECOND < p.at && p.at <= now)
+    }),
 ];
 
 const FILTERS: [Model<Vec<Payment>>; 8] = [
     ("", |list, _| list),
-    (".filter(p, p.cents > 2)", |list, _| kept(list, |p| p.cents > Some(2))),
-    (".filter(p, !(p.cents > 2))", |list, _| kept(list, |p| p.cents.is_some_and(|cents| cents <= 2))),
+    (".filter(p, p.cents > 2)", |list, _| filtered(list, |p| p.cents > Some(2))),
+    (".filter(p, !(p.cents > 2))", |list, _| filtered(list, |p| p.cents.is_some_and(|cents| cents <= 2))),
     (".filter(p, p.country == \"AT\" || p.cents != 1)", |list, _| {
-        kept(list, |p| p.country == Some("AT") || p.cents.is_some_and(|cents| cents != 1))
+        filtered(list, |p| p.country == Some("AT") || p.cents.is_some_and(|cents| cents != 1))
     }),
     (".filter(p, !given(p.country)).filter(p, given(p.cents))", |list, _| {
-        kept(list, |p| p.country.is_none_or(str::is_empty) && p.cents.is_some())
+        filtered(list, |p| p.country.is_none_or(str::is_empty) && p.cents.is_some())
     }),
-    (".filter(p, p.cents % 2 == 1)", |list, _| kept(list, |p| p.cents.is_some_and(|cents| cents % 2 == 1))),
-    (".filter(p, p.cents >= cents)", |list, _| kept(list, |p| p.cents >= Some(3))),
+    (".filter(p, p.cents % 2 == 1)", |list, _| {
+        filtered(list, |p| p.cents.is_some_and(|cents| cents % 2 == 1))
+    }),
+    (".filter(p, p.cents >= cents)", |list, _| filtered(list, |p| p.cents >= Some(3))),
     (".filter(p, p.country.startsWith(\"A\"))", |list, _| {
-        kept(list, |p| p.country.is_some_and(|country| country.starts_with('A')))
+        filtered(list, |p| p.country.is_some_and(|country| country.starts_with('A')))
     }),
 ];
 
-/// What is computed in the end; `None`: there is nothing to compute it of.
-const ENDS: [Model<Option<i64>>; 16] = [
+/// The reducers. `None` stands for an unknown result.
+const REDUCERS: [Model<Option<i64>>; 16] = [
     (".size()", |list, _| Some(list.len() as i64)),
     (".map(p, p.cents).size()", |list, _| Some(cents(&list).len() as i64)),
     (".map(p, p.cents).sum()", |list, _| Some(cents(&list).iter().sum())),
@@ -166,8 +170,8 @@ const ENDS: [Model<Option<i64>>; 16] = [
     }),
 ];
 
-fn kept(list: Vec<Payment>, belongs: impl Fn(&Payment) -> bool) -> Vec<Payment> {
-    list.into_iter().filter(belongs).collect()
+fn filtered(list: Vec<Payment>, predicate: impl Fn(&Payment) -> bool) -> Vec<Payment> {
+    list.into_iter().filter(predicate).collect()
 }
 
 fn cents(list: &[Payment]) -> Vec<i64> {
@@ -181,16 +185,16 @@ fn distinct<T: Ord>(mut values: Vec<T>) -> Vec<T> {
 }
 
 #[test]
-fn windows_hold_what_lists_hold() {
+fn aggregates_match_naive_model() {
     let policy = policy();
     let mut compiler = policy.compiler();
     let mut expressions = Vec::new();
     for window in WINDOWS {
         for filter in FILTERS {
-            for end in ENDS {
-                let text = format!("account.payments{}{}{}", window.0, filter.0, end.0);
+            for reducer in REDUCERS {
+                let text = format!("account.payments{}{}{}", window.0, filter.0, reducer.0);
                 let id = compiler.value(&text).unwrap_or_else(|error| panic!("{text}: {error}"));
-                expressions.push((text, id, window.1, filter.1, end.1));
+                expressions.push((text, id, window.1, filter.1, reducer.1));
             }
         }
     }
@@ -204,7 +208,7 @@ fn windows_hold_what_lists_hold() {
             let mut at = NOW - 3000 * SECOND;
             for _ in 0..count {
                 at += random.random_range(0..=steps) * SECOND;
-                // Some come late, and some at the same time.
+                // Include out-of-order events and equal timestamps.
                 let at = at - *[0, 0, 1, SECOND, 60 * SECOND].choose(&mut random).unwrap();
                 let payment = Payment {
                     at,
@@ -220,13 +224,13 @@ fn windows_hold_what_lists_hold() {
                     ],
                 );
                 world.add(0, 0, at, row);
-                let place = payments.partition_point(|other: &Payment| other.at > at);
-                payments.insert(place, payment);
+                let index = payments.partition_point(|other: &Payment| other.at > at);
+                payments.insert(index, payment);
             }
             let now = at - random.random_range(0..3) * SECOND;
             let seen = program.observe(&event, now, &world);
-            for (text, id, window, filter, end) in &expressions {
-                let expected = end(filter(window(payments.clone(), now), now), now);
+            for (text, id, window, filter, reducer) in &expressions {
+                let expected = reducer(filter(window(payments.clone(), now), now), now);
                 let found = program.value(*id, &event, now, &seen).ok();
                 let found = found.map(|value| value.as_integer().unwrap());
                 assert_eq!(found, expected, "{text} at {now} of {payments:?}");
@@ -236,7 +240,7 @@ fn windows_hold_what_lists_hold() {
 }
 
 #[test]
-fn one_row_may_make_a_count_overflow() {
+fn precondition_allows_for_single_row_overflow() {
     let (policy, at) = (policy(), NOW - SECOND);
     let mut world = policy.world();
     world.add(
@@ -245,31 +249,31 @@ fn one_row_may_make_a_count_overflow() {
         at,
         policy.row("payments", &[("at", Value::Timestamp(at)), ("cents", Value::Integer(9))]),
     );
-    for (filter, may_hit) in [("p.cents > 0", false), ("p.cents * 4000000000000000000 > 0", true)] {
+    for (filter, may_match) in [("p.cents > 0", false), ("p.cents * 4000000000000000000 > 0", true)] {
         let mut compiler = policy.compiler();
         compiler
             .condition(&format!("account.payments.within('1h').filter(p, {filter}).size() >= 5"))
             .unwrap();
-        assert_eq!(compiler.finish().may_hit(NOW, &world), may_hit, "{filter}");
+        assert_eq!(compiler.finish().may_match(NOW, &world), may_match, "{filter}");
     }
 }
 
 #[test]
-fn no_condition_holds_where_none_may_hit() {
+fn precondition_has_no_false_negatives() {
     let policy = policy();
     let event = policy.event(&[("cents", Value::Integer(3))]);
     let mut random = SmallRng::seed_from_u64(7);
-    let (mut spared, mut hit) = (0, 0);
+    let (mut skipped, mut hit) = (0, 0);
     for _ in 0..600 {
         let mut count = || {
             let window = WINDOWS.choose(&mut random).unwrap().0;
             let filter = FILTERS[..3].choose(&mut random).unwrap().0;
-            let end = ENDS[..3].choose(&mut random).unwrap().0;
+            let reducer = REDUCERS[..3].choose(&mut random).unwrap().0;
             let operator = [">=", ">=", ">", ">", "==", "!=", "<"].choose(&mut random).unwrap();
             match random.random_range(0..7) {
                 5 => format!("account.payments{window}.exists(p, p.cents > 2)"),
                 6 => format!("account.payments{window}.all(p, p.cents > 2)"),
-                rows => format!("account.payments{window}{filter}{end} {operator} {rows}"),
+                rows => format!("account.payments{window}{filter}{reducer} {operator} {rows}"),
             }
         };
         let texts = [count(), format!("{} && ({} || !({}))", count(), count(), count())];
@@ -277,32 +281,32 @@ fn no_condition_holds_where_none_may_hit() {
         texts.iter().for_each(|text| _ = compiler.condition(text).unwrap());
         let (program, mut world) = (compiler.finish(), policy.world());
         for _ in 0..10 {
-            let hits = program.judge(&event, NOW, &program.observe(&event, NOW, &world)).hits().count();
-            let may_hit = program.may_hit(NOW, &world);
-            assert!(may_hit || hits == 0, "{texts:?} of {world:?}");
-            (spared, hit) = (spared + usize::from(!may_hit), hit + hits);
+            let hits = program.evaluate(&event, NOW, &program.observe(&event, NOW, &world)).hits().count();
+            let may_match = program.may_match(NOW, &world);
+            assert!(may_match || hits == 0, "{texts:?} of {world:?}");
+            (skipped, hit) = (skipped + usize::from(!may_match), hit + hits);
             let edge = [-HOUR, -SECOND, 0, SECOND, HOUR].choose(&mut random).unwrap();
             let (at, cents) = (NOW + edge + random.random_range(-1..=1), random.random_range(0..6));
             let row = [("at", Value::Timestamp(at)), ("cents", Value::Integer(cents))];
             world.add(0, 0, at, policy.row("payments", &row));
         }
     }
-    assert!(spared > 200 && hit > 200, "{spared} spared, {hit} hits");
+    assert!(skipped > 200 && hit > 200, "{skipped} skipped, {hit} matches");
 }
 
 #[test]
-fn an_explanation_shows_of_each_piece_the_value_that_it_has() {
+fn explained_values_match_standalone_evaluation() {
     let policy = policy();
     let event = policy.event(&[("cents", Value::Integer(3))]);
     let mut compiler = policy.compiler();
-    let conditions = ENDS.iter().map(|end| format!("(account.payments{}) == cents", end.0));
+    let conditions = REDUCERS.iter().map(|reducer| format!("(account.payments{}) == cents", reducer.0));
     let conditions = Vec::from_iter(conditions.map(|text| compiler.condition(&text).unwrap()));
     let (program, mut world) = (compiler.finish(), policy.world());
     for cents in [5, 1, 5, 7] {
         let seen = program.observe(&event, NOW, &world);
         for part in conditions.iter().flat_map(|id| program.explain(*id, &event, NOW, &seen)) {
-            assert!(part.seen.len() >= 2, "{part:?}");
-            for (piece, shown) in part.seen {
+            assert!(part.inputs.len() >= 2, "{part:?}");
+            for (piece, shown) in part.inputs {
                 let mut compiler = policy.compiler();
                 let (id, alone) = (compiler.template(&format!("{{{piece}}}")).unwrap(), compiler.finish());
                 assert_eq!(

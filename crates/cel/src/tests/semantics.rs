@@ -14,7 +14,7 @@ pub(super) fn policy() -> Policy {
     policy.entity("account", Some("accounts"), &[("payments", "payments", "at")])
 }
 
-/// The payments of an account: how long ago in seconds, cents, country.
+/// Builds an account's history from tuples of age in seconds, cents and country.
 fn world(policy: &Policy, payments: &[(i64, Option<i32>, Option<&str>)]) -> World {
     let mut world = policy.world();
     for (ago, cents, country) in payments {
@@ -42,7 +42,7 @@ fn value(
     let id = compiler.value(text).unwrap_or_else(|error| panic!("{text}: {error}"));
     let (program, event) = (compiler.finish(), policy.event(event));
     let seen = program.observe(&event, NOW, &world(&policy, payments));
-    program.value(id, &event, NOW, &seen).map_err(|missing| missing.what)
+    program.value(id, &event, NOW, &seen).map_err(|missing| missing.expression)
 }
 
 pub(super) fn truth(
@@ -59,7 +59,7 @@ pub(super) fn truth(
 }
 
 #[test]
-fn what_is_missing_makes_unknown_only_what_depends_on_it() {
+fn missing_values_follow_three_valued_logic() {
     for (text, expected) in [
         ("cents > 5", Truth::Unknown),
         ("!(cents > 5)", Truth::Unknown),
@@ -79,14 +79,14 @@ fn what_is_missing_makes_unknown_only_what_depends_on_it() {
         let event = [("country", Value::from("AT")), ("merchant", Value::from(""))];
         assert_eq!(truth(text, &event, &[]), expected, "{text}");
     }
-    let what = |text: &str| value(text, &[], &[]).expect_err(text);
-    assert_eq!(what("5 + cents * 2"), "cents");
-    assert_eq!(what("account.payments.last().cents + 1"), "account.payments.last().cents");
-    assert_eq!(what("5 / (2 - 2) + 1"), "5 / (2 - 2)");
+    let missing_part = |text: &str| value(text, &[], &[]).expect_err(text);
+    assert_eq!(missing_part("5 + cents * 2"), "cents");
+    assert_eq!(missing_part("account.payments.last().cents + 1"), "account.payments.last().cents");
+    assert_eq!(missing_part("5 / (2 - 2) + 1"), "5 / (2 - 2)");
 }
 
 #[test]
-fn rows_without_a_value_meet_no_condition_and_add_nothing() {
+fn rows_with_missing_values_are_skipped() {
     let payments = [(5, Some(10), Some("AT")), (4, None, Some("DE")), (3, Some(30), None)];
     for (text, expected) in [
         ("account.payments.filter(p, p.cents > 5).size()", 2),
@@ -105,7 +105,7 @@ fn rows_without_a_value_meet_no_condition_and_add_nothing() {
     check("account.payments.all(p, p.cents > 5)", Truth::No);
     check("account.payments.filter(p, given(p.cents)).all(p, p.cents > 5)", Truth::Yes);
     check("account.payments.exists_one(p, p.country == \"AT\")", Truth::Yes);
-    // The event's own gap is another matter, unless a row decides without it.
+    // A missing event value makes the result unknown, unless a row determines it regardless.
     check("account.payments.exists(p, p.country == country)", Truth::Unknown);
     check("account.payments.exists(p, p.country == country || p.cents == 10)", Truth::Yes);
     check("account.payments.filter(p, p.country == country).size() == 0", Truth::Unknown);
@@ -120,7 +120,7 @@ fn rows_without_a_value_meet_no_condition_and_add_nothing() {
 }
 
 #[test]
-fn nothing_has_a_sum_but_no_average() {
+fn empty_history_has_zero_sum_and_unknown_average() {
     assert_eq!(value("account.payments.map(p, p.amount).sum()", &[], &[]), Ok(Value::Decimal(Decimal::ZERO)));
     for end in ["min", "max", "avg", "last", "first"] {
         assert!(value(&format!("account.payments.map(p, p.cents).{end}()"), &[], &[]).is_err(), "{end}");
@@ -130,9 +130,9 @@ fn nothing_has_a_sum_but_no_average() {
 #[test]
 fn windows() {
     let hours = |hours: i64| hours * HOUR / SECOND;
-    // It is Monday, 10:00:00. The last one comes after the event.
-    let agos = [-1, 0, 0, 1, 1800, hours(1), hours(10), hours(10) + 1, 600_000, hours(24 * 30)];
-    let payments = agos.map(|ago| (ago, Some(1), None));
+    // The event is on a Monday at 10:00:00. The payment with a negative age is later than the event.
+    let ages = [-1, 0, 0, 1, 1800, hours(1), hours(10), hours(10) + 1, 600_000, hours(24 * 30)];
+    let payments = ages.map(|ago| (ago, Some(1), None));
     for (window, expected) in [
         ("", 9),
         (".within(\"1s\")", 2),
@@ -170,7 +170,7 @@ fn windows() {
 }
 
 #[test]
-fn numbers_of_all_types_meet() {
+fn mixed_numeric_types() {
     let event = [
         ("cents", Value::Integer(5)),
         ("amount", Value::Decimal(Decimal::new(25, 1))),
@@ -202,13 +202,13 @@ fn numbers_of_all_types_meet() {
 }
 
 #[test]
-fn an_entity_without_a_row_has_its_defaults() {
+fn entity_without_row_uses_column_defaults() {
     assert_eq!(value("account.level", &[], &[]), Ok(Value::BigInt(1)));
     assert_eq!(value("account.name", &[], &[]), Err("account.name".to_owned()));
 }
 
 #[test]
-fn an_event_that_does_not_say_which_entity() {
+fn missing_entity_key_makes_reads_unknown() {
     let policy = policy();
     let mut compiler = policy.compiler();
     let ids = [
@@ -228,7 +228,7 @@ fn an_event_that_does_not_say_which_entity() {
 }
 
 #[test]
-fn explanations_have_the_parts_and_what_they_saw() {
+fn explanation_lists_parts_and_inputs() {
     let policy = policy();
     let mut compiler = policy.compiler();
     compiler.define("past", "account.payments.within(\"1h\")").unwrap();
@@ -246,7 +246,7 @@ fn explanations_have_the_parts_and_what_they_saw() {
         .into_iter()
         .map(|part| {
             let seen: Vec<String> =
-                part.seen.iter().map(|(text, value)| format!("{text} = {value}")).collect();
+                part.inputs.iter().map(|(text, value)| format!("{text} = {value}")).collect();
             format!("{:?}: {} [{}]", part.holds, part.text, seen.join(", "))
         })
         .collect();

@@ -1,4 +1,4 @@
-//! Facts in lists, for tests.
+//! Test fixtures, including an in-memory implementation of `RuleInputs`.
 
 use crate::{
     Compiler, Entity, EventHistory, ExpressionId, Names, Observations, Program, RuleInputs, Truth, Variable,
@@ -16,18 +16,18 @@ pub(super) const DAY: i64 = 24 * HOUR;
 /// 2026-03-02 10:00:00
 pub(super) const NOW: i64 = 1_772_445_600 * SECOND;
 
-/// What is known of one entity.
+/// The stored data of one entity.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Known {
+pub(super) struct EntityData {
     pub(super) is_unknown: bool,
     pub(super) row: Option<RowBuf>,
-    /// With their times; the newest last.
+    /// The rows of each history with their timestamps, oldest first.
     pub(super) histories: Vec<Vec<(i64, RowBuf)>>,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct World {
-    pub(super) entities: Vec<Known>,
+    pub(super) entities: Vec<EntityData>,
     pub(super) lists: Vec<Vec<Value>>,
 }
 
@@ -58,15 +58,15 @@ impl RuleInputs for World {
 }
 
 impl World {
-    /// Adds an event, behind those of the same time.
+    /// Inserts a row in time order, after any rows with the same timestamp.
     pub(super) fn add(&mut self, entity: usize, history: usize, time: i64, row: RowBuf) {
         let rows = &mut self.entities[entity].histories[history];
-        let place = rows.partition_point(|(other, _)| *other <= time);
-        rows.insert(place, (time, row));
+        let index = rows.partition_point(|(other, _)| *other <= time);
+        rows.insert(index, (time, row));
     }
 }
 
-/// A catalogue and the names of one policy.
+/// The catalog and compile-time names of a test policy.
 pub(super) struct Policy {
     pub(super) catalog: Catalog,
     variables: Vec<Variable>,
@@ -76,7 +76,7 @@ pub(super) struct Policy {
 }
 
 impl Policy {
-    /// The variables are the columns of a table.
+    /// Creates a policy whose event fields are the columns of the table `event`.
     pub(super) fn new(ddl: &str, event: &str, lists: &[&str]) -> Policy {
         let catalog = ddl::parse(ddl).unwrap();
         let table = catalog.table(catalog.find(event).unwrap());
@@ -95,7 +95,7 @@ impl Policy {
         }
     }
 
-    /// Histories by name, table and time column.
+    /// Adds an entity. Each history is a tuple of name, table and time column.
     pub(super) fn entity(
         mut self,
         name: &str,
@@ -124,12 +124,12 @@ impl Policy {
     }
 
     pub(super) fn world(&self) -> World {
-        let known = |entity: &Entity| Known {
+        let empty_entity = |entity: &Entity| EntityData {
             histories: vec![Vec::new(); entity.histories.len()],
-            ..Known::default()
+            ..EntityData::default()
         };
         World {
-            entities: self.entities.iter().map(known).collect(),
+            entities: self.entities.iter().map(empty_entity).collect(),
             lists: vec![Vec::new(); self.lists.len()],
         }
     }
@@ -138,23 +138,24 @@ impl Policy {
         self.catalog.find(name).unwrap()
     }
 
-    /// A row of a table of these columns; the others have their defaults, or what is nothing to their type.
+    /// Encodes a row. Omitted columns get their default, or a zero value if they are NOT NULL and have no
+    /// default.
     pub(super) fn row(&self, table: &str, columns: &[(&str, Value)]) -> RowBuf {
         let table = self.catalog.table(self.table(table));
         let values = table.columns.iter().map(|column| {
             let given = columns.iter().find(|(name, _)| column.name.eq_ignore_ascii_case(name));
-            let or_nothing = || match &column.default {
-                Value::Null if !column.nullable => nothing(column.column_type),
+            let default_or_zero = || match &column.default {
+                Value::Null if !column.nullable => zero_value(column.column_type),
                 default => default.clone(),
             };
-            given.map_or_else(or_nothing, |(_, value)| value.clone())
+            given.map_or_else(default_or_zero, |(_, value)| value.clone())
         });
         let mut row = RowBuf::default();
         record::encode_row(table, &values.collect::<Vec<_>>(), NOW, &mut row.fixed, &mut row.tail).unwrap();
         row
     }
 
-    /// The event's values; those that are not given are NULL.
+    /// Builds an event. Omitted fields are NULL.
     pub(super) fn event(&self, values: &[(&str, Value)]) -> Vec<Value> {
         let mut event = vec![Value::Null; self.variables.len()];
         for (name, value) in values {
@@ -164,7 +165,7 @@ impl Policy {
     }
 }
 
-fn nothing(column_type: tollgate_schema::types::Type) -> Value {
+fn zero_value(column_type: tollgate_schema::types::Type) -> Value {
     use tollgate_schema::types::Type;
     match column_type {
         Type::Varchar { .. } => Value::from(""),
@@ -173,7 +174,7 @@ fn nothing(column_type: tollgate_schema::types::Type) -> Value {
     }
 }
 
-/// Conditions by name, in order.
+/// A program with named conditions.
 pub(super) struct Rules {
     pub(super) program: Program,
     rules: Vec<(String, ExpressionId)>,
@@ -193,7 +194,8 @@ impl Rules {
         Rules { program: compiler.finish(), rules }
     }
 
-    /// The names of the rules that hit. What was observed is the same after it was written and read.
+    /// Returns the names of the matching rules, and asserts that the observations survive an encoding round
+    /// trip.
     pub(super) fn hits(&self, event: &[Value], at_us: i64, world: &World) -> Vec<&str> {
         let seen = self.program.observe(event, at_us, world);
         let mut bytes = Vec::new();

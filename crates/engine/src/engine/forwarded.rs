@@ -1,6 +1,6 @@
 //! Runs forwarded calls and writes their receipts (see [`crate::forwarding`]).
 
-use super::{Engine, NOT_LEADER, refuse};
+use super::{Engine, NOT_LEADER, reject};
 use crate::{
     call::{Batch, Call, Target},
     failure::FailureKind,
@@ -23,9 +23,9 @@ impl Engine {
             Target::Partition(id) => id,
             Target::All => 0,
         };
-        let partition = self.partition_mut(home).filter(|it| forwarded.channel.is_open_in(it.tenure()));
+        let partition = self.partition_mut(home).filter(|it| forwarded.channel.is_open_in(it.leader_epoch()));
         let Some(replies) = partition.map(|partition| partition.open_replies()) else {
-            return refuse(batch, call, NOT_LEADER);
+            return reject(batch, call, NOT_LEADER);
         };
         let (reply_start, failures_before) = (replies.bytes.len(), replies.failure_count());
         let bytes_before = self.round_bytes;
@@ -51,7 +51,7 @@ impl Engine {
             Receipt { request, step, reply }.write(receipts);
             let receipt_bytes = receipts.len() - start;
             if !partition.has_block() {
-                partition.joined();
+                partition.record_transaction();
             }
             self.round_bytes += receipt_bytes;
         }

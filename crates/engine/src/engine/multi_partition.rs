@@ -1,7 +1,7 @@
 //! Multi-partition calls. A call's changes form one block per partition, all in the same round, so they
 //! commit atomically. Moving the partitions to this executor is the caller's responsibility.
 
-use super::{Engine, NOT_LEADER, refuse};
+use super::{Engine, NOT_LEADER, reject};
 use crate::{
     call::{Batch, Call, PartitionId, PayloadKind, Target},
     failure::Failure,
@@ -27,22 +27,28 @@ impl Engine {
         call: &Call,
         now_us: i64,
     ) -> CallOutcome {
-        let tenure = self.tenure();
-        if tenure.is_none() || self.partitions.iter().any(|p| p.as_ref().is_none_or(|p| p.tenure() != tenure))
+        let leader_epoch = self.leader_epoch();
+        if leader_epoch.is_none()
+            || self.partitions.iter().any(|p| p.as_ref().is_none_or(|p| p.leader_epoch() != leader_epoch))
         {
-            return refuse(batch, call, NOT_LEADER);
+            return reject(batch, call, NOT_LEADER);
         }
-        let (marks, mut reply) = (self.marks(), Vec::new());
-        if call.form == PayloadKind::Ingest {
-            let answer = self.ingest(registered, batch, call, now_us);
-            let written = answer.map(|answer| ingest::write_reply(&mut reply, call, answer));
-            return self.finish_multi(&marks, written.map(|()| (reply, Decision::default())), batch, call);
+        let (savepoints, mut reply) = (self.savepoints(), Vec::new());
+        if call.payload_kind == PayloadKind::Ingest {
+            let result = self.ingest(registered, batch, call, now_us);
+            let written = result.map(|result| ingest::write_reply(&mut reply, call, result));
+            return self.finish_multi(
+                &savepoints,
+                written.map(|()| (reply, Decision::default())),
+                batch,
+                call,
+            );
         }
         let home = self.session_partition(registered, batch, call);
-        // Earlier releases kept all such replies in the first partition.
+        // Earlier releases stored all multi-partition replies in partition 0.
         for partition in std::iter::once(home).chain((home != 0).then_some(0)) {
-            if let Some(ran) = self.here(partition).repeat(registered, batch, call) {
-                return ran;
+            if let Some(outcome) = self.expect_partition(partition).deduplicate(registered, batch, call) {
+                return outcome;
             }
         }
         let (timestamp_us, mut tables) = (self.next_timestamp_us(now_us), Vec::new());
@@ -53,27 +59,28 @@ impl Engine {
         let reply = outcome.and_then(|(count, decision)| {
             response::write_success(&mut reply, call.handle, Tables { count, bytes: &tables });
             partition::reserve_reply(batch, reply.len())?;
-            self.here(home).keep_session(registered, batch, call, &reply, timestamp_us)?;
+            self.expect_partition(home).store_session(registered, batch, call, &reply, timestamp_us)?;
             Ok((reply, decision))
         });
-        self.finish_multi(&marks, reply, batch, call)
+        self.finish_multi(&savepoints, reply, batch, call)
     }
 
-    fn here(&mut self, id: PartitionId) -> &mut Partition {
-        self.partition_mut(id).expect("all partitions are here")
+    fn expect_partition(&mut self, id: PartitionId) -> &mut Partition {
+        self.partition_mut(id).expect("all partitions are present")
     }
 
-    fn marks(&self) -> Vec<Savepoint> {
+    fn savepoints(&self) -> Vec<Savepoint> {
         self.partitions().map(|partition| partition.store().mark()).collect()
     }
 
-    fn roll_back(&mut self, marks: &[Savepoint]) {
-        for (partition, mark) in self.partitions.iter_mut().flatten().zip(marks) {
-            partition.store_mut().rollback_to(*mark);
+    fn roll_back(&mut self, savepoints: &[Savepoint]) {
+        for (partition, savepoint) in self.partitions.iter_mut().flatten().zip(savepoints) {
+            partition.store_mut().rollback_to(*savepoint);
         }
     }
 
-    /// All partitions take the same time, so that whatever follows in any of them is later.
+    /// Advances all partitions to the same timestamp, so that later transactions in any partition sort after
+    /// this one.
     fn next_timestamp_us(&mut self, now_us: i64) -> i64 {
         let timestamp_us =
             self.partitions().fold(now_us, |time_us, partition| partition.earliest_us(time_us));
@@ -83,8 +90,8 @@ impl Engine {
         timestamp_us
     }
 
-    /// Runs a procedure's code, and answers how many result tables it has appended to `tables` and what it
-    /// has decided. After an error its writes are still there, to be undone.
+    /// Runs a procedure. Returns the number of result tables appended to `tables`, and the decision. On
+    /// error, the caller must roll back the writes.
     fn execute(
         &mut self,
         registered: &RegisteredProcedure,
@@ -93,7 +100,7 @@ impl Engine {
         tables: &mut Vec<u8>,
     ) -> Result<(u16, Decision), Abort> {
         let Code::Multi(code) = &registered.procedure.code else {
-            unreachable!("the front end sends only procedures of all partitions here")
+            unreachable!("the front end routes only multi-partition procedures here")
         };
         let stores = self.partitions.iter_mut().flatten().map(|partition| {
             let store = partition.store_mut();
@@ -107,24 +114,24 @@ impl Engine {
             MultiTx::new(stores.collect(), &self.ring, &registered.tables, timestamp_us, timestamp_us as u64);
         let mut tx = tx.interrupted_by(&self.running.interrupt, number);
         let outcome = catch_unwind(AssertUnwindSafe(|| code(&mut tx, parameters, &mut results)));
-        self.running.over();
+        self.running.finish();
         let decision = tx.decision();
         drop(tx);
         let unguard = |first: Option<WriteError>, p: &mut Partition| first.or(p.store_mut().unguard());
-        let refused = self.partitions.iter_mut().flatten().fold(None, unguard);
-        if refused != Some(WriteError::NoSpace) {
-            outcome.unwrap_or_else(|panic| Err(partition::abort_of_panic(&*panic, &self.running)))?;
+        let violation = self.partitions.iter_mut().flatten().fold(None, unguard);
+        if violation != Some(WriteError::NoSpace) {
+            outcome.unwrap_or_else(|panic| Err(partition::abort_from_panic(&*panic, &self.running)))?;
         }
-        refused.map_or(Ok(()), Err)?;
+        violation.map_or(Ok(()), Err)?;
         partition::check_effect_bytes(self.open_effect_bytes(Target::All))?;
         Ok((results.tables(), decision))
     }
 
-    /// Carries out the records of an ingest batch in their order, and answers what its home would.
+    /// Runs the records of an ingest batch in order. Returns the admission and base offset from the batch's
+    /// home partition.
     ///
-    /// Each partition still knows its own share of the producer's batches. A deployment may make the same
-    /// procedure need one partition or all at any time, also between a batch of which some shares were
-    /// carried out and its repetition.
+    /// Each partition still deduplicates its own share of the batch. A deployment can switch a procedure
+    /// between single- and multi-partition at any time, even between a partially applied batch and its retry.
     fn ingest(
         &mut self,
         registered: &RegisteredProcedure,
@@ -132,30 +139,33 @@ impl Engine {
         call: &Call,
         now_us: i64,
     ) -> Result<(Admission, i64), Abort> {
-        let (head, records) = IngestReader::new(batch.parameters(call));
-        let shares = self.partitions.iter_mut().flatten().map(|partition| partition.admit(&head, now_us));
+        let (header, records) = IngestReader::new(batch.parameters(call));
+        let shares = self.partitions.iter_mut().flatten().map(|partition| partition.admit(&header, now_us));
         let mut shares: Vec<(Admission, i64)> = shares.collect();
-        for refusal in [Admission::Fenced, Admission::OutOfOrder] {
-            if let Some(share) = shares.iter().find(|(admission, _)| *admission == refusal) {
+        for rejection in [Admission::Fenced, Admission::OutOfOrder] {
+            if let Some(share) = shares.iter().find(|(admission, _)| *admission == rejection) {
                 return Ok(*share);
             }
         }
         if batch.shortage.is_some() && shares.iter().any(|(admission, _)| *admission == Admission::New) {
             return Err(WriteError::NoSpace.into());
         }
-        let mut dead: Vec<Vec<DeadLetter<'_>>> = shares.iter().map(|_| Vec::new()).collect();
+        let mut dead_letters: Vec<Vec<DeadLetter<'_>>> = shares.iter().map(|_| Vec::new()).collect();
         for record in records.filter(|record| shares[usize::from(record.partition)].0 == Admission::New) {
-            dead[usize::from(record.partition)].extend(self.run_record(registered, record, now_us)?);
+            dead_letters[usize::from(record.partition)].extend(self.run_record(registered, record, now_us)?);
         }
-        for ((partition, share), dead) in self.partitions.iter_mut().flatten().zip(&mut shares).zip(&dead) {
+        for ((partition, share), dead_letters) in
+            self.partitions.iter_mut().flatten().zip(&mut shares).zip(&dead_letters)
+        {
             if let (Admission::New, base_offset) = share {
-                *base_offset = partition.close_share(&head, dead, now_us)?;
+                *base_offset = partition.finish_share(&header, dead_letters, now_us)?;
             }
         }
-        Ok(shares[usize::from(head.home)])
+        Ok(shares[usize::from(header.home)])
     }
 
-    /// A record stands or falls by itself. An error: its whole batch begins again.
+    /// Runs one record. A failed record is rolled back by itself and returned as a dead letter. `Err` means
+    /// that the whole batch was interrupted and will be retried.
     fn run_record<'a>(
         &mut self,
         registered: &RegisteredProcedure,
@@ -168,15 +178,19 @@ impl Engine {
                 return Ok(Some(DeadLetter { record, reason: reason.to_string() }));
             }
         };
-        let (marks, timestamp_us) = (self.marks(), self.next_timestamp_us(now_us));
-        // A producer is not told the results of its records.
+        let (savepoints, timestamp_us) = (self.savepoints(), self.next_timestamp_us(now_us));
+        // Producers do not receive result tables.
         let (letter, outcome) = match self.execute(registered, parameters, timestamp_us, &mut Vec::new()) {
             Ok((_, decision)) => (None, CallOutcome::Committed(decision)),
-            Err(abort) if partition::begins_again(&abort, &self.running) => return Err(abort),
+            Err(abort) if partition::will_restart(&abort, &self.running) => return Err(abort),
             Err(abort) => {
-                let (letter, outcome) =
-                    DeadLetter::of(record, abort, registered, self.here(0).store().catalog());
-                self.roll_back(&marks);
+                let (letter, outcome) = DeadLetter::from_abort(
+                    record,
+                    abort,
+                    registered,
+                    self.expect_partition(0).store().catalog(),
+                );
+                self.roll_back(&savepoints);
                 (Some(letter), outcome)
             }
         };
@@ -184,39 +198,41 @@ impl Engine {
         Ok(letter)
     }
 
-    /// Where the reply to a call over all partitions is kept. A policy's is in the partition of its event: it
-    /// may run there alone when the call comes again, after a deployment or the end of a shadow.
+    /// Returns the partition that stores a multi-partition call's reply for deduplication.
+    ///
+    /// A policy uses its event's partition, because a retry may run as a single-partition call after a
+    /// deployment or the end of a shadow run. Other procedures use partition 0.
     fn session_partition(&self, registered: &RegisteredProcedure, batch: &Batch, call: &Call) -> PartitionId {
-        let policy = registered.policy.as_ref().filter(|_| batch.identity(call).is_some());
+        let policy = registered.policy.as_ref().filter(|_| batch.idempotency_key(call).is_some());
         policy.and_then(|policy| policy.partition_of(&self.ring, batch.parameters(call))).unwrap_or(0)
     }
 
-    /// `reply`: a frame and what was decided, or why everything back to `marks` is to be undone.
+    /// Queues the reply of a multi-partition call. If `reply` is an error, rolls back to `savepoints` first.
     fn finish_multi(
         &mut self,
-        marks: &[Savepoint],
+        savepoints: &[Savepoint],
         reply: Result<(Vec<u8>, Decision), Abort>,
         batch: &Batch,
         call: &Call,
     ) -> CallOutcome {
-        // An error may name a table that goes with the transaction.
-        let catalog = self.here(0).store().catalog().clone();
+        // Save the catalog, because the error may refer to a table that the rollback removes.
+        let catalog = self.expect_partition(0).store().catalog().clone();
         if reply.is_err() {
-            self.roll_back(marks);
+            self.roll_back(savepoints);
         }
-        for (partition, mark) in self.partitions.iter_mut().flatten().zip(marks) {
-            if reply.is_ok() && partition.store().mark() != *mark {
-                partition.joined();
+        for (partition, savepoint) in self.partitions.iter_mut().flatten().zip(savepoints) {
+            if reply.is_ok() && partition.store().mark() != *savepoint {
+                partition.record_transaction();
             }
         }
-        if reply.as_ref().is_err_and(|abort| partition::begins_again(abort, &self.running)) {
+        if reply.as_ref().is_err_and(|abort| partition::will_restart(abort, &self.running)) {
             return CallOutcome::Interrupted;
         }
-        // The reply depends on all partitions. Its home's block is made even if it is empty, and goes into
-        // the same round as theirs, behind all that they had before: when it is committed, so is everything
-        // the reply saw.
-        let home = self.here(0);
-        home.joined();
+        // The reply depends on all partitions. Attach it to a block of partition 0, even an empty one. That
+        // block commits in the same round as the other open blocks, so the reply is sent only after
+        // everything that it read has committed.
+        let home = self.expect_partition(0);
+        home.record_transaction();
         let replies = home.open_replies();
         match reply {
             Ok((reply, decision)) => {
@@ -224,7 +240,7 @@ impl Engine {
                 replies.close_frame(&batch.sink, batch.received_us);
                 CallOutcome::Committed(decision)
             }
-            Err(abort) => partition::fail(replies, batch, call, Failure::of(abort, &catalog)),
+            Err(abort) => partition::fail(replies, batch, call, Failure::from_abort(abort, &catalog)),
         }
     }
 }

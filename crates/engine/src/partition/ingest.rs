@@ -1,7 +1,9 @@
-//! Runs an ingest batch: each of its records is a call that stands or falls by itself, yet all of them become
-//! durable together, with what is known of the producer, so that a batch that comes again is not done again.
+//! Execution of ingest batches.
+//!
+//! Each record is a call that succeeds or fails independently. All records commit together with the
+//! producer's sequence state, so a retried batch is not executed twice.
 
-use super::{CallOutcome, Partition, begins_again, fail};
+use super::{CallOutcome, Partition, fail, will_restart};
 use crate::{
     call::{Batch, Call},
     failure::Failure,
@@ -22,45 +24,47 @@ use tollgate_registry::registry::RegisteredProcedure;
 use tollgate_schema::{catalog::Catalog, codec::response};
 use tollgate_storage::{Savepoint, WriteError};
 
-/// A batch of dead letters is closed behind the one that reaches this: it stays below what a batch may be,
-/// since no record is longer than the difference.
-const DEAD_BATCH_BYTES: usize = 32 << 10;
-/// Of a reason, in bytes.
+/// The size at which a dead-letter batch is closed. The last record may overshoot it, but the record size
+/// limit keeps the batch below the maximum batch size.
+const DEAD_LETTER_BATCH_BYTES: usize = 32 << 10;
+/// Maximum length of a dead letter's error message.
 const REASON_BYTES_MAX: usize = 2 << 10;
 
-/// A record that is not carried out, and why.
+/// A record that could not be processed, with the reason.
 pub(crate) struct DeadLetter<'a> {
     pub(crate) record: IngestRecord<'a>,
     pub(crate) reason: String,
 }
 
 impl<'a> DeadLetter<'a> {
-    /// Of a record whose call was given up, and what became of that call.
-    pub(crate) fn of(
+    /// Creates the dead letter for a record whose call failed. Also returns the call's outcome.
+    pub(crate) fn from_abort(
         mut record: IngestRecord<'a>,
         abort: Abort,
         registered: &RegisteredProcedure,
         catalog: &Catalog,
     ) -> (Self, CallOutcome) {
-        // A number that must not be stored may be anywhere in the record.
+        // The record contains an untokenized value that must not be stored. It could be in any field, so drop
+        // them all.
         if matches!(abort, Abort::Write(WriteError::NoToken { .. })) {
             (record.key, record.value, record.headers) = (None, None, &[]);
         }
-        let failure = Failure::of(abort, catalog);
-        // Whoever produces a policy's events knows their members, and nothing of VoltDB or of parameters.
-        let door = registered.policy.as_ref().and_then(|policy| policy.trigger.kafka.as_ref());
-        let reason = door.map_or_else(
+        let failure = Failure::from_abort(abort, catalog);
+        // For a policy, name the event field. Its producers are not aware of procedure parameters or VoltDB
+        // error formats.
+        let kafka = registered.policy.as_ref().and_then(|policy| policy.trigger.kafka.as_ref());
+        let reason = kafka.map_or_else(
             || failure.voltdb_text(),
-            |door| match failure.parameter.as_ref().and_then(|wrong| door.inputs.get(wrong.position)) {
+            |kafka| match failure.parameter.as_ref().and_then(|invalid| kafka.inputs.get(invalid.position)) {
                 Some(input) => format!("{}: {}", input.member(), failure.text),
                 None => failure.to_string(),
             },
         );
-        (DeadLetter { record, reason }, CallOutcome::of(&failure))
+        (DeadLetter { record, reason }, CallOutcome::from_failure(&failure))
     }
 }
 
-/// Appends the response frame to an ingest batch.
+/// Appends the response frame for an ingest batch to `out`.
 pub(crate) fn write_reply(out: &mut Vec<u8>, call: &Call, (admission, base_offset): (Admission, i64)) {
     let start = response::begin_success(out);
     let mut results = Results::new(out);
@@ -69,21 +73,22 @@ pub(crate) fn write_reply(out: &mut Vec<u8>, call: &Call, (admission, base_offse
     response::end_success(out, start, call.handle, tables);
 }
 
-/// `None`: the producer numbers nothing.
-fn claim_of(head: &IngestHeader<'_>) -> Option<ProducerBatch> {
-    let IngestHeader { topic, part, producer, epoch, sequence, count, .. } = *head;
+/// Returns the batch's sequence information, or `None` if the producer is not idempotent.
+fn producer_batch(header: &IngestHeader<'_>) -> Option<ProducerBatch> {
+    let IngestHeader { topic, part, producer, epoch, sequence, count, .. } = *header;
     (producer >= 0).then_some(ProducerBatch { topic, part, producer, epoch, sequence, count })
 }
 
-/// Who sees the records of an ingest batch run.
+/// Monitoring hooks for the records of an ingest batch.
 pub(crate) struct Observer<'a> {
     pub running: &'a CallTracker,
-    /// Told what became of each. An ingest batch that begins again tells it again.
+    /// A callback that receives each record's outcome. If the batch is restarted, its records are reported
+    /// again.
     pub count: &'a mut dyn FnMut(CallOutcome),
 }
 
 impl Partition {
-    /// Runs an ingest batch and keeps its reply with the open block.
+    /// Runs an ingest batch and queues its reply with the open block.
     pub(crate) fn run_ingest_batch(
         &mut self,
         registered: &RegisteredProcedure,
@@ -92,77 +97,78 @@ impl Partition {
         now_us: i64,
         observer: &mut Observer<'_>,
     ) -> CallOutcome {
-        let (head, records) = IngestReader::new(batch.parameters(call));
-        let mark = self.store.mark();
-        let outcome = match self.admit(&head, now_us) {
+        let (header, records) = IngestReader::new(batch.parameters(call));
+        let savepoint = self.store.mark();
+        let outcome = match self.admit(&header, now_us) {
             (Admission::New, _) if batch.shortage.is_some() => Err(WriteError::NoSpace.into()),
-            (Admission::New, _) => self.carry_out(registered, &head, records, now_us, observer),
-            known => Ok(known),
+            (Admission::New, _) => self.run_share(registered, &header, records, now_us, observer),
+            admission => Ok(admission),
         };
         match outcome {
-            Ok(answer) => {
-                write_reply(&mut self.open.replies.bytes, call, answer);
+            Ok(result) => {
+                write_reply(&mut self.open.replies.bytes, call, result);
                 self.open.replies.close_frame(&batch.sink, batch.received_us);
-                self.wrote_since(mark);
+                self.record_writes_since(savepoint);
                 CallOutcome::Committed(Default::default())
             }
             Err(abort) => {
                 let catalog = self.store.catalog().clone();
-                self.store.rollback_to(mark);
-                if begins_again(&abort, observer.running) {
+                self.store.rollback_to(savepoint);
+                if will_restart(&abort, observer.running) {
                     return CallOutcome::Interrupted;
                 }
-                let failure = Failure::of(abort, &catalog);
+                let failure = Failure::from_abort(abort, &catalog);
                 fail(&mut self.open.replies, batch, call, failure)
             }
         }
     }
 
-    fn wrote_since(&mut self, mark: Savepoint) {
-        if self.store.mark() != mark {
-            self.joined();
+    fn record_writes_since(&mut self, savepoint: Savepoint) {
+        if self.store.mark() != savepoint {
+            self.record_transaction();
         }
     }
 
-    fn carry_out<'a>(
+    fn run_share<'a>(
         &mut self,
         registered: &RegisteredProcedure,
-        head: &IngestHeader<'a>,
+        header: &IngestHeader<'a>,
         records: IngestReader<'a>,
         now_us: i64,
         observer: &mut Observer<'_>,
     ) -> Result<(Admission, i64), Abort> {
-        let dead = self.run_records(registered, records, now_us, observer)?;
-        Ok((Admission::New, self.close_share(head, &dead, now_us)?))
+        let letters = self.run_records(registered, records, now_us, observer)?;
+        Ok((Admission::New, self.finish_share(header, &letters, now_us)?))
     }
 
-    /// What is to be done with this partition's share of a batch; one that came before has its offset.
-    pub(crate) fn admit(&mut self, head: &IngestHeader<'_>, now_us: i64) -> (Admission, i64) {
-        let own_us = self.next_timestamp_us(now_us);
-        let tx = Tx::new(&mut self.store, &FIRST_TABLES, own_us, 0);
-        claim_of(head).map_or((Admission::New, NO_OFFSET), |claim| producers::admit(&tx, &claim))
+    /// Checks the producer's epoch and sequence for this partition's share of a batch. For a duplicate, also
+    /// returns the original base offset.
+    pub(crate) fn admit(&mut self, header: &IngestHeader<'_>, now_us: i64) -> (Admission, i64) {
+        let timestamp_us = self.next_timestamp_us(now_us);
+        let tx = Tx::new(&mut self.store, &FIRST_TABLES, timestamp_us, 0);
+        producer_batch(header).map_or((Admission::New, NO_OFFSET), |batch| producers::admit(&tx, &batch))
     }
 
-    /// Notes that this partition's share of a batch is carried out, but for those dead letters. Answers the
-    /// batch's offset if this is its home.
-    pub(crate) fn close_share(
+    /// Records this partition's share of a batch as processed and writes its dead letters. Returns the base
+    /// offset on the batch's home partition, and `NO_OFFSET` elsewhere.
+    pub(crate) fn finish_share(
         &mut self,
-        head: &IngestHeader<'_>,
-        dead: &[DeadLetter<'_>],
+        header: &IngestHeader<'_>,
+        letters: &[DeadLetter<'_>],
         now_us: i64,
     ) -> Result<i64, Abort> {
-        let (own_us, log) = (self.next_timestamp_us(now_us), (head.topic, head.part));
-        let mut tx = Tx::new(&mut self.store, &FIRST_TABLES, own_us, 0);
+        let (timestamp_us, log) = (self.next_timestamp_us(now_us), (header.topic, header.part));
+        let mut tx = Tx::new(&mut self.store, &FIRST_TABLES, timestamp_us, 0);
         let mut base_offset = NO_OFFSET;
-        if head.home == self.id {
-            base_offset = logs::advance(&mut tx, log, head.count, 0)?;
-            logs::keep_none(&mut tx, log)?;
+        if header.home == self.id {
+            base_offset = logs::advance(&mut tx, log, header.count, 0)?;
+            logs::discard_records(&mut tx, log)?;
         }
-        if let Some(claim) = claim_of(head) {
-            producers::keep(&mut tx, &claim, base_offset)?;
+        if let Some(batch) = producer_batch(header) {
+            producers::record(&mut tx, &batch, base_offset)?;
         }
-        if let Some(dead_letters) = head.dead_letters {
-            bury(&mut tx, head, (dead_letters, i32::from(self.id)), dead)?;
+        if let Some(dead_letters) = header.dead_letters {
+            write_dead_letters(&mut tx, header, (dead_letters, i32::from(self.id)), letters)?;
         }
         Ok(base_offset)
     }
@@ -174,60 +180,61 @@ impl Partition {
         now_us: i64,
         observer: &mut Observer<'_>,
     ) -> Result<Vec<DeadLetter<'a>>, Abort> {
-        let mut dead = Vec::new();
+        let mut letters = Vec::new();
         let id = self.id;
-        let turns = records.clone().map(|record| match record.call {
+        let upcoming = records.clone().map(|record| match record.call {
             IngestCall::Parameters(parameters) => UpcomingCall::in_partition(registered, id, parameters),
             IngestCall::Unreadable(_) => UpcomingCall::in_partition(registered, id, &[]),
         });
-        let mut prefetcher = Prefetcher::new(turns);
+        let mut prefetcher = Prefetcher::new(upcoming);
         for record in records {
             prefetcher.advance(&self.store);
             let parameters = match record.call {
                 IngestCall::Parameters(parameters) => parameters,
                 IngestCall::Unreadable(reason) => {
-                    dead.push(DeadLetter { record, reason: reason.to_string() });
+                    letters.push(DeadLetter { record, reason: reason.to_string() });
                     continue;
                 }
             };
             let timestamp_us = self.next_timestamp_us(now_us);
-            let (mark, replies_end) = (self.store.mark(), self.open.replies.bytes.len());
+            let (savepoint, replies_end) = (self.store.mark(), self.open.replies.bytes.len());
             let outcome = self.execute(registered, parameters, timestamp_us, observer.running);
-            // A producer is not told the results of its records.
+            // Producers do not receive result tables.
             self.open.replies.bytes.truncate(replies_end);
             match outcome {
                 Ok((_, decision)) => (observer.count)(CallOutcome::Committed(decision)),
-                // All of them begin again.
-                Err(abort) if begins_again(&abort, observer.running) => return Err(abort),
+                // The whole batch will be restarted.
+                Err(abort) if will_restart(&abort, observer.running) => return Err(abort),
                 Err(abort) => {
-                    let (letter, outcome) = DeadLetter::of(record, abort, registered, self.store.catalog());
-                    self.store.rollback_to(mark);
+                    let (letter, outcome) =
+                        DeadLetter::from_abort(record, abort, registered, self.store.catalog());
+                    self.store.rollback_to(savepoint);
                     (observer.count)(outcome);
-                    dead.push(letter);
+                    letters.push(letter);
                 }
             }
         }
-        Ok(dead)
+        Ok(letters)
     }
 }
 
-/// Writes dead letters to the log that takes them: each record with its key, value and headers, and behind
-/// those the headers `tollgate.error`, `tollgate.topic`, `tollgate.partition` and `tollgate.record` (its
-/// place in its batch).
-fn bury(
+/// Appends records to the dead-letter topic. Each keeps its key, value and headers, and gains the headers
+/// `tollgate.error`, `tollgate.topic`, `tollgate.partition` and `tollgate.record` (its offset within the
+/// batch).
+fn write_dead_letters(
     tx: &mut Tx<'_>,
-    head: &IngestHeader<'_>,
+    header: &IngestHeader<'_>,
     log: (i64, i32),
-    dead: &[DeadLetter<'_>],
+    letters: &[DeadLetter<'_>],
 ) -> Result<(), Abort> {
     let mut writer = BatchWriter::new();
     let mut max_time_ms = i64::MIN;
-    for (number, DeadLetter { record, reason }) in dead.iter().enumerate() {
-        let (part, delta) = (head.part.to_string(), record.offset_delta.to_string());
+    for (number, DeadLetter { record, reason }) in letters.iter().enumerate() {
+        let (part, delta) = (header.part.to_string(), record.offset_delta.to_string());
         let reason = &reason[..reason.floor_char_boundary(REASON_BYTES_MAX)];
         let mut headers: Vec<(&str, Option<&[u8]>)> = IngestReader::headers(record.headers).collect();
         headers.push(("tollgate.error", Some(reason.as_bytes())));
-        headers.push(("tollgate.topic", Some(head.topic_name.as_bytes())));
+        headers.push(("tollgate.topic", Some(header.topic_name.as_bytes())));
         headers.push(("tollgate.partition", Some(part.as_bytes())));
         headers.push(("tollgate.record", Some(delta.as_bytes())));
         let IngestRecord { timestamp_ms, key, value, .. } = *record;
@@ -235,7 +242,7 @@ fn bury(
         let timestamp_ms = timestamp_ms.min(tx.now_us() / 1000);
         writer.push(&NewRecord { timestamp_ms, key, value, headers: &headers });
         max_time_ms = max_time_ms.max(timestamp_ms);
-        if writer.bytes() >= DEAD_BATCH_BYTES || number + 1 == dead.len() {
+        if writer.bytes() >= DEAD_LETTER_BATCH_BYTES || number + 1 == letters.len() {
             let full = std::mem::take(&mut writer);
             let count = full.count();
             let batch = full.finish(Compression::None, None);

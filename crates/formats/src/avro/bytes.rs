@@ -1,8 +1,8 @@
-//! Numbers and lengths in Avro's binary form. Lengths are believed only as far as there are bytes.
+//! Primitives of Avro's binary encoding. Decoded lengths are checked against the remaining input.
 
 use tollgate_schema::value::{Decimal, decimal::DECIMAL_SCALE};
 
-/// A zigzag number of at most 64 bits.
+/// Appends a zigzag-encoded varint.
 pub(super) fn put_long(number: i64, out: &mut Vec<u8>) {
     let mut bits = (number << 1 ^ number >> 63) as u64;
     while bits >= 0x80 {
@@ -17,23 +17,23 @@ pub(super) fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(bytes);
 }
 
-/// The unscaled number in as few bytes as its sign allows, big-endian, behind their count.
+/// Appends the unscaled value as a length-prefixed, big-endian two's complement integer of minimal length.
 pub(super) fn put_decimal(number: Decimal, out: &mut Vec<u8>) {
     let bytes = number.0.to_be_bytes();
     let sign = if number.0 < 0 { 0xff } else { 0 };
-    let is_spare = |pair: &&[u8]| pair[0] == sign && (pair[1] ^ sign) & 0x80 == 0;
-    let spare = bytes.windows(2).take_while(is_spare).count();
-    put_bytes(&bytes[spare..], out);
+    let is_redundant = |pair: &&[u8]| pair[0] == sign && (pair[1] ^ sign) & 0x80 == 0;
+    let redundant = bytes.windows(2).take_while(is_redundant).count();
+    put_bytes(&bytes[redundant..], out);
 }
 
-/// The number that an unscaled one is, rounded half up at the last place there is.
+/// Decodes a decimal with the given `scale`, rounding half away from zero. Returns `None` on overflow.
 pub(super) fn decimal_of(bytes: &[u8], scale: u32) -> Option<Decimal> {
     let sign = if bytes.first().is_some_and(|byte| byte & 0x80 != 0) { 0xff } else { 0 };
-    let spare = bytes.iter().take_while(|byte| **byte == sign).count();
-    let digits = &bytes[spare..];
+    let redundant = bytes.iter().take_while(|byte| **byte == sign).count();
+    let digits = &bytes[redundant..];
     let mut wide = [sign; 16];
     wide.get_mut(16usize.checked_sub(digits.len())?..)?.copy_from_slice(digits);
-    // The sign bit of as many bytes as there can be has been given away.
+    // If the top bit differs from the sign, the value does not fit in an `i128`.
     if (wide[0] ^ sign) & 0x80 != 0 {
         return None;
     }
@@ -51,7 +51,7 @@ pub(super) fn decimal_of(bytes: &[u8], scale: u32) -> Option<Decimal> {
     Decimal::from_unscaled(scaled)
 }
 
-/// What is left to read.
+/// A cursor over the unread input.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cursor<'a>(pub(super) &'a [u8]);
 
@@ -60,14 +60,14 @@ impl<'a> Cursor<'a> {
         let (taken, rest) = self
             .0
             .split_at_checked(count)
-            .ok_or_else(|| format!("{count} bytes are needed, {} are left", self.0.len()))?;
+            .ok_or_else(|| format!("unexpected end of input: need {count} bytes, found {}", self.0.len()))?;
         self.0 = rest;
         Ok(taken)
     }
 
     pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], String> {
         let taken = self.take(N)?;
-        Ok(taken.try_into().expect("as many as were asked for"))
+        Ok(taken.try_into().expect("`take` returned N bytes"))
     }
 
     pub(super) fn long(&mut self) -> Result<i64, String> {
@@ -75,7 +75,7 @@ impl<'a> Cursor<'a> {
         let mut bits = 0;
         for (number, byte) in self.0.iter().take(BYTES_MAX).enumerate() {
             let part = u64::from(byte & 0x7f);
-            // The tenth byte has room for one bit.
+            // The tenth byte may contribute only one bit.
             if number == BYTES_MAX - 1 && part > 1 {
                 break;
             }
@@ -86,19 +86,19 @@ impl<'a> Cursor<'a> {
             }
         }
         if self.0.len() < BYTES_MAX {
-            return Err("the bytes end within a number".to_owned());
+            return Err("truncated varint".to_owned());
         }
-        Err("a number of more than 64 bits".to_owned())
+        Err("varint exceeds 64 bits".to_owned())
     }
 
     pub(super) fn int(&mut self) -> Result<i64, String> {
         let number = self.long()?;
-        i32::try_from(number).map(i64::from).map_err(|_| format!("{number} is no 32-bit number"))
+        i32::try_from(number).map(i64::from).map_err(|_| format!("{number} is out of range for an Avro int"))
     }
 
     pub(super) fn bytes(&mut self) -> Result<&'a [u8], String> {
         let length = self.long()?;
-        let length = usize::try_from(length).map_err(|_| format!("{length} is no length"))?;
+        let length = usize::try_from(length).map_err(|_| format!("invalid length {length}"))?;
         self.take(length)
     }
 }

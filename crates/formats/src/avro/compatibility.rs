@@ -1,31 +1,32 @@
-//! Whether records that one schema wrote can be read by another: Avro's schema resolution.
+//! Checks whether a reader schema can read data from a writer schema, following Avro's schema resolution
+//! rules.
 
 use super::schema::{Kind, Node, Primitive, Schema, short_name};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Types, fields and symbols that one comparison may visit. Unions of types that differ deep inside take
-/// exponentially many attempts.
+/// The maximum number of types, fields and symbols visited per comparison. Without a limit, nested unions can
+/// take exponential time.
 const STEPS_MAX: usize = 200_000;
-/// The same for all comparisons of a request, which may cover every version of a subject.
+/// The step limit across all comparisons of a request, which may cover every version of a subject.
 const TOTAL_STEPS_MAX: usize = 4_000_000;
-/// Incompatibilities that one comparison reports.
+/// The maximum number of incompatibilities reported per comparison.
 const REPORTED_MAX: usize = 20;
-/// Types within types that are compared.
+/// The maximum nesting depth of compared types.
 const DEPTH_MAX: u32 = 200;
 
 const TOO_COMPLEX: &str = "TOO_COMPLEX";
 
-/// One reason why they cannot.
+/// A reason why the reader schema cannot read data from the writer schema.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Incompatibility {
-    /// As Confluent's registry names it.
+    /// The error type, as named by Confluent Schema Registry.
     pub kind: &'static str,
-    /// Where in the reader's schema.
+    /// The location in the reader schema.
     pub path: String,
     pub description: String,
 }
 
-/// The first reasons why `reader` cannot read what `writer` wrote; none: it can.
+/// Runs a single comparison. See [`Comparisons::incompatibilities`].
 pub(crate) fn incompatibilities(reader: &Schema, writer: &Schema) -> Vec<Incompatibility> {
     Comparisons::default().incompatibilities(reader, writer)
 }
@@ -37,7 +38,8 @@ pub struct Comparisons {
 }
 
 impl Comparisons {
-    /// Returns the same as [`incompatibilities`]. Schemas beyond the work limit count as incompatible.
+    /// Returns up to 20 reasons why `reader` cannot read data written with `writer`, or an empty list if it
+    /// can. Schemas that exceed the work limit count as incompatible.
     pub fn incompatibilities(&mut self, reader: &Schema, writer: &Schema) -> Vec<Incompatibility> {
         let (seen, seen_order, found) = (BTreeSet::new(), Vec::new(), Vec::new());
         let steps_max = STEPS_MAX.min(TOTAL_STEPS_MAX.saturating_sub(self.steps));
@@ -59,7 +61,7 @@ impl Comparisons {
 struct Check<'s> {
     reader: &'s Schema,
     writer: &'s Schema,
-    /// Pairs of named types that were looked at, or are being.
+    /// The pairs of named types already visited. This ends the recursion for recursive types.
     seen: BTreeSet<(&'s str, &'s str)>,
     seen_order: Vec<(&'s str, &'s str)>,
     /// Entries after the first [`REPORTED_MAX`] are only counted.
@@ -85,7 +87,7 @@ impl<'s> Check<'s> {
             return self.add(
                 TOO_COMPLEX,
                 path,
-                format!("The types at path '{path}' are too many to compare"),
+                format!("The types at path '{path}' are nested too deeply to compare"),
             );
         }
         self.depth += 1;
@@ -95,7 +97,7 @@ impl<'s> Check<'s> {
 
     fn resolve(&mut self, reader: &'s Node, writer: &'s Node, path: &str) {
         match (reader, writer) {
-            // Whatever branch was written must be read.
+            // The reader must accept every branch of the writer's union.
             (_, Node::Union(branches)) => branches.iter().for_each(|branch| {
                 if matches!(reader, Node::Union(_)) {
                     self.branch(reader, branch, path);
@@ -107,41 +109,43 @@ impl<'s> Check<'s> {
             (Node::Array(reader), Node::Array(writer)) => self.node(reader, writer, &format!("{path}/items")),
             (Node::Map(reader), Node::Map(writer)) => self.node(reader, writer, &format!("{path}/values")),
             (Node::Named(reader), Node::Named(writer)) => self.named(reader, writer, path),
-            (Node::Primitive { primitive: reads, .. }, Node::Primitive { primitive: wrote, .. })
-                if is_promoted(*wrote, *reads) => {}
+            (Node::Primitive { primitive: in_reader, .. }, Node::Primitive { primitive: in_writer, .. })
+                if is_promotable(*in_writer, *in_reader) => {}
             _ => self.mismatch(reader, writer, path),
         }
     }
 
     fn mismatch(&mut self, reader: &Node, writer: &Node, path: &str) {
-        let (reads, wrote) = (self.reader.kind_name(reader), self.writer.kind_name(writer));
-        let description =
-            format!("The type {reads} at path '{path}' cannot read what was written as {wrote}");
+        let (in_reader, in_writer) = (self.reader.kind_name(reader), self.writer.kind_name(writer));
+        let description = format!(
+            "The reader type {in_reader} at path '{path}' is incompatible with the writer type {in_writer}"
+        );
         self.add("TYPE_MISMATCH", path, description);
     }
 
-    /// Some branch of the reader's union must read it.
+    /// Checks that at least one branch of the reader's union can read `writer`.
     fn branch(&mut self, reader: &'s Node, writer: &'s Node, path: &str) {
         let Node::Union(branches) = reader else { return };
-        // What an attempt finds counts only if no branch does.
+        // Errors from individual branches are discarded. A single error is reported if no branch matches.
         let found_before = self.found.len();
-        let is_read = branches.iter().any(|branch| {
+        let is_match = branches.iter().any(|branch| {
             let seen_before = self.seen_order.len();
             self.found.truncate(found_before);
             self.node(branch, writer, path);
-            let is_read = self.found.len() == found_before;
-            if !is_read {
-                // What the attempt took for granted is to be looked at again.
+            let is_match = self.found.len() == found_before;
+            if !is_match {
+                // Visited pairs are assumed to be compatible, so forget those from a failed attempt.
                 for pair in self.seen_order.drain(seen_before..) {
                     self.seen.remove(&pair);
                 }
             }
-            is_read
+            is_match
         });
         self.found.truncate(found_before);
-        if !is_read {
-            let wrote = self.writer.kind_name(writer);
-            let description = format!("The union at path '{path}' has no branch that reads {wrote}");
+        if !is_match {
+            let in_writer = self.writer.kind_name(writer);
+            let description =
+                format!("The reader union at path '{path}' has no branch for the writer type {in_writer}");
             self.add("MISSING_UNION_BRANCH", path, description);
         }
     }
@@ -153,67 +157,77 @@ impl<'s> Check<'s> {
         self.seen_order.push((reader_name, writer_name));
         let (reader, writer) = (self.reader.definition(reader_name), self.writer.definition(writer_name));
         self.steps += reader.aliases.len();
-        let is_known = short_name(reader_name) == short_name(writer_name)
+        let names_match = short_name(reader_name) == short_name(writer_name)
             || reader.aliases.iter().any(|alias| alias == writer_name);
-        if !is_known && std::mem::discriminant(&reader.kind) == std::mem::discriminant(&writer.kind) {
-            let description = format!("The name {reader_name} at path '{path}' was {writer_name}");
+        if !names_match && std::mem::discriminant(&reader.kind) == std::mem::discriminant(&writer.kind) {
+            let description = format!(
+                "The reader name {reader_name} at path '{path}' does not match the writer name \
+                 {writer_name}"
+            );
             self.add("NAME_MISMATCH", path, description);
             return;
         }
         match (&reader.kind, &writer.kind) {
-            (Kind::Record(reads), Kind::Record(wrote)) => {
-                self.steps += wrote.len() + reads.iter().map(|field| 1 + field.aliases.len()).sum::<usize>();
-                let wrote: BTreeMap<&str, _> =
-                    wrote.iter().map(|field| (field.name.as_str(), field)).collect();
-                for (number, field) in reads.iter().enumerate() {
+            (Kind::Record(in_reader), Kind::Record(in_writer)) => {
+                self.steps +=
+                    in_writer.len() + in_reader.iter().map(|field| 1 + field.aliases.len()).sum::<usize>();
+                let in_writer: BTreeMap<&str, _> =
+                    in_writer.iter().map(|field| (field.name.as_str(), field)).collect();
+                for (number, field) in in_reader.iter().enumerate() {
                     let mut names = std::iter::once(&field.name).chain(&field.aliases);
                     let path = format!("{path}/fields/{number}");
-                    match names.find_map(|name| wrote.get(name.as_str())) {
+                    match names.find_map(|name| in_writer.get(name.as_str())) {
                         Some(written) => self.node(&field.node, &written.node, &format!("{path}/type")),
                         None if field.default.is_some() => {}
                         None => {
                             let name = &field.name;
                             let text = format!(
-                                "The field '{name}' at path '{path}' has no default and was not written"
+                                "The field '{name}' at path '{path}' has no default and is missing from \
+                                 the writer schema"
                             );
                             self.add("READER_FIELD_MISSING_DEFAULT_VALUE", &path, text);
                         }
                     }
                 }
             }
-            (Kind::Enum { symbols: reads, default }, Kind::Enum { symbols: wrote, .. }) => {
-                self.steps += reads.len() + wrote.len();
-                let reads: BTreeSet<&String> = reads.iter().collect();
-                let missing = wrote.iter().filter(|symbol| !reads.contains(symbol));
-                // An error need not have them all.
+            (Kind::Enum { symbols: in_reader, default }, Kind::Enum { symbols: in_writer, .. }) => {
+                self.steps += in_reader.len() + in_writer.len();
+                let in_reader: BTreeSet<&String> = in_reader.iter().collect();
+                let missing = in_writer.iter().filter(|symbol| !in_reader.contains(symbol));
+                // Limit the size of the error message.
                 let missing: Vec<_> = missing.take(20).map(|symbol| format!("{symbol:.100}")).collect();
                 if default.is_none() && !missing.is_empty() {
                     let text = format!("The enum at path '{path}' lacks the symbols {}", missing.join(", "));
                     self.add("MISSING_ENUM_SYMBOLS", &format!("{path}/symbols"), text);
                 }
             }
-            (Kind::Fixed { size: reads, .. }, Kind::Fixed { size: wrote, .. }) => {
-                if reads != wrote {
-                    let text = format!("The fixed type at path '{path}' has {reads} bytes, it had {wrote}");
+            (Kind::Fixed { size: in_reader, .. }, Kind::Fixed { size: in_writer, .. }) => {
+                if in_reader != in_writer {
+                    let text = format!(
+                        "The fixed type at path '{path}' has size {in_reader} in the reader schema but \
+                         {in_writer} in the writer schema"
+                    );
                     self.add("FIXED_SIZE_MISMATCH", &format!("{path}/size"), text);
                 }
             }
             _ => {
-                let (reads, wrote) = (kind_of(&reader.kind), kind_of(&writer.kind));
-                let text =
-                    format!("The type {reads} at path '{path}' cannot read what was written as {wrote}");
+                let (in_reader, in_writer) = (kind_of(&reader.kind), kind_of(&writer.kind));
+                let text = format!(
+                    "The reader type {in_reader} at path '{path}' is incompatible with the writer type \
+                         {in_writer}"
+                );
                 self.add("TYPE_MISMATCH", path, text);
             }
         }
     }
 }
 
-/// Whether a value is read as it is, or as a wider type.
-fn is_promoted(wrote: Primitive, reads: Primitive) -> bool {
+/// Returns whether the writer's type equals the reader's type or can be promoted to it.
+fn is_promotable(in_writer: Primitive, in_reader: Primitive) -> bool {
     use Primitive::{Bytes, Double, Float, Int, Long, String};
-    wrote == reads
+    in_writer == in_reader
         || matches!(
-            (wrote, reads),
+            (in_writer, in_reader),
             (Int, Long | Float | Double)
                 | (Long, Float | Double)
                 | (Float, Double)
@@ -231,7 +245,7 @@ fn kind_of(kind: &Kind) -> &'static str {
 }
 
 impl Schema {
-    /// What kind of type it is, for messages.
+    /// Returns the Avro type name of `node`, for error messages.
     pub(crate) fn kind_name(&self, node: &Node) -> &'static str {
         match node {
             Node::Primitive { primitive, .. } => primitive.name(),

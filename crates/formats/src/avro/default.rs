@@ -1,9 +1,9 @@
-//! Whether a JSON value can be the default of a field.
+//! Validates the default values of Avro record fields.
 
 use super::schema::{Kind, Node, Primitive, Schema};
 use serde_json::Value as Json;
 
-/// Validation steps for all defaults of a schema. Nested unions of records take exponentially many.
+/// The step limit for all defaults of a schema. Nested unions of records can take exponential time.
 pub(super) const STEPS_MAX: usize = 1_000_000;
 
 /// Validates the defaults of one schema with bounded work.
@@ -21,8 +21,8 @@ impl<'s> Validator<'s> {
         self.steps > STEPS_MAX
     }
 
-    /// Returns whether `default` is a value of the type; for a union, of any branch. Returns false once the
-    /// validator is exhausted.
+    /// Returns whether `default` is a valid value for `node`. Any branch of a union may match. Returns false
+    /// once the step limit is exceeded.
     pub(super) fn fits(&mut self, node: &Node, default: &Json) -> bool {
         self.steps += 1 + default.as_str().map_or(0, |text| text.len() / 16);
         if self.is_exhausted() {
@@ -72,7 +72,7 @@ fn primitive_fits(primitive: Primitive, default: &Json) -> bool {
     }
 }
 
-/// Each character stands for the byte of its number.
+/// Returns whether `text` is a valid `bytes` default, in which each code point represents one byte.
 fn is_bytes(text: &str) -> bool {
     text.chars().all(|c| u32::from(c) <= 0xff)
 }

@@ -1,11 +1,7 @@
-//! Avro: one record a message behind Confluent's head, a zero byte and the number of its schema. Rows leave
-//! as flat records; records of any schema that is flat arrive. Never knows where schemas are kept.
+//! Avro schemas and records, following version 1.12 of the Apache Avro specification.
 //!
-//! In reading order: `schema`, schemas as text and as a tree; `normalize`, what can be written in several
-//! ways; `compatibility`, whether one reads what another wrote; `write` and `read`, records; `bytes`, what
-//! numbers look like.
-//!
-//! Source: Apache Avro's specification, 1.12.
+//! Messages use the Confluent wire format: a zero byte, a 4-byte schema ID and one record. Only flat records
+//! can be encoded and decoded, but any schema can be parsed, normalized and checked for compatibility.
 
 mod bytes;
 mod compatibility;
@@ -20,7 +16,7 @@ mod tests;
 
 pub(crate) use compatibility::incompatibilities;
 pub use compatibility::{Comparisons, Incompatibility};
-pub use normalize::without_redundancy;
+pub use normalize::normalize_schema;
 pub(crate) use read::AvroReader;
 pub use schema::Schema;
 pub(crate) use write::AvroWriter;

@@ -7,12 +7,12 @@ use super::schema::{Primitive, qualify};
 use serde_json::{Map, Value as Json};
 use std::collections::BTreeSet;
 
-/// Members that Avro gives a meaning in some types. Where they have none, its library drops them.
+/// Attributes that Avro defines for some types. The Apache library drops them from all other types.
 const RESERVED: [&str; 10] =
     ["aliases", "doc", "fields", "items", "name", "namespace", "size", "symbols", "type", "values"];
 
-/// The one JSON of a schema that was read before, and so is one.
-pub fn without_redundancy(schema: Json) -> Json {
+/// Returns the normalized form of a schema, which must already have been validated.
+pub fn normalize_schema(schema: Json) -> Json {
     Normalizer::default().schema(schema, "")
 }
 
@@ -36,7 +36,7 @@ impl Normalizer {
     }
 
     fn reference(&self, name: String, namespace: &str) -> String {
-        if Primitive::of_name(&name).is_some() {
+        if Primitive::from_name(&name).is_some() {
             return name;
         }
         let qualified = qualify(&name, namespace);
@@ -46,7 +46,7 @@ impl Normalizer {
     fn object(&mut self, mut object: Map<String, Json>, namespace: &str) -> Json {
         let kind = match object.remove("type") {
             Some(Json::String(kind)) => kind,
-            // A type in a type: only the inner one means anything.
+            // If `type` is itself a schema, the outer object is ignored.
             Some(inner) => return self.schema(inner, namespace),
             None => return Json::Object(object),
         };
@@ -67,11 +67,11 @@ impl Normalizer {
         Json::Object(object)
     }
 
-    /// A record, an enum or a fixed type: its name is the full one, and so are its aliases.
-    fn named(&mut self, kind: String, mut object: Map<String, Json>, around: &str) -> Json {
-        let given = object.remove("namespace");
-        let given = given.as_ref().and_then(Json::as_str).unwrap_or(around);
-        let name = qualify(object.get("name").and_then(Json::as_str).unwrap_or_default(), given);
+    /// Normalizes a record, enum or fixed type, fully qualifying its name and aliases.
+    fn named(&mut self, kind: String, mut object: Map<String, Json>, enclosing: &str) -> Json {
+        let declared = object.remove("namespace");
+        let declared = declared.as_ref().and_then(Json::as_str).unwrap_or(enclosing);
+        let name = qualify(object.get("name").and_then(Json::as_str).unwrap_or_default(), declared);
         let namespace = name.rsplit_once('.').map_or("", |(namespace, _)| namespace).to_owned();
         self.defined.insert(name.clone());
         let fields = match object.remove("fields") {
@@ -80,13 +80,15 @@ impl Normalizer {
             }
             _ => None,
         };
-        let own = match kind.as_str() {
+        let kind_attribute = match kind.as_str() {
             "enum" => "symbols",
             "fixed" => "size",
             _ => "",
         };
-        object.retain(|name, _| ["aliases", "doc", own].contains(&name.as_str()) || !is_reserved(name));
-        drop_unless_it_says_something(&mut object);
+        object.retain(|name, _| {
+            ["aliases", "doc", kind_attribute].contains(&name.as_str()) || !is_reserved(name)
+        });
+        remove_empty_attributes(&mut object);
         if let Some(Json::Array(aliases)) = object.get_mut("aliases") {
             for alias in aliases {
                 *alias = Json::String(qualify(alias.as_str().unwrap_or_default(), &namespace));
@@ -103,7 +105,7 @@ impl Normalizer {
         if let Some(schema) = field.remove("type") {
             field.insert("type".to_owned(), self.schema(schema, namespace));
         }
-        drop_unless_it_says_something(&mut field);
+        remove_empty_attributes(&mut field);
         let order = field.get("order").and_then(Json::as_str).map(str::to_ascii_lowercase);
         match order.as_deref() {
             Some("ascending") => drop(field.remove("order")),
@@ -118,8 +120,8 @@ fn is_reserved(name: &str) -> bool {
     RESERVED.contains(&name)
 }
 
-/// No aliases, and documentation that is no text.
-fn drop_unless_it_says_something(object: &mut Map<String, Json>) {
+/// Removes `aliases` if it is empty and `doc` if it is not a string.
+fn remove_empty_attributes(object: &mut Map<String, Json>) {
     if object.get("aliases").and_then(Json::as_array).is_some_and(Vec::is_empty) {
         object.remove("aliases");
     }
@@ -133,19 +135,19 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn plain(schema: &Json) -> Json {
-        super::super::Schema::of_json(schema).expect("a schema");
-        without_redundancy(schema.clone())
+    fn normalized(schema: &Json) -> Json {
+        super::super::Schema::from_json(schema).expect("valid schema");
+        normalize_schema(schema.clone())
     }
 
     #[track_caller]
-    fn same(one: &Json, other: &Json) {
-        assert_eq!(plain(one), plain(other));
+    fn assert_same(one: &Json, other: &Json) {
+        assert_eq!(normalized(one), normalized(other));
     }
 
     #[track_caller]
-    fn different(one: &Json, other: &Json) {
-        assert_ne!(plain(one), plain(other));
+    fn assert_different(one: &Json, other: &Json) {
+        assert_ne!(normalized(one), normalized(other));
     }
 
     fn ride(stop: Json) -> Json {
@@ -162,43 +164,46 @@ mod tests {
     }
 
     #[test]
-    fn a_namespace_may_be_written_in_any_way() {
-        let plainly = ride(stop(json!({})));
-        same(&plainly, &ride(stop(json!({ "namespace": "metro" }))));
-        same(&plainly, &ride(stop(json!({ "name": "metro.stop" }))));
-        same(
-            &plainly,
+    fn namespace_forms_are_equivalent() {
+        let base = ride(stop(json!({})));
+        assert_same(&base, &ride(stop(json!({ "namespace": "metro" }))));
+        assert_same(&base, &ride(stop(json!({ "name": "metro.stop" }))));
+        assert_same(
+            &base,
             &ride(stop(json!({ "name": "metro.stop", "namespace": "what it means is in the name" }))),
         );
-        let mut full = plainly.clone();
+        let mut full = base.clone();
         full["name"] = "metro.ride".into();
         full.as_object_mut().unwrap().remove("namespace");
-        same(&plainly, &full);
+        assert_same(&base, &full);
         full["fields"][1]["type"][1] = "metro.stop".into();
-        same(&plainly, &full);
-        different(&plainly, &ride(stop(json!({ "name": "stop", "namespace": "metro", "doc": "a gate" }))));
-        let mut elsewhere = plainly.clone();
+        assert_same(&base, &full);
+        assert_different(
+            &base,
+            &ride(stop(json!({ "name": "stop", "namespace": "metro", "doc": "a gate" }))),
+        );
+        let mut elsewhere = base.clone();
         elsewhere["namespace"] = "tram".into();
-        different(&plainly, &elsewhere);
+        assert_different(&base, &elsewhere);
     }
 
     #[test]
-    fn what_says_nothing_is_not_there() {
-        same(&json!({ "type": "int" }), &json!("int"));
-        same(&json!({ "type": { "type": "int" } }), &json!("int"));
-        same(&json!({ "type": "int", "name": "n", "doc": "of no use here" }), &json!("int"));
+    fn redundant_attributes_are_removed() {
+        assert_same(&json!({ "type": "int" }), &json!("int"));
+        assert_same(&json!({ "type": { "type": "int" } }), &json!("int"));
+        assert_same(&json!({ "type": "int", "name": "n", "doc": "of no use here" }), &json!("int"));
         let field = |field: Json| json!({ "type": "record", "name": "r", "fields": [field] });
         let bare = field(json!({ "name": "a", "type": "int" }));
-        same(
+        assert_same(
             &bare,
             &field(json!({ "name": "a", "type": { "type": "int" }, "order": "ascending", "aliases": [] })),
         );
         let aliases = |alias: &str| stop(json!({ "namespace": "metro", "aliases": [alias] }));
-        same(&aliases("halt"), &aliases("metro.halt"));
+        assert_same(&aliases("halt"), &aliases("metro.halt"));
     }
 
     #[test]
-    fn what_avro_s_library_keeps_tells_schemas_apart() {
+    fn preserved_attributes_distinguish_schemas() {
         let bare = json!({ "name": "a", "type": "int" });
         let record = |field: &Json| json!({ "type": "record", "name": "r", "fields": [field] });
         for (name, value) in [
@@ -210,15 +215,15 @@ mod tests {
         ] {
             let mut more = bare.clone();
             more[name] = value;
-            different(&record(&bare), &record(&more));
+            assert_different(&record(&bare), &record(&more));
         }
-        different(&json!({ "type": "long", "logicalType": "timestamp-micros" }), &json!("long"));
+        assert_different(&json!({ "type": "long", "logicalType": "timestamp-micros" }), &json!("long"));
         let symbols = |symbols: Json| json!({ "type": "enum", "name": "e", "symbols": symbols });
-        different(&symbols(json!(["A", "B"])), &symbols(json!(["B", "A"])));
+        assert_different(&symbols(json!(["A", "B"])), &symbols(json!(["B", "A"])));
         let mut with_default = symbols(json!(["A"]));
         with_default["default"] = "A".into();
-        different(&symbols(json!(["A"])), &with_default);
+        assert_different(&symbols(json!(["A"])), &with_default);
         let fixed = |size: u32| json!({ "type": "fixed", "name": "f", "size": size });
-        different(&fixed(1), &fixed(2));
+        assert_different(&fixed(1), &fixed(2));
     }
 }

@@ -1,6 +1,7 @@
-//! Avro records as the parameters of a procedure: by the schema they were written with, each field to the
-//! parameter of its name. Fields of other names are passed over, as readers of Avro do; a parameter without a
-//! field is left out, where it may be.
+//! Decodes Avro records into procedure parameters.
+//!
+//! Each record is decoded with its writer schema, and fields are matched to parameters by name, ignoring
+//! case. Unknown fields are skipped. A parameter with no matching field must be nullable or omittable.
 
 use super::{
     bytes::{Cursor, decimal_of},
@@ -20,25 +21,25 @@ use tollgate_schema::{
     value::{Decimal, Value},
 };
 
-/// Reads records of the schemas it was told.
+/// A record decoder for the writer schemas that have been added to it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AvroReader {
-    /// What was found wrong with a schema is said of each of its messages.
+    /// Decoding plans by schema ID. An unusable schema's error is returned for each message that uses it.
     plans: BTreeMap<u32, Result<Plan, DecodeError>>,
 }
 
-/// How the records of one schema are read.
+/// The decoding plan for one writer schema.
 #[derive(Clone, Debug)]
 struct Plan {
     steps: Arc<[Step]>,
 }
 
-/// One of the writer's fields.
+/// A field of the writer schema.
 #[derive(Clone, Debug)]
 struct Step {
     name: String,
     shape: Shape,
-    /// Position among the parameters; `None`: passed over.
+    /// The index of the matching parameter, or `None` to skip the field.
     target: Option<usize>,
 }
 
@@ -69,11 +70,11 @@ enum Item<'a> {
 }
 
 impl AvroReader {
-    pub(crate) fn learn(&mut self, id: u32, text: &str, fields: &[Field]) {
+    pub(crate) fn add_schema(&mut self, id: u32, text: &str, fields: &[Field]) {
         self.plans.insert(id, Plan::new(text, fields));
     }
 
-    /// Appends one parameter for each of `fields`, which are those that its schemas were learned for.
+    /// Appends one parameter for each of `fields`, which must be the list passed to `add_schema`.
     pub(crate) fn record(
         &self,
         value: &[u8],
@@ -81,7 +82,7 @@ impl AvroReader {
         writer: &mut ParamWriter<'_>,
     ) -> Result<(), DecodeError> {
         let [MAGIC, a, b, c, d, body @ ..] = value else {
-            let reason = "it does not begin with a zero byte and the number of a schema".to_owned();
+            let reason = "missing Confluent header: expected a zero byte and a schema ID".to_owned();
             return Err(DecodeError::Malformed { reason });
         };
         let id = u32::from_be_bytes([*a, *b, *c, *d]);
@@ -90,10 +91,12 @@ impl AvroReader {
         let items = plan.read(body, fields)?;
         for (field, item) in fields.iter().zip(items) {
             let result = match item {
-                Some(item) => item.put(field.wanted, writer),
-                None => field.wanted.left_out(writer).map_err(|_| "its schema has no such field".to_owned()),
+                Some(item) => item.put(field.target, writer),
+                None => {
+                    field.target.omitted(writer).map_err(|_| "the writer schema has no such field".to_owned())
+                }
             };
-            result.map_err(|reason| field.wrong(reason))?;
+            result.map_err(|reason| field.error(reason))?;
         }
         Ok(())
     }
@@ -101,23 +104,24 @@ impl AvroReader {
 
 impl Plan {
     fn new(text: &str, fields: &[Field]) -> Result<Plan, DecodeError> {
-        let malformed = |reason: String| DecodeError::Malformed { reason: format!("its schema: {reason}") };
+        let malformed =
+            |reason: String| DecodeError::Malformed { reason: format!("invalid writer schema: {reason}") };
         let schema = Schema::parse(text).map_err(|error| malformed(error.to_string()))?;
         let written = match &schema.root {
             Node::Named(name) => match &schema.definition(name).kind {
                 Kind::Record(fields) => fields,
-                _ => return Err(malformed("it is no record".to_owned())),
+                _ => return Err(malformed("the top-level type must be a record".to_owned())),
             },
-            _ => return Err(malformed("it is no record".to_owned())),
+            _ => return Err(malformed("the top-level type must be a record".to_owned())),
         };
         let mut steps: Vec<Step> = Vec::with_capacity(written.len());
         for field in written {
-            let target = fields.iter().position(|wanted| wanted.name.eq_ignore_ascii_case(&field.name));
+            let target = fields.iter().position(|parameter| parameter.name.eq_ignore_ascii_case(&field.name));
             if let Some(target) = target
                 && steps.iter().any(|step| step.target == Some(target))
             {
                 let Field { name, position, .. } = fields[target].clone();
-                return Err(DecodeError::Twice { name, position });
+                return Err(DecodeError::Duplicate { name, position });
             }
             let shape = shape(&schema, field).map_err(malformed)?;
             // Skipping fields that occupy no bytes would make even an empty record expensive to read.
@@ -135,7 +139,7 @@ impl Plan {
         let mut cursor = Cursor(body);
         for step in self.steps.iter() {
             let item = step.shape.read(&mut cursor).map_err(|reason| match step.target {
-                Some(target) => fields[target].wrong(reason),
+                Some(target) => fields[target].error(reason),
                 None => DecodeError::Malformed { reason: format!("field {}: {reason}", step.name) },
             })?;
             if let Some(target) = step.target {
@@ -144,7 +148,9 @@ impl Plan {
         }
         match cursor.0.len() {
             0 => Ok(items),
-            left => Err(DecodeError::Malformed { reason: format!("{left} bytes follow the record") }),
+            left => {
+                Err(DecodeError::Malformed { reason: format!("{left} unexpected bytes after the record") })
+            }
         }
     }
 }
@@ -175,7 +181,7 @@ impl Shape {
             Shape::Union(branches) => {
                 let number = cursor.long()?;
                 let branch = usize::try_from(number).ok().and_then(|number| branches.get(number));
-                branch.ok_or_else(|| format!("its union has no branch {number}"))?.read(cursor)
+                branch.ok_or_else(|| format!("union index {number} is out of range"))?.read(cursor)
             }
         }
     }
@@ -187,7 +193,7 @@ impl Leaf {
             Leaf::Primitive(Primitive::Null, _) => Item::Null,
             Leaf::Primitive(Primitive::Boolean, _) => match cursor.array::<1>()? {
                 [byte @ 0..=1] => Item::Boolean(byte == 1),
-                [byte] => return Err(format!("{byte} is no boolean")),
+                [byte] => return Err(format!("invalid boolean value {byte}")),
             },
             Leaf::Primitive(Primitive::Int, logical) => number(cursor.int()?, *logical),
             Leaf::Primitive(Primitive::Long, logical) => number(cursor.long()?, *logical),
@@ -201,7 +207,7 @@ impl Leaf {
             Leaf::Enum(symbols) => {
                 let number = cursor.int()?;
                 let symbol = usize::try_from(number).ok().and_then(|number| symbols.get(number));
-                Item::Text(symbol.ok_or_else(|| format!("its enum has no symbol {number}"))?.as_bytes())
+                Item::Text(symbol.ok_or_else(|| format!("enum index {number} is out of range"))?.as_bytes())
             }
         })
     }
@@ -226,35 +232,35 @@ fn binary(bytes: &[u8], logical: Logical) -> Item<'_> {
 }
 
 impl Item<'_> {
-    fn put(self, wanted: ParameterTarget, writer: &mut ParamWriter<'_>) -> Result<(), String> {
-        let out_of_range = || format!("it is out of range for {}", wanted.parameter_type);
+    fn put(self, parameter: ParameterTarget, writer: &mut ParamWriter<'_>) -> Result<(), String> {
+        let out_of_range = || format!("value is out of range for {}", parameter.parameter_type);
         match self {
-            Item::Null => wanted.null(writer),
-            Item::Number(number) if wanted.parameter_type == Type::Timestamp => {
-                wanted.timestamp(number, writer)
+            Item::Null => parameter.null(writer),
+            Item::Number(number) if parameter.parameter_type == Type::Timestamp => {
+                parameter.timestamp(number, writer)
             }
-            Item::Number(number) => wanted.integer(number, writer),
-            // To an integer goes the number as it was written: its unit is the procedure's to know.
-            Item::Timestamp { written, .. } if wanted.parameter_type.is_integer() => {
-                wanted.integer(written, writer)
+            Item::Number(number) => parameter.integer(number, writer),
+            // An integer parameter receives the raw value, without unit conversion.
+            Item::Timestamp { written, .. } if parameter.parameter_type.is_integer() => {
+                parameter.integer(written, writer)
             }
-            Item::Timestamp { micros, .. } => wanted.timestamp(micros.ok_or_else(out_of_range)?, writer),
-            Item::Float(number) if number.is_finite() || wanted.parameter_type == Type::Float => {
-                wanted.converted(&Value::Float(number), writer)
+            Item::Timestamp { micros, .. } => parameter.timestamp(micros.ok_or_else(out_of_range)?, writer),
+            Item::Float(number) if number.is_finite() || parameter.parameter_type == Type::Float => {
+                parameter.converted(&Value::Float(number), writer)
             }
-            Item::Float(number) => Err(format!("{number} can't be read as {}", wanted.parameter_type)),
+            Item::Float(number) => Err(format!("cannot convert {number} to {}", parameter.parameter_type)),
             Item::Decimal(number) => {
-                wanted.converted(&Value::Decimal(number.ok_or_else(out_of_range)?), writer)
+                parameter.converted(&Value::Decimal(number.ok_or_else(out_of_range)?), writer)
             }
-            Item::Boolean(yes) if wanted.parameter_type.is_integer() => {
-                wanted.integer(i64::from(yes), writer)
+            Item::Boolean(value) if parameter.parameter_type.is_integer() => {
+                parameter.integer(i64::from(value), writer)
             }
-            Item::Boolean(_) => Err(format!("a boolean does not convert to {}", wanted.parameter_type)),
-            Item::Text(bytes) => match wanted.parameter_type {
-                Type::Varchar { .. } => wanted.varchar(utf8(bytes)?, writer),
-                _ => wanted.text(bytes, writer),
+            Item::Boolean(_) => Err(format!("cannot convert a boolean to {}", parameter.parameter_type)),
+            Item::Text(bytes) => match parameter.parameter_type {
+                Type::Varchar { .. } => parameter.varchar(utf8(bytes)?, writer),
+                _ => parameter.text(bytes, writer),
             },
-            Item::Binary(bytes) => wanted.binary(bytes, writer),
+            Item::Binary(bytes) => parameter.binary(bytes, writer),
         }
     }
 }

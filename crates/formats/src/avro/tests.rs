@@ -1,4 +1,4 @@
-//! Records there and back, schemas of others, and what resolution allows.
+//! Tests of Avro round trips, type conversions, schema validation and compatibility checks.
 
 use super::{super::tests::*, *};
 use crate::{DecodeError, Decoder, Encoder};
@@ -12,7 +12,7 @@ use tollgate_schema::{
 const ID: u32 = 70_000;
 
 #[test]
-fn rows_there_and_back() {
+fn rows_round_trip() {
     let table = table(EVERY_TYPE);
     let options = options(&[("topic.format", "avro"), ("config.avro.namespace", "com.example")]);
     let mut encoder = Encoder::new(&table, &[], &options).unwrap();
@@ -26,14 +26,14 @@ fn rows_there_and_back() {
         assert_eq!(message[..5], [0, 0, 1, 0x11, 0x70]);
         if round == 0 {
             assert_eq!(decoded(&decoder, None, Some(&message)), Err(DecodeError::UnknownSchema { id: ID }));
-            decoder.learn_schema(ID, encoder.value_schema().unwrap());
+            decoder.add_schema(ID, encoder.value_schema().unwrap());
         }
         assert_eq!(decoded(&decoder, None, Some(&message)).unwrap(), values);
     }
 }
 
 #[test]
-fn the_schema_of_a_stream() {
+fn generates_schema_for_stream() {
     let table = table(
         "CREATE STREAM trips PARTITION ON COLUMN b (a VARCHAR(9), b INTEGER NOT NULL, c TIMESTAMP NOT NULL);",
     );
@@ -47,25 +47,25 @@ fn the_schema_of_a_stream() {
     let row = row(&table, &[Value::Null, Value::Integer(-1), Value::Timestamp(-1)]);
     let mut value = Vec::new();
     encoder.value(row.as_ref(), &mut value);
-    assert_eq!(value, [0, 0, 0, 0, 0, 0, 1, 1], "a moment before 1970 is cut off towards the past");
+    assert_eq!(value, [0, 0, 0, 0, 0, 0, 1, 1], "negative timestamps must round down");
     let mut key = Vec::new();
     assert!(encoder.key(row.as_ref(), &mut key));
     assert_eq!(key, [0, 0, 0, 0, 0, 1, 0]);
 }
 
-/// One parameter `p` read from one field of this type and these bytes.
+/// Decodes `bytes` as a single field of `field_type` into a parameter `p` of type `target`.
 #[track_caller]
-fn check(field_type: &str, bytes: &[u8], wanted: Type, expected: Result<Value, &str>) {
-    let mut decoder = Decoder::new(&[parameter("p", wanted)], &options(&[("topic.format", "avro")])).unwrap();
+fn check(field_type: &str, bytes: &[u8], target: Type, expected: Result<Value, &str>) {
+    let mut decoder = Decoder::new(&[parameter("p", target)], &options(&[("topic.format", "avro")])).unwrap();
     let schema = format!(r#"{{"type":"record","name":"r","fields":[{{"name":"P","type":{field_type}}}]}}"#);
-    decoder.learn_schema(1, &schema);
+    decoder.add_schema(1, &schema);
     let message = [&[0, 0, 0, 0, 1], bytes].concat();
     let read = decoded(&decoder, None, Some(&message)).map(|mut values| values.remove(0));
     assert_eq!(read.map_err(|error| error.to_string()), expected.map_err(str::to_owned), "{field_type}");
 }
 
 #[test]
-fn types_of_others() {
+fn converts_avro_types_to_parameter_types() {
     let millis = r#"{"type":"long","logicalType":"timestamp-millis"}"#;
     check("\"int\"", &[4], Type::BigInt, Ok(Value::BigInt(2)));
     check("\"long\"", &[3], Type::TinyInt, Ok(Value::TinyInt(-2)));
@@ -97,30 +97,35 @@ fn types_of_others() {
 }
 
 #[test]
-fn what_is_wrong() {
+fn invalid_records_report_errors() {
     let name = "parameter p (position 0): ";
     let err = |reason: &str| format!("{name}{reason}");
-    check("\"double\"", &1.5f64.to_le_bytes(), Type::Integer, Err(&err("'1.5' can't be read as INTEGER")));
+    check("\"double\"", &1.5f64.to_le_bytes(), Type::Integer, Err(&err("cannot convert '1.5' to INTEGER")));
     check(
         "\"long\"",
         &[0x80, 0x80, 0x80, 0x80, 0x20],
         Type::Integer,
         Err(&err("4294967296 is out of range for INTEGER")),
     );
-    check("\"int\"", &[0x80], Type::Integer, Err(&err("the bytes end within a number")));
-    check("\"int\"", &[0xff; 10], Type::Integer, Err(&err("a number of more than 64 bits")));
-    check("\"string\"", &[200, 1, 1], VARCHAR_DEFAULT, Err(&err("100 bytes are needed, 1 are left")));
-    check("\"string\"", &[1], VARCHAR_DEFAULT, Err(&err("-1 is no length")));
-    check("\"string\"", &[2, 0xff], VARCHAR_DEFAULT, Err(&err("not valid UTF-8 from byte 0 on")));
+    check("\"int\"", &[0x80], Type::Integer, Err(&err("truncated varint")));
+    check("\"int\"", &[0xff; 10], Type::Integer, Err(&err("varint exceeds 64 bits")));
+    check(
+        "\"string\"",
+        &[200, 1, 1],
+        VARCHAR_DEFAULT,
+        Err(&err("unexpected end of input: need 100 bytes, found 1")),
+    );
+    check("\"string\"", &[1], VARCHAR_DEFAULT, Err(&err("invalid length -1")));
+    check("\"string\"", &[2, 0xff], VARCHAR_DEFAULT, Err(&err("invalid UTF-8 at byte 0")));
     check("[\"null\",\"int\"]", &[0], Type::Integer, Err(&err("must not be NULL")));
-    check("[\"null\",\"int\"]", &[4], Type::Integer, Err(&err("its union has no branch 2")));
-    check("\"boolean\"", &[2], Type::TinyInt, Err(&err("2 is no boolean")));
-    check("\"int\"", &[2, 0], Type::Integer, Err("value: 1 bytes follow the record"));
+    check("[\"null\",\"int\"]", &[4], Type::Integer, Err(&err("union index 2 is out of range")));
+    check("\"boolean\"", &[2], Type::TinyInt, Err(&err("invalid boolean value 2")));
+    check("\"int\"", &[2, 0], Type::Integer, Err("value: 1 unexpected bytes after the record"));
     check(
         r#"{"type":"array","items":"int"}"#,
         &[0],
         Type::Integer,
-        Err("value: its schema: field P: array is not supported"),
+        Err("value: invalid writer schema: field P: array is not supported"),
     );
 }
 
@@ -130,50 +135,50 @@ fn fields_are_found_by_name() {
         [parameter("a", Type::Integer), Parameter { nullable: true, ..parameter("b", Type::Integer) }];
     let mut decoder = Decoder::new(&parameters, &options(&[("topic.format", "avro")])).unwrap();
     let schema = |fields: &str| format!(r#"{{"type":"record","name":"r","fields":[{fields}]}}"#);
-    decoder.learn_schema(
+    decoder.add_schema(
         1,
         &schema(r#"{"name":"B","type":"int"},{"name":"x","type":"string"},{"name":"A","type":"int"}"#),
     );
-    decoder.learn_schema(2, &schema(r#"{"name":"A","type":"int"}"#));
-    decoder.learn_schema(3, &schema(r#"{"name":"b","type":"int"}"#));
-    decoder.learn_schema(4, &schema(r#"{"name":"a","type":"int"},{"name":"A","type":"int"}"#));
+    decoder.add_schema(2, &schema(r#"{"name":"A","type":"int"}"#));
+    decoder.add_schema(3, &schema(r#"{"name":"b","type":"int"}"#));
+    decoder.add_schema(4, &schema(r#"{"name":"a","type":"int"},{"name":"A","type":"int"}"#));
     let check = |message: &[u8], expected: Result<Vec<Value>, &str>| {
         let read = decoded(&decoder, None, Some(message)).map_err(|error| error.to_string());
         assert_eq!(read, expected.map_err(str::to_owned));
     };
     check(&[0, 0, 0, 0, 1, 2, 2, b'?', 4], Ok(vec![Value::Integer(2), Value::Integer(1)]));
     check(&[0, 0, 0, 0, 2, 2], Ok(vec![Value::Integer(1), Value::Null]));
-    check(&[0, 0, 0, 0, 3, 2], Err("parameter a (position 0): its schema has no such field"));
-    check(&[0, 0, 0, 0, 4, 2, 2], Err("value: parameter a (position 0) is given twice"));
-    check(&[0, 0, 0, 0, 1, 2, 9, b'?', 4], Err("value: field x: -5 is no length"));
-    check(&[0, 0, 0, 0, 5], Err("value: its schema, number 5, is not known"));
-    check(&[1, 0, 0, 0, 5], Err("value: it does not begin with a zero byte and the number of a schema"));
-    check(b"{}", Err("value: it does not begin with a zero byte and the number of a schema"));
+    check(&[0, 0, 0, 0, 3, 2], Err("parameter a (position 0): the writer schema has no such field"));
+    check(&[0, 0, 0, 0, 4, 2, 2], Err("value: parameter a (position 0) is specified more than once"));
+    check(&[0, 0, 0, 0, 1, 2, 9, b'?', 4], Err("value: field x: invalid length -5"));
+    check(&[0, 0, 0, 0, 5], Err("value: unknown schema ID 5"));
+    check(&[1, 0, 0, 0, 5], Err("value: missing Confluent header: expected a zero byte and a schema ID"));
+    check(b"{}", Err("value: missing Confluent header: expected a zero byte and a schema ID"));
 }
 
 #[test]
-fn texts_that_are_no_schemas() {
+fn invalid_schemas_report_errors() {
     let check =
         |text: &str, expected: &str| assert_eq!(Schema::parse(text).unwrap_err().to_string(), expected);
-    check("7", "schema: 7 is no schema");
-    check("\"missing\"", "schema: there is no type \"missing\"");
-    check(r#"{"type":"record","name":"r"}"#, "r: its \"fields\" are missing");
-    check(r#"{"type":"record","name":"1","fields":[]}"#, "schema: \"1\" is no name");
+    check("7", "schema: expected a string, array or object, found 7");
+    check("\"missing\"", "schema: unknown type \"missing\"");
+    check(r#"{"type":"record","name":"r"}"#, "r: missing attribute \"fields\"");
+    check(r#"{"type":"record","name":"1","fields":[]}"#, "schema: invalid name \"1\"");
     check(
         r#"{"type":"record","name":"r","fields":[{"name":"a","type":"int"},{"name":"a","type":"int"}]}"#,
-        "r: there are two fields \"a\"",
+        "r: duplicate field \"a\"",
     );
     check(
         r#"{"type":"record","name":"r","fields":[{"name":"a","type":"int","default":"x"}]}"#,
-        "r.a: the default \"x\" is not of the field's type",
+        "r.a: default value \"x\" does not match the field's type",
     );
-    check(r#"["int",["null"]]"#, "schema, branch 1: a union directly in a union");
-    check(r#"["int","int"]"#, "schema, branch 1: the union has that type already");
+    check(r#"["int",["null"]]"#, "schema, branch 1: a union cannot directly contain another union");
+    check(r#"["int","int"]"#, "schema, branch 1: duplicate type in union");
     assert!(matches!(Schema::parse("{"), Err(super::schema::SchemaError::Json(_))));
 }
 
 #[test]
-fn what_a_schema_can_read() {
+fn compatibility_follows_schema_resolution() {
     let record = |fields: &str| {
         Schema::parse(&format!(r#"{{"type":"record","name":"r","fields":[{fields}]}}"#)).unwrap()
     };
@@ -213,7 +218,7 @@ fn mutated_records_and_schemas() {
     let encoder = Encoder::new(&table, &[], &options).unwrap();
     let schema = encoder.value_schema().unwrap().to_owned();
     let mut decoder = Decoder::new(&parameters_of(&table), &options).unwrap();
-    decoder.learn_schema(0, &schema);
+    decoder.add_schema(0, &schema);
     let mut random = SmallRng::seed_from_u64(32);
     for _ in 0..4_000 {
         let mut message = Vec::new();
@@ -235,9 +240,9 @@ fn mutated_records_and_schemas() {
     }
 }
 
-/// A chain of records of which each has the one before, and a pyramid of unions that differ at the bottom.
+/// Compares a long chain of nested records, and nested unions that differ only at the deepest level.
 #[test]
-fn types_too_many_to_compare_end_soon() {
+fn comparison_of_complex_schemas_terminates() {
     let record =
         |name: &str, fields: &str| format!(r#"{{"type":"record","name":"{name}","fields":[{fields}]}}"#);
     let chain = |bottom: &str| {
@@ -251,7 +256,10 @@ fn types_too_many_to_compare_end_soon() {
         }
         Schema::parse(&record("top", &fields)).unwrap()
     };
-    assert!(incompatibilities(&chain("int"), &chain("int")).is_empty(), "each is seen before the next");
+    assert!(
+        incompatibilities(&chain("int"), &chain("int")).is_empty(),
+        "visited types must not add to the depth"
+    );
     let pyramid = |bottom: &str| {
         let mut fields = String::new();
         for number in 0..60 {
@@ -262,7 +270,7 @@ fn types_too_many_to_compare_end_soon() {
                 };
                 record(&format!("{side}.R{number}"), &format!(r#"{{"name":"x","type":{x}}}"#))
             };
-            // The highest comes first for whoever compares, the lowest for whoever reads the names.
+            // Types must be defined before use, so the deepest level comes first.
             fields += &format!(
                 r#"{{"name":"f{number}","default":null,"type":["null",{},{}]}},"#,
                 of_level("a"),
@@ -279,7 +287,7 @@ fn types_too_many_to_compare_end_soon() {
 fn comparisons_of_one_request_share_a_work_limit() {
     let symbols = Vec::from_iter((0..20_000).map(|number| format!("s{number}")));
     let schema =
-        Schema::of_json(&serde_json::json!({ "type": "enum", "name": "e", "symbols": symbols })).unwrap();
+        Schema::from_json(&serde_json::json!({ "type": "enum", "name": "e", "symbols": symbols })).unwrap();
     let mut work = super::Comparisons::default();
     assert!(work.incompatibilities(&schema, &schema).is_empty());
     let first = (0..1000).find_map(|_| work.incompatibilities(&schema, &schema).pop());

@@ -1,6 +1,6 @@
-//! A row as an Avro record, and the schema that says so.
+//! Encodes rows as Avro records and generates their schema.
 //!
-//! | column | schema |
+//! | Column type | Avro type |
 //! |---|---|
 //! | TINYINT, SMALLINT, INTEGER | `int` |
 //! | BIGINT | `long` |
@@ -10,11 +10,11 @@
 //! | VARBINARY | `bytes` |
 //! | TIMESTAMP | `long`, logical type `timestamp-micros` or `timestamp-millis` |
 //!
-//! A column that may be NULL is a union of `null` and its type, null by default.
+//! A nullable column becomes a union of `null` and its type, with a default of null.
 
 use super::{
     bytes::{put_bytes, put_decimal, put_long},
-    schema::is_name,
+    schema::is_valid_name,
 };
 use crate::{
     cells::{Cell, Cells, Column},
@@ -23,13 +23,12 @@ use crate::{
 };
 use tollgate_schema::types::Type;
 
-/// What a message begins with, before the number of its schema.
+/// The first byte of the Confluent wire format, which is followed by the schema ID.
 pub(super) const MAGIC: u8 = 0;
 
-/// Microseconds of a millisecond.
 pub(super) const MICROS_PER_MILLI: i64 = 1000;
 
-/// Writes records of one schema.
+/// A record encoder for one schema.
 #[derive(Clone, Debug)]
 pub(crate) struct AvroWriter {
     schema: String,
@@ -38,15 +37,15 @@ pub(crate) struct AvroWriter {
 }
 
 impl AvroWriter {
-    /// `name`: of the record.
+    /// Creates a writer for a record type called `name`. Fails if that or a column name is not valid in Avro.
     pub(crate) fn new(
         name: &str,
         columns: &[Column],
         options: &AvroOptions,
     ) -> Result<AvroWriter, FormatError> {
         let names = std::iter::once(name).chain(columns.iter().map(|column| column.name.as_str()));
-        if let Some(wrong) = names.into_iter().find(|name| !is_name(name)) {
-            return Err(FormatError::Schema(format!("{wrong:?} is no name in Avro")));
+        if let Some(invalid) = names.into_iter().find(|name| !is_valid_name(name)) {
+            return Err(FormatError::Schema(format!("{invalid:?} is not a valid Avro name")));
         }
         let namespace =
             options.namespace.as_ref().map_or_else(String::new, |text| format!("\"namespace\":\"{text}\","));
@@ -64,13 +63,13 @@ impl AvroWriter {
         self.schema_id = id;
     }
 
-    /// The columns are those it was made for, the row is one of their table.
+    /// Appends one message. `columns` must be the list passed to `new`, and `cells` a row of the same table.
     pub(crate) fn record(&self, columns: &[Column], mut cells: Cells<'_>, out: &mut Vec<u8>) {
         out.push(MAGIC);
         out.extend_from_slice(&self.schema_id.to_be_bytes());
         for column in columns {
             let cell = cells.read(column);
-            // The branch of the union: null is the first.
+            // A nullable value starts with its union index, which is 0 for null.
             match (column.nullable, cell) {
                 (true, Cell::Null) => {
                     put_long(0, out);
@@ -85,7 +84,7 @@ impl AvroWriter {
 
     fn put(&self, cell: Cell<'_>, out: &mut Vec<u8>) {
         match cell {
-            // No NULL is ever in a column that is NOT NULL.
+            // This cannot occur, because the caller handles NULL in nullable columns.
             Cell::Null => {}
             Cell::Integer(number) => put_long(number, out),
             Cell::Float(number) => out.extend_from_slice(&number.to_le_bytes()),
@@ -101,11 +100,11 @@ impl AvroWriter {
 
 fn field(column: &Column, timestamp: AvroTimestamp) -> String {
     let name = &column.name;
-    let of_type = type_of(column.column_type, timestamp);
+    let avro_type = type_of(column.column_type, timestamp);
     if column.nullable {
-        return format!("{{\"name\":\"{name}\",\"type\":[\"null\",{of_type}],\"default\":null}}");
+        return format!("{{\"name\":\"{name}\",\"type\":[\"null\",{avro_type}],\"default\":null}}");
     }
-    format!("{{\"name\":\"{name}\",\"type\":{of_type}}}")
+    format!("{{\"name\":\"{name}\",\"type\":{avro_type}}}")
 }
 
 fn type_of(column_type: Type, timestamp: AvroTimestamp) -> &'static str {

@@ -1,5 +1,5 @@
-//! Arrow's IPC stream: a message with the schema, one for each batch, and an end. The numbers of slots and
-//! types are those of Arrow's `Message.fbs` and `Schema.fbs`. Never knows: how a stream is read.
+//! Writes the Arrow IPC stream format: a schema message, one message per record batch, and an end marker.
+//! Field indexes and type codes come from Arrow's `Message.fbs` and `Schema.fbs`.
 
 use super::batch::{ColumnValues, DECIMAL_DIGITS, Field, FieldType};
 use flatbuffers::{FlatBufferBuilder, TableFinishedWIPOffset, VOffsetT, Vector, WIPOffset};
@@ -12,7 +12,7 @@ use tollgate_schema::value::decimal::DECIMAL_SCALE;
 type Table = WIPOffset<TableFinishedWIPOffset>;
 
 const CONTINUATION: [u8; 4] = [0xff; 4];
-/// Each message and each buffer begins at a multiple of it.
+/// The alignment of messages and buffers, in bytes.
 const ALIGNMENT: usize = 8;
 const METADATA_VERSION_5: i16 = 4;
 const SCHEMA_MESSAGE: u8 = 1;
@@ -30,7 +30,7 @@ const DOUBLE_PRECISION: i16 = 2;
 const DAY_UNIT: i16 = 0;
 const MICROSECOND_UNIT: i16 = 2;
 
-/// Where a table's field of that number is noted.
+/// Returns the FlatBuffers vtable offset of the field with the given index.
 const fn slot(number: VOffsetT) -> VOffsetT {
     4 + 2 * number
 }
@@ -110,17 +110,17 @@ pub(super) fn write_batch(columns: &[ColumnValues], rows: usize, out: &mut dyn W
             _ => column.bytes.as_slice().into(),
         });
     }
-    let (mut places, mut offset) = (Vec::new(), 0);
+    let (mut extents, mut offset) = (Vec::new(), 0);
     for buffer in &buffers {
-        places.push((offset, buffer.len()));
+        extents.push((offset, buffer.len()));
         offset += buffer.len().next_multiple_of(ALIGNMENT);
     }
     let mut builder = FlatBufferBuilder::new();
-    let (nodes, places) = (pairs(&mut builder, &nodes), pairs(&mut builder, &places));
+    let (nodes, extents) = (pairs(&mut builder, &nodes), pairs(&mut builder, &extents));
     let batch = builder.start_table();
     builder.push_slot_always(slot(0), rows as i64);
     builder.push_slot_always(slot(1), nodes);
-    builder.push_slot_always(slot(2), places);
+    builder.push_slot_always(slot(2), extents);
     let batch = builder.end_table(batch);
     write_message(builder, RECORD_BATCH_MESSAGE, batch, &buffers, out)
 }
@@ -135,7 +135,8 @@ fn bitmap<T>(items: &[T], is_set: impl Fn(&T) -> bool) -> Vec<u8> {
     items.chunks(8).map(byte).collect()
 }
 
-/// A vector of structs of two numbers, as `FieldNode` and `Buffer` are. A builder writes from the back.
+/// Builds a vector of two-`i64` structs, such as `FieldNode` or `Buffer`. FlatBuffers are built back to
+/// front.
 fn pairs<'a>(builder: &mut FlatBufferBuilder<'a>, pairs: &[(usize, usize)]) -> WIPOffset<Vector<'a, i64>> {
     builder.start_vector::<i64>(2 * pairs.len());
     for &(first, second) in pairs.iter().rev() {

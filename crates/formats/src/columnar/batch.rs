@@ -1,4 +1,4 @@
-//! Some rows, kept column by column in Arrow's layout. Never knows: a file's format, where rows come from.
+//! Column buffers for a batch of rows, in Arrow's memory layout. Both the Arrow and Parquet writers use them.
 
 use super::ColumnarError;
 use crate::cells::Cell;
@@ -11,7 +11,7 @@ pub struct Field {
     pub field_type: FieldType,
 }
 
-/// The types that Parquet and Arrow both have, as far as ours need them.
+/// A column type that both Parquet and Arrow support.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FieldType {
     Boolean,
@@ -20,7 +20,7 @@ pub enum FieldType {
     Integer,
     BigInt,
     Float,
-    /// [`DECIMAL_DIGITS`] digits, 12 of them after the point.
+    /// A decimal with precision 38 and scale 12.
     Decimal,
     /// Microseconds since 1970, in UTC.
     Timestamp,
@@ -55,7 +55,7 @@ impl From<Type> for FieldType {
 }
 
 impl FieldType {
-    /// The bytes of one value in [`ColumnValues::bytes`]; `None` where they vary.
+    /// Returns the size of one value in [`ColumnValues::bytes`], or `None` for variable-width types.
     pub(super) fn width(self) -> Option<usize> {
         match self {
             FieldType::Boolean | FieldType::TinyInt => Some(1),
@@ -72,11 +72,11 @@ impl FieldType {
 #[derive(Debug)]
 pub(super) struct ColumnValues {
     pub(super) field: Field,
-    /// For each row, whether it has a value.
+    /// Whether the value in each row is non-NULL.
     pub(super) is_present: Vec<bool>,
-    /// The values, little endian. A NULL of a fixed width takes its room, too.
+    /// The values, in little-endian order. Fixed-width NULLs are stored as zeros.
     pub(super) bytes: Vec<u8>,
-    /// For a text or bytes: 0, and then where each row's value ends.
+    /// For variable-width types, 0 followed by the end offset of each value.
     pub(super) offsets: Vec<i32>,
 }
 
@@ -91,7 +91,7 @@ impl ColumnValues {
         self.offsets.truncate(1);
     }
 
-    /// Adds a row's value. A boolean comes as 0 or 1, a date as its number of days.
+    /// Appends a value. Booleans are passed as 0 or 1, and dates as days since 1970.
     #[inline]
     pub(super) fn push(&mut self, cell: Cell<'_>) -> Result<(), ColumnarError> {
         use FieldType as To;
@@ -115,7 +115,9 @@ impl ColumnValues {
                 Some(width) => self.bytes.resize(self.bytes.len() + width, 0),
                 None => self.put_variable(&[])?,
             },
-            (field_type, _) => return Err(self.error(format!("a value is not of its type, {field_type:?}"))),
+            (field_type, _) => {
+                return Err(self.error(format!("value does not match the column type {field_type:?}")));
+            }
         }
         self.is_present.push(!matches!(cell, Cell::Null));
         Ok(())
@@ -136,7 +138,8 @@ impl ColumnValues {
 
     #[inline]
     fn narrow<N: TryFrom<i64>>(&self, number: i64) -> Result<N, ColumnarError> {
-        N::try_from(number).map_err(|_| self.error(format!("{number} is no {:?}", self.field.field_type)))
+        N::try_from(number)
+            .map_err(|_| self.error(format!("{number} is out of range for {:?}", self.field.field_type)))
     }
 
     #[cold]

@@ -1,8 +1,8 @@
-//! The rows of a Parquet file as values, whichever program wrote it. A boolean becomes a TINYINT, a date a
-//! TIMESTAMP, a UUID its text; nested columns are refused.
+//! Reads rows from Parquet files. Booleans become TINYINT, dates become TIMESTAMP, and UUIDs become strings.
+//! Nested columns are rejected.
 //!
-//! Only commands use it, for files that their user names: the library reserves the memory that a file asks
-//! for, so a server must not read a stranger's file with it. Never knows: tables.
+//! This is for CLI commands only. The `parquet` crate allocates as much memory as a file's metadata
+//! specifies, so the server must not use it on untrusted files.
 
 use super::ColumnarError;
 use parquet::{
@@ -24,17 +24,17 @@ use tollgate_schema::{
     value::{Decimal, Value, decimal::DECIMAL_SCALE, timestamp::MICROS_PER_DAY},
 };
 
-/// So many rows are decoded at once.
+/// The number of rows decoded at a time.
 const CHUNK_ROWS: usize = 1024;
 
-/// Gives the rows in the file's order. After an error it gives no more.
+/// An iterator over the rows of a Parquet file. It ends after the first error.
 pub struct ParquetReader {
     file: Box<dyn FileReader>,
     columns: Vec<(String, Type)>,
-    meanings: Vec<ColumnInterpretation>,
+    interpretations: Vec<ColumnInterpretation>,
     next_group: usize,
     readers: Vec<ColumnReader>,
-    /// For each column, the values that are decoded and not given yet.
+    /// The decoded values of each column that have not been returned yet.
     chunk: Vec<vec::IntoIter<Value>>,
     has_failed: bool,
 }
@@ -57,32 +57,39 @@ enum ColumnInterpretation {
 }
 
 impl ParquetReader {
-    /// `source`: a `File`, or `Bytes`.
+    /// Opens a Parquet file from a `File` or `Bytes`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the metadata is corrupt or a column has an unsupported type.
     pub fn open(source: impl ChunkReader + 'static) -> Result<ParquetReader, ColumnarError> {
-        let file = guarded(|| Ok(SerializedFileReader::new(source)?))?;
+        let file = catch_corruption(|| Ok(SerializedFileReader::new(source)?))?;
         let schema = file.metadata().file_metadata().schema_descr();
-        let (mut columns, mut meanings) = (Vec::new(), Vec::new());
+        let (mut columns, mut interpretations) = (Vec::new(), Vec::new());
         for field in schema.root_schema().get_fields() {
             if field.is_group() || field.get_basic_info().repetition() == Repetition::REPEATED {
-                return Err(refusal(field.name(), "it is nested; write its parts as columns, or it as JSON"));
+                return Err(column_error(
+                    field.name(),
+                    "nested columns are not supported; flatten the column or encode it as JSON",
+                ));
             }
         }
         for column in schema.columns() {
-            let meaning = meaning(column)?;
-            columns.push((column.name().to_string(), column_type(column.physical_type(), meaning)));
-            meanings.push(meaning);
+            let interpretation = interpretation(column)?;
+            columns.push((column.name().to_string(), column_type(column.physical_type(), interpretation)));
+            interpretations.push(interpretation);
         }
         let (readers, chunk) = (Vec::new(), Vec::new());
         let file = Box::new(file);
-        Ok(ParquetReader { file, columns, meanings, next_group: 0, readers, chunk, has_failed: false })
+        Ok(ParquetReader { file, columns, interpretations, next_group: 0, readers, chunk, has_failed: false })
     }
 
-    /// The names as the file spells them, and the types of the values that are given.
+    /// Returns the name of each column and the type that its values are converted to.
     pub fn columns(&self) -> &[(String, Type)] {
         &self.columns
     }
 
-    /// How many rows the file says that it has.
+    /// Returns the row count from the file's metadata.
     pub fn row_count(&self) -> u64 {
         self.file.metadata().file_metadata().num_rows().try_into().unwrap_or(0)
     }
@@ -91,14 +98,14 @@ impl ParquetReader {
         loop {
             let rows = self.chunk.first().map_or(0, ExactSizeIterator::len);
             if self.chunk.iter().any(|values| values.len() != rows) {
-                return Err(ColumnarError::Damage("its columns differ in length".to_string()));
+                return Err(ColumnarError::Corrupt("columns have different lengths".to_string()));
             }
             if rows > 0 {
                 return Ok(self.chunk.iter_mut().map(Iterator::next).collect());
             }
             self.chunk.clear();
             for (position, reader) in self.readers.iter_mut().enumerate() {
-                let values = read_chunk(reader, self.meanings[position], &self.columns[position].0)?;
+                let values = read_chunk(reader, self.interpretations[position], &self.columns[position].0)?;
                 self.chunk.push(values.into_iter());
             }
             if self.chunk.iter().all(|values| values.len() == 0) {
@@ -121,27 +128,28 @@ impl Iterator for ParquetReader {
         if self.has_failed {
             return None;
         }
-        let row = guarded(|| self.next_row());
+        let row = catch_corruption(|| self.next_row());
         self.has_failed = row.is_err();
         row.transpose()
     }
 }
 
-/// The library panics at some kinds of damage.
-fn guarded<T>(read: impl FnOnce() -> Result<T, ColumnarError>) -> Result<T, ColumnarError> {
+/// Converts Parquet errors and panics to `Corrupt`. The `parquet` crate panics on some corrupt files.
+fn catch_corruption<T>(read: impl FnOnce() -> Result<T, ColumnarError>) -> Result<T, ColumnarError> {
     match catch_unwind(AssertUnwindSafe(read)) {
-        Ok(Err(ColumnarError::Parquet(error))) => Err(ColumnarError::Damage(error.to_string())),
+        Ok(Err(ColumnarError::Parquet(error))) => Err(ColumnarError::Corrupt(error.to_string())),
         Ok(outcome) => outcome,
-        Err(_) => Err(ColumnarError::Damage("its parts contradict each other".to_string())),
+        Err(_) => Err(ColumnarError::Corrupt("inconsistent file structure".to_string())),
     }
 }
 
-fn refusal(name: &str, reason: &str) -> ColumnarError {
+fn column_error(name: &str, reason: &str) -> ColumnarError {
     ColumnarError::Column { name: name.to_string(), reason: reason.to_string() }
 }
 
-/// Old writers give only the converted type; the library derives it from the logical one where there is one.
-fn meaning(column: &ColumnDescriptor) -> Result<ColumnInterpretation, ColumnarError> {
+/// Determines how to interpret a column. This mostly uses the legacy converted type, because old writers set
+/// nothing else and the library derives it from the logical type for newer files.
+fn interpretation(column: &ColumnDescriptor) -> Result<ColumnInterpretation, ColumnarError> {
     use ConvertedType as C;
     Ok(match (column.logical_type_ref(), column.converted_type()) {
         (Some(LogicalType::Timestamp(time)), _) => match time.unit {
@@ -152,9 +160,9 @@ fn meaning(column: &ColumnDescriptor) -> Result<ColumnInterpretation, ColumnarEr
         (Some(LogicalType::Uuid), _) => ColumnInterpretation::Uuid,
         (Some(LogicalType::Time(_) | LogicalType::Float16), _)
         | (_, C::TIME_MILLIS | C::TIME_MICROS | C::INTERVAL) => {
-            return Err(refusal(
+            return Err(column_error(
                 column.name(),
-                "no column here has its type; write it as a number or a text",
+                "unsupported Parquet type; convert the column to a number or a string",
             ));
         }
         (_, C::TIMESTAMP_MILLIS) => ColumnInterpretation::Time { unit_us: 1000 },
@@ -167,9 +175,10 @@ fn meaning(column: &ColumnDescriptor) -> Result<ColumnInterpretation, ColumnarEr
     })
 }
 
-/// Every integer is a BIGINT: the smallest number of a narrower type would be that type's NULL.
-fn column_type(physical: Physical, meaning: ColumnInterpretation) -> Type {
-    match (physical, meaning) {
+/// Maps a Parquet type to a column type. All integers become BIGINT, because the minimum value of a narrower
+/// type would be read as NULL.
+fn column_type(physical: Physical, interpretation: ColumnInterpretation) -> Type {
+    match (physical, interpretation) {
         (_, ColumnInterpretation::Decimal { .. }) => Type::Decimal,
         (Physical::INT96, _) | (_, ColumnInterpretation::Time { .. } | ColumnInterpretation::Nanoseconds) => {
             Type::Timestamp
@@ -188,26 +197,28 @@ fn column_type(physical: Physical, meaning: ColumnInterpretation) -> Type {
 
 fn read_chunk(
     reader: &mut ColumnReader,
-    meaning: ColumnInterpretation,
+    interpretation: ColumnInterpretation,
     name: &str,
 ) -> Result<Vec<Value>, ColumnarError> {
     match reader {
-        ColumnReader::BoolColumnReader(reader) => read(reader, name, |truth| Ok(truth.into())),
-        ColumnReader::Int32ColumnReader(reader) => read(reader, name, |number| match meaning {
+        ColumnReader::BoolColumnReader(reader) => read(reader, name, |flag| Ok(flag.into())),
+        ColumnReader::Int32ColumnReader(reader) => read(reader, name, |number| match interpretation {
             ColumnInterpretation::Unsigned => Ok(Value::BigInt(number.cast_unsigned().into())),
-            _ => of_integer(number.into(), meaning),
+            _ => from_integer(number.into(), interpretation),
         }),
-        ColumnReader::Int64ColumnReader(reader) => read(reader, name, |number| of_integer(number, meaning)),
+        ColumnReader::Int64ColumnReader(reader) => {
+            read(reader, name, |number| from_integer(number, interpretation))
+        }
         ColumnReader::Int96ColumnReader(reader) => {
             read(reader, name, |time| Ok(Value::Timestamp(time.to_micros())))
         }
         ColumnReader::FloatColumnReader(reader) => read(reader, name, |number| Ok(f64::from(number).into())),
         ColumnReader::DoubleColumnReader(reader) => read(reader, name, |number| Ok(number.into())),
         ColumnReader::ByteArrayColumnReader(reader) => {
-            read(reader, name, |bytes| of_bytes(bytes.data(), meaning))
+            read(reader, name, |bytes| from_bytes(bytes.data(), interpretation))
         }
         ColumnReader::FixedLenByteArrayColumnReader(reader) => {
-            read(reader, name, |bytes| of_bytes(bytes.data(), meaning))
+            read(reader, name, |bytes| from_bytes(bytes.data(), interpretation))
         }
     }
 }
@@ -220,49 +231,49 @@ fn read<T: DataType>(
     let (mut levels, mut present) = (Vec::new(), Vec::new());
     let (rows, ..) = reader.read_records(CHUNK_ROWS, Some(&mut levels), None, &mut present)?;
     let mut present = present.into_iter();
-    // A column that cannot be NULL has no levels.
+    // Required columns have no definition levels.
     let value = |row: usize| match levels.get(row) {
         Some(0) => Ok(Value::Null),
         _ => convert(present.next().ok_or("a value is missing")?),
     };
-    (0..rows).map(value).collect::<Result<_, _>>().map_err(|reason| refusal(name, reason))
+    (0..rows).map(value).collect::<Result<_, _>>().map_err(|reason| column_error(name, reason))
 }
 
-fn of_integer(number: i64, meaning: ColumnInterpretation) -> Result<Value, &'static str> {
-    match meaning {
-        ColumnInterpretation::Decimal { scale } => of_decimal(number.into(), scale),
+fn from_integer(number: i64, interpretation: ColumnInterpretation) -> Result<Value, &'static str> {
+    match interpretation {
+        ColumnInterpretation::Decimal { scale } => from_decimal(number.into(), scale),
         ColumnInterpretation::Time { unit_us } => {
-            number.checked_mul(unit_us).map(Value::Timestamp).ok_or("a time is beyond those of a TIMESTAMP")
+            number.checked_mul(unit_us).map(Value::Timestamp).ok_or("value is out of range for TIMESTAMP")
         }
         ColumnInterpretation::Nanoseconds => Ok(Value::Timestamp(number.div_euclid(1000))),
         ColumnInterpretation::Unsigned if number < 0 => {
-            Err("a number is beyond those of a BIGINT; write it as a decimal")
+            Err("value is out of range for BIGINT; convert the column to a decimal")
         }
         _ => Ok(Value::BigInt(number)),
     }
 }
 
-const BEYOND_DECIMAL: &str = "a number has more than the 26 digits before the point that a DECIMAL has";
+const DECIMAL_OVERFLOW: &str = "value is out of range for DECIMAL, which allows 26 digits before the point";
 
-/// More than twelve places are rounded half away from zero, as any DECIMAL is.
-fn of_decimal(digits: i128, scale: i32) -> Result<Value, &'static str> {
-    let factor = 10_i128.checked_pow(scale.abs_diff(DECIMAL_SCALE as i32)).ok_or(BEYOND_DECIMAL)?;
+/// Rescales a decimal to 12 fractional digits, rounding half away from zero.
+fn from_decimal(digits: i128, scale: i32) -> Result<Value, &'static str> {
+    let factor = 10_i128.checked_pow(scale.abs_diff(DECIMAL_SCALE as i32)).ok_or(DECIMAL_OVERFLOW)?;
     let unscaled = match scale <= DECIMAL_SCALE as i32 {
         true => digits.checked_mul(factor),
         false => Some(digits / factor + digits % factor / (factor / 2)),
     };
-    unscaled.and_then(Decimal::from_unscaled).map(Value::Decimal).ok_or(BEYOND_DECIMAL)
+    unscaled.and_then(Decimal::from_unscaled).map(Value::Decimal).ok_or(DECIMAL_OVERFLOW)
 }
 
-fn of_bytes(bytes: &[u8], meaning: ColumnInterpretation) -> Result<Value, &'static str> {
-    match meaning {
+fn from_bytes(bytes: &[u8], interpretation: ColumnInterpretation) -> Result<Value, &'static str> {
+    match interpretation {
         ColumnInterpretation::Text => {
-            str::from_utf8(bytes).map(Value::from).map_err(|_| "a text is not UTF-8")
+            str::from_utf8(bytes).map(Value::from).map_err(|_| "string is not valid UTF-8")
         }
         ColumnInterpretation::Decimal { scale } => {
             let sign = if bytes.first().is_some_and(|byte| *byte >= 0x80) { -1 } else { 0 };
             let shift = |number: i128, byte: &u8| Some(number.checked_mul(256)? | i128::from(*byte));
-            of_decimal(bytes.iter().try_fold(sign, shift).ok_or(BEYOND_DECIMAL)?, scale)
+            from_decimal(bytes.iter().try_fold(sign, shift).ok_or(DECIMAL_OVERFLOW)?, scale)
         }
         ColumnInterpretation::Uuid => {
             let digits = |(at, byte)| match at {

@@ -1,5 +1,4 @@
-//! Batches as the row groups of a Parquet file. Columns have no field ids, so that an Iceberg table takes the
-//! file in by their names. Never knows: where rows come from.
+//! Writes batches as Parquet row groups. Columns have no field IDs, so that Iceberg maps them by name.
 
 use super::batch::{ColumnValues, DECIMAL_DIGITS, Field, FieldType};
 use bytes::Bytes;
@@ -24,27 +23,29 @@ pub(super) fn begin<W: Write + Send>(fields: &[Field], out: W) -> Result<Parquet
 }
 
 fn column_type(field: &Field) -> Result<Type> {
-    let of = |physical, logical| {
+    let primitive = |physical, logical| {
         let builder = Type::primitive_type_builder(&field.name, physical);
         builder.with_repetition(Repetition::OPTIONAL).with_logical_type(logical)
     };
     let scale = DECIMAL_SCALE as i32;
     match field.field_type {
-        FieldType::Boolean => of(Physical::BOOLEAN, None),
-        FieldType::TinyInt => of(Physical::INT32, Some(LogicalType::integer(8, true))),
-        FieldType::SmallInt => of(Physical::INT32, Some(LogicalType::integer(16, true))),
-        FieldType::Integer => of(Physical::INT32, None),
-        FieldType::BigInt => of(Physical::INT64, None),
-        FieldType::Float => of(Physical::DOUBLE, None),
+        FieldType::Boolean => primitive(Physical::BOOLEAN, None),
+        FieldType::TinyInt => primitive(Physical::INT32, Some(LogicalType::integer(8, true))),
+        FieldType::SmallInt => primitive(Physical::INT32, Some(LogicalType::integer(16, true))),
+        FieldType::Integer => primitive(Physical::INT32, None),
+        FieldType::BigInt => primitive(Physical::INT64, None),
+        FieldType::Float => primitive(Physical::DOUBLE, None),
         FieldType::Decimal => {
             let logical = LogicalType::decimal(scale, DECIMAL_DIGITS);
-            let builder = of(Physical::FIXED_LEN_BYTE_ARRAY, Some(logical));
+            let builder = primitive(Physical::FIXED_LEN_BYTE_ARRAY, Some(logical));
             builder.with_length(16).with_precision(DECIMAL_DIGITS).with_scale(scale)
         }
-        FieldType::Timestamp => of(Physical::INT64, Some(LogicalType::timestamp(true, TimeUnit::MICROS))),
-        FieldType::Date => of(Physical::INT32, Some(LogicalType::Date)),
-        FieldType::Text => of(Physical::BYTE_ARRAY, Some(LogicalType::String)),
-        FieldType::Binary => of(Physical::BYTE_ARRAY, None),
+        FieldType::Timestamp => {
+            primitive(Physical::INT64, Some(LogicalType::timestamp(true, TimeUnit::MICROS)))
+        }
+        FieldType::Date => primitive(Physical::INT32, Some(LogicalType::Date)),
+        FieldType::Text => primitive(Physical::BYTE_ARRAY, Some(LogicalType::String)),
+        FieldType::Binary => primitive(Physical::BYTE_ARRAY, None),
     }
     .build()
 }
@@ -55,7 +56,7 @@ pub(super) fn write_row_group<W: Write + Send>(
 ) -> Result<()> {
     let mut group = file.next_row_group()?;
     for column in columns {
-        let mut writer = group.next_column()?.expect("the schema was made of these columns");
+        let mut writer = group.next_column()?.expect("the schema was built from these columns");
         write_column(column, writer.untyped())?;
         writer.close()?;
     }
@@ -92,18 +93,18 @@ fn write_column(column: &ColumnValues, writer: &mut ColumnWriter<'_>) -> Result<
         }
         ColumnWriter::ByteArrayColumnWriter(writer) => {
             let all = Bytes::copy_from_slice(&column.bytes);
-            let places = column.offsets.windows(2).zip(&column.is_present).filter(|(_, is)| **is);
+            let ranges = column.offsets.windows(2).zip(&column.is_present).filter(|(_, is)| **is);
             let values: Vec<ByteArray> =
-                places.map(|(ends, _)| all.slice(ends[0] as usize..ends[1] as usize).into()).collect();
+                ranges.map(|(ends, _)| all.slice(ends[0] as usize..ends[1] as usize).into()).collect();
             writer.write_batch(&values, levels, None)
         }
         ColumnWriter::Int96ColumnWriter(_) | ColumnWriter::FloatColumnWriter(_) => {
-            unreachable!("no field is of such a type")
+            unreachable!("no field type maps to INT96 or FLOAT")
         }
     }
 }
 
-/// The values of a fixed width that are not NULL: Parquet has no room for the others.
+/// Returns the non-NULL values of a fixed-width column. Parquet records NULLs only in the definition levels.
 fn present<const WIDTH: usize, T>(column: &ColumnValues, read: impl Fn([u8; WIDTH]) -> T) -> Vec<T> {
     let values = column.bytes.as_chunks::<WIDTH>().0.iter().zip(&column.is_present);
     values.filter(|(_, is_present)| **is_present).map(|(bytes, _)| read(*bytes)).collect()

@@ -1,4 +1,4 @@
-//! The answer of a query as one file. An interval and an array are their texts. Never knows: who has asked.
+//! Writes a query result as an Arrow stream or a Parquet file. Intervals and arrays are written as strings.
 
 use super::{ColumnarError, ColumnarFormat, ColumnarWriter, Field, FieldType};
 use crate::cells::Cell;
@@ -16,7 +16,7 @@ impl From<SqlType> for FieldType {
     }
 }
 
-/// Writes all of it.
+/// Writes `result` as a complete file and returns the flushed `out`.
 pub fn write_result_set<W: Write + Send>(
     format: ColumnarFormat,
     result: &ResultSet,
@@ -30,7 +30,7 @@ pub fn write_result_set<W: Write + Send>(
             let text;
             let cell = match datum {
                 Datum::Null => Cell::Null,
-                Datum::Boolean(truth) => Cell::Integer((*truth).into()),
+                Datum::Boolean(flag) => Cell::Integer((*flag).into()),
                 Datum::Integer(number) => Cell::Integer(*number),
                 Datum::Float(number) => Cell::Float(*number),
                 Datum::Decimal(number) => Cell::Decimal(*number),

@@ -14,7 +14,7 @@ fn rows_of(file: Bytes) -> Result<Vec<Vec<Value>>, ColumnarError> {
     ParquetReader::open(file)?.collect()
 }
 
-/// A column of each type: its lowest values, NULLs, and its highest.
+/// Returns one column of each type and three rows: low values, NULLs and high values.
 fn every_type() -> (Vec<Field>, Vec<Vec<Value>>) {
     let integers = |max: i64| [Value::BigInt(-max), Value::BigInt(max)];
     let columns = [
@@ -35,14 +35,14 @@ fn every_type() -> (Vec<Field>, Vec<Vec<Value>>) {
 }
 
 #[test]
-fn every_type_comes_back() {
+fn every_type_round_trips() {
     let (fields, rows) = every_type();
     assert_eq!(rows_of(file(&fields, &rows).unwrap()).unwrap(), rows);
     assert_eq!(rows_of(file(&fields, &[]).unwrap()).unwrap().len(), 0);
 }
 
 #[test]
-fn rows_keep_their_order_over_row_groups() {
+fn row_order_is_preserved_across_row_groups() {
     let row = |number: i64| vec![if number % 7 == 0 { Value::Null } else { Value::BigInt(number % 100) }];
     let rows: Vec<_> = (0..140_000).map(row).collect();
     assert!(rows_of(file(&[Field::new("n", FieldType::BigInt)], &rows).unwrap()).unwrap() == rows);
@@ -57,24 +57,24 @@ fn names_are_made_distinct() {
 }
 
 #[test]
-fn a_value_that_does_not_fit_names_its_column() {
+fn invalid_value_error_names_column() {
     let error =
         |row: Vec<Value>| file(&[Field::new("n", FieldType::TinyInt)], &[row]).unwrap_err().to_string();
-    assert_eq!(error(vec![Value::BigInt(300)]), "column n: 300 is no TinyInt");
-    assert_eq!(error(vec!["x".into()]), "column n: a value is not of its type, TinyInt");
+    assert_eq!(error(vec![Value::BigInt(300)]), "column n: 300 is out of range for TinyInt");
+    assert_eq!(error(vec!["x".into()]), "column n: value does not match the column type TinyInt");
     assert_eq!(error(vec![]), "a row has 0 values for 1 columns");
 }
 
 #[test]
-fn damage_is_an_error() {
+fn corrupt_file_is_rejected() {
     let (fields, rows) = every_type();
     let whole = file(&fields, &rows).unwrap();
     let error = rows_of(whole.slice(..whole.len() - 1)).unwrap_err().to_string();
-    assert!(error.starts_with("the file is no Parquet, or is damaged"), "{error}");
-    let is_refused = |at: &usize| {
-        let mut damaged = whole.to_vec();
-        damaged[*at] ^= 0x15;
-        rows_of(damaged.into()).is_err()
+    assert!(error.starts_with("invalid or corrupt Parquet file"), "{error}");
+    let is_rejected = |at: &usize| {
+        let mut corrupt = whole.to_vec();
+        corrupt[*at] ^= 0x15;
+        rows_of(corrupt.into()).is_err()
     };
-    assert!((0..whole.len()).step_by(3).filter(is_refused).count() > 50);
+    assert!((0..whole.len()).step_by(3).filter(is_rejected).count() > 50);
 }

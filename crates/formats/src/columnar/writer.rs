@@ -1,5 +1,4 @@
-//! Takes rows one by one, in any of the forms that they have here, and writes them in batches. Never knows:
-//! where the bytes go.
+//! Buffers rows and writes them in batches, as Arrow or Parquet.
 
 use super::{
     ColumnarError, Field, arrow,
@@ -10,24 +9,25 @@ use crate::cells::{Cell, Cells, Column};
 use std::io::Write;
 use tollgate_schema::{catalog::TableDef, row::RowRef, value::Value};
 
-/// A batch of Arrow and a row group of Parquet end at either. Readers work on several row groups at once, and
-/// DuckDB's own have about so many rows.
+/// The maximum row count of an Arrow batch or Parquet row group. It is close to DuckDB's default, and lets
+/// readers process a large file in parallel.
 const BATCH_ROWS: usize = 128 << 10;
 const BATCH_BYTES: usize = 32 << 20;
 
+/// The output format of a [`ColumnarWriter`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ColumnarFormat {
-    /// The IPC stream, not compressed.
+    /// An uncompressed IPC stream.
     Arrow,
-    /// Compressed by Snappy, which every reader has.
+    /// Parquet with Snappy compression, which all readers support.
     Parquet,
 }
 
-/// Writes one file. After an error it is of no more use.
+/// A writer for one file. It must be discarded after an error.
 pub struct ColumnarWriter<W: Write + Send> {
     output: Output<W>,
     columns: Vec<ColumnValues>,
-    /// In the batch that is not written yet.
+    /// The number of rows in the current batch.
     rows: usize,
     variable_bytes: usize,
     batch_rows: usize,
@@ -38,7 +38,7 @@ enum Output<W: Write + Send> {
     Parquet(Box<ParquetFile<W>>),
 }
 
-/// The columns of a table or stream that clients see, read straight from its rows.
+/// Accessors for the visible columns of a table or stream, which read directly from stored rows.
 pub struct StoredColumns(Vec<Column>);
 
 impl StoredColumns {
@@ -46,14 +46,15 @@ impl StoredColumns {
         StoredColumns((0..table.visible().len()).map(|position| Column::new(table, position)).collect())
     }
 
-    /// Their names are in lower case, as the catalogues of lakes have them.
+    /// Returns the fields with lowercase names, following the convention of data lake catalogs.
     pub fn fields(&self) -> impl Iterator<Item = Field> {
         self.0.iter().map(|column| Field::new(column.name.to_lowercase(), column.column_type))
     }
 }
 
 impl<W: Write + Send> ColumnarWriter<W> {
-    /// A name that an earlier column has gets a number, for readers refuse such files or drop the column.
+    /// Starts a file. Duplicate column names get a numeric suffix, because readers would otherwise reject the
+    /// file or drop a column.
     pub fn new(
         format: ColumnarFormat,
         fields: impl IntoIterator<Item = Field>,
@@ -82,25 +83,25 @@ impl<W: Write + Send> ColumnarWriter<W> {
         self.end_row()
     }
 
-    /// Adds a row as its table keeps it, with more values behind its own.
+    /// Adds a stored row, followed by the values in `extra`.
     pub fn push_stored(
         &mut self,
         columns: &StoredColumns,
         row: RowRef<'_>,
-        more: &[Value],
+        extra: &[Value],
     ) -> Result<(), ColumnarError> {
-        self.check_width(columns.0.len() + more.len())?;
+        self.check_width(columns.0.len() + extra.len())?;
         let mut cells = Cells::new(row);
         for (position, column) in columns.0.iter().enumerate() {
             self.push(position, cells.read(column))?;
         }
-        for (position, value) in more.iter().enumerate() {
+        for (position, value) in extra.iter().enumerate() {
             self.push(columns.0.len() + position, cell_of(value))?;
         }
         self.end_row()
     }
 
-    /// Writes the last rows and the file's end.
+    /// Writes the remaining rows and the footer, and returns the flushed output.
     pub fn finish(mut self) -> Result<W, ColumnarError> {
         if self.rows > 0 {
             self.write_batch()?;
@@ -159,7 +160,7 @@ fn cell_of(value: &Value) -> Cell<'_> {
 }
 
 fn with_distinct_names(fields: impl IntoIterator<Item = Field>) -> Vec<Field> {
-    // Each name that is taken, with the last number that was put behind it.
+    // This maps each name in use to its most recent numeric suffix.
     let mut taken = std::collections::BTreeMap::<String, usize>::new();
     let distinct = |field: Field| {
         let stem = if field.name.is_empty() { "column".to_string() } else { field.name };

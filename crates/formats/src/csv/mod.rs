@@ -1,5 +1,5 @@
-//! One CSV record a message, RFC 4180 unless the options say otherwise. Never knows types beyond their text.
-//! `write` and `read` agree: what one writes the other reads as the same, NULL and the empty text apart.
+//! CSV encoding with one record per message. The default options follow RFC 4180. All values round-trip, and
+//! NULL remains distinct from the empty string.
 
 mod read;
 mod write;

@@ -1,19 +1,19 @@
-//! A CSV record as the parameters of a procedure, in their order.
+//! Decodes a CSV record into procedure parameters, matching fields by position.
 
-use crate::{decoder::Field, error::DecodeError, options::CsvOptions, parameter::shown};
+use crate::{decoder::Field, error::DecodeError, options::CsvOptions, parameter::excerpt};
 use std::borrow::Cow;
 use tollgate_schema::{codec::ParamWriter, types::Type};
 
-/// Read as NULL besides the empty field, unless the options name another text.
+/// A NULL marker that is accepted in addition to the empty field, unless `config.csv.null` is set.
 pub(crate) const NULL_TEXT: &[u8] = b"\\N";
 
-/// Reads records.
+/// A CSV record decoder.
 #[derive(Clone, Debug)]
 pub(crate) struct CsvReader {
     options: CsvOptions,
 }
 
-/// A field's text, its quotes taken off.
+/// The contents of a field, with quotes and escapes removed.
 struct FieldText<'a> {
     text: Cow<'a, [u8]>,
     quoted: bool,
@@ -34,15 +34,15 @@ impl CsvReader {
         let mut rest = Some(without_line_end(value));
         for (number, field) in fields.iter().enumerate() {
             let Some(bytes) = rest else {
-                // Columns may have been added since the producer was written. The procedure knows.
-                if fields[number..].iter().all(|field| field.wanted.omittable) {
+                // The producer may predate the trailing columns. The procedure supplies their values.
+                if fields[number..].iter().all(|field| field.target.omittable) {
                     return Ok(());
                 }
                 let (name, position) = (field.name.clone(), field.position);
                 return Err(DecodeError::Missing { name, position, got: number });
             };
-            let (text, after) = self.next(bytes).map_err(|reason| field.wrong(reason))?;
-            self.put(&text, field, writer).map_err(|reason| field.wrong(reason))?;
+            let (text, after) = self.next(bytes).map_err(|reason| field.error(reason))?;
+            self.put(&text, field, writer).map_err(|reason| field.error(reason))?;
             rest = after;
         }
         match (rest, fields.last()) {
@@ -51,7 +51,7 @@ impl CsvReader {
                 Err(DecodeError::Extra { expected: fields.len(), last: last.name.clone() })
             }
             (Some(rest), None) => {
-                let reason = format!("no fields are expected, it has {:?}", shown(rest));
+                let reason = format!("expected no fields, found {:?}", excerpt(rest));
                 Err(DecodeError::Malformed { reason })
             }
         }
@@ -59,17 +59,17 @@ impl CsvReader {
 
     #[inline]
     fn put(&self, field: &FieldText<'_>, to: &Field, writer: &mut ParamWriter<'_>) -> Result<(), String> {
-        let wanted = to.wanted;
+        let target = to.target;
         if !field.quoted {
             if self.is_null(&field.text) {
-                return wanted.null(writer);
+                return target.null(writer);
             }
-            let is_text = matches!(wanted.parameter_type, Type::Varchar { .. });
+            let is_text = matches!(target.parameter_type, Type::Varchar { .. });
             if self.options.strict_quotes && is_text {
-                return Err(format!("{:?} is not quoted (config.csv.strictQuotes)", shown(&field.text)));
+                return Err(format!("{:?} is not quoted (config.csv.strictQuotes)", excerpt(&field.text)));
             }
         }
-        wanted.text(&field.text, writer)
+        target.text(&field.text, writer)
     }
 
     fn is_null(&self, text: &[u8]) -> bool {
@@ -79,11 +79,11 @@ impl CsvReader {
         }
     }
 
-    /// The first field, and what follows its separator; `None` after the last.
+    /// Returns the first field and the input after its separator, which is `None` if this is the last field.
     #[inline]
     fn next<'a>(&self, bytes: &'a [u8]) -> Result<(FieldText<'a>, Option<&'a [u8]>), String> {
-        let CsvOptions { separator, quote, ignore_blanks, .. } = self.options;
-        let start = if ignore_blanks { self.blanks(bytes) } else { 0 };
+        let CsvOptions { separator, quote, trim_whitespace: ignore_blanks, .. } = self.options;
+        let start = if ignore_blanks { self.leading_whitespace(bytes) } else { 0 };
         if bytes.get(start) == Some(&quote) {
             return self.next_quoted(&bytes[start + 1..]);
         }
@@ -92,9 +92,11 @@ impl CsvReader {
         let rest = match bytes.get(end) {
             None => None,
             Some(byte) if *byte == separator => Some(&bytes[end + 1..]),
-            Some(_) => return Err("a line ends in it, a message is one record".to_owned()),
+            Some(_) => {
+                return Err("unquoted line break; a message must contain exactly one record".to_owned());
+            }
         };
-        // Blanks that are all of the field end at its end.
+        // A field that contains only whitespace becomes empty.
         let mut text = &bytes[start.min(end)..end];
         if ignore_blanks {
             while let [head @ .., b' ' | b'\t'] = text {
@@ -104,29 +106,29 @@ impl CsvReader {
         Ok((FieldText { text: Cow::Borrowed(text), quoted: false }, rest))
     }
 
-    /// How many blanks are in front; a separator is none.
-    fn blanks(&self, bytes: &[u8]) -> usize {
+    /// Counts leading spaces and tabs, stopping at the separator.
+    fn leading_whitespace(&self, bytes: &[u8]) -> usize {
         let is_blank = |byte: &&u8| matches!(byte, b' ' | b'\t') && **byte != self.options.separator;
         bytes.iter().take_while(is_blank).count()
     }
 
-    /// The same after an opening quote.
+    /// Parses a quoted field like `next`. `bytes` starts after the opening quote.
     fn next_quoted<'a>(&self, bytes: &'a [u8]) -> Result<(FieldText<'a>, Option<&'a [u8]>), String> {
         let CsvOptions { separator, quote, escape, .. } = self.options;
         let escape = escape.filter(|escape| *escape != quote);
         let mut text: Cow<'a, [u8]> = Cow::Borrowed(b"");
-        // From where on bytes were not taken over.
-        let mut taken = 0;
+        // Bytes before this offset have been copied into `text`.
+        let mut copied = 0;
         let mut at = 0;
         loop {
-            let Some(&byte) = bytes.get(at) else { return Err("its quote is not closed".to_owned()) };
+            let Some(&byte) = bytes.get(at) else { return Err("unterminated quoted field".to_owned()) };
             let after = bytes.get(at + 1);
             let is_escaped = |after: &u8| *after == quote || Some(*after) == escape;
             if Some(byte) == escape && after.is_some_and(is_escaped) || byte == quote && after == Some(&quote)
             {
-                // The second of the two is taken over with what follows it.
-                text.to_mut().extend_from_slice(&bytes[taken..at]);
-                taken = at + 1;
+                // Drop the escape character. The escaped character is copied with the next run of bytes.
+                text.to_mut().extend_from_slice(&bytes[copied..at]);
+                copied = at + 1;
                 at += 2;
             } else if byte == quote {
                 break;
@@ -134,25 +136,25 @@ impl CsvReader {
                 at += 1;
             }
         }
-        if taken == 0 {
+        if copied == 0 {
             text = Cow::Borrowed(&bytes[..at]);
         } else {
-            text.to_mut().extend_from_slice(&bytes[taken..at]);
+            text.to_mut().extend_from_slice(&bytes[copied..at]);
         }
         let mut rest = &bytes[at + 1..];
-        if self.options.ignore_blanks {
-            rest = &rest[self.blanks(rest)..];
+        if self.options.trim_whitespace {
+            rest = &rest[self.leading_whitespace(rest)..];
         }
         let rest = match rest.split_first() {
             None => None,
             Some((byte, rest)) if *byte == separator => Some(rest),
-            Some(_) => return Err(format!("{:?} follows its closing quote", shown(rest))),
+            Some(_) => return Err(format!("unexpected {:?} after the closing quote", excerpt(rest))),
         };
         Ok((FieldText { text, quoted: true }, rest))
     }
 }
 
-/// One end of a line at the end is no part of the record.
+/// Strips one trailing line terminator.
 fn without_line_end(value: &[u8]) -> &[u8] {
     let value = value.strip_suffix(b"\n").unwrap_or(value);
     value.strip_suffix(b"\r").unwrap_or(value)

@@ -1,4 +1,4 @@
-//! Cells as a CSV record.
+//! Encodes a row as a CSV record.
 
 use super::read::NULL_TEXT;
 use crate::{
@@ -7,18 +7,18 @@ use crate::{
     text,
 };
 
-/// Bytes of a text that are looked at together.
+/// The number of bytes scanned at a time, which lets the compiler vectorize the scan.
 const BLOCK: usize = 16;
 
-/// Writes records.
+/// A CSV record encoder.
 #[derive(Clone, Debug)]
 pub(crate) struct CsvWriter {
     options: CsvOptions,
-    /// Bytes that an unquoted field cannot have, each as often as bytes are looked at together.
+    /// The bytes that require quoting, each repeated to fill a block.
     special: [[u8; BLOCK]; 4],
     null: Vec<u8>,
-    /// Whether numbers and moments are never quoted: a moment has a blank, and a number may be what stands
-    /// for NULL.
+    /// Whether numbers and timestamps never need quotes. They may need them if the separator is a space or
+    /// there is a custom NULL marker.
     has_bare_numbers: bool,
 }
 
@@ -30,7 +30,7 @@ impl CsvWriter {
         CsvWriter { options: options.clone(), special, null, has_bare_numbers }
     }
 
-    /// The row must be one of the columns' table.
+    /// Appends one record. `cells` must be a row of the table that `columns` belong to.
     pub(crate) fn record(&self, columns: &[Column], mut cells: Cells<'_>, out: &mut Vec<u8>) {
         for (position, column) in columns.iter().enumerate() {
             if position > 0 {
@@ -52,15 +52,15 @@ impl CsvWriter {
                 cell => {
                     let start = out.len();
                     put_bare(cell, out);
-                    self.quote_if_misread(start, out);
+                    self.quote_if_ambiguous(start, out);
                 }
             }
         }
     }
 
-    /// A moment has a blank, no bytes at all are nothing, and either may be what the options give another
-    /// meaning.
-    fn quote_if_misread(&self, start: usize, out: &mut Vec<u8>) {
+    /// Quotes the value written at `start` if it could be read as NULL or contain the separator. For example,
+    /// timestamps contain a space, and an empty VARBINARY is written as an empty field.
+    fn quote_if_ambiguous(&self, start: usize, out: &mut Vec<u8>) {
         let written = &out[start..];
         if written.is_empty() || self.options.separator == b' ' || written == self.null {
             let written = out.split_off(start);
@@ -68,7 +68,7 @@ impl CsvWriter {
         }
     }
 
-    /// Whether an unquoted text would be read as something else.
+    /// Returns whether `text` must be quoted to round-trip.
     fn needs_quotes(&self, text: &[u8]) -> bool {
         let (Some(first), Some(last)) = (text.first(), text.last()) else { return true };
         matches!(first, b' ' | b'\t')
@@ -78,13 +78,14 @@ impl CsvWriter {
             || self.has_special(text)
     }
 
-    /// Most are too long to be.
+    /// Returns whether `text` equals a NULL marker. The length check rules out most strings cheaply.
     #[inline]
     fn is_null_text(&self, text: &[u8]) -> bool {
         text.len() <= self.null.len().max(NULL_TEXT.len()) && (text == self.null || text == NULL_TEXT)
     }
 
-    /// Looks at several bytes at once, without a branch for each; at some twice, so that none is left over.
+    /// Returns whether `text` contains a byte that requires quoting. Each block is scanned without branches,
+    /// and the last block overlaps the previous one to cover the remainder.
     #[inline]
     fn has_special(&self, text: &[u8]) -> bool {
         if let Some(last) = text.last_chunk::<BLOCK>() {
@@ -124,7 +125,7 @@ impl CsvWriter {
     }
 }
 
-/// A value's text without quotes; nothing for NULL.
+/// Appends a value without quotes. Appends nothing for NULL.
 pub(crate) fn put_bare(cell: Cell<'_>, out: &mut Vec<u8>) {
     match cell {
         Cell::Null => {}
@@ -141,20 +142,19 @@ pub(crate) fn put_bare(cell: Cell<'_>, out: &mut Vec<u8>) {
 mod tests {
     use super::*;
 
-    /// Beside looking at each byte: texts of each length up to some blocks, with nothing special or with one
-    /// such byte at each place.
+    /// Tests every byte value at every position, for lengths up to several blocks.
     #[test]
-    fn special_bytes_are_found_wherever_they_are() {
+    fn special_bytes_are_found_at_every_position() {
         let writer = CsvWriter::new(&CsvOptions { separator: b';', ..CsvOptions::default() });
         for length in 0..70 {
             let plain = vec![b'x'; length];
             assert!(!writer.has_special(&plain));
-            for place in 0..length {
+            for position in 0..length {
                 for byte in 0..=255 {
                     let mut text = plain.clone();
-                    text[place] = byte;
+                    text[position] = byte;
                     let expected = b";\"\r\n".contains(&byte);
-                    assert_eq!(writer.has_special(&text), expected, "{byte} at {place} of {length}");
+                    assert_eq!(writer.has_special(&text), expected, "{byte} at {position} of {length}");
                 }
             }
         }

@@ -1,5 +1,5 @@
-//! One JSON value a message: an object by name, or an array in order. `write` always writes objects. Never
-//! knows what a type's text looks like.
+//! JSON encoding with one value per message. The writer produces objects. The reader accepts objects, matched
+//! by name, and arrays, matched by position.
 
 mod read;
 mod write;

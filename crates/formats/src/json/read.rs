@@ -1,9 +1,9 @@
-//! A JSON object or array as the parameters of a procedure.
+//! Decodes a JSON object or array into procedure parameters.
 
 use crate::{
     decoder::Field,
     error::DecodeError,
-    parameter::{ParameterTarget, quick_integer, shown, utf8},
+    parameter::{ParameterTarget, excerpt, quick_integer, utf8},
 };
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
@@ -11,39 +11,41 @@ use std::{borrow::Cow, cell::RefCell, fmt};
 use tollgate_schema::{
     codec::ParamWriter,
     types::Type,
-    value::{Decimal, Value, number, timestamp::parse_moment},
+    value::{Decimal, Value, number, timestamp::parse_iso8601},
 };
 
-/// Reads objects and arrays.
+/// A JSON message decoder.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct JsonReader;
 
 impl JsonReader {
-    /// Appends one parameter for each of `fields`. `given`: the parameter that came in the key.
+    /// Appends one parameter for each of `fields`. `key_field` is the parameter already read from the key.
     pub(crate) fn value(
         &self,
         value: &[u8],
         fields: &[Field],
-        given: Option<&Field>,
+        key_field: Option<&Field>,
         writer: &mut ParamWriter<'_>,
     ) -> Result<(), DecodeError> {
         let malformed = |reason: String| DecodeError::Malformed { reason };
         let text = utf8(value).map_err(malformed)?;
-        let refusal = RefCell::new(None);
-        let seed = Record { fields, given, refusal: &refusal };
+        let decode_error = RefCell::new(None);
+        let seed = Record { fields, key_field, decode_error: &decode_error };
         let mut deserializer = serde_json::Deserializer::from_str(text);
         let members = seed.deserialize(&mut deserializer).and_then(|members| {
             deserializer.end()?;
             Ok(members)
         });
         let members = members.map_err(|error| {
-            refusal.take().unwrap_or_else(|| malformed(format!("it is no JSON object or array: {error}")))
+            decode_error
+                .take()
+                .unwrap_or_else(|| malformed(format!("expected a JSON object or array: {error}")))
         })?;
         for (field, member) in fields.iter().zip(&members.values) {
             match member {
-                Some(raw) => put(raw.get(), field.wanted, writer).map_err(|reason| field.wrong(reason))?,
-                None if members.is_object && field.wanted.may_be_left_out() => {
-                    field.wanted.left_out(writer).map_err(|reason| field.wrong(reason))?;
+                Some(raw) => put(raw.get(), field.target, writer).map_err(|reason| field.error(reason))?,
+                None if members.is_object && field.target.is_optional() => {
+                    field.target.omitted(writer).map_err(|reason| field.error(reason))?;
                 }
                 None => {
                     let (name, position) = (field.name.clone(), field.position);
@@ -55,39 +57,39 @@ impl JsonReader {
     }
 }
 
-/// The members of an object, or the elements of an array, by parameter.
+/// The members of an object or the elements of an array, in parameter order.
 struct Members<'a> {
     values: Vec<Option<&'a RawValue>>,
     count: usize,
     is_object: bool,
 }
 
-/// Sorts members by parameter.
+/// A visitor that matches JSON members to parameters.
 struct Record<'f> {
     fields: &'f [Field],
-    given: Option<&'f Field>,
-    /// The errors of a deserializer are text: what exactly was refused is kept here.
-    refusal: &'f RefCell<Option<DecodeError>>,
+    key_field: Option<&'f Field>,
+    /// The structured error, stored separately because serde errors can only carry a string.
+    decode_error: &'f RefCell<Option<DecodeError>>,
 }
 
 impl Record<'_> {
-    fn refuse<E: Error>(&self, error: DecodeError) -> E {
+    fn fail<E: Error>(&self, error: DecodeError) -> E {
         let text = error.to_string();
-        *self.refusal.borrow_mut() = Some(error);
+        *self.decode_error.borrow_mut() = Some(error);
         E::custom(text)
     }
 
     fn position(&self, name: &str, likely: usize) -> Result<usize, DecodeError> {
-        // Producers mostly keep to the order.
+        // Try the next position first, since producers usually send fields in order.
         if self.fields.get(likely).is_some_and(|field| field.name.eq_ignore_ascii_case(name)) {
             return Ok(likely);
         }
         if let Some(position) = self.fields.iter().position(|field| field.name.eq_ignore_ascii_case(name)) {
             return Ok(position);
         }
-        match self.given.filter(|field| field.name.eq_ignore_ascii_case(name)) {
-            Some(field) => Err(DecodeError::Twice { name: field.name.clone(), position: field.position }),
-            None => Err(DecodeError::UnknownName { name: shown(name.as_bytes()) }),
+        match self.key_field.filter(|field| field.name.eq_ignore_ascii_case(name)) {
+            Some(field) => Err(DecodeError::Duplicate { name: field.name.clone(), position: field.position }),
+            None => Err(DecodeError::UnknownName { name: excerpt(name.as_bytes()) }),
         }
     }
 }
@@ -110,12 +112,12 @@ impl<'a> Visitor<'a> for Record<'_> {
     fn visit_map<A: MapAccess<'a>>(self, mut map: A) -> Result<Members<'a>, A::Error> {
         let mut members = Members { values: vec![None; self.fields.len()], count: 0, is_object: true };
         while let Some(Name(name)) = map.next_key()? {
-            let position = self.position(&name, members.count).map_err(|error| self.refuse(error))?;
+            let position = self.position(&name, members.count).map_err(|error| self.fail(error))?;
             let value: &RawValue = map.next_value()?;
             if members.values[position].replace(value).is_some() {
                 let field = &self.fields[position];
                 let (name, position) = (field.name.clone(), field.position);
-                return Err(self.refuse(DecodeError::Twice { name, position }));
+                return Err(self.fail(DecodeError::Duplicate { name, position }));
             }
             members.count += 1;
         }
@@ -125,12 +127,12 @@ impl<'a> Visitor<'a> for Record<'_> {
     fn visit_seq<A: SeqAccess<'a>>(self, mut elements: A) -> Result<Members<'a>, A::Error> {
         let mut members = Members { values: vec![None; self.fields.len()], count: 0, is_object: false };
         while let Some(value) = elements.next_element::<&RawValue>()? {
-            let Some(place) = members.values.get_mut(members.count) else {
+            let Some(slot) = members.values.get_mut(members.count) else {
                 let (expected, last) = (self.fields.len(), self.fields.last());
                 let last = last.map_or_else(String::new, |field| field.name.clone());
-                return Err(self.refuse(DecodeError::Extra { expected, last }));
+                return Err(self.fail(DecodeError::Extra { expected, last }));
             };
-            *place = Some(value);
+            *slot = Some(value);
             members.count += 1;
         }
         Ok(members)
@@ -164,59 +166,59 @@ impl<'a> Visitor<'a> for NameVisitor {
     }
 }
 
-/// One JSON value, whose text is well formed.
-fn put(raw: &str, wanted: ParameterTarget, writer: &mut ParamWriter<'_>) -> Result<(), String> {
+/// Converts a well-formed JSON value and appends it as a parameter.
+fn put(raw: &str, target: ParameterTarget, writer: &mut ParamWriter<'_>) -> Result<(), String> {
     match raw.as_bytes().first() {
-        Some(b'"') => put_text(raw, wanted, writer),
-        Some(b'n') => wanted.null(writer),
-        Some(b't' | b'f') if wanted.parameter_type.is_integer() => {
-            wanted.integer(i64::from(raw == "true"), writer)
+        Some(b'"') => put_text(raw, target, writer),
+        Some(b'n') => target.null(writer),
+        Some(b't' | b'f') if target.parameter_type.is_integer() => {
+            target.integer(i64::from(raw == "true"), writer)
         }
-        Some(b't' | b'f') => Err(format!("{raw} does not convert to {}", wanted.parameter_type)),
-        Some(b'{') => Err("an object within the object is not supported".to_owned()),
-        Some(b'[') => Err("an array within the object is not supported".to_owned()),
-        _ => put_number(raw, wanted, writer),
+        Some(b't' | b'f') => Err(format!("cannot convert {raw} to {}", target.parameter_type)),
+        Some(b'{') => Err("nested objects are not supported".to_owned()),
+        Some(b'[') => Err("nested arrays are not supported".to_owned()),
+        _ => put_number(raw, target, writer),
     }
 }
 
-fn put_text(raw: &str, wanted: ParameterTarget, writer: &mut ParamWriter<'_>) -> Result<(), String> {
+fn put_text(raw: &str, target: ParameterTarget, writer: &mut ParamWriter<'_>) -> Result<(), String> {
     let inner = &raw[1..raw.len() - 1];
     let text: Cow<'_, str> = if inner.contains('\\') {
         serde_json::from_str(raw).map_err(|error| error.to_string())?
     } else {
         inner.into()
     };
-    if wanted.parameter_type == Type::Timestamp
-        && let Some(micros) = parse_moment(text.trim())
+    if target.parameter_type == Type::Timestamp
+        && let Some(micros) = parse_iso8601(text.trim())
     {
-        return wanted.timestamp(micros, writer);
+        return target.timestamp(micros, writer);
     }
-    wanted.text(text.as_bytes(), writer)
+    target.text(text.as_bytes(), writer)
 }
 
-fn put_number(raw: &str, wanted: ParameterTarget, writer: &mut ParamWriter<'_>) -> Result<(), String> {
-    let malformed = || format!("{} can't be read as {}", shown(raw.as_bytes()), wanted.parameter_type);
-    match wanted.parameter_type {
-        Type::Varchar { .. } => wanted.varchar(raw, writer),
-        Type::Varbinary { .. } => Err(format!("a number does not convert to {}", wanted.parameter_type)),
+fn put_number(raw: &str, target: ParameterTarget, writer: &mut ParamWriter<'_>) -> Result<(), String> {
+    let malformed = || format!("cannot convert {} to {}", excerpt(raw.as_bytes()), target.parameter_type);
+    match target.parameter_type {
+        Type::Varchar { .. } => target.varchar(raw, writer),
+        Type::Varbinary { .. } => Err(format!("cannot convert a number to {}", target.parameter_type)),
         Type::Float => {
             let number = raw.parse::<f64>().ok().filter(|number| number.is_finite()).ok_or_else(malformed)?;
-            wanted.converted(&Value::Float(number), writer)
+            target.converted(&Value::Float(number), writer)
         }
         Type::Decimal => {
-            let decimal: Decimal = number::plain(raw)
+            let decimal: Decimal = number::expand_exponent(raw)
                 .ok_or_else(malformed)?
                 .parse()
-                .map_err(|_| format!("{} is out of range for DECIMAL", shown(raw.as_bytes())))?;
-            wanted.converted(&Value::Decimal(decimal), writer)
+                .map_err(|_| format!("{} is out of range for DECIMAL", excerpt(raw.as_bytes())))?;
+            target.converted(&Value::Decimal(decimal), writer)
         }
         _ => {
-            let quick = quick_integer(raw.as_bytes()).or_else(|| number::integer_of(raw));
+            let quick = quick_integer(raw.as_bytes()).or_else(|| number::parse_integer(raw));
             let Some(number) = quick else { return Err(malformed()) };
-            if wanted.parameter_type == Type::Timestamp {
-                return wanted.timestamp(number, writer);
+            if target.parameter_type == Type::Timestamp {
+                return target.timestamp(number, writer);
             }
-            wanted.integer(number, writer)
+            target.integer(number, writer)
         }
     }
 }

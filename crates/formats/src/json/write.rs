@@ -1,35 +1,35 @@
-//! Cells as a JSON object.
+//! Encodes a row as a JSON object.
 
 use crate::{
     cells::{Cell, Cells, Column},
     text,
 };
 
-/// Writes objects.
+/// A JSON object encoder.
 #[derive(Clone, Debug)]
 pub(crate) struct JsonWriter {
-    /// `{"A":`, then `,"B":` and so on.
-    openings: Vec<Vec<u8>>,
+    /// The precomputed bytes before each value: `{"A":`, then `,"B":` and so on.
+    prefixes: Vec<Vec<u8>>,
 }
 
 impl JsonWriter {
     pub(crate) fn new(columns: &[Column]) -> JsonWriter {
-        let opening = |(position, column): (usize, &Column)| {
-            let mut opening = vec![if position == 0 { b'{' } else { b',' }];
-            put_text(column.name.as_bytes(), &mut opening);
-            opening.push(b':');
-            opening
+        let prefix = |(position, column): (usize, &Column)| {
+            let mut prefix = vec![if position == 0 { b'{' } else { b',' }];
+            put_text(column.name.as_bytes(), &mut prefix);
+            prefix.push(b':');
+            prefix
         };
-        JsonWriter { openings: columns.iter().enumerate().map(opening).collect() }
+        JsonWriter { prefixes: columns.iter().enumerate().map(prefix).collect() }
     }
 
-    /// The columns are those it was made for, the row is one of their table.
+    /// Appends one object. `columns` must be the list passed to `new`, and `cells` a row of the same table.
     pub(crate) fn object(&self, columns: &[Column], mut cells: Cells<'_>, out: &mut Vec<u8>) {
         if columns.is_empty() {
             out.push(b'{');
         }
-        for (opening, column) in self.openings.iter().zip(columns) {
-            out.extend_from_slice(opening);
+        for (prefix, column) in self.prefixes.iter().zip(columns) {
+            out.extend_from_slice(prefix);
             put_cell(cells.read(column), out);
         }
         out.push(b'}');
@@ -43,7 +43,7 @@ fn put_cell(cell: Cell<'_>, out: &mut Vec<u8>) {
         Cell::Decimal(number) => text::put_decimal(number, out),
         Cell::Float(number) if number.is_finite() => text::put_float(number, out),
         Cell::Text(bytes) => put_text(bytes, out),
-        // JSON has no numbers that are none: they are texts, as what follows.
+        // Non-finite floats, binary values and timestamps have no JSON type, so they are written as strings.
         other => {
             out.push(b'"');
             crate::csv::put_bare(other, out);
@@ -52,17 +52,17 @@ fn put_cell(cell: Cell<'_>, out: &mut Vec<u8>) {
     }
 }
 
-/// A string, with what must be escaped escaped.
+/// Appends a quoted and escaped JSON string.
 fn put_text(text: &[u8], out: &mut Vec<u8>) {
     const HEX_DIGITS: &[u8; 16] = b"0123456789abcdef";
     out.push(b'"');
-    let mut taken = 0;
+    let mut copied = 0;
     for (at, &byte) in text.iter().enumerate() {
         if byte >= b' ' && byte != b'"' && byte != b'\\' {
             continue;
         }
-        out.extend_from_slice(&text[taken..at]);
-        taken = at + 1;
+        out.extend_from_slice(&text[copied..at]);
+        copied = at + 1;
         match byte {
             b'"' | b'\\' => out.extend_from_slice(&[b'\\', byte]),
             b'\n' => out.extend_from_slice(b"\\n"),
@@ -74,6 +74,6 @@ fn put_text(text: &[u8], out: &mut Vec<u8>) {
             }
         }
     }
-    out.extend_from_slice(&text[taken..]);
+    out.extend_from_slice(&text[copied..]);
     out.push(b'"');
 }

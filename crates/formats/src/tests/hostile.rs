@@ -1,4 +1,4 @@
-//! Bytes that were no message, or are no longer: never a panic, and errors that name what is wrong.
+//! Tests that malformed input never causes a panic, and that errors identify the offending field.
 
 use super::*;
 use crate::{Encoder, Format, fuzz, options::CsvOptions};
@@ -6,7 +6,7 @@ use rand::SeedableRng;
 
 const ROUNDS: usize = 4_000;
 
-/// Changes a few bytes: others, none, more, or a piece of the message once more.
+/// Applies a few random edits that replace, delete, insert, truncate or duplicate bytes.
 fn mutate(random: &mut SmallRng, message: &mut Vec<u8>) {
     for _ in 0..random.random_range(1..4) {
         let at = random.random_range(0..=message.len());
@@ -31,14 +31,14 @@ fn mutated_messages() {
         let options = Options { value_format: format, input_format: format, ..Options::default() };
         let encoder = Encoder::new(&table, &[], &options).unwrap();
         let decoder = Decoder::new(&parameters_of(&table), &options).unwrap();
-        let mut refused = 0;
+        let mut rejected = 0;
         for _ in 0..ROUNDS {
             let mut message = Vec::new();
             encoder.value(row(&table, &any_row(&mut random, &table)).as_ref(), &mut message);
             mutate(&mut random, &mut message);
             let _ = target(&message);
             if let Err(error) = decoded(&decoder, None, Some(&message)) {
-                refused += 1;
+                rejected += 1;
                 let text = error.to_string();
                 let is_named = text.starts_with("value: ")
                     || parameters_of(&table).iter().any(|parameter| text.contains(&parameter.name));
@@ -46,7 +46,7 @@ fn mutated_messages() {
                 assert!(text.len() < 400, "{text}");
             }
         }
-        assert!(refused > ROUNDS / 10, "{format:?}: {refused}");
+        assert!(rejected > ROUNDS / 10, "{format:?}: {rejected}");
     }
 }
 
@@ -64,7 +64,7 @@ fn random_bytes() {
     let _ = fuzz::csv(&b",".repeat(100_000));
 }
 
-/// The plain way to split a record, over characters one by one.
+/// Splits a CSV record one character at a time, as a reference implementation.
 fn naive_split(text: &str, csv: &CsvOptions) -> Option<Vec<String>> {
     let (mut fields, mut field, mut quoted, mut was_quoted) = (Vec::new(), String::new(), false, false);
     let mut characters = text.chars().peekable();
@@ -91,8 +91,8 @@ fn naive_split(text: &str, csv: &CsvOptions) -> Option<Vec<String>> {
 }
 
 #[test]
-fn splitting_agrees_with_the_plain_way() {
-    let csv = CsvOptions { ignore_blanks: false, null: Some("nil".to_owned()), ..CsvOptions::default() };
+fn csv_splitting_matches_reference_implementation() {
+    let csv = CsvOptions { trim_whitespace: false, null: Some("nil".to_owned()), ..CsvOptions::default() };
     let options = Options { csv: csv.clone(), ..Options::default() };
     let words = Type::Varchar { max: 50, in_bytes: false };
     let mut random = SmallRng::seed_from_u64(23);

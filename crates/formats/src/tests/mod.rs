@@ -1,4 +1,4 @@
-//! Formats from outside: what is written is read as the same, the published messages, hostile bytes.
+//! Black-box tests of the record formats, and their shared helpers.
 
 mod hostile;
 mod published;
@@ -25,7 +25,7 @@ pub(crate) fn table(ddl_text: &str) -> TableDef {
     ddl::parse(ddl_text).unwrap().tables.remove(0)
 }
 
-/// One parameter for each column.
+/// Returns one parameter per visible column.
 pub(crate) fn parameters_of(table: &TableDef) -> Vec<Parameter> {
     let parameter = |column: &ColumnDef| Parameter {
         name: column.name.to_ascii_lowercase(),
@@ -42,7 +42,7 @@ pub(crate) fn row(table: &TableDef, values: &[Value]) -> RowBuf {
     row
 }
 
-/// The values of a parameter set, which must be whole.
+/// Decodes a complete parameter set.
 pub(crate) fn values_of(set: &[u8]) -> Vec<Value> {
     let mut reader = ParamReader::new(set).unwrap();
     let values = reader.by_ref().map(|raw| raw.unwrap().to_value().unwrap()).collect();
@@ -59,7 +59,7 @@ pub(crate) fn decoded(
     let result = decoder.decode(key, value, &mut out);
     assert_eq!(out[0], 7);
     if let Err(error) = result {
-        assert_eq!(out.len(), 1, "an error leaves nothing behind");
+        assert_eq!(out.len(), 1, "the output must be unchanged on error");
         return Err(error);
     }
     Ok(values_of(&out[1..]))
@@ -105,7 +105,7 @@ fn any_text(random: &mut SmallRng) -> String {
     (0..random.random_range(0..6)).map(|_| PIECES[random.random_range(0..PIECES.len())]).collect()
 }
 
-/// A value of the type; often an extreme one.
+/// Returns a random value of the type, biased toward boundary values.
 pub(crate) fn any_value(random: &mut SmallRng, column_type: Type) -> Value {
     let extreme = random.random_range(0..5) == 0;
     let sign = if random.random() { 1 } else { -1 };

@@ -1,4 +1,4 @@
-//! The messages of the published systems, and what is wrong with messages that are nearly theirs.
+//! Tests with messages from the published reference applications, and with invalid variants of them.
 
 use super::*;
 use crate::Encoder;
@@ -54,7 +54,7 @@ fn trains() {
     check(" 3, 17 ,1,  2024-05-06 17:08:09.123456 \r\n", Ok(&expected));
     check("\"3\",\"17\", \"1\" ,\"2024-05-06 17:08:09.123456\"\n", Ok(&expected));
     check("3,17,1,1715015289123456", Ok(&expected));
-    // The published producer writes hours by the pattern `hh`: the afternoon comes as the morning.
+    // The reference producer uses the 12-hour pattern `hh`, so 17:08 arrives as 05:08.
     check("3,17,1,2024-05-06 05:08:09.123456", Ok(&train("2024-05-06 05:08:09.123456")));
     check("3,17,1,2024-05-06 12:08:09.1", Ok(&train("2024-05-06 12:08:09.100000")));
     check("3,17,1,2024-05-06 12:08:09", Ok(&train("2024-05-06 12:08:09")));
@@ -93,7 +93,7 @@ fn payments() {
 }
 
 #[test]
-fn what_leaves() {
+fn encodes_rows_as_csv_and_json() {
     let table = table(
         "CREATE STREAM trips PARTITION ON COLUMN card_id (trip_id VARCHAR, card_id INTEGER NOT NULL,
          entry_station INTEGER, entry_time TIMESTAMP, note VARCHAR(20), fare DECIMAL, raw VARBINARY(4));",
@@ -129,51 +129,59 @@ fn what_leaves() {
 }
 
 #[test]
-fn what_is_wrong_in_csv() {
+fn invalid_csv_reports_errors() {
     let check = |value: &str, expected| check(&recharge_parameters(), &[], value, Err(expected));
-    check("1,2", "parameter station_id (position 2): it is missing, the value has 2 fields");
-    check("1,2,3,4", "value: more than 3 fields, the last parameter is station_id");
-    check("1,2,3,", "value: more than 3 fields, the last parameter is station_id");
+    check("1,2", "parameter station_id (position 2): missing from the value, which has 2 fields");
+    check("1,2,3,4", "value: too many fields; expected 3, ending with station_id");
+    check("1,2,3,", "value: too many fields; expected 3, ending with station_id");
     check("1,,3", "parameter amount (position 1): must not be NULL");
     check("", "parameter card_id (position 0): must not be NULL");
-    check("1,\"\",3", "parameter amount (position 1): it is empty");
-    check("1,2.5,3", "parameter amount (position 1): '2.5' can't be read as INTEGER");
+    check("1,\"\",3", "parameter amount (position 1): must not be empty");
+    check("1,2.5,3", "parameter amount (position 1): cannot convert '2.5' to INTEGER");
     check("1,2147483648,3", "parameter amount (position 1): 2147483648 is out of range for INTEGER");
     check("1,-2147483648,3", "parameter amount (position 1): -2147483648 is out of range for INTEGER");
     check(
         "1,99999999999999999999999,3",
         "parameter amount (position 1): 99999999999999999999999 is out of range for INTEGER",
     );
-    check("1,\"2,3", "parameter amount (position 1): its quote is not closed");
-    check("1,\"2\"x,3", "parameter amount (position 1): \"x,3\" follows its closing quote");
-    check("1,2,3\n4,5,6", "parameter station_id (position 2): a line ends in it, a message is one record");
+    check("1,\"2,3", "parameter amount (position 1): unterminated quoted field");
+    check("1,\"2\"x,3", "parameter amount (position 1): unexpected \"x,3\" after the closing quote");
+    check(
+        "1,2,3\n4,5,6",
+        "parameter station_id (position 2): unquoted line break; a message must contain exactly one record",
+    );
     let check =
         |value: &str, expected| super::published::check(&train_parameters(), &[], value, Err(expected));
     check(
         "1,2,3,today",
-        "parameter time (position 3): 'today' can't be read as TIMESTAMP, expected YYYY-MM-DD[ hh:mm:ss[.ffffff]]",
+        "parameter time (position 3): cannot convert 'today' to TIMESTAMP: expected YYYY-MM-DD[ \
+         hh:mm:ss[.ffffff]]",
     );
     check(
         "1,2,3,2024-02-30 01:00:00",
-        "parameter time (position 3): '2024-02-30 01:00:00' can't be read as TIMESTAMP, expected YYYY-MM-DD[ hh:mm:ss[.ffffff]]",
+        "parameter time (position 3): cannot convert '2024-02-30 01:00:00' to TIMESTAMP: expected \
+         YYYY-MM-DD[ hh:mm:ss[.ffffff]]",
     );
 }
 
 #[test]
-fn what_is_wrong_in_json() {
+fn invalid_json_reports_errors() {
     let json = [("topic.format", "json")];
     let check = |value: &str, expected| check(&recharge_parameters(), &json, value, Err(expected));
     check(
         r#"{"card_id":1,"amount":2}"#,
-        "parameter station_id (position 2): it is missing, the value has 2 fields",
+        "parameter station_id (position 2): missing from the value, which has 2 fields",
     );
-    check("[1,2]", "parameter station_id (position 2): it is missing, the value has 2 fields");
-    check("[1,2,3,4]", "value: more than 3 fields, the last parameter is station_id");
-    check(r#"{"card":1}"#, "value: there is no parameter \"card\"");
-    check(r#"{"card_id":1,"CARD_ID":1}"#, "value: parameter card_id (position 0) is given twice");
+    check("[1,2]", "parameter station_id (position 2): missing from the value, which has 2 fields");
+    check("[1,2,3,4]", "value: too many fields; expected 3, ending with station_id");
+    check(r#"{"card":1}"#, "value: unknown parameter \"card\"");
+    check(
+        r#"{"card_id":1,"CARD_ID":1}"#,
+        "value: parameter card_id (position 0) is specified more than once",
+    );
     check(
         r#"{"card_id":1.5,"amount":2,"station_id":3}"#,
-        "parameter card_id (position 0): 1.5 can't be read as INTEGER",
+        "parameter card_id (position 0): cannot convert 1.5 to INTEGER",
     );
     check(
         r#"{"card_id":1,"amount":1e10,"station_id":3}"#,
@@ -182,14 +190,15 @@ fn what_is_wrong_in_json() {
     check(r#"{"card_id":1,"amount":null,"station_id":3}"#, "parameter amount (position 1): must not be NULL");
     check(
         r#"{"card_id":1,"amount":{"cents":1},"station_id":3}"#,
-        "parameter amount (position 1): an object within the object is not supported",
+        "parameter amount (position 1): nested objects are not supported",
     );
     check(
         "7",
-        "value: it is no JSON object or array: invalid type: integer `7`, expected an object or an array at line 1 column 1",
+        "value: expected a JSON object or array: invalid type: integer `7`, expected an object or an \
+         array at line 1 column 1",
     );
-    check("{", "value: it is no JSON object or array: EOF while parsing an object at line 1 column 1");
-    check("[1,2,3] x", "value: it is no JSON object or array: trailing characters at line 1 column 9");
+    check("{", "value: expected a JSON object or array: EOF while parsing an object at line 1 column 1");
+    check("[1,2,3] x", "value: expected a JSON object or array: trailing characters at line 1 column 9");
 }
 
 #[test]
@@ -216,26 +225,32 @@ fn keys_and_tombstones() {
         &json,
         Some("1"),
         Some(r#"{"card_id":1,"amount":2,"station_id":3}"#),
-        err("value: parameter card_id (position 0) is given twice"),
+        err("value: parameter card_id (position 0) is specified more than once"),
     );
     check(
         &parameters,
         &with_key,
         None,
         Some("2,3"),
-        err("key: the message has none, parameter card_id (position 0) is to be in it"),
+        err("key: expected parameter card_id (position 0), but the message has no key"),
     );
     check(
         &parameters,
         &with_key,
         Some("x"),
         Some("2,3"),
-        err("parameter card_id (position 0): in the key: 'x' can't be read as INTEGER"),
+        err("parameter card_id (position 0): in the key: cannot convert 'x' to INTEGER"),
     );
-    check(&parameters, &[], Some("1"), None, err("value: the message has none, 3 parameters are expected"));
+    check(
+        &parameters,
+        &[],
+        Some("1"),
+        None,
+        err("value: expected 3 parameters, but the message has no value"),
+    );
     check(&parameters[..1], &with_key, Some("1"), None, Ok(vec![Value::Integer(1)]));
     check(&[], &[], None, None, Ok(vec![]));
     check(&[], &[], None, Some(""), Ok(vec![]));
     check(&[], &json, None, Some("{}"), Ok(vec![]));
-    check(&[], &[], None, Some("x"), err("value: no fields are expected, it has \"x\""));
+    check(&[], &[], None, Some("x"), err("value: expected no fields, found \"x\""));
 }

@@ -1,4 +1,4 @@
-//! What the encoder writes the decoder reads as the same row.
+//! Tests that encoded rows decode to the same values.
 
 use super::*;
 use crate::Encoder;
@@ -27,7 +27,7 @@ fn csv() {
 }
 
 #[test]
-fn csv_of_every_kind() {
+fn csv_with_random_options() {
     let mut random = SmallRng::seed_from_u64(12);
     for seed in 0..40 {
         let mut pick = |among: &[&'static str]| among[random.random_range(0..among.len())];
@@ -56,7 +56,7 @@ fn json() {
 }
 
 #[test]
-fn csv_is_read_alike_by_others() {
+fn csv_output_is_readable_by_csv_crate() {
     let table = table(EVERY_TYPE);
     let encoder = Encoder::new(&table, &[], &Options::default()).unwrap();
     let mut random = SmallRng::seed_from_u64(14);
@@ -76,7 +76,7 @@ fn csv_is_read_alike_by_others() {
 }
 
 #[test]
-fn json_is_read_alike_by_others() {
+fn json_output_is_readable_by_serde_json() {
     let table = table(EVERY_TYPE);
     let encoder = Encoder::new(&table, &[], &options(&[("topic.format", "json")])).unwrap();
     let mut random = SmallRng::seed_from_u64(15);
@@ -91,7 +91,7 @@ fn json_is_read_alike_by_others() {
             match value {
                 Value::Null => assert!(member.is_null()),
                 Value::Varchar(text) => assert_eq!(member.as_str(), Some(&text[..])),
-                // The library's own reading may be off by the last bit.
+                // The float parser in `serde_json` can be off in the last bit.
                 Value::Float(number) => {
                     let read = member.as_f64().unwrap();
                     assert!((read - number).abs() <= number.abs() * 1e-15, "{read:E} {number:E}");
@@ -109,7 +109,7 @@ fn json_is_read_alike_by_others() {
 }
 
 #[test]
-fn a_key_of_one_column_is_its_text_and_becomes_the_first_parameter() {
+fn single_column_key_round_trips_as_first_parameter() {
     let table = table(EVERY_TYPE);
     let whole = table.column("whole").unwrap();
     let options = options(&[("producer.parameters.includeKey", "true"), ("consumer.values", "moment,BIG")]);
@@ -155,7 +155,7 @@ fn keys() {
 }
 
 #[test]
-fn hidden_columns_do_not_leave() {
+fn hidden_columns_are_not_encoded() {
     let mut table =
         table("CREATE STREAM s PARTITION ON COLUMN a (a INTEGER NOT NULL, b VARCHAR(9), c BIGINT);");
     table.columns[2].hidden = true;
@@ -166,6 +166,6 @@ fn hidden_columns_do_not_leave() {
         encoder.value(row.as_ref(), &mut value);
         assert_eq!(String::from_utf8(value).unwrap(), expected);
     }
-    let refused = Encoder::new(&table, &[0], &options(&[("consumer.values", "a,c")]));
-    assert_eq!(refused.unwrap_err().to_string(), "property consumer.values: S has no column c");
+    let result = Encoder::new(&table, &[0], &options(&[("consumer.values", "a,c")]));
+    assert_eq!(result.unwrap_err().to_string(), "property consumer.values: S has no column c");
 }

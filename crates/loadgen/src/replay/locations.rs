@@ -3,12 +3,11 @@
 use super::tap::Location;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Ids of stations that are named in a file begin after this, ids of bus routes after the other: the line's
-/// own are below both.
+/// The base for imported station IDs. The simulated line uses lower IDs, and bus routes use higher ones.
 const STATION_IDS_AFTER: i16 = 1_000;
 const BUS_ROUTE_IDS_AFTER: i16 = 10_000;
 
-/// Different names; a file with more of either kind is another kind of file.
+/// The maximum number of distinct stations or bus routes. A file with more is assumed not to contain taps.
 pub const NAMES_MAX: usize = (BUS_ROUTE_IDS_AFTER - STATION_IDS_AFTER) as usize;
 
 /// A station to be created.
@@ -21,7 +20,7 @@ pub struct NewStation {
 
 const STATION_FARE_CENTS: i16 = 250;
 const BUS_FARE_CENTS: i16 = 100;
-/// Longer names are cut.
+/// The length to which names are truncated.
 const NAME_BYTES_MAX: usize = 25;
 
 /// The station ID of each location.
@@ -33,89 +32,96 @@ pub struct Locations {
     /// The stations to create, regardless of their names in the taps.
     names: BTreeMap<i16, String>,
     /// Inexact matches, as pairs of the name in the taps and the station name.
-    pub loose: Vec<(String, String)>,
+    pub inexact_matches: Vec<(String, String)>,
 }
 
 impl Locations {
-    /// `stations` and `bus_routes`: all names in the taps. `known`: the stations there are, if that is known;
-    /// a name that is none of them has no id then.
+    /// Assigns IDs to the `stations` and `bus_routes` that occur in the taps. If a list of `known` stations
+    /// is given, names are matched against it and unmatched names get no ID.
     pub fn new(
         stations: &BTreeSet<String>,
         bus_routes: &BTreeSet<String>,
         known: Option<&BTreeSet<String>>,
     ) -> Locations {
-        let mut places = Locations {
+        let mut locations = Locations {
             bus_routes: bus_routes.iter().cloned().zip(BUS_ROUTE_IDS_AFTER + 1..).collect(),
             names: (STATION_IDS_AFTER + 1..).zip(known.unwrap_or(stations).iter().cloned()).collect(),
             ..Locations::default()
         };
-        let words: Vec<(String, i16)> = places.names.iter().map(|(id, name)| (words_of(name), *id)).collect();
+        let words: Vec<(String, i16)> =
+            locations.names.iter().map(|(id, name)| (normalize(name), *id)).collect();
         for name in stations {
-            let Some(id) = find(&words_of(name), &words) else { continue };
-            let known = &places.names[&id];
+            let Some(id) = find(&normalize(name), &words) else { continue };
+            let known = &locations.names[&id];
             if known != name {
-                places.loose.push((name.clone(), known.clone()));
+                locations.inexact_matches.push((name.clone(), known.clone()));
             }
-            places.stations.insert(name.clone(), id);
+            locations.stations.insert(name.clone(), id);
         }
-        places
+        locations
     }
 
-    pub fn id(&self, place: Location<'_>) -> Option<i16> {
-        match place {
+    /// Returns the station ID of a location, if it has one.
+    pub fn id(&self, location: Location<'_>) -> Option<i16> {
+        match location {
             Location::Station(name) => self.stations.get(name),
             Location::BusRoute(route) => self.bus_routes.get(route),
         }
         .copied()
     }
 
-    /// All that taps may name.
+    /// Returns the station rows to create, including one per bus route.
     pub fn new_stations(&self) -> impl Iterator<Item = NewStation> {
         let station = |(id, name): (&i16, &String)| NewStation {
             id: *id,
-            name: cut(name.clone()),
+            name: truncate_name(name.clone()),
             fare_cents: STATION_FARE_CENTS,
         };
         let bus = |(route, id): (&String, &i16)| NewStation {
             id: *id,
-            name: cut(format!("Bus {route}")),
+            name: truncate_name(format!("Bus {route}")),
             fare_cents: BUS_FARE_CENTS,
         };
         self.names.iter().map(station).chain(self.bus_routes.iter().map(bus))
     }
 }
 
-fn cut(mut name: String) -> String {
+fn truncate_name(mut name: String) -> String {
     while name.len() > NAME_BYTES_MAX {
         name.pop();
     }
     name
 }
 
-/// Lower case words with one space between, without punctuation, `&` as `and`.
-fn words_of(name: &str) -> String {
-    let spelt = name.to_lowercase().replace('&', " and ").replace(['\'', '.', '’'], "");
-    let words = spelt.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty());
+/// Normalizes a name to lowercase words separated by single spaces, dropping punctuation and expanding `&`
+/// and `rd`.
+fn normalize(name: &str) -> String {
+    let cleaned = name.to_lowercase().replace('&', " and ").replace(['\'', '.', '’'], "");
+    let words = cleaned.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty());
     let words: Vec<&str> = words.map(|word| if word == "rd" { "road" } else { word }).collect();
     words.join(" ")
 }
 
-/// The station of these words: the same; else the longest whose words the name begins with (`Canary Wharf
-/// DLR`); else the only one that begins with the name, or each of whose words begins with the name's (`High
-/// Street Kens`, `Heathrow Term 5`).
+/// Matches a normalized name to a station. Tries, in order:
+///
+/// 1. An exact match.
+/// 2. The longest station name that is a whole-word prefix of `name` (`Canary Wharf DLR`).
+/// 3. The only station name that starts with `name` (`High Street Kens`).
+/// 4. The only station name that `name` abbreviates word by word (`Heathrow Term 5`).
 fn find(name: &str, known: &[(String, i16)]) -> Option<i16> {
     if let Some((_, id)) = known.iter().find(|(words, _)| words == name) {
         return Some(*id);
     }
-    let begun_with = |words: &str| name.strip_prefix(words).is_some_and(|rest| rest.starts_with(' '));
-    let longest = known.iter().filter(|(words, _)| begun_with(words)).max_by_key(|(words, _)| words.len());
+    let is_prefix = |words: &str| name.strip_prefix(words).is_some_and(|rest| rest.starts_with(' '));
+    let longest = known.iter().filter(|(words, _)| is_prefix(words)).max_by_key(|(words, _)| words.len());
     if let Some((_, id)) = longest {
         return Some(*id);
     }
-    only(known, |words| words.starts_with(name)).or_else(|| only(known, |words| abbreviates(name, words)))
+    unique_match(known, |words| words.starts_with(name))
+        .or_else(|| unique_match(known, |words| abbreviates(name, words)))
 }
 
-fn only(known: &[(String, i16)], fits: impl Fn(&str) -> bool) -> Option<i16> {
+fn unique_match(known: &[(String, i16)], fits: impl Fn(&str) -> bool) -> Option<i16> {
     let mut fitting = known.iter().filter(|(words, _)| fits(words));
     let first = fitting.next()?;
     fitting.next().is_none().then_some(first.1)
@@ -142,18 +148,18 @@ mod tests {
 
     #[test]
     fn without_a_list_every_name_is_a_station() {
-        let places = Locations::new(&names(&["Bank", "Angel"]), &names(&["N15", "25"]), None);
+        let locations = Locations::new(&names(&["Bank", "Angel"]), &names(&["N15", "25"]), None);
         let ids = [
             Location::Station("Angel"),
             Location::Station("Bank"),
             Location::BusRoute("25"),
             Location::BusRoute("N15"),
         ]
-        .map(|place| places.id(place));
+        .map(|location| locations.id(location));
         assert_eq!(ids, [Some(1001), Some(1002), Some(10_001), Some(10_002)]);
-        assert_eq!(places.id(Location::Station("25")), None);
-        assert!(places.loose.is_empty());
-        let stations: Vec<_> = places.new_stations().map(|s| (s.id, s.name, s.fare_cents)).collect();
+        assert_eq!(locations.id(Location::Station("25")), None);
+        assert!(locations.inexact_matches.is_empty());
+        let stations: Vec<_> = locations.new_stations().map(|s| (s.id, s.name, s.fare_cents)).collect();
         assert_eq!(stations[0], (1001, "Angel".to_string(), 250));
         assert_eq!(stations[3], (10_002, "Bus N15".to_string(), 100));
     }
@@ -183,26 +189,26 @@ mod tests {
             "Heathrow Term 5",
             "Moon",
         ]);
-        let places = Locations::new(&tapped, &names(&[]), Some(&known));
-        let station = |name| places.id(Location::Station(name)).map(|id| places.names[&id].as_str());
+        let locations = Locations::new(&tapped, &names(&[]), Some(&known));
+        let station = |name| locations.id(Location::Station(name)).map(|id| locations.names[&id].as_str());
         assert_eq!(station("Canary Wharf DLR"), Some("Canary Wharf"));
         assert_eq!(station("High Street Kens"), Some("High Street Kensington"));
         assert_eq!(station("Hayes & Harlington"), Some("Hayes and Harlington"));
         assert_eq!(station("Kings Cross"), Some("King's Cross St. Pancras"));
         assert_eq!(station("Tottenham Court Rd"), Some("Tottenham Court Road"));
         assert_eq!(station("Heathrow Term 5"), Some("Heathrow Terminal 5"));
-        assert_eq!(station("Clapham"), None, "there are two");
+        assert_eq!(station("Clapham"), None, "the name is ambiguous");
         assert_eq!(station("Moon"), None);
-        assert_eq!(places.loose.len(), 7);
-        assert_eq!(places.new_stations().count(), known.len());
+        assert_eq!(locations.inexact_matches.len(), 7);
+        assert_eq!(locations.new_stations().count(), known.len());
     }
 
     #[test]
-    fn long_names_are_cut_to_what_the_column_holds() {
+    fn long_names_are_truncated() {
         let long = "Liverpool St WAGN TOC Gaté";
-        let places = Locations::new(&names(&[long]), &names(&[]), None);
-        let station = places.new_stations().next().expect("there is one");
+        let locations = Locations::new(&names(&[long]), &names(&[]), None);
+        let station = locations.new_stations().next().expect("one station");
         assert_eq!(station.name, "Liverpool St WAGN TOC Gat");
-        assert_eq!(places.id(Location::Station(long)), Some(1001));
+        assert_eq!(locations.id(Location::Station(long)), Some(1001));
     }
 }

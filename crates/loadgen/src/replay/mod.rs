@@ -1,8 +1,8 @@
-//! Real taps from files: London's Oyster sample of November 2009. Pure; the command line reads the file and
-//! makes the calls.
+//! Parses recorded taps from London's Oyster sample of November 2009. The CLI performs the I/O.
 //!
-//! In reading order: [`tap`], a line of the file; [`locations`], station names and bus routes as station ids;
-//! [`survey`], what a first look at the whole file finds.
+//! - [`tap`] parses one line.
+//! - [`survey`] collects names and cards in a first pass over the file.
+//! - [`locations`] maps station names and bus routes to station IDs.
 
 pub mod locations;
 pub mod survey;

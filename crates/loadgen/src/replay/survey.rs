@@ -1,5 +1,4 @@
-//! What a first look at the whole file finds: the names, the cards and how they pay, and the lines that are
-//! no taps.
+//! The first pass over a tap file, which collects location names, cards and invalid lines.
 
 use super::{
     locations::NAMES_MAX,
@@ -9,24 +8,24 @@ use csv::StringRecord;
 use rustc_hash::FxHashMap;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What is counted and collected on the first pass over a file.
+/// The results of the first pass.
 #[derive(Clone, Debug, Default)]
 pub struct Survey {
     pub lines: u64,
     pub stations: BTreeSet<String>,
     pub bus_routes: BTreeSet<String>,
-    /// Lines that are no taps, by reason: how many, and the number of the first.
-    pub defects: BTreeMap<LineError, (u64, u64)>,
+    /// The count and first line number of each kind of invalid line.
+    pub invalid_lines: BTreeMap<LineError, (u64, u64)>,
     tickets: FxHashMap<i32, Option<Ticket>>,
 }
 
-/// A file of another kind.
+/// The error for a file with implausibly many location names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("more than {NAMES_MAX} different names of stations, or of bus routes: this is no file of taps")]
+#[error("more than {NAMES_MAX} distinct stations or bus routes; this does not look like a tap file")]
 pub struct TooManyNames;
 
 impl Survey {
-    /// Takes the next line into account; the tap, if it is one.
+    /// Records a line and returns its tap, or `None` if the line is invalid.
     pub fn add<'a>(
         &mut self,
         line: u64,
@@ -36,11 +35,11 @@ impl Survey {
         let tap = match tap::read(fields) {
             Ok(tap) => tap,
             Err(error) => {
-                self.defects.entry(error).or_insert((0, line)).0 += 1;
+                self.invalid_lines.entry(error).or_insert((0, line)).0 += 1;
                 return Ok(None);
             }
         };
-        let (names, name) = match tap.place {
+        let (names, name) = match tap.location {
             Location::Station(name) => (&mut self.stations, name),
             Location::BusRoute(name) => (&mut self.bus_routes, name),
         };
@@ -55,7 +54,7 @@ impl Survey {
         Ok(Some(tap))
     }
 
-    /// The cards in order, and how each pays: pay per ride if no line says.
+    /// Returns the cards in ID order with their ticket types, which default to pay per ride.
     pub fn cards(&self) -> Vec<(i32, Ticket)> {
         let card =
             |(card_id, ticket): (&i32, &Option<Ticket>)| (*card_id, ticket.unwrap_or(Ticket::PayPerRide));
@@ -70,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_cards_and_defects() {
+    fn collects_names_cards_and_invalid_lines() {
         let mut survey = Survey::default();
         let lines = [
             "Sun,04:31,BUSTRIP,9,LTB,TKT,N,0,0,N15,X",
@@ -88,7 +87,7 @@ mod tests {
         assert_eq!(survey.stations, ["Heathrow Term 5", "Osterley"].map(String::from).into());
         assert_eq!(survey.bus_routes, ["N15".to_string()].into());
         assert_eq!(survey.cards(), [(5, Ticket::Season), (7, Ticket::PayPerRide), (9, Ticket::Season)]);
-        assert_eq!(survey.defects, BTreeMap::from([(LineError::Cut, (2, 5))]));
+        assert_eq!(survey.invalid_lines, BTreeMap::from([(LineError::Truncated, (2, 5))]));
     }
 
     #[test]
@@ -101,7 +100,7 @@ mod tests {
         for n in 0..NAMES_MAX {
             survey.add(1, &fields(n)).unwrap();
         }
-        assert!(survey.add(1, &fields(0)).is_ok(), "not a new one");
+        assert!(survey.add(1, &fields(0)).is_ok(), "a repeated name does not count");
         assert_eq!(survey.add(1, &fields(NAMES_MAX)), Err(TooManyNames));
     }
 }

@@ -1,11 +1,13 @@
-//! A line of the file as a tap. Columns: day, HH:MM, event, card; then by event:
-//! - `BEGINTRIP`: mode, station;
-//! - `ENDTRIP`: mode, station, zones, ticket, capped, fare, charged, product;
+//! Parses a line of the Oyster sample.
+//!
+//! The first columns are day, HH:MM, event and card. The remaining columns depend on the event:
+//! - `BEGINTRIP`: mode, station.
+//! - `ENDTRIP`: mode, station, zones, ticket, capped, fare, charged, product.
 //! - `BUSTRIP`: mode, ticket, capped, fare, charged, route, product.
 
 use csv::StringRecord;
 
-/// How a journey is paid.
+/// The ticket type of a journey.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ticket {
     PayPerRide,
@@ -19,7 +21,7 @@ pub enum Location<'a> {
     BusRoute(&'a str),
 }
 
-/// What a tap does.
+/// The direction of a tap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
     Entry,
@@ -29,20 +31,20 @@ pub enum Direction {
 /// One tap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TflTap<'a> {
-    /// From the beginning of Sunday; a day of service goes on past midnight.
+    /// Minutes since the start of Sunday. A service day extends past midnight.
     pub minute: u32,
     pub card_id: i32,
     pub direction: Direction,
-    pub place: Location<'a>,
-    /// Only known from the line that ends a journey.
+    pub location: Location<'a>,
+    /// The ticket type, which `BEGINTRIP` lines do not include.
     pub ticket: Option<Ticket>,
 }
 
-/// Why a line is no tap.
+/// The reason why a line is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum LineError {
-    #[error("cut short")]
-    Cut,
+    #[error("too few fields")]
+    Truncated,
     #[error("too many fields")]
     TooLong,
     #[error("unknown day")]
@@ -56,37 +58,38 @@ pub enum LineError {
     #[error("unknown ticket")]
     Ticket,
     #[error("no station or route")]
-    Place,
+    Location,
 }
 
 const DAYS: [&str; 7] = ["Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat"];
-/// Services of one day run until the next morning.
+/// The length of a service day, which runs into the next morning.
 const HOURS_OF_SERVICE: u32 = 30;
 
-/// Reads a line that was split into its fields.
+/// Parses the fields of one line.
 pub fn read(fields: &StringRecord) -> Result<TflTap<'_>, LineError> {
     let [day, time, event, card] = [0, 1, 2, 3].map(|n| fields.get(n));
     let (Some(day), Some(time), Some(event), Some(card)) = (day, time, event, card) else {
-        return Err(LineError::Cut);
+        return Err(LineError::Truncated);
     };
-    let (expected, direction, place_at, ticket_at) = match event {
+    let (expected, direction, location_index, ticket_index) = match event {
         "BEGINTRIP" => (6, Direction::Entry, 5, None),
         "ENDTRIP" => (12, Direction::Exit, 5, Some(7)),
         "BUSTRIP" => (11, Direction::Entry, 9, Some(5)),
-        _ if fields.len() == 4 => return Err(LineError::Cut),
+        _ if fields.len() == 4 => return Err(LineError::Truncated),
         _ => return Err(LineError::Event),
     };
     if fields.len() < expected {
-        return Err(LineError::Cut);
+        return Err(LineError::Truncated);
     }
     if fields.len() > expected {
         return Err(LineError::TooLong);
     }
     let day = DAYS.iter().zip(0u32..).find(|(name, _)| **name == day).ok_or(LineError::Day)?.1;
-    let name = Some(fields[place_at].trim()).filter(|name| !name.is_empty()).ok_or(LineError::Place)?;
-    let ticket = match ticket_at.map(|at| &fields[at]) {
+    let name =
+        Some(fields[location_index].trim()).filter(|name| !name.is_empty()).ok_or(LineError::Location)?;
+    let ticket = match ticket_index.map(|at| &fields[at]) {
         None => None,
-        // Partly covered by a season ticket, the rest is paid.
+        // `MIX` means that a season ticket covers only part of the journey.
         Some("PPY" | "MIX") => Some(Ticket::PayPerRide),
         Some("TKT") => Some(Ticket::Season),
         Some(_) => return Err(LineError::Ticket),
@@ -95,7 +98,7 @@ pub fn read(fields: &StringRecord) -> Result<TflTap<'_>, LineError> {
         minute: day * 24 * 60 + minute_of_day(time).ok_or(LineError::Time)?,
         card_id: card.parse().ok().filter(|id| *id > 0).ok_or(LineError::Card)?,
         direction,
-        place: if event == "BUSTRIP" { Location::BusRoute(name) } else { Location::Station(name) },
+        location: if event == "BUSTRIP" { Location::BusRoute(name) } else { Location::Station(name) },
         ticket,
     })
 }
@@ -117,14 +120,14 @@ mod tests {
     }
 
     #[test]
-    fn the_three_events() {
+    fn parses_each_event_type() {
         check(
             "Sun,04:31,BUSTRIP,893069,LTB,TKT,N,0,0,N15,Travelcard-7 Day",
             Ok(TflTap {
                 minute: 4 * 60 + 31,
                 card_id: 893_069,
                 direction: Direction::Entry,
-                place: Location::BusRoute("N15"),
+                location: Location::BusRoute("N15"),
                 ticket: Some(Ticket::Season),
             }),
         );
@@ -134,7 +137,7 @@ mod tests {
                 minute: 24 * 60 + 25 * 60 + 5,
                 card_id: 7,
                 direction: Direction::Entry,
-                place: Location::Station("WIMBLEDON TRAM"),
+                location: Location::Station("WIMBLEDON TRAM"),
                 ticket: None,
             }),
         );
@@ -144,21 +147,21 @@ mod tests {
                 minute: 6 * 24 * 60,
                 card_id: 8,
                 direction: Direction::Exit,
-                place: Location::Station("Osterley"),
+                location: Location::Station("Osterley"),
                 ticket: Some(Ticket::PayPerRide),
             }),
         );
     }
 
     #[test]
-    fn what_is_no_tap() {
+    fn rejects_invalid_lines() {
         for (line, error) in [
-            ("", LineError::Cut),
-            ("Mon,11:20,BEGIN", LineError::Cut),
-            ("Mon,11:20,BEGINTRIP,1", LineError::Cut),
-            ("Mon,11:20,BEGINTRIP,1,LUL", LineError::Cut),
+            ("", LineError::Truncated),
+            ("Mon,11:20,BEGIN", LineError::Truncated),
+            ("Mon,11:20,BEGINTRIP,1", LineError::Truncated),
+            ("Mon,11:20,BEGINTRIP,1,LUL", LineError::Truncated),
             ("Mon,11:20,BEGINTRIP,1,LUL,Bank,more", LineError::TooLong),
-            ("Mon,11:20,BEGINTRIP,1,LUL,", LineError::Place),
+            ("Mon,11:20,BEGINTRIP,1,LUL,", LineError::Location),
             ("Mon,11:20,FLIGHT,1,LUL,Bank", LineError::Event),
             ("Moon,11:20,BEGINTRIP,1,LUL,Bank", LineError::Day),
             ("Mon,11:60,BEGINTRIP,1,LUL,Bank", LineError::Time),

@@ -1,11 +1,11 @@
-//! What payments over HTTP came to, counted. Pure.
+//! Statistics for payments assessed over HTTP.
 
 use super::tally::Failures;
 use serde::Deserialize;
 use std::{collections::BTreeMap, time::Duration};
 use tollgate_client::{http::HttpResponse, latency::Latency};
 
-/// What was decided about a payment. Members that the pack does not name in its answer are empty.
+/// The decision for a payment. Fields that the pack's response omits are empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct Assessment {
@@ -15,15 +15,15 @@ pub struct Assessment {
 }
 
 impl Assessment {
-    /// Reads the answer; the error says why there is no decision in it.
-    pub fn of(answer: &HttpResponse) -> Result<Assessment, String> {
-        if answer.status == 200 {
-            return serde_json::from_slice(&answer.body)
-                .map_err(|error| format!("an answer that is no decision: {error}"));
+    /// Parses an HTTP response, or returns the reason why it contains no decision.
+    pub fn from_response(response: &HttpResponse) -> Result<Assessment, String> {
+        if response.status == 200 {
+            return serde_json::from_slice(&response.body)
+                .map_err(|error| format!("the response is not a valid decision: {error}"));
         }
-        let refusal = serde_json::from_slice::<serde_json::Value>(&answer.body).unwrap_or_default();
-        let message = refusal["error"]["message"].as_str().unwrap_or("no reason given");
-        Err(format!("{}: {message}", answer.status))
+        let error_body = serde_json::from_slice::<serde_json::Value>(&response.body).unwrap_or_default();
+        let message = error_body["error"]["message"].as_str().unwrap_or("no reason given");
+        Err(format!("{}: {message}", response.status))
     }
 }
 
@@ -33,20 +33,20 @@ pub struct Verdict {
     pub level: String,
     pub action: String,
     pub count: u64,
-    /// The lowest score among them: verdicts are listed by it.
+    /// The lowest score in the group, used as the sort key.
     score: Option<i32>,
 }
 
-/// Payments that were sent. Each ends as an answer or as a failure.
+/// Counters for sent payments. Each payment ends in either a decision or a failure.
 #[derive(Clone, Debug, Default)]
 pub struct AssessmentTally {
     pub sent: u64,
-    /// Requests that were repeated, because the server could not be reached or was not ready.
-    pub repeated: u64,
+    /// The number of retries due to an unreachable or unavailable server.
+    pub retries: u64,
     pub answered: u64,
     pub failures: Failures,
     pub latency: Latency,
-    /// As `latency`, since the last [`AssessmentTally::take_interval`].
+    /// The latencies since the last [`AssessmentTally::take_interval`].
     interval: Latency,
     by_verdict: BTreeMap<(String, String), (u64, Option<i32>)>,
 }
@@ -66,7 +66,7 @@ impl AssessmentTally {
         }
     }
 
-    /// From the least risky to the riskiest.
+    /// Returns the counts by level and action, in order of increasing risk.
     pub fn verdicts(&self) -> Vec<Verdict> {
         let verdicts = self.by_verdict.iter().map(|((level, action), (count, score))| Verdict {
             level: level.clone(),
@@ -79,7 +79,7 @@ impl AssessmentTally {
         verdicts
     }
 
-    /// The durations since this was last asked.
+    /// Returns the latencies recorded since the previous call.
     pub fn take_interval(&mut self) -> Latency {
         std::mem::take(&mut self.interval)
     }
@@ -89,12 +89,12 @@ impl AssessmentTally {
 mod tests {
     use super::*;
 
-    fn answer(status: u16, body: &str) -> Result<Assessment, String> {
-        Assessment::of(&HttpResponse { status, body: body.as_bytes().to_vec() })
+    fn parse(status: u16, body: &str) -> Result<Assessment, String> {
+        Assessment::from_response(&HttpResponse { status, body: body.as_bytes().to_vec() })
     }
 
     #[test]
-    fn each_payment_ends_as_an_answer_or_a_failure() {
+    fn counts_decisions_and_failures() {
         let mut tally = AssessmentTally::default();
         let body = |score, level, action| {
             format!(
@@ -103,12 +103,12 @@ mod tests {
         };
         let refused = r#"{"error": {"code": "invalid_parameter", "message": "must be greater than 0"}}"#;
         for outcome in [
-            answer(200, &body(80, "HIGH", "REJECT")),
-            answer(200, &body(0, "MINIMAL", "APPROVE")),
-            answer(200, &body(12, "MINIMAL", "APPROVE")),
-            answer(422, refused),
-            answer(200, "no JSON"),
-            answer(502, ""),
+            parse(200, &body(80, "HIGH", "REJECT")),
+            parse(200, &body(0, "MINIMAL", "APPROVE")),
+            parse(200, &body(12, "MINIMAL", "APPROVE")),
+            parse(422, refused),
+            parse(200, "no JSON"),
+            parse(502, ""),
         ] {
             tally.add(outcome, Duration::from_millis(1));
         }

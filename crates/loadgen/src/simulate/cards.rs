@@ -1,20 +1,19 @@
-//! The riders' cards, and how they are recharged. Pure.
+//! Generates cards and recharges.
 
 use rand::{Rng, rngs::SmallRng};
 
-/// How many cards there are unless one says otherwise.
+/// The default number of cards.
 pub const CARDS: i32 = 500_000;
-/// One recharge in this many milliseconds unless one says otherwise.
+/// The default interval between recharges.
 pub const RECHARGE_EVERY_MS: f64 = 5.0;
 
-/// New cards have these balances in turn.
+/// The initial balances, assigned round-robin.
 const BALANCES_CENTS: [i32; 6] = [100_000, 50_000, 5_000, 2_000, 1_000, 500];
 const AMOUNT_STEP_CENTS: i32 = 1_000;
 
 /// A new card: pay per ride, enabled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Card {
-    /// From 1.
     pub card_id: i32,
     pub balance_cents: i32,
     pub name: String,
@@ -24,7 +23,7 @@ pub(crate) struct Card {
     pub notify: i8,
 }
 
-/// The card with that number, from 1: always the same one.
+/// Returns the card with the given ID, which starts at 1. The result is deterministic.
 pub(crate) fn card(card_id: i32) -> Card {
     assert!(card_id > 0, "cards are numbered from 1");
     Card {
@@ -41,12 +40,12 @@ pub(crate) fn card(card_id: i32) -> Card {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Recharge {
     pub card_id: i32,
-    /// From 2,000 to 19,000, in thousands.
+    /// A multiple of 1,000 between 2,000 and 19,000.
     pub amount_cents: i32,
     pub station_id: i16,
 }
 
-/// A recharge of any of `cards` cards.
+/// Generates a recharge for a random card from 1 to `cards`.
 pub(crate) fn recharge(cards: i32, station_id: i16, random: &mut SmallRng) -> Recharge {
     Recharge {
         card_id: random.random_range(1..=cards),
@@ -61,7 +60,7 @@ mod tests {
     use rand::SeedableRng;
 
     #[test]
-    fn balances_go_round() {
+    fn initial_balances_cycle() {
         let balances: Vec<i32> = (1..=7).map(|id| card(id).balance_cents).collect();
         assert_eq!(balances, [100_000, 50_000, 5_000, 2_000, 1_000, 500, 100_000]);
         assert!(card(i32::MAX).phone.len() == 10 && card(i32::MAX).name.len() <= 50);

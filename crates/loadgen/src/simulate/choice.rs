@@ -1,12 +1,12 @@
-//! A station at random, busier ones more often. Pure.
+//! Weighted random selection of stations.
 
 use super::line::{STATIONS, Station};
 use rand::{Rng, rngs::SmallRng};
 
-/// Draws stations by their weight.
+/// A sampler that picks stations in proportion to their ridership.
 #[derive(Clone, Debug)]
 pub(crate) struct StationChoice {
-    /// Sum of the weights up to and with each station.
+    /// The inclusive prefix sums of the station weights.
     cumulative: [u64; STATIONS.len()],
 }
 
@@ -28,11 +28,11 @@ impl StationChoice {
         &STATIONS[self.cumulative.partition_point(|&sum| sum <= drawn)]
     }
 
-    /// Any but the one with that id.
-    pub(crate) fn draw_other(&self, than: i16, random: &mut SmallRng) -> &'static Station {
+    /// Picks a station other than `excluded`.
+    pub(crate) fn draw_other(&self, excluded: i16, random: &mut SmallRng) -> &'static Station {
         loop {
             let station = self.draw(random);
-            if station.id != than {
+            if station.id != excluded {
                 return station;
             }
         }
@@ -56,8 +56,8 @@ mod tests {
         let total: i32 = STATIONS.iter().map(|s| s.weight).sum();
         for (station, count) in STATIONS.iter().zip(drawn) {
             let expected = f64::from(station.weight) / f64::from(total) * f64::from(DRAWS);
-            let off = (f64::from(count) / expected - 1.0).abs();
-            assert!(off < 0.1, "{} drawn {count} times, {expected:.0} expected", station.name);
+            let deviation = (f64::from(count) / expected - 1.0).abs();
+            assert!(deviation < 0.1, "{} drawn {count} times, {expected:.0} expected", station.name);
         }
         assert!((0..1000).all(|_| choice.draw_other(4, &mut random).id != 4));
     }

@@ -1,14 +1,14 @@
-//! The line: its stations in order, and the trains that run on it. Plain data.
+//! The stations and trains of the simulated metro line.
 
 /// A station of the line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Station {
-    /// From 1, in order along the line.
+    /// The one-based position along the line.
     pub id: i16,
     pub name: &'static str,
-    /// From leaving this station to arriving at the next one, whichever way the train goes.
+    /// The travel time to the next station in either direction.
     pub run_us: u64,
-    /// From arriving to leaving.
+    /// The time that a train stops at the station.
     pub dwell_us: u64,
     /// Entries on a weekday.
     pub weight: i32,
@@ -18,10 +18,10 @@ const fn station(id: i16, name: &'static str, run_us: u64, dwell_us: u64, weight
     Station { id, name, run_us, dwell_us, weight }
 }
 
-/// What an entry costs, everywhere.
+/// The fare at every station.
 pub const FARE_CENTS: i16 = 250;
 
-/// In order along the line.
+/// The stations in order along the line.
 pub const STATIONS: [Station; 17] = [
     station(1, "Alewife", 1_200_000, 450_000, 242_200),
     station(2, "Davis Square", 1_050_000, 250_000, 325_479),
@@ -42,7 +42,7 @@ pub const STATIONS: [Station; 17] = [
     station(17, "Ashmont", 1_500_000, 500_000, 203_866),
 ];
 
-/// Their ids are their places, from 1.
+/// The train names. A train's ID is its one-based position.
 pub const TRAINS: [&str; 8] =
     ["Legislator", "Mohawk", "Juniata", "Alamo", "SantaFe", "Eclipse", "SolarExpress", "Iverson"];
 
@@ -51,8 +51,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_are_places() {
-        assert!(STATIONS.iter().zip(1..).all(|(station, place)| station.id == place));
+    fn station_ids_match_positions() {
+        assert!(STATIONS.iter().zip(1..).all(|(station, position)| station.id == position));
         assert!(STATIONS.iter().all(|s| s.weight > 0 && s.run_us > 0 && s.dwell_us > 0));
     }
 }

@@ -1,11 +1,9 @@
-//! Simulators: the metro's trains on the line, recharges and riders; payments.
+//! Simulators for the metro and payment demos.
 //!
-//! In reading order:
-//! - [`line`]: the stations and trains; [`choice`]: a station at random by how busy it is.
-//! - [`trains`], [`cards`], [`riders`]: what happens when. Pure: time and randomness are arguments.
-//! - [`payments`]: who pays what. Pure, too.
-//! - [`tally`], [`assessments`]: what the decisions came to, counted.
-//! - [`drive`]: the same against a server. It never knows: the terminal.
+//! - [`mod@line`] defines the stations and trains, and `choice` picks stations at random.
+//! - `trains`, [`cards`], [`riders`] and [`payments`] generate events from a given clock and random source.
+//! - [`tally`] and [`assessments`] count the results.
+//! - [`drive`] sends the events to a server. It is the only module that performs I/O.
 
 pub mod assessments;
 pub mod cards;

@@ -1,25 +1,26 @@
-//! Payments of many customers: most are small and fine. Some customers pay again and again within minutes,
-//! some devices are emulators or rooted, some payments come from risky countries or from blocked users. Pure.
+//! Generates synthetic payments.
+//!
+//! Most are small and legitimate. The rest arrive in bursts or come from emulators, rooted devices, high-risk
+//! countries or blocked users.
 
 use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 use serde::Serialize;
 
-/// How many users pay.
 const USERS: u32 = 1_000_000;
-/// The first users are on the list of blocked ones.
+/// The number of blocklisted users, who have the lowest IDs.
 const BLOCKED: u32 = 20;
-/// Accounts whose payments come from the Kafka topic.
+/// The number of accounts that pay through the Kafka topic.
 const ACCOUNTS: u32 = 10_000;
-/// One of so many accounts is tagged as a risk.
+/// The interval between the IDs of accounts that have a risk tag.
 const TAGGED_EVERY: u32 = 10;
 
 const COUNTRIES: [&str; 8] = ["DE", "FR", "GB", "IN", "JP", "NL", "PL", "US"];
-/// On the pack's own list of risky ones.
+/// The countries on the pack's `risky_countries` list.
 const RISKY_COUNTRIES: [&str; 2] = ["XX", "YY"];
 const METHODS: [&str; 4] = ["card", "card", "wallet", "bank_transfer"];
 const MERCHANTS: u32 = 5_000;
 
-/// A payment as `POST /api/v1/risk/assess` takes it.
+/// The request body of `POST /api/v1/risk/assess`.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(crate) struct Payment {
     pub transaction_id: String,
@@ -53,50 +54,48 @@ pub struct Transaction {
     pub timestamp: f64,
 }
 
-/// A payment of the month before a demo.
+/// A historical payment that is loaded before a demo starts.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct PastTransaction {
     pub transaction_id: String,
     pub account_id: String,
     pub amount: f64,
-    /// How long ago it was made.
     pub age_us: i64,
     pub is_fraud: bool,
 }
 
-/// Who pays next.
+/// The behavior profile of a payer.
 enum Customer {
     Honest,
-    Hurried,
+    Bursty,
     Blocked,
-    /// A bot with somebody else's card.
+    /// A bot that uses a stolen card.
     Fraudster,
 }
 
-/// In thousandths of all payments; the others are honest.
-const HURRIED: u32 = 30;
-const OF_BLOCKED: u32 = 3;
-const FRAUDSTERS: u32 = 8;
+const BURSTY_PER_MILLE: u32 = 30;
+const BLOCKED_PER_MILLE: u32 = 3;
+const FRAUD_PER_MILLE: u32 = 8;
 
-/// A user who pays again and again, and how often yet.
+/// A burst of payments by one user, with the number remaining.
 #[derive(Clone, Copy, Debug, Default)]
-struct Series {
+struct Burst {
     user: u32,
     left: u32,
 }
 
-/// Where payments come from. Their ids begin with the run, so that those of another run are other payments.
+/// A payment generator. IDs are prefixed with the run name, so they are unique across runs.
 #[derive(Debug)]
 pub struct Payments {
     run: String,
     count: u64,
     random: SmallRng,
-    series: [Series; 8],
+    bursts: [Burst; 8],
 }
 
 impl Payments {
     pub fn new(run: &str, random: SmallRng) -> Payments {
-        Payments { run: run.to_string(), count: 0, random, series: Default::default() }
+        Payments { run: run.to_string(), count: 0, random, bursts: Default::default() }
     }
 
     fn next_id(&mut self) -> String {
@@ -104,17 +103,17 @@ impl Payments {
         format!("{}-{}", self.run, self.count)
     }
 
-    /// The next payment over HTTP.
+    /// Generates a payment for the HTTP API.
     pub(crate) fn payment(&mut self) -> Payment {
         let customer = match self.random.random_range(0..1000) {
-            drawn if drawn < HURRIED => Customer::Hurried,
-            drawn if drawn < HURRIED + OF_BLOCKED => Customer::Blocked,
-            drawn if drawn < HURRIED + OF_BLOCKED + FRAUDSTERS => Customer::Fraudster,
+            drawn if drawn < BURSTY_PER_MILLE => Customer::Bursty,
+            drawn if drawn < BURSTY_PER_MILLE + BLOCKED_PER_MILLE => Customer::Blocked,
+            drawn if drawn < BURSTY_PER_MILLE + BLOCKED_PER_MILLE + FRAUD_PER_MILLE => Customer::Fraudster,
             _ => Customer::Honest,
         };
         let transaction_id = self.next_id();
         let user = match customer {
-            Customer::Hurried => self.hurried_user(),
+            Customer::Bursty => self.bursty_user(),
             Customer::Blocked => self.random.random_range(1..=BLOCKED),
             _ => self.random.random_range(BLOCKED + 1..=USERS),
         };
@@ -127,30 +126,30 @@ impl Payments {
         };
         let is_risky = random.random_bool(if is_fraudster { 0.7 } else { 0.003 });
         let countries = if is_risky { &RISKY_COUNTRIES[..] } else { &COUNTRIES };
-        let country = countries.choose(random).expect("there are countries");
+        let country = countries.choose(random).expect("the list is not empty");
         Payment {
             transaction_id,
             user_id: format!("u{user}"),
             transaction_amount: if is_fraudster { amount(random, 3.0..5.2) } else { usual_amount(random) },
             merchant_id: format!("m{}", random.random_range(1..=MERCHANTS)),
-            payment_method: METHODS.choose(random).expect("there are methods"),
+            payment_method: METHODS.choose(random).expect("the list is not empty"),
             device_info,
             location_info: random.random_bool(0.97).then_some(Location { country }),
         }
     }
 
-    fn hurried_user(&mut self) -> u32 {
-        let place = self.random.random_range(0..self.series.len());
-        let series = &mut self.series[place];
-        if series.left == 0 {
+    fn bursty_user(&mut self) -> u32 {
+        let index = self.random.random_range(0..self.bursts.len());
+        let burst = &mut self.bursts[index];
+        if burst.left == 0 {
             let user = self.random.random_range(BLOCKED + 1..=USERS);
-            *series = Series { user, left: self.random.random_range(10..30) };
+            *burst = Burst { user, left: self.random.random_range(10..30) };
         }
-        series.left -= 1;
-        series.user
+        burst.left -= 1;
+        burst.user
     }
 
-    /// The next payment over Kafka, made at that time.
+    /// Generates a payment for the Kafka topic, with the timestamp `now_us`.
     pub fn transaction(&mut self, now_us: i64) -> Transaction {
         Transaction {
             transaction_id: self.next_id(),
@@ -161,8 +160,10 @@ impl Payments {
     }
 }
 
-/// Thirty days of payments, the oldest first and always the same. One in a hundred is fraud: a large amount,
-/// and mostly of a tagged account, so that a threshold has something to catch and something to miss.
+/// Generates 30 days of deterministic payments, oldest first.
+///
+/// One percent are fraudulent. Those are large and mostly come from tagged accounts, so a threshold rule
+/// catches some but not all of them.
 pub(crate) fn past_month() -> impl Iterator<Item = PastTransaction> {
     const PAYMENTS: i64 = 10_000;
     const MONTH_US: i64 = 30 * 86_400_000_000;
@@ -182,17 +183,17 @@ pub(crate) fn past_month() -> impl Iterator<Item = PastTransaction> {
     })
 }
 
-/// Mostly below a hundred; one in fifty is a large one.
+/// Returns an amount that is usually below 100. Two percent of amounts exceed 1,000.
 fn usual_amount(random: &mut SmallRng) -> f64 {
     if random.random_bool(0.02) { amount(random, 3.0..4.8) } else { amount(random, 0.3..3.0) }
 }
 
-/// Ten to the power of a number in that range, in whole cents.
+/// Returns 10 raised to a random exponent in `power`, rounded to cents.
 fn amount(random: &mut SmallRng, power: std::ops::Range<f64>) -> f64 {
     (10f64.powf(random.random_range(power)) * 100.0).round() / 100.0
 }
 
-/// Users that are on the blacklist.
+/// Returns the IDs of the blocklisted users.
 pub(crate) fn blocked_users() -> impl Iterator<Item = String> {
     (1..=BLOCKED).map(|user| format!("u{user}"))
 }
@@ -201,8 +202,8 @@ fn account_id(account: u32) -> String {
     format!("account{account}")
 }
 
-/// The accounts that somebody has tagged, with their risk levels; all others count as 1. The last one is
-/// that of the README's record.
+/// Returns the tagged accounts and their risk levels, including `account123` from the documentation. Untagged
+/// accounts have level 1.
 pub(crate) fn risk_tags() -> impl Iterator<Item = (String, i8)> {
     let tagged = (1..=ACCOUNTS).filter(|account| account % TAGGED_EVERY == 0);
     let tagged = tagged.map(|account| (account_id(account), if account % 50 == 0 { 3 } else { 2 }));
@@ -219,35 +220,35 @@ mod tests {
     }
 
     #[test]
-    fn most_payments_are_small_and_some_are_worth_a_look() {
+    fn most_payments_are_small_and_few_are_risky() {
         let mut payments = payments(1);
         let all: Vec<Payment> = (0..20_000).map(|_| payments.payment()).collect();
-        let share = |is_it: &dyn Fn(&Payment) -> bool| {
-            all.iter().filter(|payment| is_it(payment)).count() as f64 / all.len() as f64
+        let share = |predicate: &dyn Fn(&Payment) -> bool| {
+            all.iter().filter(|payment| predicate(payment)).count() as f64 / all.len() as f64
         };
         assert!(share(&|payment| payment.transaction_amount < 1000.0) > 0.95);
         let blocked: BTreeSet<String> = blocked_users().collect();
         let is_risky =
             |payment: &Payment| payment.location_info.as_ref().is_some_and(|at| at.country == "XX");
-        let looks: [&dyn Fn(&Payment) -> bool; 5] = [
+        let signals: [&dyn Fn(&Payment) -> bool; 5] = [
             &|payment| payment.transaction_amount > 50_000.0,
             &|payment| blocked.contains(&payment.user_id),
             &|payment| payment.device_info.is_emulator,
             &|payment| payment.device_info.device_id.is_none(),
             &is_risky,
         ];
-        for (number, look) in looks.into_iter().enumerate() {
-            let share = share(look);
-            assert!(share > 0.0 && share < 0.05, "look {number}: {share}");
+        for (number, signal) in signals.into_iter().enumerate() {
+            let share = share(signal);
+            assert!(share > 0.0 && share < 0.05, "signal {number}: {share}");
         }
-        let mut of_user: BTreeMap<&str, u32> = BTreeMap::new();
-        all.iter().for_each(|payment| *of_user.entry(&payment.user_id).or_default() += 1);
-        assert!(of_user.values().any(|count| *count > 10), "somebody is in a hurry");
+        let mut per_user: BTreeMap<&str, u32> = BTreeMap::new();
+        all.iter().for_each(|payment| *per_user.entry(&payment.user_id).or_default() += 1);
+        assert!(per_user.values().any(|count| *count > 10), "expected a burst from one user");
         assert!(all.iter().all(|payment| payment.transaction_amount > 0.0));
     }
 
     #[test]
-    fn ids_differ_and_seeds_repeat() {
+    fn payments_are_deterministic_with_unique_ids() {
         let ids = |seed| {
             let mut payments = payments(seed);
             (0..100).map(|_| payments.payment()).collect::<Vec<_>>()

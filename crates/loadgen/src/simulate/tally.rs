@@ -1,4 +1,4 @@
-//! What calls came to, counted. Pure.
+//! Counters for call outcomes and latencies.
 
 use std::collections::BTreeMap;
 use tollgate_client::{
@@ -8,7 +8,7 @@ use tollgate_client::{
 };
 use tollgate_schema::codec::{RawParam, response::Response, status::Status};
 
-/// What ValidateEntry answered.
+/// The result of a `ValidateEntry` call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Outcome {
     Accepted,
@@ -29,7 +29,7 @@ impl Outcome {
         Outcome::Fraud,
     ];
 
-    /// In words, and as a key in JSON with `_` for the spaces.
+    /// Returns the display name. JSON output uses it as a key, with underscores for spaces.
     pub fn name(self) -> &'static str {
         match self {
             Outcome::Accepted => "accepted",
@@ -41,8 +41,8 @@ impl Outcome {
         }
     }
 
-    /// Reads the answer; the error says what is wrong with it, or with the call.
-    pub fn of(response: &Response<'_>) -> Result<Outcome, String> {
+    /// Parses a response, or returns the reason why it contains no decision.
+    pub fn from_response(response: &Response<'_>) -> Result<Outcome, String> {
         if response.status != Status::Success {
             return Err(reason_of(response));
         }
@@ -55,7 +55,7 @@ impl Outcome {
                 _ => None,
             }
         };
-        read().ok_or_else(|| "an answer that is no decision".to_string())
+        read().ok_or_else(|| "the response is not a valid decision".to_string())
     }
 
     fn from_message(accepted: i64, message: &str) -> Option<Outcome> {
@@ -77,11 +77,11 @@ impl Outcome {
 #[derive(Clone, Debug, Default)]
 pub struct Failures {
     pub count: u64,
-    /// The first different reasons.
+    /// The counts of the first `REASONS_MAX` distinct reasons.
     pub reasons: BTreeMap<String, u64>,
 }
 
-/// More different reasons are only counted.
+/// The maximum number of distinct reasons to track.
 const REASONS_MAX: usize = 16;
 
 impl Failures {
@@ -94,13 +94,13 @@ impl Failures {
         }
     }
 
-    /// Those whose reason is none of the first.
+    /// Returns the number of failures whose reason is not tracked.
     pub fn others(&self) -> u64 {
         self.count - self.reasons.values().sum::<u64>()
     }
 }
 
-/// Calls whose answer says no more than that they were done.
+/// Counters for calls that either succeed or fail.
 #[derive(Clone, Debug, Default)]
 pub struct CallTally {
     pub done: u64,
@@ -109,9 +109,9 @@ pub struct CallTally {
 }
 
 impl CallTally {
-    /// Counts a call; true: it was done.
+    /// Records a call and returns whether it succeeded.
     pub fn add(&mut self, reply: &Reply<'_>) -> bool {
-        self.latency.record(reply.took);
+        self.latency.record(reply.latency);
         let reason = match &reply.response {
             Some(response) if response.status == Status::Success => {
                 self.done += 1;
@@ -125,23 +125,23 @@ impl CallTally {
     }
 }
 
-/// Decisions about entries.
+/// Counters for entry decisions.
 #[derive(Clone, Debug, Default)]
 pub struct TapTally {
     outcomes: [u64; Outcome::ALL.len()],
     pub failures: Failures,
     pub latency: Latency,
-    /// As `latency`, since the last [`TapTally::take_interval`].
+    /// The latencies since the last [`TapTally::take_interval`].
     interval: Latency,
 }
 
 impl TapTally {
-    /// Counts a reply to ValidateEntry; the decision, if there was one.
+    /// Records a `ValidateEntry` reply and returns its decision, if any.
     pub fn add(&mut self, reply: &Reply<'_>) -> Option<Outcome> {
-        self.latency.record(reply.took);
-        self.interval.record(reply.took);
+        self.latency.record(reply.latency);
+        self.interval.record(reply.latency);
         let outcome = match &reply.response {
-            Some(response) => Outcome::of(response),
+            Some(response) => Outcome::from_response(response),
             None => Err(LOST.to_string()),
         };
         match outcome {
@@ -160,17 +160,17 @@ impl TapTally {
         self.outcomes[outcome as usize]
     }
 
-    /// Calls that were answered with a decision.
+    /// Returns the number of calls that produced a decision.
     pub fn decisions(&self) -> u64 {
         self.outcomes.iter().sum()
     }
 
-    /// Neither accepted nor fraud.
+    /// Returns the number of taps rejected for a reason other than fraud.
     pub fn rejected(&self) -> u64 {
         self.decisions() - self.count(Outcome::Accepted) - self.count(Outcome::Fraud)
     }
 
-    /// The durations since this was last asked.
+    /// Returns the latencies recorded since the previous call.
     pub fn take_interval(&mut self) -> Latency {
         let taken = self.interval.clone();
         self.interval.clear();
@@ -194,11 +194,11 @@ mod tests {
             row.put_i8(accepted).put_str(message);
         });
         let response = Response::success(1, Tables { count: 1, bytes: &bytes });
-        tally.add(&Reply { response: Some(response), took: Duration::from_millis(1) })
+        tally.add(&Reply { response: Some(response), latency: Duration::from_millis(1) })
     }
 
     #[test]
-    fn decisions_are_told_apart() {
+    fn classifies_decisions() {
         let mut tally = TapTally::default();
         for (accepted, message, expected) in [
             (1, "Remaining Balance: 2.50", Some(Outcome::Accepted)),
@@ -219,12 +219,12 @@ mod tests {
     }
 
     #[test]
-    fn failures_are_kept_by_reason() {
+    fn groups_failures_by_reason() {
         let mut tally = TapTally::default();
         let text = "VOLTDB ERROR: USER ABORT\n  no station 99";
         let response = Response::failure(1, Status::UserAbort, text);
-        tally.add(&Reply { response: Some(response), took: Duration::ZERO });
-        tally.add(&Reply { response: None, took: Duration::ZERO });
+        tally.add(&Reply { response: Some(response), latency: Duration::ZERO });
+        tally.add(&Reply { response: None, latency: Duration::ZERO });
         let reasons: Vec<_> = tally.failures.reasons.iter().map(|(r, n)| (r.as_str(), *n)).collect();
         assert_eq!(reasons, [("USER_ABORT: no station 99", 1), (LOST, 1)]);
         for n in 0..100 {

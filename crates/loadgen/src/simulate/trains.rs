@@ -1,9 +1,8 @@
-//! Trains on the line: each arrives, dwells, departs, runs to the next station, and turns round at the ends.
-//! Pure.
+//! Simulates trains that stop at every station and reverse at the ends of the line.
 
 use super::line::{STATIONS, TRAINS};
 
-/// What a train does at a station.
+/// The type of a train event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Activity {
     Arrival = 0,
@@ -16,7 +15,7 @@ pub(crate) struct TrainEvent {
     pub train_id: i32,
     pub station_id: i32,
     pub activity: Activity,
-    /// On the same clock as the start given to [`Trains::new`].
+    /// The event time, on the same clock as the argument of [`Trains::new`].
     pub time_us: u64,
 }
 
@@ -28,7 +27,7 @@ pub(crate) struct Trains {
 
 #[derive(Clone, Debug)]
 struct Train {
-    /// Place of the station it is at, or runs to.
+    /// The index of the current station, or of the next one while the train is moving.
     station: usize,
     outbound: bool,
     next: Activity,
@@ -36,7 +35,7 @@ struct Train {
 }
 
 impl Trains {
-    /// The trains begin spread over the line, every other one in the other direction, each about to arrive.
+    /// Spreads the trains along the line in alternating directions, each about to arrive at a station.
     pub(crate) fn new(start_us: u64) -> Trains {
         let trains = (0..TRAINS.len()).map(|n| Train {
             station: n * (STATIONS.len() - 1) / (TRAINS.len() - 1),
@@ -47,21 +46,21 @@ impl Trains {
         Trains { trains: trains.collect() }
     }
 
-    /// When something happens next.
+    /// Returns the time of the next event.
     pub(crate) fn next_us(&self) -> u64 {
         self.trains.iter().map(|train| train.next_us).min().expect("there are trains")
     }
 
-    /// What happens next, if its time has come.
+    /// Returns the next event if it is due.
     pub(crate) fn take(&mut self, now_us: u64) -> Option<TrainEvent> {
         let train_id = (0..self.trains.len()).min_by_key(|&n| self.trains[n].next_us)?;
         let train = &mut self.trains[train_id];
-        (train.next_us <= now_us).then(|| train.go_on(train_id as i32 + 1))
+        (train.next_us <= now_us).then(|| train.advance(train_id as i32 + 1))
     }
 }
 
 impl Train {
-    fn go_on(&mut self, train_id: i32) -> TrainEvent {
+    fn advance(&mut self, train_id: i32) -> TrainEvent {
         let station = &STATIONS[self.station];
         let event = TrainEvent {
             train_id,
@@ -99,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn in_time_order_and_never_early() {
+    fn events_are_ordered_and_never_early() {
         assert!(events(999).is_empty());
         let all = events(120_000_000);
         assert!(all.is_sorted_by_key(|event| event.time_us));
@@ -107,11 +106,11 @@ mod tests {
     }
 
     #[test]
-    fn a_train_arrives_dwells_runs_and_turns_at_both_ends() {
+    fn trains_follow_timetable_and_reverse_at_ends() {
         for train_id in 1..=TRAINS.len() as i32 {
-            let own: Vec<_> =
+            let train_events: Vec<_> =
                 events(120_000_000).into_iter().filter(|event| event.train_id == train_id).collect();
-            for pair in own.windows(2) {
+            for pair in train_events.windows(2) {
                 let (before, after) = (pair[0], pair[1]);
                 let station = &STATIONS[before.station_id as usize - 1];
                 let apart_us = after.time_us - before.time_us;
@@ -127,18 +126,21 @@ mod tests {
                     }
                 }
             }
-            let visited = |id| own.iter().any(|event| event.station_id == id);
-            assert!((1..=STATIONS.len() as i32).all(visited), "train {train_id} goes all the way");
-            let stops: Vec<i32> =
-                own.iter().filter(|e| e.activity == Activity::Arrival).map(|e| e.station_id).collect();
+            let visited = |id| train_events.iter().any(|event| event.station_id == id);
+            assert!((1..=STATIONS.len() as i32).all(visited), "train {train_id} must visit every station");
+            let stops: Vec<i32> = train_events
+                .iter()
+                .filter(|e| e.activity == Activity::Arrival)
+                .map(|e| e.station_id)
+                .collect();
             let turns = stops.windows(3).filter(|w| w[0] == w[2]).map(|w| w[1]);
-            assert!(turns.clone().all(|id| id == 1 || id == 17), "only at the ends");
+            assert!(turns.clone().all(|id| id == 1 || id == 17), "trains reverse only at the ends");
             assert!(turns.count() >= 2);
         }
     }
 
     #[test]
-    fn they_begin_in_both_directions() {
+    fn trains_start_in_both_directions() {
         let trains = Trains::new(0).trains;
         assert_eq!(trains.iter().filter(|train| train.outbound).count(), 4);
         assert_eq!((trains[0].station, trains[7].station), (0, 16));

@@ -17,7 +17,7 @@ pub struct ChangeControl {
 
 impl ChangeControl {
     /// Returns whether any member requires four-eyes approval, so that a failover cannot disable it.
-    pub fn wants_four_eyes(&self) -> bool {
+    pub fn requires_four_eyes(&self) -> bool {
         self.config.four_eyes
             || self.data_config.get().four_eyes
             || self.cluster.as_ref().is_some_and(|cluster| cluster.differs_in_four_eyes())
@@ -30,7 +30,7 @@ impl ChangeControl {
 
     /// Rejects new DDL and rules during a rolling upgrade, because an older member might not parse them.
     /// A rollback does not need this check.
-    pub fn admit_new_text(&self) -> Result<(), SchemaRejection> {
+    pub fn require_upgrade_complete(&self) -> Result<(), SchemaRejection> {
         let upgrade = self.cluster.as_ref().and_then(|cluster| cluster.unfinished_upgrade());
         upgrade.map(SchemaRejection::Upgrade).map_or(Ok(()), Err)
     }

@@ -1,4 +1,4 @@
-//! Makes a forwarded request that runs as one or more transactions exactly-once on the leader.
+//! Exactly-once execution of forwarded requests on the leader.
 //!
 //! The request's handler runs in a [`scope`], where every transaction that it submits gets a receipt. When a
 //! follower resubmits the request, the handler runs again, and a transaction that has already committed
@@ -32,7 +32,7 @@ tokio::task_local! {
 pub struct Request {
     channel: Arc<Channel>,
     id: u64,
-    /// Set for a batch call, whose steps are its row numbers.
+    /// Set only for a batch call, which uses its row numbers as step IDs.
     write_failure: Option<FailureWriter>,
     calls: AtomicU64,
     has_committed: bool,
@@ -57,14 +57,16 @@ impl Request {
         !self.unclaimed.lock().is_empty()
     }
 
-    /// Answers the calls that must not run again, and has the others write receipts.
+    /// Replies to calls that must not run again and removes them from `batch`. The remaining calls will write
+    /// receipts.
     pub(super) fn intercept(&self, router: &CallRouter, batch: &mut Batch) {
         let (registry, mut steps) = (router.registry(), FxHashMap::default());
         let arrivals = [Arrival::one(batch.received_us)];
         for call in std::mem::take(&mut batch.calls) {
             let procedure = &registry.get(call.procedure).procedure;
-            // A handler derives its system calls from the current data, which its earlier attempt changed.
-            // They only count as the same if their parameters are, and a different one must not run.
+            // A handler derives its system calls from the current data, which an earlier attempt may have
+            // changed. A system call is therefore a duplicate only if its parameters match. A write with
+            // different parameters must not run.
             let step = match self.write_failure {
                 Some(_) => call.handle as u64,
                 None if procedure.internal => {
@@ -91,7 +93,7 @@ impl Request {
     }
 }
 
-/// Returns the upper half of the steps of a system procedure.
+/// Returns the upper 32 bits of the step IDs for the system procedure `name`.
 fn system_step(name: &str) -> u64 {
     u64::from(crc32c::crc32c(name.as_bytes()) >> 2 | 1 << 30) << 32
 }
@@ -111,12 +113,12 @@ pub fn has_committed() -> bool {
     current().is_some_and(|request| request.has_committed)
 }
 
-/// Claims the answer of a committed call of `C`, whatever its parameters were.
+/// Takes the result of a call to `C` that an earlier attempt committed, regardless of its parameters.
 pub fn claim<C: SystemCall>() -> Option<C::Answer> {
     let request = current()?;
     let is_match = |step: &u64, _: &mut Vec<u8>| step >> 32 == system_step(C::NAME) >> 32;
     let (_, reply) = request.unclaimed.lock().extract_if(is_match).next()?;
-    system_call::answer_of(reply).ok()
+    system_call::decode_response(reply).ok()
 }
 
 struct Sink {
@@ -142,15 +144,15 @@ impl ReplySink for Sink {
         self.inner.buffer()
     }
 
-    fn refused(&self, procedure: ProcedureId, aborted: bool) {
-        self.inner.refused(procedure, aborted);
+    fn on_rollback(&self, procedure: ProcedureId, aborted: bool) {
+        self.inner.on_rollback(procedure, aborted);
     }
 
     fn caller(&self) -> String {
         self.inner.caller()
     }
 
-    fn repeated(&self, handle: i64) {
-        self.inner.repeated(handle);
+    fn on_duplicate(&self, handle: i64) {
+        self.inner.on_duplicate(handle);
     }
 }

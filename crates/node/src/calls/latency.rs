@@ -1,62 +1,62 @@
-//! How long calls took, from the socket read to the reply's hand-over, over every front end.
-//!
-//! Runs on: executors record, any thread reads. It never knows: whose calls they were.
+//! Call latency across all front ends, measured from the socket read until the reply is handed to the
+//! connection. Executors record the samples, and any thread can read them.
 
 use hdrhistogram::Histogram;
 use parking_lot::Mutex;
 use tollgate_engine::call::Arrival;
 
-/// Histograms of all calls since the start and of the present interval, in microseconds.
+/// Latency histograms in microseconds: one since startup and one for the current interval.
 pub struct Latency(Mutex<Inner>);
 
 struct Inner {
     total: Histogram<u64>,
     sum_us: u64,
-    running: Histogram<u64>,
-    running_since_ms: i64,
+    current: Histogram<u64>,
+    current_start_ms: i64,
     last: Option<Interval>,
 }
 
-/// The calls of a stretch of time.
+/// The latencies recorded during one interval.
 #[derive(Clone)]
 pub struct Interval {
     pub end_ms: i64,
     pub length_ms: u32,
-    /// Microseconds.
+    /// Latencies in microseconds.
     pub histogram: Histogram<u64>,
 }
 
-/// Longer ones count as this: a minute.
+/// Upper bound of the histograms (one minute). Larger values are clamped.
 const LATENCY_MAX_US: u64 = 60_000_000;
 
 impl Latency {
     pub fn new(now_ms: i64) -> Latency {
         let histogram = || {
             let histogram = Histogram::new_with_bounds(1, LATENCY_MAX_US, 3);
-            histogram.expect("the bounds are constants that hdrhistogram accepts")
+            histogram.expect("the histogram bounds are valid")
         };
         Latency(Mutex::new(Inner {
             total: histogram(),
             sum_us: 0,
-            running: histogram(),
-            running_since_ms: now_ms,
+            current: histogram(),
+            current_start_ms: now_ms,
             last: None,
         }))
     }
 
-    /// The calls of a message of replies are answered now. Times on the clock of the arrivals.
+    /// Records the latency of calls that complete at `now_us`, which must come from the same clock as
+    /// `arrivals`.
     pub fn record(&self, arrivals: &[Arrival], now_us: u64) {
         let inner = &mut *self.0.lock();
         for arrival in arrivals {
             let us = now_us.saturating_sub(arrival.received_us).clamp(1, LATENCY_MAX_US);
             let calls = u64::from(arrival.calls);
             inner.total.saturating_record_n(us, calls);
-            inner.running.saturating_record_n(us, calls);
+            inner.current.saturating_record_n(us, calls);
             inner.sum_us += us * calls;
         }
     }
 
-    /// All since the start.
+    /// Returns the histogram of all calls since startup.
     pub fn total(&self) -> Histogram<u64> {
         self.0.lock().total.clone()
     }
@@ -65,25 +65,25 @@ impl Latency {
         self.0.lock().sum_us
     }
 
-    /// Ends the interval that runs and begins the next.
+    /// Ends the current interval and starts a new one.
     pub fn end_interval(&self, now_ms: i64) {
         let mut inner = self.0.lock();
-        inner.last = Some(inner.running(now_ms));
-        inner.running.reset();
-        inner.running_since_ms = now_ms;
+        inner.last = Some(inner.current(now_ms));
+        inner.current.reset();
+        inner.current_start_ms = now_ms;
     }
 
-    /// The last interval that ended; before the first has, the one that runs.
+    /// Returns the last completed interval, or the current one if none has completed yet.
     pub fn last_interval(&self, now_ms: i64) -> Interval {
         let inner = self.0.lock();
-        inner.last.clone().unwrap_or_else(|| inner.running(now_ms))
+        inner.last.clone().unwrap_or_else(|| inner.current(now_ms))
     }
 }
 
 impl Inner {
-    fn running(&self, now_ms: i64) -> Interval {
-        let length_ms = u32::try_from(now_ms - self.running_since_ms).unwrap_or(0);
-        Interval { end_ms: now_ms, length_ms, histogram: self.running.clone() }
+    fn current(&self, now_ms: i64) -> Interval {
+        let length_ms = u32::try_from(now_ms - self.current_start_ms).unwrap_or(0);
+        Interval { end_ms: now_ms, length_ms, histogram: self.current.clone() }
     }
 }
 
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_interval_has_its_own_calls_only() {
+    fn interval_excludes_calls_of_other_intervals() {
         let latency = Latency::new(1_000);
         latency.record(&[Arrival { received_us: 0, calls: 1 }, Arrival { received_us: 20, calls: 1 }], 50);
         let first = latency.last_interval(1_500);

@@ -23,7 +23,7 @@ pub mod volt;
 use router::AdmissionError;
 use tollgate_engine::failure::{Failure, FailureKind};
 
-/// Why a call has no answer.
+/// The reason a call produced no result.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum CallError {
     #[error(transparent)]
@@ -33,12 +33,12 @@ pub enum CallError {
 }
 
 impl CallError {
-    /// Whether the same call may succeed later: nothing was wrong with it.
+    /// Returns whether the error is transient, so that a retry of the same call may succeed.
     pub fn is_temporary(&self) -> bool {
         match self {
-            CallError::Refused(refusal) => {
+            CallError::Refused(error) => {
                 use AdmissionError::{Busy, NoLeader, Stopping, WritesRefused};
-                matches!(refusal, WritesRefused(_) | NoLeader(_) | Busy | Stopping)
+                matches!(error, WritesRefused(_) | NoLeader(_) | Busy | Stopping)
             }
             CallError::Failed(failure) => {
                 matches!(

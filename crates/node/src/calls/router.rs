@@ -1,8 +1,8 @@
-//! The door of the server: which procedure a name means, where a call runs, whether it may come in now. Every
-//! front end goes through here, so that overload and limits are refused in one place, before the state
-//! machine.
+//! Call routing and admission control: resolves procedure names, picks the target partition and decides
+//! whether a call may run.
 //!
-//! Runs on: net threads. It never knows: a protocol.
+//! Every front end uses the router, so limits are enforced in one place, before a call reaches the state
+//! machine. It runs on the network threads.
 
 use crate::runtime::{
     executor::Input,
@@ -42,13 +42,13 @@ pub enum AdmissionError {
     DeclaredOnly(String),
     #[error(transparent)]
     Parameter(#[from] ParameterError),
-    #[error("{0} is a directed procedure: call it through the all-partition call, or name a partition")]
+    #[error("{0} is a directed procedure; use an all-partition call or specify a partition")]
     NeedsDestination(String),
-    #[error("there is no partition {0}")]
+    #[error("partition {0} does not exist")]
     NoSuchPartition(i32),
     #[error("Server is paused and is available in read-only mode - please try again later. ({0})")]
     WritesRefused(String),
-    #[error("partition {0} has no leader here; please try again")]
+    #[error("partition {0} has no leader on this node; please try again")]
     NoLeader(PartitionId),
     #[error("the server is busy; please try again")]
     Busy,
@@ -62,7 +62,7 @@ impl From<ExecutorStopped> for AdmissionError {
     }
 }
 
-/// As much of a procedure's name that is not known is repeated.
+/// Maximum number of characters of an unknown procedure name that an error message includes.
 pub const NAME_CHARS_SHOWN: usize = 100;
 
 /// Resolves and admits the calls of every front end, and hands them to their executors.
@@ -70,13 +70,13 @@ pub struct CallRouter {
     registry: Arc<SharedRegistry>,
     ring: Arc<Ring>,
     executors: Executors,
-    /// Why writes are refused, while they are.
+    /// The reason writes are currently rejected, if any.
     writes_refused: RwLock<Option<String>>,
     refusing: AtomicBool,
-    /// An operator wants writes refused.
+    /// Whether an operator has paused writes.
     paused: AtomicBool,
     stopping: AtomicBool,
-    anywhere: AtomicUsize,
+    round_robin: AtomicUsize,
     token_key: Option<TokenKey>,
 }
 
@@ -95,31 +95,32 @@ impl CallRouter {
             refusing: AtomicBool::new(false),
             paused: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
-            anywhere: AtomicUsize::new(0),
+            round_robin: AtomicUsize::new(0),
             token_key,
         }
     }
 
-    /// The procedures and tables as they are now.
+    /// Returns the current registry of procedures and tables.
     pub fn registry(&self) -> Arc<Registry> {
         self.registry.get_owned()
     }
 
-    /// The same, for whoever follows them.
+    /// Returns a handle to the registry that reflects later schema changes.
     pub fn shared_registry(&self) -> Arc<SharedRegistry> {
         self.registry.clone()
     }
 
+    /// Returns the hash ring that maps keys to partitions.
     pub fn ring(&self) -> &Ring {
         &self.ring
     }
 
-    /// The same, for whoever decides by it later.
+    /// Returns a shared handle to the hash ring.
     pub fn shared_ring(&self) -> Arc<Ring> {
         self.ring.clone()
     }
 
-    /// The procedure of that name, if a client may call it and it may run now.
+    /// Resolves the name of a client-callable procedure and checks that it may run now.
     #[inline]
     pub fn admit(&self, name: &str) -> Result<ProcedureId, AdmissionError> {
         let registry = self.registry.get();
@@ -130,27 +131,28 @@ impl CallRouter {
     #[cold]
     fn unknown(&self, name: &str) -> AdmissionError {
         let registry = self.registry.get();
-        if let Some(reason) = registry.missing(name) {
+        if let Some(reason) = registry.unavailable_reason(name) {
             return AdmissionError::DeclaredOnly(reason);
         }
-        // An outside text as long as it likes is not repeated whole.
+        // The client controls the length of the name, so truncate it.
         let shown = name.chars().take(NAME_CHARS_SHOWN).collect();
         AdmissionError::UnknownProcedure { name: shown, hint: registry.did_you_mean(name) }
     }
 
-    /// The server's own procedure of that name.
+    /// Returns the ID of the system procedure `name`.
     ///
     /// # Panics
-    /// If there is none: their names are written in this program.
-    pub fn own(&self, name: &str) -> ProcedureId {
-        self.registry.get().find(name).expect("a procedure of the server's own")
+    ///
+    /// Panics if the procedure does not exist.
+    pub fn system_procedure(&self, name: &str) -> ProcedureId {
+        self.registry.get().find(name).expect("system procedures are always registered")
     }
 
     /// Returns the procedure, unless it writes and an operator has paused writes.
     #[inline]
     pub fn admit_id(&self, id: ProcedureId) -> Result<ProcedureId, AdmissionError> {
         if self.is_paused() && !self.registry.get().get(id).procedure.read_only {
-            return Err(AdmissionError::WritesRefused("an operator paused it".to_string()));
+            return Err(AdmissionError::WritesRefused("paused by an operator".to_string()));
         }
         Ok(id)
     }
@@ -161,35 +163,37 @@ impl CallRouter {
         if self.is_refusing() { self.writes_refused.read().as_deref().map(Arc::from) } else { None }
     }
 
-    /// From now on writes are refused for this reason, or admitted again.
+    /// Starts rejecting writes with `reason`, or stops doing so if it is `None`.
     pub fn refuse_writes(&self, reason: Option<String>) {
         let mut refused = self.writes_refused.write();
         self.refusing.store(reason.is_some() || self.is_paused(), Ordering::Relaxed);
         *refused = reason;
     }
 
-    /// Writes are refused, whatever else there is to say, or no longer for this.
+    /// Pauses or resumes writes on behalf of an operator. This is independent of `refuse_writes`.
     pub fn pause(&self, pause: bool) {
         let refused = self.writes_refused.write();
         self.paused.store(pause, Ordering::Relaxed);
         self.refusing.store(pause || refused.is_some(), Ordering::Relaxed);
     }
 
-    /// Whether an operator paused writes.
+    /// Returns whether an operator has paused writes.
     pub fn is_paused(&self) -> bool {
         self.paused.load(Ordering::Relaxed)
     }
 
+    /// Returns whether writes are rejected, because of a pause or a resource shortage.
     #[inline]
     pub fn is_refusing(&self) -> bool {
         self.refusing.load(Ordering::Relaxed)
     }
 
-    /// Why writes are refused, while they are.
+    /// Returns the reason set by `refuse_writes`, if any.
     pub fn writes_refused(&self) -> Option<String> {
         self.writes_refused.read().clone()
     }
 
+    /// Marks the node as shutting down, so that front ends reject new calls.
     pub fn stop(&self) {
         self.stopping.store(true, Ordering::Relaxed);
     }
@@ -202,8 +206,11 @@ impl CallRouter {
         self.token_key.as_ref()
     }
 
-    /// The parameters with tokens for numbers, if the procedure keeps any. It comes before
-    /// [`CallRouter::target`], because a token has another partition than its number.
+    /// Replaces the values of tokenized parameters with their tokens. Returns `None` if the policy has no
+    /// token fields.
+    ///
+    /// Call this before [`CallRouter::target`], because a token and its plaintext hash to different
+    /// partitions.
     #[inline]
     pub fn tokenize(
         &self,
@@ -218,12 +225,13 @@ impl CallRouter {
         }
     }
 
-    /// The same, for whoever knows the procedure by its id.
+    /// Like `tokenize`, but looks up the policy by procedure ID and always returns the parameters.
     pub fn tokenize_for(&self, id: ProcedureId, parameters: Vec<u8>) -> Result<Vec<u8>, AdmissionError> {
         Ok(self.tokenize(self.registry.get().get(id).policy.as_deref(), &parameters)?.unwrap_or(parameters))
     }
 
-    /// Where a call runs. `destination`: the partition the caller names.
+    /// Returns the target partition of a call. `destination` is the partition that the caller specified, if
+    /// any.
     #[inline]
     pub fn target(
         &self,
@@ -234,7 +242,7 @@ impl CallRouter {
         self.target_of(&self.registry.get().get(id).procedure, parameters, destination)
     }
 
-    /// The same, for whoever has the procedure at hand for many calls.
+    /// Like `target`, but skips the registry lookup.
     #[inline(always)]
     pub fn target_of(
         &self,
@@ -242,7 +250,7 @@ impl CallRouter {
         parameters: &[u8],
         destination: Option<i32>,
     ) -> Result<Target, AdmissionError> {
-        // Most calls begin with their key, a number.
+        // Fast path: the first parameter is usually an integer partition key.
         if let Kind::Single { parameter: 0 } = procedure.kind
             && procedure.parameters[0].column_type.is_integer()
             && let Some(key) = ParamReader::new(parameters).ok().and_then(|mut reader| reader.take_integer())
@@ -269,14 +277,14 @@ impl CallRouter {
                 partition.map(Target::Partition).ok_or(AdmissionError::NoSuchPartition(number))
             }
             Kind::Anywhere => {
-                let turn = self.anywhere.fetch_add(1, Ordering::Relaxed);
-                Ok(Target::Partition((turn % usize::from(self.ring.partitions())) as u16))
+                let counter = self.round_robin.fetch_add(1, Ordering::Relaxed);
+                Ok(Target::Partition((counter % usize::from(self.ring.partitions())) as u16))
             }
             Kind::Multi => Ok(Target::All),
         }
     }
 
-    /// The partition of a call's key, which is the parameter at that position.
+    /// Returns the partition that the parameter at `position` hashes to.
     pub fn partition_by(
         &self,
         procedure: &Procedure,
@@ -291,12 +299,13 @@ impl CallRouter {
         let Some(raw) = reader.next_param()? else {
             return Err(ParameterError::count(&procedure.name, procedure.parameters.len(), reader.total()));
         };
-        let raw = if raw == RawParam::Omitted { namesake(procedure, position, parameters)? } else { raw };
+        let raw =
+            if raw == RawParam::Omitted { resolve_omitted(procedure, position, parameters)? } else { raw };
         partition_of(&self.ring, key.column_type, &raw)
             .map_err(|reason| ParameterError::value(&key.name, position, reason))
     }
 
-    /// The executor that a call goes to. Transactions over all partitions are coordinated by the first.
+    /// Returns the index of the executor for `call`. Executor 0 coordinates multi-partition transactions.
     pub fn executor_of(&self, call: &Call) -> usize {
         match call.target {
             Target::Partition(partition) => self.executors.owner_of(partition),
@@ -304,15 +313,21 @@ impl CallRouter {
         }
     }
 
+    /// Returns the number of executors.
     pub fn executors(&self) -> usize {
         self.executors.count()
     }
 
-    /// Hands a batch over, waiting while the executor's queue is full: so a front end stops reading its
-    /// socket.
-    pub async fn submit(&self, executor: usize, mut batch: Batch, by: RunOn) -> Result<(), AdmissionError> {
+    /// Submits a batch to an executor. Waits while the executor's queue is full, which applies backpressure
+    /// to the client's socket.
+    pub async fn submit(
+        &self,
+        executor: usize,
+        mut batch: Batch,
+        run_on: RunOn,
+    ) -> Result<(), AdmissionError> {
         let permit = self.executors.mailboxes()[executor]
-            .room
+            .permits
             .acquire()
             .await
             .map_err(|_| AdmissionError::Stopping)?;
@@ -323,13 +338,14 @@ impl CallRouter {
             }
         }
         permit.forget();
-        Ok(self.executors.put(executor, Input::Calls(batch), by)?)
+        Ok(self.executors.put(executor, Input::Calls(batch), run_on)?)
     }
 }
 
-/// What stands for a parameter that was left out: the first one of its name.
+/// Returns the value to use for an omitted parameter, which is that of the first parameter with the same
+/// name.
 #[cold]
-fn namesake<'a>(
+fn resolve_omitted<'a>(
     procedure: &Procedure,
     omitted: usize,
     parameters: &'a [u8],

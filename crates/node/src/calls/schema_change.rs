@@ -1,5 +1,7 @@
-//! Changes of the schema while the server runs, one at a time: planned here, done as a transaction over all
-//! partitions, then told to those who work on tables. Never knows: who asks.
+//! Online schema changes.
+//!
+//! Changes run one at a time. Each is planned and prepared in the background, committed as a multi-partition
+//! transaction, and then announced to the components that depend on the schema.
 
 use super::{
     CallError, forwarded,
@@ -7,7 +9,7 @@ use super::{
     system::SystemCalls,
 };
 use crate::runtime::{
-    executors::{Executors, FREEZE_MAX},
+    executors::{Executors, READ_SNAPSHOT_TIMEOUT},
     mailbox::RunOn,
     replication::Replication,
     status_board::StatusBoard,
@@ -29,7 +31,7 @@ use tollgate_procedures::{
 };
 use tollgate_registry::{
     Registry,
-    schema_change::{GIVEN_AT_START, PreparationStep, Replaced, SchemaChange, SchemaChangeError},
+    schema_change::{CONFIGURED_AT_START, CollectReplaced, PreparationStep, SchemaChange, SchemaChangeError},
     seed_rows,
 };
 use tollgate_rules::{CompiledCatalog, deploy::change_warnings, formats::tokens};
@@ -37,7 +39,7 @@ use tollgate_schema::{catalog::Catalog, ddl, ring::Ring};
 use tollgate_storage::{RowCounts, Store};
 use tollgate_sys::{
     clock,
-    threads::{leave_inherited_processor, lower_priority},
+    threads::{leave_inherited_cpu, lower_priority},
 };
 
 /// A component that depends on the schema and can veto changes to it.
@@ -45,30 +47,30 @@ pub trait SchemaDependent: Send + Sync {
     /// Returns an error if the component cannot work with these procedures and tables.
     fn check(&self, registry: &Registry) -> Result<(), String>;
     /// Notifies the component that `registry` is now active.
-    fn follow(&self, registry: &Registry);
+    fn on_schema_change(&self, registry: &Registry);
 }
 
-/// The router has the key that a pack's tokens need.
+/// Rejects packs with token fields unless the router has the matching token key.
 impl SchemaDependent for CallRouter {
     fn check(&self, registry: &Registry) -> Result<(), String> {
         tokens::check(&registry.decision_policies(), self.token_key())
     }
 
-    fn follow(&self, _: &Registry) {}
+    fn on_schema_change(&self, _: &Registry) {}
 }
 
-/// Carries out one schema change after the other, and asks every [`SchemaDependent`] before it does.
+/// The coordinator of schema changes. It serializes them and lets each [`SchemaDependent`] veto them.
 pub struct SchemaChanges {
     router: Arc<CallRouter>,
     executors: Executors,
     replication: Replication,
     board: Arc<StatusBoard>,
-    users: Mutex<Vec<Weak<dyn SchemaDependent>>>,
-    one_at_a_time: tokio::sync::Mutex<()>,
+    dependents: Mutex<Vec<Weak<dyn SchemaDependent>>>,
+    change_lock: tokio::sync::Mutex<()>,
     changed: Notify,
-    /// What the last change replaced. Else a request would be the last to let go of it, and a thousand rules
-    /// take a millisecond to free, on the net thread.
-    former_registry: Mutex<Option<Arc<Registry>>>,
+    /// The registry replaced by the last change. It is retained so that a request does not drop the last
+    /// reference on the network thread, where freeing 1,000 rules takes about 1 ms.
+    previous_registry: Mutex<Option<Arc<Registry>>>,
 }
 
 /// The reason a schema change was rejected.
@@ -85,12 +87,12 @@ pub enum SchemaRejection {
     #[error("{0}")]
     Forbidden(String),
     /// A node running an older version would exit on syntax that it does not recognize.
-    #[error("new DDL and new rules have to wait, for {0}")]
+    #[error("cannot apply DDL or deploy rules: {0}")]
     Upgrade(String),
     /// A deployment would overwrite changes that its author has not seen.
     #[error("{0}")]
     Conflict(String),
-    #[error("the ruleset of {pack} is {now}, not {expected}: look at what has changed first")]
+    #[error("pack {pack} has ruleset {now}, expected {expected}; review the latest changes and try again")]
     RulesetChanged { pack: String, now: String, expected: String },
     #[error(transparent)]
     Call(#[from] CallError),
@@ -103,30 +105,32 @@ impl SchemaChanges {
         replication: Replication,
         board: Arc<StatusBoard>,
     ) -> SchemaChanges {
-        let user: Weak<CallRouter> = Arc::downgrade(&router);
+        let dependent: Weak<CallRouter> = Arc::downgrade(&router);
         SchemaChanges {
             router,
             executors,
             replication,
             board,
-            users: Mutex::new(vec![user]),
-            one_at_a_time: tokio::sync::Mutex::default(),
+            dependents: Mutex::new(vec![dependent]),
+            change_lock: tokio::sync::Mutex::default(),
             changed: Notify::new(),
-            former_registry: Mutex::default(),
+            previous_registry: Mutex::default(),
         }
     }
 
-    /// From now on it is asked and told, for as long as anybody else has it.
-    pub fn tell(&self, user: Weak<dyn SchemaDependent>) {
-        let mut users = self.users.lock();
-        users.retain(|known| known.strong_count() > 0);
-        users.push(user);
+    /// Registers a component that validates schema changes and is notified of them until it is dropped.
+    pub fn add_dependent(&self, dependent: Weak<dyn SchemaDependent>) {
+        let mut dependents = self.dependents.lock();
+        dependents.retain(|known| known.strong_count() > 0);
+        dependents.push(dependent);
     }
 
-    /// Changes the schema as the DDL says; what it says in vain. It goes on when whoever asked is gone: the
-    /// users have to be told of what is in force. With `four_eyes` it must leave the packs as they are.
-    /// `inspect` receives the catalogs before and after the change, and can reject it.
-    pub async fn by_ddl(
+    /// Applies DDL and returns its warnings.
+    ///
+    /// The change runs to completion even if the caller is canceled, because dependents must be notified. If
+    /// `four_eyes` is set, DDL that changes a pack is rejected. `inspect` receives the catalogs before and
+    /// after the change, and can reject it.
+    pub async fn apply_ddl(
         self: &Arc<Self>,
         text: &str,
         four_eyes: bool,
@@ -139,92 +143,94 @@ impl SchemaChanges {
                 [topic, &dead_letters_of(topic)].map(|name| number_of(&declared_id(name)))
             });
             if four_eyes && change.changes_packs() {
-                let reason = "this server wants four eyes on a change of rules, and DDL has no author: deploy the pack";
+                let reason =
+                    "DDL cannot change rules while four-eyes approval is required; deploy the pack instead";
                 return Err(SchemaRejection::User(reason.to_string()));
             }
             inspect(registry.catalog(), change.after())?;
             Ok((change, warnings.iter().map(ToString::to_string).collect()))
         };
-        self.by_plan(plan).await
+        self.apply_plan(plan).await
     }
 
-    /// Ends with the first change after this was called.
-    pub fn next(&self) -> Notified<'_> {
+    /// Returns a future that completes at the next schema change.
+    pub fn next_change(&self) -> Notified<'_> {
         self.changed.notified()
     }
 
-    /// Waits until the schema that this node goes by is known to be committed, and the latest.
+    /// Waits until this node's schema is confirmed to be committed and current.
     pub async fn confirm(&self) -> Result<(), CallError> {
-        Self::run(SystemCalls::in_need(&self.router), &self.router.registry(), Replaced::default()).await
+        Self::run(SystemCalls::essential(&self.router), &self.router.registry(), CollectReplaced::default())
+            .await
     }
 
-    /// The same as [`SchemaChanges::by_ddl`], for any change.
-    pub async fn by_plan(
+    /// Like `apply_ddl`, but takes a closure that builds the change.
+    pub async fn apply_plan(
         self: &Arc<Self>,
-        wanted: impl FnOnce(&Registry, i64) -> Planning + Send + 'static,
+        build_change: impl FnOnce(&Registry, i64) -> PlanResult + Send + 'static,
     ) -> Result<Vec<String>, SchemaRejection> {
         let changes = self.clone();
-        tokio::spawn(forwarded::scope(
-            forwarded::current(),
-            async move { changes.change(Box::new(wanted)).await },
-        ))
+        tokio::spawn(forwarded::scope(forwarded::current(), async move {
+            changes.change(Box::new(build_change)).await
+        }))
         .await
-        .unwrap_or_else(|_| Err(failed()))
+        .unwrap_or_else(|_| Err(internal_error()))
     }
 
-    async fn change(&self, wanted: ChangeBuilder) -> Result<Vec<String>, SchemaRejection> {
-        let _turn = self.one_at_a_time.lock().await;
-        let (began, tenure) = (clock::now(), self.replication.leadership().tenure);
-        let users: Vec<_> = self.users.lock().iter().filter_map(Weak::upgrade).collect();
+    async fn change(&self, build_change: ChangeBuilder) -> Result<Vec<String>, SchemaRejection> {
+        let _guard = self.change_lock.lock().await;
+        let (started, leader_epoch) = (clock::now(), self.replication.leadership().leader_epoch);
+        let dependents: Vec<_> = self.dependents.lock().iter().filter_map(Weak::upgrade).collect();
         let planner = Planner {
             registry: self.router.registry(),
             router: self.router.clone(),
-            users: users.clone(),
+            dependents: dependents.clone(),
             executors: self.executors.clone(),
             board: self.board.clone(),
             partitions: self.router.ring().partitions(),
         };
-        let plan = move || planner.plan(wanted).map(|plan| (plan, planner));
-        let (Plan { mut change, next, is_prepared, warnings }, planner) = beside(plan).await??;
+        let plan = move || planner.plan(build_change).map(|plan| (plan, planner));
+        let (Plan { mut change, next, is_prepared, warnings }, planner) = run_in_background(plan).await??;
         let registry = self.router.registry();
         let (mut rows_left, hold) = (0, LongestHold::default());
-        if change.needs_views() {
+        if change.needs_snapshots() {
             (rows_left, change) = self.catch_up(planner, change, &hold).await?;
         } else if is_prepared {
-            self.run_steps(&hold, |partition| change.follow(partition)).await?;
-            rows_left = self.take_in_written(&change, &hold).await?;
+            self.run_steps(&hold, |partition| change.track_writes(partition)).await?;
+            rows_left = self.copy_pending_rows(&change, &hold).await?;
         }
-        // What another leader wrote meanwhile may be missing from the preparation.
-        if self.replication.leadership().tenure != tenure {
+        // If another node led in the meantime, the prepared tables may lack its writes.
+        if self.replication.leadership().leader_epoch != leader_epoch {
             return Err(CallError::from(AdmissionError::NoLeader(0)).into());
         }
         let planned = clock::now();
         self.router.shared_registry().prepare(next);
-        Self::run(SystemCalls::new(&self.router), &registry, hold.of(change)).await?;
+        Self::run(SystemCalls::new(&self.router), &registry, hold.measure(change)).await?;
         self.changed.notify_waiters();
         tracing::info!(
-            prepared_ms = (planned - began).as_millis() as u64,
+            prepared_ms = (planned - started).as_millis() as u64,
             transaction_us = planned.elapsed().as_micros() as u64,
             longest_hold_us = hold.0.lock().as_micros() as u64,
             rows_left,
-            "the schema was changed"
+            "schema changed"
         );
         if is_prepared {
-            // The change is committed, whatever becomes of this: it only frees the old rows sooner.
+            // The change is already committed. This call only frees the old rows earlier, so errors are
+            // ignored.
             let _ = self.confirm().await;
         }
-        let outdated = self.former_registry.lock().replace(registry);
+        let outdated = self.previous_registry.lock().replace(registry);
         let registry = self.router.registry();
-        beside(move || {
-            users.iter().for_each(|user| user.follow(&registry));
+        run_in_background(move || {
+            dependents.iter().for_each(|dependent| dependent.on_schema_change(&registry));
             drop(outdated);
         })
         .await?;
         Ok(warnings)
     }
 
-    /// Takes in what has changed since the change was prepared, until so little is left that the transaction
-    /// is short. How many rows that are.
+    /// Copies the rows written since the change was prepared, until few enough remain for a short final
+    /// transaction. Returns the number of remaining rows along with the change.
     async fn catch_up(
         &self,
         planner: Planner,
@@ -232,52 +238,52 @@ impl SchemaChanges {
         hold: &LongestHold,
     ) -> Result<(usize, SchemaChange), SchemaRejection> {
         // Not throttled, because the backlog would grow during each pause.
-        let rounds = move || planner.take_in_rounds(&mut change, 1, &mut || ()).map(|_| (planner, change));
-        let (planner, mut change) = beside(rounds).await??;
-        let follows = self.run_steps(hold, |partition| change.follow(partition)).await?;
-        let follows_all = follows.iter().all(|answer| answer[0] == 1);
-        let last_views = move || planner.take_in_round(&mut change, &mut || ()).map(|rows| (rows, change));
+        let rounds = move || planner.copy_in_rounds(&mut change, 1, &mut || ()).map(|_| (planner, change));
+        let (planner, mut change) = run_in_background(rounds).await??;
+        let follows = self.run_steps(hold, |partition| change.track_writes(partition)).await?;
+        let follows_all = follows.iter().all(|result| result[0] == 1);
+        let last_views = move || planner.copy_round(&mut change, &mut || ()).map(|rows| (rows, change));
         let (rows_by_views, change) = on_thread(last_views).await??;
-        let rows_left = self.take_in_written(&change, hold).await?;
+        let rows_left = self.copy_pending_rows(&change, hold).await?;
         Ok((rows_left + if follows_all { 0 } else { rows_by_views }, change))
     }
 
-    /// Has the partitions take in the rows that they lack, step by step. How many are left.
+    /// Copies the missing rows in short steps inside each partition. Returns the number of remaining rows.
     ///
-    /// Written rows are taken in as fast as they come. The others can wait, so while there are calls they are
-    /// copied in one partition at a time and at a pace that leaves the processors to those.
-    async fn take_in_written(&self, change: &SchemaChange, hold: &LongestHold) -> Result<usize, CallError> {
+    /// Recently written rows are copied as fast as they arrive. The other (`unlisted`) rows are less urgent:
+    /// while clients are active, they are copied one partition at a time and at a limited rate.
+    async fn copy_pending_rows(&self, change: &SchemaChange, hold: &LongestHold) -> Result<usize, CallError> {
         let mut backlogs = vec![Backlog::default(); usize::from(self.router.ring().partitions())];
         let mut unlisted_steps = vec![0; backlogs.len()];
-        let (mut fewest, mut futile_steps) = (usize::MAX, 0);
+        let (mut fewest, mut stalled_steps) = (usize::MAX, 0);
         let mut has_calls = self.board.watch_calls();
         loop {
-            let began = clock::now();
+            let started = clock::now();
             let step = |partition| {
-                let place = usize::from(partition);
-                let rows = RowCounts { written: backlogs[place].step, unlisted: unlisted_steps[place] };
-                change.take_in_written(partition, rows)
+                let index = usize::from(partition);
+                let rows = RowCounts { written: backlogs[index].step, unlisted: unlisted_steps[index] };
+                change.apply_tracked_writes(partition, rows)
             };
-            let answers = self.run_steps(hold, step).await?;
+            let results = self.run_steps(hold, step).await?;
             let [written, unlisted]: [Vec<usize>; 2] =
-                [0, 1].map(|column| answers.iter().map(|answer| answer[column] as usize).collect());
+                [0, 1].map(|column| results.iter().map(|result| result[column] as usize).collect());
             backlogs.iter_mut().zip(&written).for_each(|(backlog, &left)| backlog.after_step(left));
             let left = written.iter().chain(&unlisted).sum();
-            (fewest, futile_steps) = if left < fewest { (left, 0) } else { (fewest, futile_steps + 1) };
-            if left <= ROWS_PER_STEP || futile_steps == FUTILE_STEPS_MAX {
+            (fewest, stalled_steps) = if left < fewest { (left, 0) } else { (fewest, stalled_steps + 1) };
+            if left <= ROWS_PER_STEP || stalled_steps == STALLED_STEPS_MAX {
                 return Ok(left);
             }
             unlisted_steps.fill(ROWS_PER_STEP);
-            if let Some(turn) = unlisted.iter().position(|&rows| rows > 0).filter(|_| has_calls()) {
+            if let Some(next_partition) = unlisted.iter().position(|&rows| rows > 0).filter(|_| has_calls()) {
                 tokio::time::sleep(Duration::from_millis(1)).await;
                 unlisted_steps.fill(0);
-                unlisted_steps[turn] = rows_due(began.elapsed());
+                unlisted_steps[next_partition] = row_budget(started.elapsed());
             }
         }
     }
 
-    /// Does a short part of the preparation inside each partition, between its calls. All go at once: the
-    /// sooner a partition has its next step, the fewer rows were written since.
+    /// Runs one short preparation step in every partition, between client calls. The steps run concurrently,
+    /// to minimize the rows written between two steps.
     async fn run_steps(
         &self,
         hold: &LongestHold,
@@ -287,28 +293,30 @@ impl SchemaChanges {
         let (registry, mut calls, mut steps) =
             (self.router.registry(), SystemCalls::new(&self.router), Vec::new());
         for partition in 0..self.router.ring().partitions() {
-            let ticket = registry.tasks().put(hold.of(step(partition)));
+            let ticket = registry.tasks().put(hold.measure(step(partition)));
             steps
                 .push((calls.add(Some(partition), &RunTaskInPartition { number: ticket.number() })?, ticket));
         }
-        // A step waits for no log. On the net thread one would follow the other, and nobody would read a
-        // socket.
+        // Steps do not wait for the log, so running them back to back on the network thread would starve the
+        // sockets.
         tokio::task::yield_now().await;
-        let mut answers = calls.submit(RunOn::Owner).await?.answers().await?;
-        steps.into_iter().map(|(place, _)| answers.take(place)).collect()
+        let mut results = calls.submit(RunOn::Owner).await?.results().await?;
+        steps.into_iter().map(|(handle, _)| results.take(handle)).collect()
     }
 
-    /// Brings into the data what the server's schemas declare and it does not have yet. Nobody else calls
-    /// yet. `given_us` is as in [`SchemaChange::by_schemas`]. Without it the data stays as it is, if the
-    /// procedures can run on it. Returns the previous catalog.
-    pub async fn by_schemas(&self, given_us: Option<i64>) -> Result<Arc<Catalog>, CallError> {
+    /// Applies the schemas that the server was started with, before clients are admitted. Returns the
+    /// previous catalog.
+    ///
+    /// `given_us` is the timestamp of the schema files. If it is `None`, the stored schema is left unchanged
+    /// as long as the procedures can run on it.
+    pub async fn apply_startup_schemas(&self, given_us: Option<i64>) -> Result<Arc<Catalog>, CallError> {
         let registry = self.router.registry();
         let before = Arc::default();
-        // A node that refuses writes has to be able to take over all the same.
+        // A node must be able to become leader even while it rejects writes.
         Self::run(
-            SystemCalls::in_need(&self.router),
+            SystemCalls::essential(&self.router),
             &registry,
-            Start {
+            StartupTask {
                 registry: registry.clone(),
                 ring: self.router.shared_ring(),
                 given_us,
@@ -319,25 +327,27 @@ impl SchemaChanges {
         let (before, catalog) = (before.lock().clone(), self.router.registry().catalog().clone());
         let is_known = |name: &str| before.tables.is_empty() || before.find(name).is_some();
         for table in catalog.tables.iter().filter(|table| !table.is_internal() && !is_known(&table.name)) {
-            tracing::info!("the schema has a new {}: {}", table.kind_word(), table.name);
+            tracing::info!("created {} {} from the startup schema", table.kind_word(), table.name);
         }
-        // Calls wait for this at each failover, so packs that are as they were are not hashed.
+        // This delays calls at every failover, so skip hashing unchanged packs.
         for pack in catalog.packs.iter().filter(|pack| !before.packs.contains(pack)) {
-            let (ruleset, former) =
+            let (ruleset, previous) =
                 (tollgate_rules::ruleset(pack), before.packs.iter().find(|known| known.name == pack.name));
             tollgate_rules::rollback_warnings(&catalog, &pack.name)
                 .iter()
                 .for_each(|warning| tracing::warn!("{warning}"));
-            if let Some(former) = former.map(tollgate_rules::ruleset).filter(|former| *former != ruleset) {
+            if let Some(previous) =
+                previous.map(tollgate_rules::ruleset).filter(|previous| *previous != ruleset)
+            {
                 tracing::warn!(
-                    "this node's files of pack {} replace ruleset {former} by {ruleset}",
+                    "updated pack {} from this node's files: ruleset {previous} replaced by {ruleset}",
                     pack.name
                 );
             }
         }
         if before.packs != catalog.packs {
-            let (former, now) = (CompiledCatalog::from(before.clone()).policies(), self.router.registry());
-            change_warnings::find(&former, now.policies())
+            let (previous, now) = (CompiledCatalog::from(before.clone()).policies(), self.router.registry());
+            change_warnings::find(&previous, now.policies())
                 .iter()
                 .for_each(|warning| tracing::warn!("{warning}"));
         }
@@ -345,7 +355,7 @@ impl SchemaChanges {
         let is_declared = |name: &str| registry.declared().find(name).is_some();
         for table in catalog.tables.iter().filter(|table| !table.is_internal() && !is_declared(&table.name)) {
             let (kind, name) = (table.kind_word(), &table.name);
-            tracing::info!("{kind} {name} is in the data and in none of the server's schemas");
+            tracing::info!("{kind} {name} exists in the database but is not declared in any startup schema");
         }
         Ok(before)
     }
@@ -358,16 +368,16 @@ impl SchemaChanges {
         let ticket = registry.tasks().put(task);
         let call = RunShortTaskEverywhere { number: ticket.number() };
         let outcome = calls.run_with(None, call).await;
-        // It may hold the rows of whole tables.
+        // The task may own entire tables, so drop it in the background.
         let task = ticket.task();
         drop(ticket);
-        tokio::spawn(beside(move || drop(task)));
+        tokio::spawn(run_in_background(move || drop(task)));
         outcome.map(drop)
     }
 }
 
-/// Does something that takes long on a thread of its own, behind those that calls wait for.
-pub async fn beside<T: Send + 'static>(
+/// Runs slow work on a new low-priority thread.
+pub async fn run_in_background<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, SchemaRejection> {
     on_thread(move || {
@@ -377,36 +387,36 @@ pub async fn beside<T: Send + 'static>(
     .await
 }
 
-/// Does something short on a thread of its own, which calls have no precedence over.
+/// Runs short work on a new thread at normal priority.
 async fn on_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, SchemaRejection> {
     let (reply, done) = oneshot::channel();
     let work = move || {
-        leave_inherited_processor();
-        // Whoever asked may have gone.
+        leave_inherited_cpu();
+        // The caller may have been canceled.
         let _ = reply.send(work());
     };
     let thread = std::thread::Builder::new().name("schema".to_string()).spawn(work);
-    thread.map_err(|error| SchemaRejection::User(format!("a thread could not be started: {error}")))?;
-    done.await.map_err(|_| failed())
+    thread.map_err(|error| SchemaRejection::User(format!("cannot spawn a thread: {error}")))?;
+    done.await.map_err(|_| internal_error())
 }
 
-/// Only a panic leaves it unanswered.
-fn failed() -> SchemaRejection {
-    SchemaRejection::User("the server failed at it; its log says where".to_string())
+/// Returns the error for a worker that panicked.
+fn internal_error() -> SchemaRejection {
+    SchemaRejection::User("internal error; see the server log for details".to_string())
 }
 
 /// A callback that plans a queued change from the registry and time that are current when it runs.
-type ChangeBuilder = Box<dyn FnOnce(&Registry, i64) -> Planning + Send>;
-type Planning = Result<(SchemaChange, Vec<String>), SchemaRejection>;
+type ChangeBuilder = Box<dyn FnOnce(&Registry, i64) -> PlanResult + Send>;
+type PlanResult = Result<(SchemaChange, Vec<String>), SchemaRejection>;
 
-/// What is found out, and done, before the transaction.
+/// A change that has been validated and prepared, but not committed.
 struct Plan {
     change: SchemaChange,
-    /// The procedures and tables after it.
+    /// The registry after the change.
     next: Arc<Registry>,
-    /// Whether the tables before it are large, and wait to be dropped.
+    /// Whether large tables are rebuilt ahead of the transaction. Their old copies must be freed afterward.
     is_prepared: bool,
     warnings: Vec<String>,
 }
@@ -419,40 +429,43 @@ fn require_space(router: &CallRouter) -> Result<(), CallError> {
 struct Planner {
     router: Arc<CallRouter>,
     registry: Arc<Registry>,
-    users: Vec<Arc<dyn SchemaDependent>>,
+    dependents: Vec<Arc<dyn SchemaDependent>>,
     executors: Executors,
     board: Arc<StatusBoard>,
     partitions: u16,
 }
 
 impl Planner {
-    fn plan(&self, wanted: ChangeBuilder) -> Result<Plan, SchemaRejection> {
-        let (mut change, warnings) = wanted(&self.registry, clock::wall_us())?;
-        let next = Arc::new(self.registry.over(change.after().clone()));
-        self.users.iter().try_for_each(|user| user.check(&next)).map_err(SchemaRejection::User)?;
+    fn plan(&self, build_change: ChangeBuilder) -> Result<Plan, SchemaRejection> {
+        let (mut change, warnings) = build_change(&self.registry, clock::wall_us())?;
+        let next = Arc::new(self.registry.bind(change.after().clone()));
+        self.dependents
+            .iter()
+            .try_for_each(|dependent| dependent.check(&next))
+            .map_err(SchemaRejection::User)?;
         let is_prepared = change.begin_preparation(self.partitions);
         if is_prepared || next.catalog().tables.len() > self.registry.catalog().tables.len() {
             require_space(&self.router)?;
         }
-        if change.needs_views() {
+        if change.needs_snapshots() {
             self.prepare(&mut change)?;
         }
         Ok(Plan { change, next, is_prepared, warnings })
     }
 
-    /// Does what takes long while the partitions go on: all rows, then what has changed since, until as much
-    /// changes as in the time that it takes to take that in.
+    /// Copies all rows from read snapshots while the partitions keep serving. Then copies the rows that
+    /// changed in the meantime, for as long as each round halves the backlog.
     fn prepare(&self, change: &mut SchemaChange) -> Result<(), SchemaRejection> {
         let mut throttle = self.board.throttle();
         for partition in 0..self.partitions {
-            self.take_in(partition, change, &mut || throttle.step())?;
+            self.copy_partition(partition, change, &mut || throttle.step())?;
         }
-        self.take_in_rounds(change, 2, &mut || throttle.step()).map(drop)
+        self.copy_in_rounds(change, 2, &mut || throttle.step()).map(drop)
     }
 
-    /// Each round takes in only what changed during the one before. They go on while that is less by this
-    /// factor. How many rows the last one had: about as many are left.
-    fn take_in_rounds(
+    /// Repeatedly copies the rows that changed during the previous round, while their number shrinks by
+    /// `factor`. Returns the row count of the last round, which estimates the remaining backlog.
+    fn copy_in_rounds(
         &self,
         change: &mut SchemaChange,
         factor: usize,
@@ -460,30 +473,32 @@ impl Planner {
     ) -> Result<usize, SchemaRejection> {
         let mut rows_before = usize::MAX;
         loop {
-            let rows = self.take_in_round(change, pause)?;
-            if !is_another_worth_it(rows, rows_before, factor) {
+            let rows = self.copy_round(change, pause)?;
+            if !should_run_another_round(rows, rows_before, factor) {
                 return Ok(rows);
             }
             rows_before = rows;
         }
     }
 
-    fn take_in_round(
+    fn copy_round(
         &self,
         change: &mut SchemaChange,
         pause: &mut dyn FnMut(),
     ) -> Result<usize, SchemaRejection> {
-        (0..self.partitions).try_fold(0, |rows, partition| Ok(rows + self.take_in(partition, change, pause)?))
+        (0..self.partitions)
+            .try_fold(0, |rows, partition| Ok(rows + self.copy_partition(partition, change, pause)?))
     }
 
-    /// One partition after the other: each is slower at first, when it copies every page it writes to.
-    fn take_in(
+    /// Copies from a read snapshot of one partition. Partitions are processed one at a time, because
+    /// copy-on-write slows a partition down just after a snapshot.
+    fn copy_partition(
         &self,
         partition: PartitionId,
         change: &mut SchemaChange,
         pause: &mut dyn FnMut(),
     ) -> Result<usize, SchemaRejection> {
-        let view = self.executors.freeze_one(partition, FREEZE_MAX);
+        let view = self.executors.freeze_one(partition, READ_SNAPSHOT_TIMEOUT);
         let view = view.map_err(|error| {
             CallError::Failed(Failure::new(FailureKind::Unavailable, format!("{error}; please try again")))
         })?;
@@ -491,34 +506,34 @@ impl Planner {
     }
 }
 
-/// Whether a further round would have fewer rows. Where the same ones change all the time it never would, so
-/// as many as before are no reason to go on.
-fn is_another_worth_it(rows: usize, rows_before: usize, factor: usize) -> bool {
-    rows > ROWS_LEFT && rows < rows_before / factor
+/// Returns whether another round is likely to shrink the backlog. The count must strictly decrease, or a
+/// constantly updated set of rows would cause an endless loop.
+fn should_run_another_round(rows: usize, rows_before: usize, factor: usize) -> bool {
+    rows > FINAL_ROWS_MAX && rows < rows_before / factor
 }
 
-/// So few rows may be left to the transaction, which takes a microsecond or more for each.
-const ROWS_LEFT: usize = 200;
+/// Number of rows that may be left for the final transaction, which takes at least 1 µs per row.
+const FINAL_ROWS_MAX: usize = 200;
 
-/// The smallest step. A partition's calls wait for each.
+/// Minimum step size. Each step blocks the calls of its partition.
 const ROWS_PER_STEP: usize = 500;
 
-/// How many unlisted rows a node with calls copies for so much time: 200,000 a second, which takes about a
-/// tenth of a processor. One stall of the disk is not followed by a long step.
-fn rows_due(time: Duration) -> usize {
+/// Returns the number of unlisted rows that a busy node may copy after `time` has elapsed. The rate is
+/// 200,000 rows per second, or about 10% of a CPU. The cap prevents a long step after a disk stall.
+fn row_budget(time: Duration) -> usize {
     (time.as_micros() / 5).clamp(1, 4 * ROWS_PER_STEP as u128) as usize
 }
 
-/// After so many steps in a row that have gained nothing the transaction does the rest, however much that is:
-/// some rows can only be taken in together.
-const FUTILE_STEPS_MAX: usize = 1000;
+/// Maximum number of consecutive steps without progress. After that, the final transaction copies all
+/// remaining rows, because some rows can only be copied together.
+const STALLED_STEPS_MAX: usize = 1000;
 
-/// The written rows that a partition has not taken in yet.
+/// The recently written rows that a partition has yet to copy.
 #[derive(Clone, Copy)]
 struct Backlog {
-    /// After the last step.
+    /// Rows remaining after the last step.
     left: usize,
-    /// How many the next one takes.
+    /// Rows to copy in the next step.
     step: usize,
 }
 
@@ -529,9 +544,11 @@ impl Default for Backlog {
 }
 
 impl Backlog {
-    /// A step waits in the queue of calls, so an overloaded node writes many rows between two, and steps of a
-    /// fixed size would never catch up. They grow while they gain little, but slowly: one stall of the disk
-    /// must not be followed by a step that is as long.
+    /// Adjusts the step size, given the number of rows remaining after a step.
+    ///
+    /// Steps queue behind client calls, so fixed-size steps would never catch up on an overloaded node. The
+    /// size grows while progress is poor. It grows slowly, so that a single disk stall does not cause a long
+    /// step.
     fn after_step(&mut self, left: usize) {
         let gained = std::mem::replace(&mut self.left, left).saturating_sub(left);
         self.step = match left > 0 && gained < self.step / 4 {
@@ -541,12 +558,12 @@ impl Backlog {
     }
 }
 
-/// The longest time for which one task of a change has kept calls from their partitions.
+/// The longest time that any task of a schema change has blocked a partition.
 #[derive(Clone, Default)]
 struct LongestHold(Arc<Mutex<Duration>>);
 
 impl LongestHold {
-    fn of<T>(&self, task: T) -> TimedTask<T> {
+    fn measure<T>(&self, task: T) -> TimedTask<T> {
         TimedTask { task, hold: self.clone() }
     }
 }
@@ -558,46 +575,46 @@ struct TimedTask<T> {
 
 impl<T: Task> Task for TimedTask<T> {
     fn run(&mut self, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort> {
-        let began = clock::now();
+        let started = clock::now();
         let outcome = self.task.run(stores);
         let mut longest = self.hold.0.lock();
-        *longest = began.elapsed().max(*longest);
+        *longest = started.elapsed().max(*longest);
         outcome
     }
 }
 
-/// What the schemas declare is compared with the data inside the transaction: before it, the data may not
-/// have all that its log says.
-struct Start {
+/// The task that applies the startup schemas. It compares them with the stored schema inside the transaction,
+/// because only then is the log guaranteed to be fully applied.
+struct StartupTask {
     registry: Arc<Registry>,
     ring: Arc<Ring>,
     given_us: Option<i64>,
-    /// The catalogue that was found.
+    /// Receives the catalog as it was before the task ran.
     before: Arc<Mutex<Arc<Catalog>>>,
 }
 
-impl Task for Start {
+impl Task for StartupTask {
     fn run(&mut self, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort> {
         *self.before.lock() = stores[0].catalog().clone();
         if self.given_us.is_none() && self.registry.check(&stores[0].catalog().clone().into()).is_ok() {
             return Ok(vec![0]);
         }
-        let given_us = self.given_us.unwrap_or(GIVEN_AT_START);
+        let given_us = self.given_us.unwrap_or(CONFIGURED_AT_START);
         let change = SchemaChange::by_schemas(&self.registry, stores[0], given_us, clock::wall_us());
         if let Some(mut change) = change.map_err(|error| Abort::Row(error.to_string()))? {
             let before = stores[0].catalog().clone();
             change.run(stores)?;
-            let passed_over = seed_rows::write(
+            let skipped = seed_rows::write(
                 &self.registry,
                 (&before, change.after()),
                 (stores, &self.ring),
                 clock::wall_us(),
             )?;
-            passed_over.iter().for_each(|warning| tracing::warn!("{warning}"));
-            for pack in change.kept_packs() {
+            skipped.iter().for_each(|warning| tracing::warn!("{warning}"));
+            for pack in change.retained_packs() {
                 tracing::warn!(
-                    "pack {pack} stays as it is, for this node's files of it are older than its last change; \
-                     `tollgate rules deploy` puts them in force"
+                    "pack {pack} was not updated because this node's files are older than the deployed \
+                     version; run `tollgate rules deploy` to deploy them"
                 );
             }
         }
@@ -610,38 +627,38 @@ mod tests {
     use super::*;
 
     #[test]
-    fn steps_catch_up_however_much_is_written_between_them() {
+    fn steps_catch_up_at_any_write_rate() {
         for written in [0, 500, 50_000] {
             let (mut backlog, mut left) = (Backlog::default(), 300_000_usize);
-            let has_caught_up = (0..5 * FUTILE_STEPS_MAX).any(|_| {
+            let has_caught_up = (0..5 * STALLED_STEPS_MAX).any(|_| {
                 assert!(backlog.step <= 2 * written + ROWS_PER_STEP);
                 left = (left + written).saturating_sub(backlog.step);
                 backlog.after_step(left);
                 left == 0
             });
-            assert!(has_caught_up, "{left} are left at {written} between two steps");
+            assert!(has_caught_up, "{left} rows remain with {written} writes between steps");
         }
     }
 
     #[test]
-    fn one_stall_makes_no_long_step() {
+    fn single_stall_does_not_cause_long_step() {
         let mut backlog = Backlog::default();
         [10_000, 9_700, 60_000].into_iter().for_each(|left| backlog.after_step(left));
         assert!(backlog.step < 2 * ROWS_PER_STEP);
     }
 
     #[test]
-    fn unlisted_rows_are_copied_by_the_clock_and_in_short_steps() {
-        assert_eq!([0, 3, 400].map(|ms| rows_due(Duration::from_millis(ms))), [1, 600, 2_000]);
+    fn row_budget_scales_with_time_and_is_capped() {
+        assert_eq!([0, 3, 400].map(|ms| row_budget(Duration::from_millis(ms))), [1, 600, 2_000]);
     }
 
     #[test]
-    fn rounds_end_where_the_same_rows_change_all_the_time() {
-        let hot = ROWS_LEFT + 300;
-        assert!(is_another_worth_it(hot, usize::MAX, 1));
-        assert!(!is_another_worth_it(hot, hot, 1));
-        assert!(is_another_worth_it(hot, hot + 1, 1));
-        assert!(!is_another_worth_it(hot, 2 * hot, 2));
-        assert!(!is_another_worth_it(ROWS_LEFT, usize::MAX, 1));
+    fn rounds_stop_when_backlog_stops_shrinking() {
+        let hot = FINAL_ROWS_MAX + 300;
+        assert!(should_run_another_round(hot, usize::MAX, 1));
+        assert!(!should_run_another_round(hot, hot, 1));
+        assert!(should_run_another_round(hot, hot + 1, 1));
+        assert!(!should_run_another_round(hot, 2 * hot, 2));
+        assert!(!should_run_another_round(FINAL_ROWS_MAX, usize::MAX, 1));
     }
 }

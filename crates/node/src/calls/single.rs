@@ -1,5 +1,4 @@
-//! A client's call that is made alone, and its reply, for the front end that waits for it. Never knows: what
-//! is in the frames, how long its caller waits.
+//! Submits a single client call and lets the front end await its reply.
 
 use super::{
     CallError,
@@ -23,7 +22,7 @@ use tollgate_sys::clock;
 
 /// A procedure call to submit.
 pub struct SingleCall<'a> {
-    /// Admitted by the router.
+    /// A procedure that the router has admitted.
     pub procedure: ProcedureId,
     /// The parameter set.
     pub parameters: Vec<u8>,
@@ -33,19 +32,19 @@ pub struct SingleCall<'a> {
     pub identity: Option<&'a [u8]>,
 }
 
-/// A call on its way.
+/// An in-flight call.
 pub struct Pending(oneshot::Receiver<Result<Reply, Failure>>);
 
-/// The answer to a call that was done.
+/// The reply to a successful call.
 pub struct Reply {
     /// A response frame.
     pub frame: Vec<u8>,
-    /// It was stored when the call was done; this time nothing was.
+    /// Whether the call was a duplicate, in which case `frame` is the stored reply to the original.
     pub is_repeated: bool,
 }
 
 impl SingleCall<'_> {
-    /// Hands it over; waits only for room in its executor's queue. `latency` counts how long it takes.
+    /// Submits the call, waiting only if the executor's queue is full. Its duration is recorded in `latency`.
     pub async fn submit(
         self,
         router: &CallRouter,
@@ -62,7 +61,14 @@ impl SingleCall<'_> {
             parameters.end..bytes.len() as u32
         });
         let procedure = self.procedure;
-        let call = Call { handle: 0, procedure, target, form: PayloadKind::Parameters, parameters, identity };
+        let call = Call {
+            handle: 0,
+            procedure,
+            target,
+            payload_kind: PayloadKind::Parameters,
+            parameters,
+            idempotency_key: identity,
+        };
         let executor = router.executor_of(&call);
         let (sender, reply) = oneshot::channel();
         let sink = Sink {
@@ -85,12 +91,12 @@ impl SingleCall<'_> {
 
 impl Pending {
     pub async fn reply(self) -> Result<Reply, CallError> {
-        // Nobody drops a sink unanswered but a server that ends.
+        // A sink is dropped without a reply only during shutdown.
         self.0.await.map_err(|_| AdmissionError::Stopping)?.map_err(CallError::Failed)
     }
 }
 
-/// Takes the reply.
+/// A sink that sends the reply to `Pending`.
 struct Sink {
     sender: Mutex<Option<oneshot::Sender<Result<Reply, Failure>>>>,
     is_repeated: AtomicBool,
@@ -99,19 +105,22 @@ struct Sink {
 
 impl ReplySink for Sink {
     fn send(&self, frame: Vec<u8>, mut failed: Vec<FailedCall>, arrivals: &[Arrival]) {
-        assert!(matches!(arrivals, [Arrival { calls: 1, .. }]), "one call was sent, not {arrivals:?}");
+        assert!(
+            matches!(arrivals, [Arrival { calls: 1, .. }]),
+            "expected exactly one call, got {arrivals:?}"
+        );
         self.latency.record(arrivals, clock::stopwatch_us());
         if let Some(sender) = self.sender.lock().take() {
             let reply = match failed.pop() {
                 Some((_, failure)) => Err(failure),
                 None => Ok(Reply { frame, is_repeated: self.is_repeated.load(Ordering::Acquire) }),
             };
-            // Whoever waited may have gone.
+            // The caller may have been canceled.
             let _ = sender.send(reply);
         }
     }
 
-    fn repeated(&self, _handle: i64) {
+    fn on_duplicate(&self, _handle: i64) {
         self.is_repeated.store(true, Ordering::Release);
     }
 }

@@ -1,5 +1,4 @@
-//! How much slow work runs at once, and how much may wait for its turn. It runs on tokio's blocking threads,
-//! and never knows what it is.
+//! Admission control for slow work, such as queries, that runs on Tokio's blocking threads.
 
 use std::sync::{
     Arc,
@@ -9,13 +8,13 @@ use tokio::sync::Semaphore;
 use tollgate_config::limits;
 use tollgate_sys::threads;
 
-/// Admits slow work: some of it runs, some waits, and the rest is refused.
+/// A concurrency limit with a bounded wait queue.
 pub struct Slots {
     running: Semaphore,
     taken: AtomicUsize,
 }
 
-/// Why work has no result.
+/// The reason a task produced no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SlotError {
     #[error("the server is busy; please try again")]
@@ -41,11 +40,15 @@ impl Drop for Permit {
 
 impl Slots {
     pub fn new() -> Arc<Slots> {
-        let running = Semaphore::new(limits::QUERIES_AT_ONCE_MAX);
+        let running = Semaphore::new(limits::CONCURRENT_QUERIES_MAX);
         Arc::new(Slots { running, taken: AtomicUsize::new(0) })
     }
 
-    /// Runs the work when its turn comes, on a thread that may block; refuses when too much waits already.
+    /// Waits for a free slot and runs `work` on a blocking thread.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Busy` if the wait queue is full, and `Panic` if `work` panics.
     pub async fn run<R: Send + 'static>(
         self: Arc<Slots>,
         work: impl FnOnce() -> R + Send + 'static,
@@ -64,12 +67,12 @@ impl Slots {
     }
 }
 
-/// Does long work on a thread that leaves the processors to calls, and waits for it. A thread can't get its
-/// priority back, so it is none of tokio's, which do short things too.
-pub fn beside_calls<R: Send>(work: impl FnOnce() -> R + Send) -> Result<R, SlotError> {
+/// Runs `work` on a new low-priority thread and blocks until it finishes. Tokio's pooled threads cannot be
+/// used, because a thread cannot raise its priority again.
+pub fn run_at_low_priority<R: Send>(work: impl FnOnce() -> R + Send) -> Result<R, SlotError> {
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().name("query".to_string()).spawn_scoped(scope, || {
-            threads::leave_inherited_processor();
+            threads::leave_inherited_cpu();
             threads::lower_priority();
             work()
         });
@@ -85,10 +88,10 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn work_beyond_the_bound_is_refused_and_a_panic_frees_its_slot() {
+    async fn excess_work_is_rejected_and_panic_frees_slot() {
         let slots = Slots::new();
         assert_eq!(slots.clone().run(|| 1).await, Ok(1));
-        let error = slots.clone().run(|| panic!("as it happens")).await.map(|(): ()| ()).unwrap_err();
+        let error = slots.clone().run(|| panic!("deliberate panic")).await.map(|(): ()| ()).unwrap_err();
         assert!(matches!(error, SlotError::Panic(_)));
 
         let (release, wait) = std::sync::mpsc::channel::<()>();
@@ -107,6 +110,6 @@ mod tests {
         for task in tasks {
             assert_eq!(task.await.unwrap(), Ok(()));
         }
-        assert_eq!(slots.clone().run(|| 2).await, Ok(2), "there is room again");
+        assert_eq!(slots.clone().run(|| 2).await, Ok(2), "the slots should be free again");
     }
 }

@@ -1,5 +1,5 @@
-//! Committed rows of streams, handed out as they lie in their partition: whoever reads them does so on a
-//! thread of its own, as long as it likes. No transaction, no reply. Never knows: what becomes of the rows.
+//! Reads committed stream rows without a transaction. The reader receives a slice that shares the partition's
+//! memory, and can process it on any thread for as long as it needs.
 
 pub use crate::runtime::stream_slice::SliceRange;
 
@@ -9,17 +9,17 @@ use tokio::sync::oneshot;
 use tollgate_engine::call::PartitionId;
 use tollgate_storage::StreamSlice;
 
-/// Rows on their way.
+/// An in-flight stream read.
 pub struct Pending {
     partition: PartitionId,
     slice: oneshot::Receiver<Option<StreamSlice>>,
 }
 
-/// Asks for rows. `by`: who is to get them from the partition.
-pub fn start(executors: &Executors, wanted: SliceRange, by: RunOn) -> Result<Pending, AdmissionError> {
+/// Requests a range of rows. `run_on` selects the thread that fetches them from the partition.
+pub fn start(executors: &Executors, range: SliceRange, run_on: RunOn) -> Result<Pending, AdmissionError> {
     let (reply, slice) = oneshot::channel();
-    let partition = wanted.partition;
-    executors.put(executors.owner_of(partition), Input::Slice(SliceRequest { wanted, reply }), by)?;
+    let partition = range.partition;
+    executors.put(executors.owner_of(partition), Input::Slice(SliceRequest { range, reply }), run_on)?;
     Ok(Pending { partition, slice })
 }
 
@@ -30,7 +30,7 @@ impl Pending {
     }
 }
 
-/// Asks for rows and waits for them.
-pub async fn read(executors: &Executors, wanted: SliceRange) -> Result<StreamSlice, AdmissionError> {
-    start(executors, wanted, RunOn::NetThread)?.slice().await
+/// Requests a range of rows and waits for the result.
+pub async fn read(executors: &Executors, range: SliceRange) -> Result<StreamSlice, AdmissionError> {
+    start(executors, range, RunOn::NetThread)?.slice().await
 }

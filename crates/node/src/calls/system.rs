@@ -35,7 +35,7 @@ pub struct SystemCalls<'a> {
     by_executor: Vec<Vec<Call>>,
     count: usize,
     records: u32,
-    in_need: bool,
+    essential: bool,
 }
 
 /// The index of a call in its batch, typed by its result.
@@ -44,39 +44,45 @@ pub struct CallHandle<A>(usize, PhantomData<fn() -> A>);
 impl<'a> SystemCalls<'a> {
     pub fn new(router: &'a CallRouter) -> SystemCalls<'a> {
         let by_executor = (0..router.executors()).map(|_| Vec::new()).collect();
-        SystemCalls { router, bytes: Vec::new(), by_executor, count: 0, records: 0, in_need: false }
+        SystemCalls { router, bytes: Vec::new(), by_executor, count: 0, records: 0, essential: false }
     }
 
-    /// These are made even while writes are refused: what they write is little and lets go of much.
-    pub fn in_need(router: &'a CallRouter) -> SystemCalls<'a> {
-        SystemCalls { in_need: true, ..SystemCalls::new(router) }
+    /// Creates a batch that runs even while writes are rejected. Use it for small writes that free space or
+    /// keep the node operational.
+    pub fn essential(router: &'a CallRouter) -> SystemCalls<'a> {
+        SystemCalls { essential: true, ..SystemCalls::new(router) }
     }
 
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// How many records its ingest batches have.
+    /// Returns the total number of records in the ingest batches.
     pub fn record_count(&self) -> u32 {
         self.records
     }
 
-    /// Who is to run them. Many records, or any over all partitions, take too long for the thread that keeps
-    /// callers' deadlines.
+    /// Chooses the thread that runs the batch. Large batches and multi-partition calls would block the
+    /// network thread, which enforces client deadlines, for too long.
     pub fn thread_for_records(&self) -> RunOn {
         let need_all = self.by_executor.iter().flatten().any(|call| call.target == Target::All);
-        if need_all || self.records > limits::KAFKA_RECORDS_A_TURN { RunOn::Owner } else { RunOn::NetThread }
+        if need_all || self.records > limits::KAFKA_RECORDS_PER_YIELD {
+            RunOn::Owner
+        } else {
+            RunOn::NetThread
+        }
     }
 
-    /// Adds a call. `partition`: where it runs, unless its key says that, or it runs everywhere.
+    /// Adds a call. `partition` is its target, and can be `None` if the call has a partition key or is
+    /// multi-partition.
     pub fn add<C: SystemCall>(
         &mut self,
         partition: Option<PartitionId>,
         call: &C,
     ) -> Result<CallHandle<C::Answer>, AdmissionError> {
         let router = self.router;
-        let procedure = router.own(C::NAME);
-        if !self.in_need {
+        let procedure = router.system_procedure(C::NAME);
+        if !self.essential {
             router.admit_id(procedure)?;
         }
         let target = match (call.key(), partition) {
@@ -84,7 +90,7 @@ impl<'a> SystemCalls<'a> {
             (None, Some(partition)) => Target::Partition(partition),
             (None, None) => {
                 let kind = router.registry().get(procedure).procedure.kind;
-                assert_eq!(kind, Kind::Multi, "{} runs in a partition that is named", C::NAME);
+                assert_eq!(kind, Kind::Multi, "{} requires a target partition", C::NAME);
                 Target::All
             }
         };
@@ -93,7 +99,7 @@ impl<'a> SystemCalls<'a> {
         Ok(self.put(procedure, target, PayloadKind::Parameters, start))
     }
 
-    /// Makes room for so many bytes of calls at once.
+    /// Reserves capacity for `bytes` more bytes of encoded calls.
     pub fn reserve(&mut self, bytes: usize) {
         self.bytes.reserve(bytes);
     }
@@ -116,36 +122,39 @@ impl<'a> SystemCalls<'a> {
         &mut self,
         procedure: ProcedureId,
         target: Target,
-        form: PayloadKind,
+        payload_kind: PayloadKind,
         start: usize,
     ) -> CallHandle<A> {
-        let place = self.count;
+        let index = self.count;
         self.count += 1;
         let parameters = start as u32..self.bytes.len() as u32;
-        let call = Call { handle: place as i64, procedure, target, form, parameters, identity: None };
+        let call =
+            Call { handle: index as i64, procedure, target, payload_kind, parameters, idempotency_key: None };
         self.by_executor[self.router.executor_of(&call)].push(call);
-        CallHandle(place, PhantomData)
+        CallHandle(index, PhantomData)
     }
 
-    /// Hands them over, in order; waits only for room. `by`: who is to run them.
-    pub async fn submit(self, by: RunOn) -> Result<Pending, AdmissionError> {
+    /// Submits the calls in order, waiting only if a queue is full. `run_on` selects the thread that runs
+    /// them.
+    pub async fn submit(self, run_on: RunOn) -> Result<Pending, AdmissionError> {
         let router = self.router;
         if router.is_stopping() {
             return Err(AdmissionError::Stopping);
         }
-        let (sender, answers) = oneshot::channel();
+        let (sender, results) = oneshot::channel();
         if self.count == 0 {
             let _ = sender.send(CallResults(Vec::new()));
-            return Ok(Pending { answers, waited: Duration::ZERO });
+            return Ok(Pending { results, waited: Duration::ZERO });
         }
-        let answers_to_come = (0..self.count).map(|_| None).collect();
-        let gathered = CollectedReplies { answers: answers_to_come, left: self.count, sender: Some(sender) };
-        let sink = Arc::new(ReplyCollector(Mutex::new(gathered)));
+        let empty_results = (0..self.count).map(|_| None).collect();
+        let collected =
+            CollectedReplies { results: empty_results, remaining: self.count, sender: Some(sender) };
+        let sink = Arc::new(ReplyCollector(Mutex::new(collected)));
         let received_us = clock::stopwatch_us();
         let before = clock::now();
         let bytes = Bytes::from(self.bytes);
         // Read once, so that all partitions accept their share of a Kafka batch or none does.
-        let shortage = router.shortage().filter(|_| !self.in_need);
+        let shortage = router.shortage().filter(|_| !self.essential);
         for (executor, calls) in self.by_executor.into_iter().enumerate() {
             if !calls.is_empty() {
                 let batch = Batch {
@@ -155,29 +164,29 @@ impl<'a> SystemCalls<'a> {
                     calls,
                     shortage: shortage.clone(),
                 };
-                router.submit(executor, batch, by).await?;
+                router.submit(executor, batch, run_on).await?;
             }
         }
-        Ok(Pending { answers, waited: before.elapsed() })
+        Ok(Pending { results, waited: before.elapsed() })
     }
 
-    /// Adds a last call, runs all, and returns that one's answer.
+    /// Appends `call`, runs the batch, and returns the result of that call.
     pub(crate) async fn run_with<C: SystemCall>(
         mut self,
         partition: Option<PartitionId>,
         call: C,
     ) -> Result<C::Answer, CallError> {
-        let place = self.add(partition, &call)?;
-        self.run().await?.take(place)
+        let handle = self.add(partition, &call)?;
+        self.run().await?.take(handle)
     }
 
-    /// Hands them over and waits for the answers.
+    /// Submits the calls and waits for their results.
     pub async fn run(self) -> Result<CallResults, AdmissionError> {
-        self.submit(RunOn::NetThread).await?.answers().await
+        self.submit(RunOn::NetThread).await?.results().await
     }
 }
 
-/// Makes one call and waits for its answer. `partition`: see [`SystemCalls::add`].
+/// Runs one call and waits for its result. See [`SystemCalls::add`] for `partition`.
 pub async fn call<C: SystemCall>(
     router: &CallRouter,
     partition: Option<PartitionId>,
@@ -193,40 +202,40 @@ pub async fn call_on_executor<C: SystemCall>(
     call: C,
 ) -> Result<C::Answer, CallError> {
     let mut calls = SystemCalls::new(router);
-    let place = calls.add(partition, &call)?;
-    calls.submit(RunOn::Owner).await?.answers().await?.take(place)
+    let handle = calls.add(partition, &call)?;
+    calls.submit(RunOn::Owner).await?.results().await?.take(handle)
 }
 
-/// Makes one call in each partition, and gives the answers in their order. They travel together, so those
-/// that change nothing share their proofs of leadership.
+/// Runs one call in each partition and returns the results in partition order. The calls are submitted
+/// together, so read-only calls share one leadership check.
 pub async fn call_each<C: SystemCall>(
     router: &CallRouter,
     call: impl Fn(PartitionId) -> C,
 ) -> Result<Vec<Result<C::Answer, CallError>>, CallError> {
     let mut calls = SystemCalls::new(router);
-    let places: Result<Vec<_>, _> =
+    let handles: Result<Vec<_>, _> =
         (0..router.ring().partitions()).map(|id| calls.add(Some(id), &call(id))).collect();
-    let (places, mut answers) = (places?, calls.run().await?);
-    Ok(places.into_iter().map(|place| answers.take(place)).collect())
+    let (handles, mut results) = (handles?, calls.run().await?);
+    Ok(handles.into_iter().map(|handle| results.take(handle)).collect())
 }
 
-/// Calls on their way.
+/// An in-flight batch.
 pub struct Pending {
-    answers: oneshot::Receiver<CallResults>,
-    /// How long there was no room for them.
+    results: oneshot::Receiver<CallResults>,
+    /// Time spent waiting for queue capacity.
     pub waited: Duration,
 }
 
 impl Pending {
-    pub async fn answers(self) -> Result<CallResults, AdmissionError> {
-        // Nobody drops a sink unanswered but a server that ends.
-        self.answers.await.map_err(|_| AdmissionError::Stopping)
+    pub async fn results(self) -> Result<CallResults, AdmissionError> {
+        // A sink is dropped without a reply only during shutdown.
+        self.results.await.map_err(|_| AdmissionError::Stopping)
     }
 
-    /// The answers, if they are there.
+    /// Returns the results if they are ready, without blocking.
     pub fn poll(&mut self) -> Option<Result<CallResults, AdmissionError>> {
-        match self.answers.try_recv() {
-            Ok(answers) => Some(Ok(answers)),
+        match self.results.try_recv() {
+            Ok(results) => Some(Ok(results)),
             Err(oneshot::error::TryRecvError::Empty) => None,
             Err(oneshot::error::TryRecvError::Closed) => Some(Err(AdmissionError::Stopping)),
         }
@@ -241,12 +250,17 @@ pub struct CallResults(Vec<Option<CallResult>>);
 type CallResult = Result<Vec<u8>, Failure>;
 
 impl CallResults {
+    /// Removes and decodes the result of one call.
+    ///
     /// # Panics
-    /// If it was taken before.
-    pub fn take<A: Message>(&mut self, place: CallHandle<A>) -> Result<A, CallError> {
-        let answer = self.0[place.0].take().expect("a place is given once");
+    ///
+    /// Panics if the result has already been taken.
+    pub fn take<A: Message>(&mut self, handle: CallHandle<A>) -> Result<A, CallError> {
+        let result = self.0[handle.0].take().expect("each result is taken only once");
         let too_long = |text| Failure::new(FailureKind::Internal, text);
-        answer.and_then(|frame| system_call::answer_of(frame).map_err(too_long)).map_err(CallError::Failed)
+        result
+            .and_then(|frame| system_call::decode_response(frame).map_err(too_long))
+            .map_err(CallError::Failed)
     }
 }
 
@@ -255,43 +269,43 @@ impl CallResults {
 struct ReplyCollector(Mutex<CollectedReplies>);
 
 struct CollectedReplies {
-    answers: Vec<Option<CallResult>>,
-    left: usize,
+    results: Vec<Option<CallResult>>,
+    remaining: usize,
     sender: Option<oneshot::Sender<CallResults>>,
 }
 
 impl CollectedReplies {
-    fn put(&mut self, handle: i64, answer: CallResult) {
-        let place = usize::try_from(handle).expect("a place");
-        assert!(self.answers[place].replace(answer).is_none(), "call {place} was answered before");
-        self.left -= 1;
+    fn put(&mut self, handle: i64, result: CallResult) {
+        let index = usize::try_from(handle).expect("the handle is an index");
+        assert!(self.results[index].replace(result).is_none(), "duplicate reply to call {index}");
+        self.remaining -= 1;
     }
 }
 
 impl ReplySink for ReplyCollector {
     fn send(&self, frames: Vec<u8>, failed: Vec<FailedCall>, _arrivals: &[Arrival]) {
-        let mut gathered = self.0.lock();
-        failed.into_iter().for_each(|(handle, failure)| gathered.put(handle, Err(failure)));
+        let mut collected = self.0.lock();
+        failed.into_iter().for_each(|(handle, failure)| collected.put(handle, Err(failure)));
         let mut rest = &frames[..];
-        let mut whole = None;
+        let mut sole_handle = None;
         while let Ok(Frame::Whole { body, rest: after }) = frame::split(rest) {
-            let handle = body.get(1..9).expect("our own frames are whole");
+            let handle = body.get(1..9).expect("server-generated frames are complete");
             let handle = i64::from_be_bytes(handle.try_into().expect("eight bytes"));
             if after.is_empty() && rest.len() == frames.len() {
-                whole = Some(handle);
+                sole_handle = Some(handle);
             } else {
-                gathered.put(handle, Ok(rest[..rest.len() - after.len()].to_vec()));
+                collected.put(handle, Ok(rest[..rest.len() - after.len()].to_vec()));
             }
             rest = after;
         }
-        if let Some(handle) = whole {
-            gathered.put(handle, Ok(frames));
+        if let Some(handle) = sole_handle {
+            collected.put(handle, Ok(frames));
         }
-        if gathered.left == 0
-            && let Some(sender) = gathered.sender.take()
+        if collected.remaining == 0
+            && let Some(sender) = collected.sender.take()
         {
-            // Whoever waited may have gone.
-            let _ = sender.send(CallResults(std::mem::take(&mut gathered.answers)));
+            // The caller may have been canceled.
+            let _ = sender.send(CallResults(std::mem::take(&mut collected.results)));
         }
     }
 }

@@ -46,7 +46,7 @@ pub fn write_failures(out: &mut Vec<u8>, failed: Vec<FailedCall>) {
     failed.into_iter().for_each(|(handle, failure)| write_failure(out, handle, &failure.into()));
 }
 
-/// Appends the response as a frame.
+/// Appends an error response frame.
 pub fn write_failure(out: &mut Vec<u8>, handle: i64, error: &SystemError) {
     response::write_failure(out, handle, error.status, &error.text);
 }
@@ -97,7 +97,7 @@ impl From<&AdmissionError> for SystemError {
 }
 
 impl From<PermissionDenied> for SystemError {
-    /// VoltDB refuses a user with this status, too.
+    /// Uses the same status as VoltDB does for a permission error.
     fn from(denial: PermissionDenied) -> SystemError {
         SystemError { status: Status::UnexpectedFailure, text: denial.to_string() }
     }

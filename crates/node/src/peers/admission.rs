@@ -1,6 +1,8 @@
-//! Admission control for the peer port. Until a connection has authenticated, it holds one of a fixed number
-//! of slots, and a new connection evicts the oldest one of the address that holds the most. Handshakes run on
-//! their own thread, so a flood of them delays neither heartbeats nor calls.
+//! Admission control for the peer port.
+//!
+//! Each unauthenticated connection holds one of a fixed number of slots. When all slots are in use, a new
+//! connection evicts the oldest connection from the address that holds the most. Handshakes run on a
+//! dedicated thread, so a connection flood cannot delay heartbeats or calls.
 
 use crate::ports::slots::network_of;
 use parking_lot::Mutex;
@@ -44,7 +46,8 @@ impl Admission {
         let mut slots = self.slots.lock();
         slots.entry(address).or_default().insert(number, evict);
         if slots.values().map(BTreeMap::len).sum::<usize>() > limits::PEER_HANDSHAKES_MAX {
-            let busiest = slots.values_mut().max_by_key(|of| (of.len(), Reverse(of.keys().next().copied())));
+            let busiest =
+                slots.values_mut().max_by_key(|held| (held.len(), Reverse(held.keys().next().copied())));
             busiest.and_then(BTreeMap::pop_first);
         }
         Slot { slots: self.slots.clone(), address, number, evicted, handshakes: self.handshakes.clone() }
@@ -57,7 +60,7 @@ impl Slot {
         tokio::select! {
             biased;
             outcome = work => outcome,
-            _ = &mut self.evicted => Err(io::Error::other("evicted before it authenticated")),
+            _ = &mut self.evicted => Err(io::Error::other("connection evicted before authentication")),
         }
     }
 
@@ -75,9 +78,9 @@ impl Slot {
 impl Drop for Slot {
     fn drop(&mut self) {
         let mut slots = self.slots.lock();
-        let own = slots.entry(self.address).or_default();
-        own.remove(&self.number);
-        if own.is_empty() {
+        let held = slots.entry(self.address).or_default();
+        held.remove(&self.number);
+        if held.is_empty() {
             slots.remove(&self.address);
         }
     }
@@ -89,7 +92,7 @@ mod tests {
     use tokio::sync::oneshot::error::TryRecvError;
 
     #[test]
-    fn a_flood_evicts_only_its_own_oldest_connections() {
+    fn flood_evicts_oldest_connections_of_same_network() {
         let mut admission = Admission::start().unwrap();
         let mut slots = vec![admission.admit([10, 0, 0, 1].into())];
         let count = limits::PEER_HANDSHAKES_MAX as u16 + 2;

@@ -1,11 +1,11 @@
-//! The cluster as the rest of the server holds it: where a call has to go, how calls are held while
-//! leadership is handed over, and what operators are shown.
+//! The cluster handle used by the rest of the server. It routes calls to the leader, holds calls during a
+//! leadership transfer, and reports the cluster status.
 
 use super::{
     forwarding::Forwarding,
     link::{Connector, Greeting, Introduction, Link, Purpose},
     profile::{self, Profile},
-    relay::{self, Arrival, Service},
+    relay::{self, IncomingRelay, Service},
     report::{ClusterReport, NodeReport},
     roster::Roster,
 };
@@ -36,28 +36,29 @@ use tollgate_cluster::consensus::{
 };
 use tollgate_config::{Config, limits, replicated::ReplicatedConfig};
 use tollgate_engine::{engine::Engine, expiry::Retention};
-use tollgate_registry::schema_change::GIVEN_AT_START;
+use tollgate_registry::schema_change::CONFIGURED_AT_START;
 use tollgate_sys::{clock, tls::Stream};
 
 const LEADER_WAIT_MAX: Duration = Duration::from_millis(limits::LEADER_WAIT_MAX_MS);
-/// Before a handover, the calls that were taken have so long to be answered; new ones wait meanwhile.
-const SETTLE_MAX: Duration = Duration::from_millis(500);
-/// A node that has not answered a question by then is left out.
-const ANSWER_MAX: Duration = Duration::from_secs(3);
+/// Time that in-flight calls have to complete before a leadership transfer. New calls wait in the meantime.
+const QUIESCE_TIMEOUT: Duration = Duration::from_millis(500);
+/// Timeout for a query to another node.
+const PEER_QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) const TICK: Duration = Duration::from_millis(TICK_MS);
 
-/// This node among the others.
+/// This node's handle to the cluster.
 pub struct Cluster {
     pub(super) replication: Replication,
     executors: Executors,
     data_config: Arc<ReplicatedConfig>,
     pub(super) connector: Connector,
+    /// This node's profile.
     pub own: Profile,
-    /// Known once the cluster is founded.
+    /// The cluster ID, set once the cluster is initialized.
     pub(super) id: OnceLock<u64>,
     pub(super) start_ms: i64,
     pub(super) roster: Mutex<Roster>,
-    /// Shared by the calls that are being taken here.
+    /// Read-locked while a call is being admitted. A leadership transfer takes the write lock.
     pub(super) admission: RwLock<()>,
     pub(super) forwarding: Forwarding,
     is_drained: watch::Sender<bool>,
@@ -68,26 +69,26 @@ pub struct Cluster {
     pub(super) superseded_by: OnceLock<u64>,
 }
 
-/// Where a call goes.
+/// The destination of a call.
 pub enum Route<'a> {
-    /// A handover waits while this is held.
+    /// This node is the leader. A leadership transfer waits until the guard is dropped.
     Here(RwLockReadGuard<'a, ()>),
-    /// To the member that leads.
+    /// The member with this ID is the leader.
     Leader(u64),
 }
 
-/// Why a call goes nowhere. Nothing of it was done.
+/// The reason a call could not be routed. The call had no effect.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum NoRoute {
     #[error(
-        "not applied: this node knows no leader, perhaps it is cut off from the majority; please try again"
+        "not applied: no leader is known, and this node may be cut off from the quorum; please try again"
     )]
     NoLeader,
-    #[error("not applied: this node no longer leads, and its schema may be out of date; please try again")]
-    LeadsNoMore,
-    #[error("not applied: the leader can't be reached from this node ({0}); please try again")]
+    #[error("not applied: this node is no longer the leader, and its schema may be stale; please try again")]
+    NoLongerLeader,
+    #[error("not applied: cannot reach the leader from this node ({0}); please try again")]
     Unreachable(String),
-    #[error("not applied: this node is shutting down; please try another")]
+    #[error("not applied: this node is shutting down; please try another node")]
     Stopping,
 }
 
@@ -103,7 +104,7 @@ impl Cluster {
     ) -> Result<Cluster> {
         let mut roster = Roster::read(&config.data_dir)?;
         let connector = Connector::new(&config.cluster.tls)?;
-        roster.enter(&mut own);
+        roster.register_local(&mut own);
         let (id, epoch) =
             identity.map(|own| (OnceLock::from(own.cluster), OnceLock::from(own.epoch))).unwrap_or_default();
         let roster = Mutex::new(roster);
@@ -128,6 +129,7 @@ impl Cluster {
 
     pub(super) fn greeting(&self, purpose: Purpose) -> Greeting {
         let members = self.members();
+        // A node introduces itself only once it belongs to a cluster.
         let introduction = |&cluster| Introduction {
             cluster,
             epoch: self.epoch.get().copied().unwrap_or(0),
@@ -144,7 +146,11 @@ impl Cluster {
         Greeting::new(purpose, self.id.get().map(introduction)).with_lineage(self.lineage())
     }
 
-    /// Where a call goes now. While there is no leader it waits, for as long as an election may take.
+    /// Returns the current destination for calls. If there is no leader, waits for an election to finish.
+    ///
+    /// # Errors
+    ///
+    /// Returns `NoLeader` if the wait times out, and `Stopping` during shutdown.
     pub async fn route(&self) -> Result<Route<'_>, NoRoute> {
         if *self.is_stopping.borrow() {
             return Err(NoRoute::Stopping);
@@ -153,54 +159,66 @@ impl Cluster {
             let admission = self.admission.read().await;
             let vacant_since = match self.replication.leadership() {
                 Leadership { is_serving: true, .. } => return Ok(Route::Here(admission)),
-                Leadership { other: Some(leader), .. } => return Ok(Route::Leader(leader)),
+                Leadership { remote_leader: Some(leader), .. } => return Ok(Route::Leader(leader)),
                 Leadership { vacant_since, .. } => vacant_since,
             };
             drop(admission);
-            let led = self.replication.wait_for(|now| now.is_serving || now.other.is_some());
-            timeout_at((vacant_since + LEADER_WAIT_MAX).into(), led).await.map_err(|_| NoRoute::NoLeader)?;
+            let has_leader =
+                self.replication.wait_for(|state| state.is_serving || state.remote_leader.is_some());
+            timeout_at((vacant_since + LEADER_WAIT_MAX).into(), has_leader)
+                .await
+                .map_err(|_| NoRoute::NoLeader)?;
         }
     }
 
-    /// Comes before an answer that no call has given: see [`Replication::still_leads`].
-    pub async fn prove_leadership(&self) -> Result<(), NoRoute> {
-        self.replication.still_leads().await.then_some(()).ok_or(NoRoute::LeadsNoMore)
+    /// Confirms that this node is still the leader. Call it before sending a response that did not go through
+    /// a transaction.
+    pub async fn confirm_leadership(&self) -> Result<(), NoRoute> {
+        self.replication.still_leads().await.then_some(()).ok_or(NoRoute::NoLongerLeader)
     }
 
-    /// This node's own rows, if it does not lead and they are no older than that. One that was removed has
-    /// none to give: it would never hear that a user is disabled.
-    pub fn copy(&self, age_max: Duration) -> Option<LocalCopy> {
-        let Staleness { index, age_us } = self.replication.read(|now| now.copy_age(clock::stopwatch_us()))?;
+    /// Returns the position of the local replica if this node is a follower and at most `age_max` stale.
+    ///
+    /// A removed member returns `None`, because it would never learn that a user has been disabled.
+    pub fn local_copy(&self, age_max: Duration) -> Option<LocalCopy> {
+        let Staleness { index, age_us } =
+            self.replication.read(|state| state.staleness(clock::stopwatch_us()))?;
         let copy = LocalCopy { index, age: Duration::from_micros(age_us) };
         let is_member = || self.replication.read(Consensus::view).members[0].role.is_member();
-        (copy.age <= age_max && self.replication.leadership().tenure.is_none() && is_member()).then_some(copy)
+        (copy.age <= age_max && self.replication.leadership().leader_epoch.is_none() && is_member())
+            .then_some(copy)
     }
 
-    /// The leader and a connection to it, for a client that is passed on whole. `None`: this node leads.
-    pub async fn way_to_leader(
+    /// Opens a connection for proxying a client to the leader. Returns the leader's ID and the connection, or
+    /// `None` if this node is the leader.
+    pub async fn connect_to_leader(
         &self,
         service: Service,
-        voucher: &ClientIdentity,
+        identity: &ClientIdentity,
     ) -> Result<Option<(u64, Stream)>, NoRoute> {
         let since = clock::now();
         while let Route::Leader(leader) = self.route().await? {
-            if let Some(upstream) = self.connect(leader, service, Some(voucher.clone()), since).await? {
+            if let Some(upstream) = self.connect(leader, service, Some(identity.clone()), since).await? {
                 return Ok(Some((leader, upstream)));
             }
         }
         Ok(None)
     }
 
-    /// Passes a client's bytes on and the leader's back, until both have hung up or the leader is lost. When
-    /// this node stops or another one leads, the leader is told that no more requests come, and answers those
-    /// that it has. Else one that was just replaced might pass them on, until it counts as lost.
-    pub async fn pass_on(&self, client: Stream, leader: u64, upstream: Stream) -> io::Result<()> {
+    /// Copies bytes between a client and the leader until both have closed the connection or the leader is
+    /// lost.
+    ///
+    /// If this node stops or the leader changes, the upstream connection is half-closed, so the leader
+    /// responds only to the requests it already has. Otherwise, a deposed leader could keep forwarding new
+    /// requests until it is considered lost.
+    pub async fn proxy(&self, client: Stream, leader: u64, upstream: Stream) -> io::Result<()> {
         let ((mut from_client, mut to_client), (mut from_leader, mut to_leader)) =
             (client.into_split(), upstream.into_split());
         let stopping =
             async { self.is_stopping.subscribe().wait_for(|is_stopping| *is_stopping).await.is_ok() };
-        let has_successor =
-            |now: &Leadership| now.tenure.is_some() || now.other.is_some_and(|other| other != leader);
+        let has_successor = |state: &Leadership| {
+            state.leader_epoch.is_some() || state.remote_leader.is_some_and(|other| other != leader)
+        };
         let requests = async {
             tokio::select! {
                 biased;
@@ -211,23 +229,23 @@ impl Cluster {
             to_leader.shutdown().await?;
             discard_rest(&mut from_client).await
         };
-        let answers = async {
+        let responses = async {
             tokio::io::copy(&mut from_leader, &mut to_client).await?;
             to_client.shutdown().await
         };
         tokio::select! {
-            passed = async { tokio::try_join!(requests, answers) } => passed.map(drop),
-            () = self.lost(leader) => Ok(()),
+            passed = async { tokio::try_join!(requests, responses) } => passed.map(drop),
+            () = self.wait_until_lost(leader) => Ok(()),
         }
     }
 
-    /// Connects to the leader, for a call that has waited since then. `None`: ask for the route
-    /// again, for that leader may just have died.
+    /// Connects to the leader for a call that has been waiting since `since`. Returns `None` if the leader
+    /// may have failed, in which case the caller should look up the route again.
     pub async fn connect(
         &self,
         leader: u64,
         service: Service,
-        voucher: Option<ClientIdentity>,
+        identity: Option<ClientIdentity>,
         since: Instant,
     ) -> Result<Option<Stream>, NoRoute> {
         let profile = self.roster.lock().get(leader).cloned();
@@ -239,55 +257,56 @@ impl Cluster {
             let loopback = (leader == self.own.member).then_some(self.forwarding.loopback);
             timeout_at(
                 deadline.into(),
-                relay::open(&self.connector, cluster, &profile, loopback, service, voucher),
+                relay::open(&self.connector, cluster, &profile, loopback, service, identity),
             )
             .await?
         };
         let outcome = tokio::select! {
             outcome = connect => outcome,
-            () = self.replaced(leader) => return Ok(None),
+            () = self.wait_until_replaced(leader) => return Ok(None),
         };
         match outcome {
             Ok(_) if clock::now() >= deadline => {
-                Err(NoRoute::Unreachable(format!("{address} takes no call")))
+                Err(NoRoute::Unreachable(format!("{address} did not accept the connection in time")))
             }
             Ok(stream) => Ok(Some(stream)),
             Err(error) if clock::now() >= deadline => {
                 Err(NoRoute::Unreachable(format!("{address}: {error}")))
             }
             Err(_) => {
-                self.pause_for(leader).await;
+                self.back_off(leader).await;
                 Ok(None)
             }
         }
     }
 
-    /// Asks all other members that are alive, at once. Those that give no answer are left out.
-    pub async fn ask_others<T: DeserializeOwned + Send + 'static>(
+    /// Sends `request` to all other live members concurrently and returns their responses. Members that fail
+    /// or time out are omitted.
+    pub async fn query_peers<T: DeserializeOwned + Send + 'static>(
         self: &Arc<Self>,
         service: Service,
-        question: impl Serialize + Copy + Send + Sync + 'static,
+        request: impl Serialize + Copy + Send + Sync + 'static,
     ) -> Vec<T> {
         let Some(&id) = self.id.get() else { return Vec::new() };
         let others =
             self.members().into_iter().skip(1).filter(|(view, _)| view.is_alive && view.role.is_member());
-        let ask = |(_, node): (MemberView, Profile)| {
+        let query = |(_, node): (MemberView, Profile)| {
             let cluster = self.clone();
-            timeout(ANSWER_MAX, async move {
+            timeout(PEER_QUERY_TIMEOUT, async move {
                 let mut link =
                     Link::new(relay::open(&cluster.connector, id, &node, None, service, None).await?);
-                link.send_json(&question).await?;
-                link.receive_long_json(limits::PEER_ANSWER_BYTES_MAX).await
+                link.send_json(&request).await?;
+                link.receive_long_json(limits::PEER_RESPONSE_BYTES_MAX).await
             })
         };
-        let answers = others.map(ask).collect::<JoinSet<_>>().join_all().await;
-        answers.into_iter().flatten().flatten().collect()
+        let responses = others.map(query).collect::<JoinSet<_>>().join_all().await;
+        responses.into_iter().flatten().flatten().collect()
     }
 
-    /// The other end of [`Cluster::connect`] and of [`Cluster::ask_others`].
+    /// Accepts a connection that another node opened with `connect` or `query_peers`.
     pub async fn accept(
         self: &Arc<Self>,
-        (socket, slot): Arrival,
+        (socket, slot): IncomingRelay,
     ) -> io::Result<(Stream, Service, ClientIdentity)> {
         let (cluster, socket) = (self.clone(), tokio::net::TcpStream::from_std(socket)?);
         slot.authenticate(async move {
@@ -296,32 +315,35 @@ impl Cluster {
         .await
     }
 
-    /// Reads the files of `[cluster.tls]` if they have changed.
-    pub fn renew_certificates(&self) {
-        self.connector.renew();
+    /// Reloads the `[cluster.tls]` files if they have changed.
+    pub fn reload_certificates(&self) {
+        self.connector.reload();
     }
 
-    /// Waits a moment before a leader that took no connection is tried again.
-    pub async fn pause_for(&self, leader: u64) {
-        let _ = timeout(TICK, self.replaced(leader)).await;
+    /// Waits one tick before reconnecting to `leader`, or less if the leader changes.
+    pub async fn back_off(&self, leader: u64) {
+        let _ = timeout(TICK, self.wait_until_replaced(leader)).await;
     }
 
-    /// Ends when calls no longer go to that member.
-    pub async fn replaced(&self, leader: u64) {
+    /// Waits until calls are no longer routed to `leader`.
+    pub async fn wait_until_replaced(&self, leader: u64) {
         self.replication
-            .wait_for(|now| now.other.or(now.tenure.map(|_| self.own.member)) != Some(leader))
+            .wait_for(|state| {
+                state.remote_leader.or(state.leader_epoch.map(|_| self.own.member)) != Some(leader)
+            })
             .await;
     }
 
-    /// Ends when no more answers are to be expected of that leader. One that was only deposed still gives
-    /// them.
-    pub async fn lost(&self, leader: u64) {
+    /// Waits until no more responses can be expected from `leader`. A leader that was deposed but is alive
+    /// still responds.
+    pub async fn wait_until_lost(&self, leader: u64) {
         loop {
-            self.replaced(leader).await;
+            self.wait_until_replaced(leader).await;
             let deadline = clock::now() + LEADER_WAIT_MAX;
-            // A leader that seemed silent because this node was slow is heard again in a moment.
+            // The leader may only have seemed silent because this node stalled, so wait for its next
+            // heartbeat.
             sleep(4 * TICK).await;
-            while self.replication.leadership().other != Some(leader) {
+            while self.replication.leadership().remote_leader != Some(leader) {
                 if clock::now() >= deadline || !self.replication.read(|consensus| consensus.is_alive(leader))
                 {
                     return;
@@ -331,12 +353,14 @@ impl Cluster {
         }
     }
 
-    /// Has another node lead: the one that is `wanted`, or the best. Calls that were taken are answered
-    /// first; those that come meanwhile wait, and go to the successor. Must be run to its end.
-    pub async fn hand_over(&self, wanted: Option<u64>) -> Result<(), MembershipError> {
-        let tenure = self.replication.leadership().tenure.ok_or(MembershipError::NotLeader)?;
-        let successor = self.replication.read(|consensus| consensus.successor(wanted))?;
-        self.settle(tenure).await;
+    /// Transfers leadership to `target`, or to the best candidate if it is `None`.
+    ///
+    /// In-flight calls complete first. New calls wait and are then routed to the new leader. This method is
+    /// not cancel safe.
+    pub async fn hand_over(&self, target: Option<u64>) -> Result<(), MembershipError> {
+        let leader_epoch = self.replication.leadership().leader_epoch.ok_or(MembershipError::NotLeader)?;
+        let successor = self.replication.read(|consensus| consensus.successor(target))?;
+        self.quiesce(leader_epoch).await;
         self.replication.change(|consensus| consensus.hand_over(successor));
         match self.route().await {
             Ok(Route::Leader(_)) => Ok(()),
@@ -344,54 +368,57 @@ impl Cluster {
         }
     }
 
-    /// The same with this node as the successor, which so takes up a leader's duties anew.
-    pub async fn renew(&self, tenure: LeaderEpoch) {
-        self.settle(tenure).await;
+    /// Transfers leadership to this node itself, which restarts the leader's tasks in a new leader epoch.
+    pub async fn restart_leadership(&self, leader_epoch: LeaderEpoch) {
+        self.quiesce(leader_epoch).await;
         self.replication.change(|consensus| {
-            if consensus.tenure() == Some(tenure) {
+            if consensus.leader_epoch() == Some(leader_epoch) {
                 consensus.hand_over(self.own.member);
             }
         });
     }
 
-    async fn settle(&self, tenure: LeaderEpoch) {
-        self.replication.set_serving(tenure, false);
-        let settle = async {
+    async fn quiesce(&self, leader_epoch: LeaderEpoch) {
+        self.replication.set_serving(leader_epoch, false);
+        let quiesce = async {
             drop(self.admission.write().await);
             self.executors.wait_for(Engine::is_settled).await
         };
-        // What is still under way then is told whether it was applied.
-        let _ = timeout(SETTLE_MAX, settle).await;
+        // Calls that are still in flight after the timeout later report whether they were applied.
+        let _ = timeout(QUIESCE_TIMEOUT, quiesce).await;
     }
 
-    /// Gives up leading, and asks clients to go elsewhere until the process ends. A leader without a
-    /// successor stays as it is.
+    /// Gives up leadership and directs clients to other nodes until the process exits.
+    ///
+    /// # Errors
+    ///
+    /// Fails without draining if this node is the leader and has no successor.
     pub async fn drain(&self) -> Result<(), MembershipError> {
         if self.replication.read(Consensus::leader) == Some(self.own.member) {
-            // A node that is just taking over has nothing to hand over yet.
+            // A newly elected leader must finish taking over before it can transfer leadership.
             drop(self.route().await);
         }
         match self.hand_over(None).await {
             Ok(()) | Err(MembershipError::NotLeader) => {}
-            Err(refusal) => return Err(refusal),
+            Err(error) => return Err(error),
         }
         self.replication.change(Consensus::drain);
         self.is_drained.send_replace(true);
         Ok(())
     }
 
-    /// Waits until any successor would know that writes are paused, or that they are not. False: it did not
-    /// come to that.
+    /// Waits until the pause state `is_paused` is replicated widely enough to survive a failover. Returns
+    /// `false` on timeout.
     pub async fn agree_on_pause(&self, is_paused: bool) -> bool {
         let agreed = async {
-            while !self.replication.read(|now| now.is_pause_agreed() && now.is_paused() == is_paused) {
+            while !self.replication.read(|state| state.is_pause_agreed() && state.is_paused() == is_paused) {
                 sleep(TICK).await;
             }
         };
         timeout(LEADER_WAIT_MAX, agreed).await.is_ok()
     }
 
-    /// From now on no call is passed on: its answer might come too late.
+    /// Stops routing calls, because their responses might arrive after shutdown.
     pub fn stop(&self) {
         self.is_stopping.send_replace(true);
     }
@@ -400,38 +427,38 @@ impl Cluster {
         *self.is_drained.borrow()
     }
 
-    /// Ends when the node is drained.
+    /// Waits until the node is drained.
     pub async fn drained(&self) {
         let _ = self.is_drained.subscribe().wait_for(|is_drained| *is_drained).await;
     }
 
-    /// Whether this node is a voter that keeps up with a leader, so that another one may be stopped.
+    /// Returns whether this node is the leader or a caught-up voter, so that it is safe to stop another node.
     pub fn is_ready(&self) -> bool {
-        let Leadership { is_serving, other, .. } = self.replication.leadership();
-        let is_level = || self.replication.read(Consensus::view).members[0].is_caught_up;
-        (is_serving || other.is_some() && is_level()) && self.superseded_by.get().is_none()
+        let Leadership { is_serving, remote_leader: other, .. } = self.replication.leadership();
+        let is_caught_up = || self.replication.read(Consensus::view).members[0].is_caught_up;
+        (is_serving || other.is_some() && is_caught_up()) && self.superseded_by.get().is_none()
     }
 
-    /// Waits until the log here has all that any node which is heard had committed when this was called.
-    /// `needs_leader`: the leader has to be among them.
-    pub async fn wait_until_level(&self, needs_leader: bool) -> bool {
-        // By then a beat from before no longer counts, and a leader without a majority has given up.
+    /// Waits until the local log contains every entry that a reachable node had committed at the time of the
+    /// call. Returns `false` on timeout, or if `needs_leader` is set and there is no leader.
+    pub async fn wait_until_caught_up(&self, needs_leader: bool) -> bool {
+        // After this delay, earlier heartbeats have expired and a leader without a quorum has stepped down.
         sleep(Duration::from_millis(2 * self.replication.read(Consensus::election_timeout_ms) + 100)).await;
         let view = || self.replication.read(Consensus::view);
         if needs_leader && !view().members.iter().any(|node| node.role == Role::Leader) {
             return false;
         }
-        let wanted =
+        let target =
             view().members.iter().filter(|node| node.is_alive).map(|node| node.committed_index).max();
-        let level = async {
-            while Some(view().durable_index) < wanted {
+        let caught_up = async {
+            while Some(view().durable_index) < target {
                 sleep(TICK).await;
             }
         };
-        timeout(LEADER_WAIT_MAX, level).await.is_ok()
+        timeout(LEADER_WAIT_MAX, caught_up).await.is_ok()
     }
 
-    /// This node, then every other that is a member or asks to be one, as far as its profile is known.
+    /// Returns this node first, followed by all members and joining nodes whose profile is known.
     pub fn members(&self) -> Vec<(MemberView, Profile)> {
         let views = self.replication.read(Consensus::view).members.into_iter();
         let views = views.filter(|view| view.role != Role::Outsider || view.member == self.own.member);
@@ -439,31 +466,33 @@ impl Cluster {
         views.filter_map(|view| roster.get(view.member).cloned().map(|profile| (view, profile))).collect()
     }
 
-    /// The nodes that clients should go to: this one, and the voters that are well.
-    pub fn for_clients(&self) -> Vec<Profile> {
+    /// Returns the nodes to advertise to clients: this node and all live voters.
+    pub fn advertised_nodes(&self) -> Vec<Profile> {
         let is_offered =
             |view: &MemberView| view.member == self.own.member || view.is_alive && view.role.is_voter();
         self.members().into_iter().filter(|(view, _)| is_offered(view)).map(|(_, profile)| profile).collect()
     }
 
-    /// What the cluster or any known node's file would keep: one wrong file must delete nothing.
+    /// Returns the longest retention among the replicated configuration and all known nodes, so that one
+    /// misconfigured node cannot delete data.
     pub fn retention(&self) -> Retention {
         let mut retention = self.data_config.get().retention.clone();
         self.roster.lock().all().for_each(|profile| retention.widen(&profile.settings.retention));
         retention
     }
 
-    /// When the cluster was given this node's schemas and packs, in microseconds since 1970. `None` if a node
-    /// was given others since: this one must not take those back.
+    /// Returns the time at which this node's schema and pack files first appeared in the cluster, in
+    /// microseconds since the Unix epoch. Returns `None` if another node has newer files, which this node
+    /// must not revert.
     pub fn schemas_given_us(&self) -> Option<i64> {
         let roster = self.roster.lock();
         let newest = roster.newest().unwrap_or(&self.own);
-        let given_us = roster.given_us(newest).unwrap_or(GIVEN_AT_START);
-        newest.settings.has_schemas_of(&self.own.settings).then_some(given_us)
+        let given_us = roster.given_us(newest).unwrap_or(CONFIGURED_AT_START);
+        newest.settings.has_same_schemas(&self.own.settings).then_some(given_us)
     }
 
-    /// What this node's file says about data, if the log has something else, and all voters that run have
-    /// such a file and are a majority.
+    /// Returns this node's data configuration if it should replace the replicated one. It must differ from
+    /// the replicated one, all live voters must have it, and they must form a quorum.
     pub fn agreed_config(&self) -> Option<String> {
         let proposal = self.data_config.proposal()?;
         let (views, roster) = (self.replication.read(Consensus::view).members, self.roster.lock());
@@ -474,13 +503,14 @@ impl Cluster {
         (all_agree && alive().count() > voters().count() / 2).then_some(proposal)
     }
 
-    /// Whether a member's file says otherwise about four eyes than this node's.
+    /// Returns whether any member's `four_eyes` setting differs from this node's.
     pub(crate) fn differs_in_four_eyes(&self) -> bool {
         !self.differing_in(profile::FOUR_EYES).is_empty()
     }
 
-    /// The names of the members whose token key, or lack of one, is not this node's.
-    pub fn with_other_token_key(&self) -> Vec<String> {
+    /// Returns the names of the members whose token key differs from this node's. A missing key counts as
+    /// different.
+    pub fn token_key_mismatches(&self) -> Vec<String> {
         self.differing_in(profile::TOKEN_KEY)
     }
 
@@ -490,35 +520,41 @@ impl Cluster {
         differing.map(|node| node.view.name.clone()).collect()
     }
 
-    /// Why not every member could read all that this node's program can write, if that is so.
+    /// Describes the rolling upgrade in progress, if any member supports only an older cluster version than
+    /// this node.
     pub(crate) fn unfinished_upgrade(&self) -> Option<String> {
-        self.report().hindrance_to(self.own.cluster_version)
+        self.report().upgrade_blocker(self.own.cluster_version)
     }
 
-    /// Has the log and `tollgate cluster status` say what is wrong with something, until nothing is.
+    /// Sets the warning for `subject`, or clears it if `text` is `None`. A warning is logged once and shown
+    /// by `tollgate cluster status`.
     pub fn warn(&self, subject: &'static str, text: Option<&str>) {
         if self.replication.change(|consensus| consensus.set_warning(subject, text)) {
             text.into_iter().for_each(|text| tracing::error!("{text}"));
         }
     }
 
-    /// Warns of a node whose clock is ahead. Of two that differ, one finds that of the other; a clock that
-    /// seems to be behind may be a beat that was held up.
-    pub fn warn_of_clocks(&self) {
+    /// Warns if another node's clock is ahead.
+    ///
+    /// A clock that appears to be behind is ignored, because the heartbeat may have been delayed. If the skew
+    /// is real, the other node reports it.
+    pub fn check_clock_skew(&self) {
         let warning = self.replication.read(Consensus::clock_ahead).map(|(name, ahead_us)| {
-            // It is rounded, so that the log does not tell it anew with each beat.
+            // Round the value, so that the warning is not logged again with every heartbeat.
             let seconds = (ahead_us as f64 / 1e6).round();
             let units = [(86_400.0, "d"), (3_600.0, "h"), (60.0, "m")];
             let (length, unit) =
                 units.into_iter().find(|(length, _)| seconds >= *length).unwrap_or((1.0, "s"));
             let count = seconds / length;
             format!(
-                "the clock of {name} is ahead of this node's by about {count:.0}{unit}: set the wrong one"
+                "the clock of {name} is ahead of this node's by about {count:.0}{unit}; synchronize the \
+                 clocks"
             )
         });
         self.warn("clocks", warning.as_deref());
     }
 
+    /// Returns the cluster status as seen by this node.
     pub fn report(&self) -> ClusterReport {
         let outage = self.replication.read(Consensus::outage);
         let (view, leader_changes) = self

@@ -9,29 +9,29 @@ use std::{sync::Arc, time::Duration};
 use tollgate_engine::partition::{PositionedSnapshot, Publish};
 use tollgate_sys::threads::lower_priority;
 
-/// Starts the thread, which ends with the last partition that has what is returned. `every`: how often each
-/// partition has its turn.
-pub fn start(replication: Replication, executors: Executors, every: Duration) -> Result<Publish> {
+/// Starts the digest thread, which exits once all clones of the returned callback are dropped. Each partition
+/// is compared once per `interval`.
+pub fn start(replication: Replication, executors: Executors, interval: Duration) -> Result<Publish> {
     let (sender, views) = bounded::<PositionedSnapshot>(1);
     spawn("comparer", move || {
         lower_priority();
-        // Every node sees every turn, so a new leader goes on where the last one was.
+        // Every node tracks the rotation, so a new leader continues where the previous one stopped.
         let mut partition = 0;
         loop {
-            match views.recv_timeout(every / u32::from(executors.partitions())) {
+            match views.recv_timeout(interval / u32::from(executors.partitions())) {
                 Ok(view) => {
                     partition = (view.partition + 1) % executors.partitions();
                     let digest = view.digest();
                     replication.change(|consensus| consensus.publish_digest(digest))?;
                 }
-                // Only a leader does anything about it, and no executor that has stopped.
+                // Followers and stopped executors ignore this request.
                 Err(RecvTimeoutError::Timeout) => {
-                    _ = executors.tell(executors.owner_of(partition), Input::Compare { partition })
+                    _ = executors.send(executors.owner_of(partition), Input::Compare { partition })
                 }
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
             }
         }
     })?;
-    // A node that catches up passes over comparisons that are long done.
+    // Drop snapshots while the thread is busy, so a node that is catching up skips old comparisons.
     Ok(Arc::new(move |view| drop(sender.try_send(view))))
 }

@@ -1,6 +1,7 @@
-//! Cluster epochs, which prevent a split brain after disaster recovery. `tollgate cluster init` on existing
-//! data starts a new epoch. A member that learns of a later epoch of its database records that fact, passes
-//! it on to the other members, and exits.
+//! Cluster epochs, which prevent a split brain after disaster recovery.
+//!
+//! Running `tollgate cluster init` on existing data starts a new epoch. A member that learns of a later epoch
+//! of its database records it, notifies the other members, and exits.
 
 use super::{
     cluster::Cluster,
@@ -19,7 +20,7 @@ use tokio::task::{JoinSet, spawn_blocking};
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Lineage {
     pub(super) name: String,
-    /// The creation time of the database. It identifies the database, also in restored copies.
+    /// The creation time of the database, which identifies it and any restored copy.
     pub(super) database_ms: i64,
     /// The latest epoch of the database known to the node; `None` before `tollgate cluster init`.
     pub(super) epoch: Option<u64>,
@@ -32,13 +33,14 @@ impl Lineage {
         other.epoch.filter(|&epoch| epoch > own)
     }
 
-    /// Fails if this node, which has no other members, should have joined `seed` instead of serving.
-    pub(super) fn ensure_may_serve_beside(&self, seed: &Lineage) -> Result<()> {
+    /// Fails if this node should have joined `seed`. Applies only to a node that knows no other members.
+    pub(super) fn ensure_may_serve_alone(&self, seed: &Lineage) -> Result<()> {
         let is_uninitialized_copy = self.epoch.is_none() && seed.database_ms == self.database_ms;
         ensure!(
             seed.name == self.name || !is_uninitialized_copy && seed.database_ms >= self.database_ms,
-            "the seed {} is already serving, and this node has separate data. To join that seed, start this \
-             node with an empty data directory. To keep this node's data, stop that seed or correct cluster.seeds",
+            "the seed {} is already serving, and this node has separate data. To join that seed, start \
+             this node with an empty data directory. To keep this node's data, stop that seed or correct \
+             cluster.seeds",
             seed.name
         );
         Ok(())
@@ -51,7 +53,10 @@ pub(super) fn fence(data_dir: &Path, epoch: u64) -> anyhow::Error {
     let error = directory::superseded_error(data_dir, &epoch.to_string());
     match marked {
         Ok(()) => error,
-        Err(cause) => anyhow!("{error}. Do not restart this node, because that was not recorded: {cause:#}"),
+        Err(cause) => anyhow!(
+            "{error}. Do not restart this node, because its data directory could not be marked as \
+             superseded: {cause:#}"
+        ),
     }
 }
 
@@ -94,7 +99,7 @@ impl Cluster {
             None => seed.is_some(),
         };
         if let Some(seed) = seed.filter(|_| is_separate && self.roster.lock().all().count() == 1) {
-            guarded("peers", || self.lineage().ensure_may_serve_beside(seed));
+            guarded("peers", || self.lineage().ensure_may_serve_alone(seed));
         }
         is_separate
     }
@@ -105,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_later_epoch_of_the_same_database_supersedes() {
+    fn only_later_epoch_of_same_database_supersedes() {
         let lineage = |(database_ms, epoch)| Lineage { name: String::new(), database_ms, epoch };
         let others = [(1, Some(6)), (1, Some(5)), (1, Some(4)), (1, None), (2, Some(6))].map(lineage);
         let found = others.map(|other| lineage((1, Some(5))).superseded_by(&other));

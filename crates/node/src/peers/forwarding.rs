@@ -1,12 +1,13 @@
-//! Opens forwarding channels, and determines what was committed through one that has ended.
+//! Opens forwarding channels, and determines which requests were committed through a closed channel.
 //!
-//! A channel belongs to one leadership epoch. A follower has seen all of its receipts once its own log
-//! has a committed entry of a later term. If the term lasts, it asks the leader to fence the channel: to
-//! close it and commit a barrier. A follower that becomes the leader resubmits through a channel to itself.
+//! A channel belongs to one leader epoch. A follower has seen all of a channel's receipts once its own log
+//! has a committed entry from a later term. If the term has not changed, the follower asks the leader to
+//! fence the channel, that is, to close it and commit a barrier. A follower that becomes the leader resubmits
+//! through a channel to itself.
 
 use super::{
     cluster::{Cluster, NoRoute, Route},
-    link::{self, GREETING_MAX, Link},
+    link::{self, GREETING_TIMEOUT, Link},
     relay::Service,
     ticket::CloseReason,
 };
@@ -42,7 +43,7 @@ pub(super) struct Forwarding {
     pub(super) loopback: SocketAddr,
     pub(super) handshakes: Semaphore,
     channels: Mutex<FxHashMap<u64, Weak<Channel>>>,
-    /// The socket on which the leader reports its crash, with that leader and its term.
+    /// The leader's ID, its term, and the socket on which it reports a crash.
     crash_watch: tokio::sync::Mutex<Option<(u64, u64, Arc<TcpStream>)>>,
 }
 
@@ -50,11 +51,12 @@ pub(super) struct Forwarding {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Command {
-    /// Answered with a [`ChannelId`]. `receipts` is in base64.
+    /// Opens a channel. `receipts` is in base64. The response is a [`ChannelId`].
     Open { service: Service, receipts: String },
-    /// Answered with a log index after which the channel with this number commits nothing.
+    /// Closes the channel with this number. The response is a log index after which the channel commits
+    /// nothing.
     Fence(u64),
-    /// Answered with `true`.
+    /// Registers the connection for crash notification. The response is `true`.
     WatchCrash,
 }
 
@@ -81,6 +83,7 @@ impl Forwarding {
 
 /// The follower's side.
 impl Cluster {
+    /// Returns whether all members run a version that supports forwarding channels.
     pub fn supports_channels(&self) -> bool {
         let version = self.members().iter().map(|(_, profile)| profile.cluster_version).min();
         version >= Some(CLUSTER_VERSION)
@@ -100,7 +103,7 @@ impl Cluster {
     pub async fn open_upstream(
         &self,
         service: Service,
-        voucher: Option<&ClientIdentity>,
+        identity: Option<&ClientIdentity>,
         receipts: &[u8],
         mut since: Instant,
     ) -> Result<(Stream, Upstream), NoRoute> {
@@ -114,13 +117,13 @@ impl Cluster {
                 && matches!(service, Service::Volt | Service::Http)
                 && !self.supports_channels()
             {
-                match self.connect(leader, service, voucher.cloned(), since).await? {
+                match self.connect(leader, service, identity.cloned(), since).await? {
                     Some(stream) => return Ok((stream, Upstream { leader, channel: None })),
                     None => continue,
                 }
             }
             let open = Command::Open { service, receipts: STANDARD.encode(receipts) };
-            if let Some((stream, id)) = self.command::<ChannelId>(leader, voucher, open, since).await?
+            if let Some((stream, id)) = self.command::<ChannelId>(leader, identity, open, since).await?
                 && let Some(crash_watch) = self.crash_watch(leader, id.term, since).await?
             {
                 return Ok((stream, Upstream { leader, channel: Some((id, crash_watch)) }));
@@ -132,9 +135,10 @@ impl Cluster {
     /// them, usually because it has no quorum.
     pub async fn resolve(&self, upstream: &Upstream) -> Option<CloseReason> {
         let (id, crash_watch) = upstream.channel.as_ref()?;
-        let silence = Duration::from_millis(self.replication.read(|now| now.silence_ms(upstream.leader)));
+        let silence =
+            Duration::from_millis(self.replication.read(|consensus| consensus.silence_ms(upstream.leader)));
         let (since, mut barrier) = (clock::now(), None);
-        let ending = async {
+        let close_reason = async {
             while !self.is_superseded(upstream) {
                 if barrier.is_some_and(|index| self.replication.receipts().position().index >= index) {
                     return Some(CloseReason::Disconnected);
@@ -151,7 +155,7 @@ impl Cluster {
                 _ => CloseReason::Replaced { last_heard: since.checked_sub(silence).unwrap_or(since) },
             })
         };
-        timeout(Duration::from_millis(limits::RECEIPTS_WAIT_MAX_MS), ending).await.ok()?
+        timeout(Duration::from_millis(limits::RECEIPTS_WAIT_MAX_MS), close_reason).await.ok()?
     }
 
     async fn current_leader(&self) -> Result<u64, NoRoute> {
@@ -183,27 +187,27 @@ impl Cluster {
     async fn command<T: DeserializeOwned>(
         &self,
         leader: u64,
-        voucher: Option<&ClientIdentity>,
+        identity: Option<&ClientIdentity>,
         command: Command,
         since: Instant,
     ) -> Result<Option<(Stream, T)>, NoRoute> {
-        let Some(stream) = self.connect(leader, Service::Forwarding, voucher.cloned(), since).await? else {
+        let Some(stream) = self.connect(leader, Service::Forwarding, identity.cloned(), since).await? else {
             return Ok(None);
         };
         let exchange = async {
             let mut link = Link::new(stream);
             link.send_json(&command).await?;
-            let answer = link.receive_json().await?;
-            io::Result::Ok((link.into_stream()?, answer))
+            let response = link.receive_json().await?;
+            io::Result::Ok((link.into_stream()?, response))
         };
-        let answered = tokio::select! {
-            answered = timeout(GREETING_MAX, exchange) => answered.ok().and_then(Result::ok),
-            () = self.replaced(leader) => None,
+        let result = tokio::select! {
+            result = timeout(GREETING_TIMEOUT, exchange) => result.ok().and_then(Result::ok),
+            () = self.wait_until_replaced(leader) => None,
         };
-        if answered.is_none() {
-            self.pause_for(leader).await;
+        if result.is_none() {
+            self.back_off(leader).await;
         }
-        Ok(answered)
+        Ok(result)
     }
 }
 
@@ -217,18 +221,20 @@ impl Cluster {
         barrier: impl Future<Output = io::Result<()>>,
     ) -> io::Result<Option<(Stream, Service, Arc<Channel>)>> {
         let mut link = Link::new(stream);
-        match timeout(GREETING_MAX, link.receive_long_json(limits::PEER_ANSWER_BYTES_MAX)).await?? {
+        match timeout(GREETING_TIMEOUT, link.receive_long_json(limits::PEER_RESPONSE_BYTES_MAX)).await?? {
             Command::Open { service, receipts } => {
                 self.current_leader().await.map_err(io::Error::other)?;
-                let (tenure, term) = self.replication.read(|now| (now.tenure(), now.term()));
-                let tenure = tenure.ok_or_else(|| io::Error::other("this node is not the leader"))?;
+                let (leader_epoch, term) =
+                    self.replication.read(|consensus| (consensus.leader_epoch(), consensus.term()));
+                let leader_epoch =
+                    leader_epoch.ok_or_else(|| io::Error::other("this node is not the leader"))?;
                 let channel =
-                    Arc::new(Channel::new(tenure, &STANDARD.decode(receipts).map_err(link::invalid)?));
+                    Arc::new(Channel::new(leader_epoch, &STANDARD.decode(receipts).map_err(link::invalid)?));
                 link.send_json(&ChannelId { number: self.register(&channel), term }).await?;
                 return Ok(Some((link.into_stream()?, service, channel)));
             }
             Command::Fence(number) => {
-                // Queued calls keep their channel alive, so one that is gone has none.
+                // Queued calls keep their channel alive, so a dropped channel has no queued calls.
                 let channel = self.forwarding.channels.lock().get(&number).and_then(Weak::upgrade);
                 channel.iter().for_each(|channel| channel.close());
                 barrier.await?;
@@ -258,7 +264,7 @@ impl Cluster {
     /// leader, so the follower must consult its log instead of returning that error.
     pub fn is_open(&self, channel: &Channel) -> bool {
         let is_open = self.replication.leadership().is_serving
-            && channel.is_open_in(self.replication.read(Consensus::tenure));
+            && channel.is_open_in(self.replication.read(Consensus::leader_epoch));
         if !is_open {
             channel.close();
         }

@@ -27,7 +27,7 @@ impl Handshake {
         let (json, found) = message.split_at(message.trim_ascii_end().len());
         self.peer_has_checksums = !found.is_empty();
         if self.peer_has_checksums && found != trailer(json) {
-            return Err(invalid("checksum mismatch in its first message"));
+            return Err(invalid("checksum mismatch in the peer's first message"));
         }
         Ok(())
     }
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_corrupt_greeting_is_rejected_and_an_earlier_version_is_accepted() {
+    fn rejects_corrupt_greeting_and_accepts_older_version() {
         let (mut handshake, mut message) = (Handshake::default(), br#"{"epoch":12}"#.to_vec());
         handshake.add_checksum(&mut message);
         let mut agrees = |message: &[u8]| {

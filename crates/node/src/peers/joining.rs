@@ -1,5 +1,7 @@
-//! How a data directory comes to belong to a cluster. Founding is an operator's act; a node with an empty
-//! directory only ever joins, and under a member id that nobody had before.
+//! Initializing and joining a cluster.
+//!
+//! Only an operator can initialize a cluster. A node with an empty data directory always joins an existing
+//! one, using a new member ID.
 
 use super::{
     epoch::{self, Lineage},
@@ -15,41 +17,46 @@ use tollgate_config::Config;
 use tollgate_registry::Registry;
 use tollgate_sys::{clock, stop::StopSignal};
 
-const ASK_EVERY: Duration = Duration::from_millis(250);
-/// A node that has just lost its disk is still thought alive, but not at so many attempts.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Maximum join attempts while this node's name is in use. A node that has just lost its disk is briefly
+/// still considered alive.
 const NAME_ATTEMPTS_MAX: u32 = 8;
 
-/// Makes this node the first of a new cluster, with whatever data it has. A server that runs on the
-/// directory notices it within a second. Existing data starts a new epoch.
-pub fn found(config: &Config) -> Result<()> {
+/// Makes this node the first member of a new cluster, keeping any existing data. Existing data starts a new
+/// epoch. A server running on the directory notices the change within a second.
+pub fn init_cluster(config: &Config) -> Result<()> {
     config.check_cluster()?;
     ensure!(
-        config.cluster.is_on(),
-        "cluster.name is not set: docs/operations/cluster.md has the configuration of a node"
+        config.cluster.is_enabled(),
+        "cluster.name is not set; see docs/operations/cluster.md for how to configure a node"
     );
     let directory = &config.data_dir;
     ensure!(
         MemberIdentity::read(directory)?.is_none(),
-        "{} belongs to a cluster already",
+        "{} already belongs to a cluster",
         directory.display()
     );
-    let (seeds, own) = (ask_seeds(config)?, stored_lineage(config)?);
+    let (seeds, own) = (query_seeds(config)?, stored_lineage(config)?);
     for seed in &seeds.members {
         let name = &seed.profile.name;
         let Some(own) = &own else {
             bail!(
-                "the seed {name} belongs to a cluster already: a node that starts with an empty directory joins it"
+                "seed {name} already belongs to a cluster; start this node with an empty data directory \
+                 to join it"
             )
         };
         ensure!(
             seed.is_leaderless && seed.cluster_start_ms == own.database_ms,
-            "the seed {name} belongs to a cluster already, which may still be serving. To join it, start this node \
-             with an empty data directory. To replace it with this node's data, stop its nodes first"
+            "seed {name} already belongs to a cluster, which may still be serving. To join it, start this \
+             node with an empty data directory. To replace it with this node's data, stop its nodes first"
         );
     }
     let is_standalone = |seed: &&Lineage| seed.epoch.is_none() && seed.name != config.cluster.name;
     if let Some(Lineage { name, .. }) = seeds.lineages.iter().find(is_standalone) {
-        bail!("the seed {name} serves alone and has data: found the cluster there, or stop that node first");
+        bail!(
+            "seed {name} is a standalone node with data; run `tollgate cluster init` on that node, or \
+             stop it first"
+        );
     }
     let mut epoch = 0;
     if own.is_some() {
@@ -58,10 +65,11 @@ pub fn found(config: &Config) -> Result<()> {
             .iter()
             .filter_map(|seed| seed.epoch)
             .fold(directory::origin(directory)?.1, u64::max);
-        // The clock orders this epoch after those that neither the backup nor a reachable seed knows of.
+        // Using the wall clock also orders this epoch after any that the backup and the reachable seeds do
+        // not know.
         epoch = known.saturating_add(1).max(clock::wall_us().try_into().unwrap_or(0));
     }
-    // TOML's numbers have a sign.
+    // TOML integers are signed, so the ID has only 63 bits.
     let (cluster, name) = (clock::entropy() >> 1 | 1, config.cluster.name.clone());
     MemberIdentity { cluster, member: FOUNDER, name, cluster_start_ms: None, epoch }.write(directory)
 }
@@ -78,15 +86,15 @@ fn stored_lineage(config: &Config) -> Result<Option<Lineage>> {
 
 /// Consults the seeds before a node without other members starts, because it would serve immediately.
 fn check_seeds_if_alone(config: &Config) -> Result<()> {
-    if config.cluster.is_on()
+    if config.cluster.is_enabled()
         && Roster::read(&config.data_dir)?.all().count() <= 1
         && let Some(own) = stored_lineage(config)?
     {
-        for seed in ask_seeds(config)?.lineages {
+        for seed in query_seeds(config)?.lineages {
             if let Some(later) = own.superseded_by(&seed) {
                 return Err(epoch::fence(&config.data_dir, later));
             }
-            own.ensure_may_serve_beside(&seed)?;
+            own.ensure_may_serve_alone(&seed)?;
         }
     }
     Ok(())
@@ -102,48 +110,48 @@ pub fn wait_for_cluster(
     stop: &StopSignal,
 ) -> Result<Option<usize>> {
     config.check_cluster()?;
-    let (directory, mut told, mut name_attempts) = (&config.data_dir, None, 0);
+    let (directory, mut last_logged, mut name_attempts) = (&config.data_dir, None, 0);
     if directory::awaits_init(config) {
         tracing::warn!("{}", directory::AWAITS_INIT);
     }
     while directory::awaits_init(config) {
-        if stop.wait_until(clock::now() + ASK_EVERY) {
+        if stop.wait_until(clock::now() + POLL_INTERVAL) {
             return Ok(None);
         }
     }
     check_seeds_if_alone(config)?;
-    while config.cluster.is_on()
+    while config.cluster.is_enabled()
         && !directory::has_served(directory)
         && MemberIdentity::read(directory)?.is_none()
     {
-        let SeedResponses { text: answers, members, .. } = ask_seeds(config)?;
+        let SeedResponses { text: responses, members, .. } = query_seeds(config)?;
         let has_several_clusters = members.iter().any(|seed| seed.cluster != members[0].cluster);
         match members.first().filter(|_| !has_several_clusters) {
             Some(seed) if seed.names_in_use.contains(&config.cluster.name) => {
                 name_attempts += 1;
                 ensure!(
                     name_attempts < NAME_ATTEMPTS_MAX,
-                    "another node is called {} and runs: give this one a cluster.name of its own",
+                    "a running node is already named {}; set a unique cluster.name",
                     config.cluster.name
                 );
             }
             Some(seed) => {
                 let matches =
-                    |registry| DataSettings::new(config, registry).has_schemas_of(&seed.profile.settings);
+                    |registry| DataSettings::new(config, registry).has_same_schemas(&seed.profile.settings);
                 let index = candidates.iter().position(matches).unwrap_or(0);
                 return join(config, &candidates[index], seed).map(|()| Some(index));
             }
-            None if told.as_ref() == Some(&answers) => {}
+            None if last_logged.as_ref() == Some(&responses) => {}
             None => {
                 let advice = match has_several_clusters {
-                    true => "the seeds belong to several: stop the nodes of all but one",
-                    false => "`tollgate cluster init` on one node founds it",
+                    true => "the seeds belong to different clusters, so stop all but one cluster",
+                    false => "run `tollgate cluster init` on one node to create it",
                 };
-                tracing::info!("waiting for a cluster to join; {advice}{answers}");
-                told = Some(answers);
+                tracing::info!("waiting for a cluster to join; {advice}{responses}");
+                last_logged = Some(responses);
             }
         }
-        if stop.wait_until(clock::now() + ASK_EVERY) {
+        if stop.wait_until(clock::now() + POLL_INTERVAL) {
             return Ok(None);
         }
     }
@@ -154,11 +162,11 @@ fn join(config: &Config, registry: &Registry, seed: &Introduction) -> Result<()>
     let differences = DataSettings::new(config, registry).differences(&seed.profile.settings);
     ensure!(
         differences.is_empty(),
-        "this node can't join, for it differs from {} in {}: give it the same program and configuration",
+        "cannot join the cluster: this node differs from {} in {}; use the same binary and configuration",
         seed.profile.name,
         differences.join(", ")
     );
-    // It is also Kafka's broker id and VoltDB's host id, which have 31 bits.
+    // The member ID is also the Kafka broker ID and the VoltDB host ID, so it must fit in 31 bits.
     let member = FOUNDER + 1 + clock::entropy() % (i32::MAX as u64 - FOUNDER);
     tracing::info!(member, "joining the cluster of {}", seed.profile.name);
     if !directory::is_database(&config.data_dir) {
@@ -180,22 +188,22 @@ struct SeedResponses {
     lineages: Vec<Lineage>,
 }
 
-fn ask_seeds(config: &Config) -> Result<SeedResponses> {
+fn query_seeds(config: &Config) -> Result<SeedResponses> {
     let connector = Connector::new(&config.cluster.tls)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let mut answers = SeedResponses::default();
+    let mut responses = SeedResponses::default();
     for seed in &config.cluster.seeds {
         match runtime.block_on(connector.connect(seed, &Greeting::new(Purpose::Nothing, None))) {
             Ok((_, Greeting { sender, lineage, .. })) => {
-                answers.text += &match &sender {
-                    Some(sender) => format!("; {seed} belongs to the cluster {:016x}", sender.cluster),
-                    None => format!("; {seed} belongs to none"),
+                responses.text += &match &sender {
+                    Some(sender) => format!("; {seed} belongs to cluster {:016x}", sender.cluster),
+                    None => format!("; {seed} is not in a cluster"),
                 };
-                answers.members.extend(sender);
-                answers.lineages.extend(lineage);
+                responses.members.extend(sender);
+                responses.lineages.extend(lineage);
             }
-            Err(error) => answers.text += &format!("; {seed}: {error}"),
+            Err(error) => responses.text += &format!("; {seed}: {error}"),
         }
     }
-    Ok(answers)
+    Ok(responses)
 }

@@ -1,5 +1,5 @@
-//! A connection between two nodes: TLS if it is configured, messages with their length before them, and the
-//! greeting by which each end says who it is (docs/internals/storage-format.md, "Between nodes").
+//! Peer connections: optional TLS, length-prefixed messages, and the greeting in which each side identifies
+//! itself. The wire format is described in `docs/internals/storage-format.md`.
 
 use super::{epoch::Lineage, handshake::Handshake, profile::Profile};
 use anyhow::{Context, Result};
@@ -18,15 +18,15 @@ use tollgate_config::{PeerTlsConfig, limits};
 use tollgate_engine::call::PartitionId;
 use tollgate_sys::tls::{self, Checksummed, ClientCertificates, Reloadable, Stream};
 
-/// Of greetings and frames.
+/// Version of the peer protocol.
 const PROTOCOL: u32 = 1;
-/// Connecting and greeting take no longer.
-pub(super) const GREETING_MAX: Duration = Duration::from_secs(2);
-/// The system gives up a connection whose other end takes nothing for so long. It would else wait longer and
-/// longer between its attempts, and a cable that is back would not be noticed.
-const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(5);
+/// Timeout for connecting and exchanging greetings.
+pub(super) const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time after which the kernel drops a connection with unacknowledged data. Without it, exponential
+/// retransmission backoff would delay recovery after a network outage.
+const TCP_USER_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) const KEEPALIVE: TcpKeepalive = TcpKeepalive::new().with_time(UNACKNOWLEDGED_MAX);
+pub(super) const KEEPALIVE: TcpKeepalive = TcpKeepalive::new().with_time(TCP_USER_TIMEOUT);
 const READ_BYTES: usize = 256 << 10;
 
 /// The first message in each direction.
@@ -34,13 +34,13 @@ const READ_BYTES: usize = 256 << 10;
 pub(super) struct Greeting {
     protocol: u32,
     pub(super) purpose: Purpose,
-    /// `None`: the node belongs to no cluster.
+    /// `None` if the sender is not in a cluster.
     pub(super) sender: Option<Introduction>,
-    /// `None` if the sender is not a running server, or is of an earlier version.
+    /// `None` if the sender is not a running server, or runs an older version.
     pub(super) lineage: Option<Lineage>,
 }
 
-/// A node of a cluster, and the others that it knows.
+/// A cluster node's description of itself and its known peers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Introduction {
     pub(super) cluster: u64,
@@ -49,21 +49,21 @@ pub(super) struct Introduction {
     pub(super) cluster_start_ms: i64,
     pub(super) profile: Profile,
     pub(super) others: Vec<Profile>,
-    /// Of the members that are alive.
+    /// The names of the live members.
     pub(super) names_in_use: Vec<String>,
     /// True if the node knows of no leader. Earlier versions omit it.
     #[serde(default)]
     pub(super) is_leaderless: bool,
 }
 
-/// What follows the greetings.
+/// The data that a connection carries after the greetings.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Purpose {
     Nothing,
-    /// From the node that connected.
+    /// Consensus frames, sent by the connecting node.
     Frames,
-    /// The newest one of a partition, to the node that connected.
+    /// The latest snapshot of a partition, sent to the connecting node.
     Snapshot(PartitionId),
 }
 
@@ -77,7 +77,7 @@ impl Greeting {
     }
 }
 
-/// Makes links, in both directions.
+/// A factory for inbound and outbound links, which holds the TLS configuration.
 pub(super) struct Connector(Option<Reloadable<(TlsAcceptor, TlsConnector)>>);
 
 impl Connector {
@@ -90,32 +90,39 @@ impl Connector {
             Ok((server.into(), tls::mutual_client_config(&ca, &certificate, &key)?.into()))
         };
         config
-            .is_on()
+            .is_enabled()
             .then(|| Reloadable::new(files, load))
             .transpose()
             .map(Connector)
             .context("[cluster.tls]")
     }
 
-    /// Reads the certificates again if they have changed.
-    pub(super) fn renew(&self) {
-        self.0.iter().for_each(Reloadable::renew);
+    /// Reloads the certificates if they have changed.
+    pub(super) fn reload(&self) {
+        self.0.iter().for_each(Reloadable::reload);
     }
 
     /// Connects to `host:port`, and returns the other end's greeting.
-    pub(super) async fn connect(&self, address: &str, own: &Greeting) -> io::Result<(Link, Greeting)> {
+    pub(super) async fn connect(&self, address: &str, greeting: &Greeting) -> io::Result<(Link, Greeting)> {
         let connect = async {
-            let socket = tuned(TcpStream::connect(address).await?)?;
-            self.as_client(socket, address).await?.greet(own).await
+            let socket = configure_socket(TcpStream::connect(address).await?)?;
+            self.as_client(socket, address).await?.greet(greeting).await
         };
-        timeout(GREETING_MAX, connect).await?
+        timeout(GREETING_TIMEOUT, connect).await?
     }
 
-    pub(super) async fn accept(&self, socket: TcpStream, own: &Greeting) -> io::Result<(Link, Greeting)> {
-        timeout(GREETING_MAX, async { self.as_server(tuned(socket)?).await?.greet(own).await }).await?
+    pub(super) async fn accept(
+        &self,
+        socket: TcpStream,
+        greeting: &Greeting,
+    ) -> io::Result<(Link, Greeting)> {
+        timeout(GREETING_TIMEOUT, async {
+            self.as_server(configure_socket(socket)?).await?.greet(greeting).await
+        })
+        .await?
     }
 
-    /// Shakes hands with the node at `host:port`, to which the socket leads.
+    /// Performs the client TLS handshake, if TLS is enabled. `address` is the peer's `host:port`.
     pub(super) async fn as_client(&self, socket: TcpStream, address: &str) -> io::Result<Link> {
         let Some(tls) = &self.0 else { return Ok(Link::without_tls(socket)) };
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
@@ -129,28 +136,29 @@ impl Connector {
     }
 }
 
-fn tuned(stream: TcpStream) -> io::Result<TcpStream> {
+fn configure_socket(stream: TcpStream) -> io::Result<TcpStream> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(&stream);
     socket.set_tcp_keepalive(&KEEPALIVE)?;
     #[cfg(target_os = "linux")]
-    socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX))?;
+    socket.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT))?;
     Ok(stream)
 }
 
+/// A peer connection that carries length-prefixed messages.
 pub struct Link {
     stream: Stream,
     buffer: BytesMut,
-    /// Set until checksums are agreed on. TLS needs none.
+    /// Set until checksums have been negotiated. Always `None` with TLS.
     handshake: Option<Handshake>,
 }
 
-/// Appends the message that `write` makes, with its length.
+/// Appends the output of `write` with a length prefix.
 pub(super) fn put_message(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     out.extend_from_slice(&[0; 4]);
     let start = out.len();
     write(out);
-    let length = u32::try_from(out.len() - start).expect("a message is no longer than a record of the log");
+    let length = u32::try_from(out.len() - start).expect("a message is no larger than a WAL record");
     out[start - 4..start].copy_from_slice(&length.to_le_bytes());
 }
 
@@ -176,25 +184,33 @@ impl Link {
         }
     }
 
-    /// For another protocol, which the other end must not have begun to speak.
+    /// Returns the underlying stream for use with another protocol. Fails if the peer has already sent more
+    /// data.
     pub(super) fn into_stream(self) -> io::Result<Stream> {
-        self.buffer.is_empty().then_some(self.stream).ok_or_else(|| invalid("it did not wait for an answer"))
+        self.buffer
+            .is_empty()
+            .then_some(self.stream)
+            .ok_or_else(|| invalid("peer sent data without waiting for the response"))
     }
 
-    async fn greet(mut self, own: &Greeting) -> io::Result<(Link, Greeting)> {
-        self.send_json(own).await?;
+    async fn greet(mut self, greeting: &Greeting) -> io::Result<(Link, Greeting)> {
+        self.send_json(greeting).await?;
         match self.receive_json::<Greeting>().await? {
             other @ Greeting { protocol: PROTOCOL, .. } => Ok((self, other)),
-            other => Err(invalid(format!("it speaks protocol {}, this node {PROTOCOL}", other.protocol))),
+            other => Err(invalid(format!(
+                "peer uses protocol version {}, but this node uses {PROTOCOL}",
+                other.protocol
+            ))),
         }
     }
 
-    /// Sends what [`put_message`] made.
+    /// Sends messages encoded by [`put_message`].
     pub(super) async fn send(&mut self, messages: &[u8]) -> io::Result<()> {
         self.stream.write_all(messages).await?;
         self.stream.flush().await
     }
 
+    /// Sends `value` as one JSON message.
     pub async fn send_json(&mut self, value: &impl Serialize) -> io::Result<()> {
         let (mut json, mut message) = (serde_json::to_vec(value)?, Vec::new());
         self.handshake.iter_mut().for_each(|handshake| handshake.add_checksum(&mut json));
@@ -204,6 +220,7 @@ impl Link {
         Ok(())
     }
 
+    /// Receives one JSON message, subject to the size limit of a greeting.
     pub async fn receive_json<T: DeserializeOwned>(&mut self) -> io::Result<T> {
         self.receive_long_json(limits::PEER_GREETING_BYTES_MAX).await
     }
@@ -215,13 +232,13 @@ impl Link {
         serde_json::from_slice(&message).map_err(invalid)
     }
 
-    /// Waits for the next message. Nothing is lost if the wait is given up.
+    /// Waits for the next message. This method is cancel safe.
     pub(super) async fn receive(&mut self, bytes_max: usize) -> io::Result<Bytes> {
         loop {
             if let Some(message) = self.buffered(bytes_max)? {
                 return Ok(message);
             }
-            // Entries share this memory as long as they are kept, so it is filled before more is taken.
+            // Retained log entries keep this allocation alive, so fill it before allocating another.
             if self.buffer.capacity() == self.buffer.len() {
                 // An unauthenticated peer gets memory only in proportion to what it has sent.
                 let step = if bytes_max > limits::PEER_GREETING_BYTES_MAX { READ_BYTES } else { 4 << 10 };
@@ -233,13 +250,14 @@ impl Link {
         }
     }
 
-    /// The next message, if all of it has been read.
+    /// Returns the next message if it is fully buffered.
     pub(super) fn buffered(&mut self, bytes_max: usize) -> io::Result<Option<Bytes>> {
         let Some((length, rest)) = self.buffer.split_first_chunk() else { return Ok(None) };
         let length = u32::from_le_bytes(*length) as usize;
         if length > bytes_max {
             return Err(invalid(
-                "what it sends is no node's: is that its cluster.listen, with the same [cluster.tls]?",
+                "invalid peer message; check that the address is the peer's cluster.listen and that \
+                 [cluster.tls] matches",
             ));
         }
         Ok((length <= rest.len()).then(|| {

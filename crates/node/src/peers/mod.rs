@@ -1,4 +1,6 @@
-//! Cluster networking (docs/operations/cluster.md): peer addresses, peer connections, and the routing of client calls.
+//! Cluster networking (docs/operations/cluster.md): peer addresses, peer connections,
+//! and the routing of client calls.
+//!
 //! Leadership and membership decisions are made in [`tollgate_cluster::consensus`]. Client protocols and the
 //! contents of rounds are opaque to this module.
 //!
@@ -31,7 +33,7 @@ pub mod ticket;
 mod transfer;
 pub mod transport;
 
-/// For the fuzzers: takes a connection's first message as a node does, and says what it was.
+/// Fuzzing entry point. Processes the first message of a peer connection and returns a summary of it.
 #[doc(hidden)]
 pub fn read_first_message(message: &[u8]) -> Result<String, serde_json::Error> {
     if let Ok(opening) = serde_json::from_slice::<relay::Opening>(message) {
@@ -43,7 +45,7 @@ pub fn read_first_message(message: &[u8]) -> Result<String, serde_json::Error> {
     };
     let mut roster = roster::Roster::default();
     roster.learn(profile.clone(), others);
-    roster.enter(&mut profile);
+    roster.register_local(&mut profile);
     let differences = roster.all().flat_map(|other| other.settings.differences(&profile.settings));
     Ok(format!("{purpose:?} at {}, {} differences", profile.peers, differences.count()))
 }

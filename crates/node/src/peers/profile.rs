@@ -1,4 +1,4 @@
-//! What a node says of itself to the others: where it is, and what its own files say about the data.
+//! The metadata that a node advertises to its peers: its addresses, version and data settings.
 
 use crate::ports::listeners::Addresses;
 use serde::{Deserialize, Serialize};
@@ -9,44 +9,46 @@ use tollgate_registry::Registry;
 use tollgate_schema::ddl;
 use tollgate_sys::clock;
 
-/// Grows with each release that can write into the log what the one before can't read (docs/operations/upgrade.md).
+/// Incremented by each release that writes log entries the previous release cannot read. See
+/// `docs/operations/upgrade.md`.
 const CLUSTER_VERSION: u32 = 2;
 
-/// One node. It stays the same as long as its process runs.
+/// A node's advertised metadata, fixed for the lifetime of its process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Profile {
     pub member: u64,
     pub name: String,
     pub version: String,
-    /// The newest cluster version that its program knows; 0 of programs from before there were any.
+    /// The highest cluster version that the node supports, or 0 if it predates cluster versions.
     #[serde(default)]
     pub cluster_version: u32,
-    /// When its process began, in milliseconds since 1970.
+    /// Process start time, in milliseconds since the Unix epoch.
     #[serde(default)]
     pub started_ms: i64,
-    /// It takes the clients of other nodes at its peers' port.
+    /// Whether the node accepts relayed clients on its peer port.
     #[serde(default)]
     pub(crate) takes_relays: bool,
     pub peers: Endpoint,
     pub volt: Endpoint,
     pub http: Endpoint,
     pub kafka: Endpoint,
-    /// What Kafka clients are told.
+    /// The address advertised to Kafka clients.
     pub kafka_advertised: Endpoint,
     pub settings: DataSettings,
-    /// Grows whenever a node starts with other schemas or packs than it had, beyond that of all others
-    /// that it knows of.
+    /// Logical version of the node's schema and pack files. A node that starts with changed files sets it
+    /// above that of every known node.
     pub(crate) schemas_edition: u64,
-    /// When the first node that it knew of started with these schemas and packs, in microseconds since 1970.
-    /// `None` if it got them under a program that did not note that.
+    /// The time at which any known node first started with these schema and pack files, in microseconds since
+    /// the Unix epoch. `None` if the files were first loaded by a version that did not record it.
     #[serde(default)]
     pub schemas_given_us: Option<i64>,
-    /// Of its file's [`DataConfig`]; `None` of programs that replicate none.
+    /// Checksum of the [`DataConfig`] in the node's configuration file. `None` for versions that do not
+    /// replicate it.
     #[serde(default)]
     pub(crate) config_checksum: Option<u32>,
 }
 
-/// A port of a host whose name is looked up at each use.
+/// A host and port. The host name is resolved on every use.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Endpoint {
     pub host: String,
@@ -69,7 +71,7 @@ impl Profile {
         peers: SocketAddr,
     ) -> Profile {
         let host = &config.cluster.host;
-        let at = |address: SocketAddr| Endpoint {
+        let endpoint = |address: SocketAddr| Endpoint {
             host: if host.is_empty() { address.ip().to_string() } else { host.clone() },
             port: address.port(),
         };
@@ -82,25 +84,24 @@ impl Profile {
             cluster_version: CLUSTER_VERSION,
             started_ms: clock::wall_us() / 1000,
             takes_relays: true,
-            peers: at(peers),
-            volt: at(ports.volt),
-            http: at(ports.http),
-            kafka: at(ports.kafka),
-            kafka_advertised: advertised.unwrap_or_else(|| at(ports.kafka)),
+            peers: endpoint(peers),
+            volt: endpoint(ports.volt),
+            http: endpoint(ports.http),
+            kafka: endpoint(ports.kafka),
+            kafka_advertised: advertised.unwrap_or_else(|| endpoint(ports.kafka)),
             settings: DataSettings::new(config, registry),
             schemas_edition: 0,
             schemas_given_us: None,
-            config_checksum: Some(DataConfig::of(config).checksum()),
+            config_checksum: Some(DataConfig::from_config(config).checksum()),
         }
     }
 }
 
-/// The parts of a configuration that have to be the same on all nodes, but while they are restarted one by
-/// one.
+/// The settings that must be identical on all nodes, except during a rolling restart.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DataSettings {
     pub retention: Retention,
-    /// Of each part, by what operators call it. No password is in any.
+    /// A checksum for each group of settings, keyed by its user-facing name. Passwords are excluded.
     checksums: BTreeMap<String, u32>,
 }
 
@@ -114,7 +115,8 @@ impl DataSettings {
             .export
             .iter()
             .map(|e| (&e.name, &e.streams, e.mode(), e.format(), &e.topic_prefix, &e.topics));
-        // It is empty without a lake, so that nodes of a version before it have the same checksum.
+        // This string is empty without Parquet exports, so the checksum matches that of versions that predate
+        // them.
         let lakes = config.export.iter().filter(|e| e.is_lake());
         let lakes: String = lakes.map(|e| format!("{:?}", (&e.tables, e.tables_every_ms))).collect();
         let users: Vec<_> = config.users.iter().map(|user| (&user.name, &user.roles)).collect();
@@ -135,14 +137,14 @@ impl DataSettings {
         DataSettings { retention: config.retention(), checksums: checksums.into() }
     }
 
-    /// The parts in which two differ.
+    /// Returns the names of the settings that differ.
     pub(crate) fn differences(&self, other: &DataSettings) -> Vec<String> {
         let differs =
             |name: &&String| other.checksums.get(*name).is_some_and(|sum| *sum != self.checksums[*name]);
         self.checksums.keys().filter(differs).cloned().collect()
     }
 
-    pub(crate) fn has_schemas_of(&self, other: &DataSettings) -> bool {
+    pub(crate) fn has_same_schemas(&self, other: &DataSettings) -> bool {
         self.checksums.get(SCHEMAS) == other.checksums.get(SCHEMAS)
     }
 }

@@ -1,10 +1,12 @@
-//! Connections that a node opens to its leader for its clients, or to any member for its statistics
-//! (docs/internals/storage-format.md, "Between nodes"). They go to the peers' port, where nodes prove who they are, so the
-//! leader can believe what it is told of a client. It never knows: what is said on them afterwards.
+//! Relay connections, which a node opens to forward clients to the leader or to fetch another member's
+//! statistics.
+//!
+//! They use the peer port, where nodes authenticate each other, so the leader can trust the client identity
+//! that it receives. The wire format is described in `docs/internals/storage-format.md`.
 
 use super::{
     admission::Slot,
-    link::{self, Connector, GREETING_MAX},
+    link::{self, Connector, GREETING_TIMEOUT},
     profile::Profile,
 };
 use crate::ports::client::ClientIdentity;
@@ -17,11 +19,11 @@ use tokio::{
 };
 use tollgate_sys::tls::Stream;
 
-/// The first bytes, before TLS: the peers' thread hands such a socket to the net thread unread. No greeting
-/// is that long.
-const MARK: [u8; 4] = [0xff; 4];
+/// Prefix that identifies a relay connection, sent before the TLS handshake. It is not a valid greeting
+/// length. The transport thread hands such sockets to the network thread unread.
+const RELAY_MAGIC: [u8; 4] = [0xff; 4];
 
-/// What is spoken on a connection.
+/// The protocol that a relay connection carries.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Service {
@@ -31,29 +33,30 @@ pub enum Service {
     Postgres,
     /// A command of [`super::forwarding`].
     Forwarding,
-    /// Events for the audit trail.
+    /// Audit log events.
     Audit,
-    /// A node's part of `@Statistics`. It is the only one that followers serve, too.
+    /// One node's `@Statistics` rows. This is the only service that followers also provide.
     Statistics,
 }
 
-/// The first message. The leader answers it with `true`.
+/// The first message on a relay connection. The response is `true`.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Opening {
     cluster: u64,
     pub(super) service: Service,
-    /// `None`: the node speaks for itself, or for many clients.
+    /// The client identity, or `None` if the connection is for the node itself or is shared by many clients.
     voucher: Option<ClientIdentity>,
 }
 
-/// A socket between the two threads, with the place that it takes at the peers' port until it has opened.
-pub type Arrival = (std::net::TcpStream, Slot);
+/// A relay socket handed to the network thread, with the admission slot that it holds until it has
+/// authenticated.
+pub type IncomingRelay = (std::net::TcpStream, Slot);
 
-/// Whether what has connected to the peers' port is such a connection.
+/// Returns whether a connection to the peer port is a relay, without consuming any bytes.
 pub(super) async fn is_relay(socket: &TcpStream) -> io::Result<bool> {
-    let mut first = [0; MARK.len()];
-    timeout(GREETING_MAX, socket.peek(&mut first)).await??;
-    Ok(first == MARK)
+    let mut first = [0; RELAY_MAGIC.len()];
+    timeout(GREETING_TIMEOUT, socket.peek(&mut first)).await??;
+    Ok(first == RELAY_MAGIC)
 }
 
 pub(super) async fn open(
@@ -62,32 +65,37 @@ pub(super) async fn open(
     leader: &Profile,
     loopback: Option<std::net::SocketAddr>,
     service: Service,
-    voucher: Option<ClientIdentity>,
+    identity: Option<ClientIdentity>,
 ) -> io::Result<Stream> {
     let connect = async |address: &str| {
         let socket = TcpStream::connect(address).await?;
-        // A firewall may forget an idle connection, and the next call on it would wait for minutes.
+        // A firewall may silently drop an idle connection, which would block the next call for minutes.
         socket2::SockRef::from(&socket).set_tcp_keepalive(&link::KEEPALIVE)?;
         socket.set_nodelay(true).map(|()| socket)
     };
     if !leader.takes_relays {
-        // A leader of the version before asks for no login, and takes clients only at their own ports.
+        // A leader on the previous version has no authentication and accepts clients only on the client
+        // ports.
         let port = match service {
             Service::Volt => &leader.volt,
             Service::Http => &leader.http,
             Service::Kafka => &leader.kafka,
-            Service::Postgres => return Err(io::Error::other("its version has no port for PostgreSQL")),
-            Service::Forwarding => return Err(io::Error::other("its version has no forwarding channels")),
-            Service::Audit => return Err(io::Error::other("its version has no audit trail")),
-            Service::Statistics => return Err(io::Error::other("its version tells no statistics")),
+            Service::Postgres => return Err(io::Error::other("the peer's version has no PostgreSQL port")),
+            Service::Forwarding => {
+                return Err(io::Error::other("the peer's version has no forwarding channels"));
+            }
+            Service::Audit => return Err(io::Error::other("the peer's version has no audit log")),
+            Service::Statistics => {
+                return Err(io::Error::other("the peer's version does not report statistics"));
+            }
         };
         return connect(&port.to_string()).await.map(Stream::Plain);
     }
     let address = leader.peers.to_string();
     let mut socket = connect(&loopback.map_or_else(|| address.clone(), |own| own.to_string())).await?;
-    socket.write_all(&MARK).await?;
+    socket.write_all(&RELAY_MAGIC).await?;
     let mut link = connector.as_client(socket, &address).await?;
-    link.send_json(&Opening { cluster, service, voucher }).await?;
+    link.send_json(&Opening { cluster, service, voucher: identity }).await?;
     link.receive_json::<bool>().await?;
     link.into_stream()
 }
@@ -101,11 +109,11 @@ pub(super) async fn accept(
     socket.set_nodelay(true)?;
     socket2::SockRef::from(&socket).set_keepalive(true)?;
     let accept = async {
-        socket.read_exact(&mut [0; MARK.len()]).await?;
+        socket.read_exact(&mut [0; RELAY_MAGIC.len()]).await?;
         let mut link = connector.as_server(socket).await?;
         let opening: Opening = link.receive_json().await?;
         if Some(opening.cluster) != cluster {
-            return Err(link::invalid("it is a node of another cluster"));
+            return Err(link::invalid("peer belongs to a different cluster"));
         }
         link.send_json(&true).await?;
         Ok((
@@ -114,5 +122,5 @@ pub(super) async fn accept(
             opening.voucher.unwrap_or(ClientIdentity { address, user: None, user_id: None }),
         ))
     };
-    timeout(GREETING_MAX, accept).await?
+    timeout(GREETING_TIMEOUT, accept).await?
 }

@@ -1,37 +1,37 @@
-//! The cluster as `GET /api/v1/cluster` tells it, and as `tollgate cluster` reads it.
+//! The cluster status returned by `GET /api/v1/cluster` and read by `tollgate cluster`.
 
 use serde::{Deserialize, Serialize};
 pub use tollgate_cluster::consensus::{LeaderChange, MemberView, Outage, Role};
 
-/// What one node knows.
+/// The cluster status as seen by one node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ClusterReport {
-    /// In hexadecimal; `None` until the cluster is founded.
+    /// The cluster ID in hexadecimal, or `None` until the cluster is initialized.
     pub id: Option<String>,
-    /// Raft's term.
+    /// The Raft term.
     pub term: u64,
-    /// Why no decisions are being made, if that is the case.
+    /// The reason the cluster cannot make decisions, if any.
     pub outage: Option<Outage>,
-    /// The last log index at which a majority had the same rows as this node; 0 before the first comparison.
+    /// The last log index at which this node's data matched a quorum, or 0 before the first comparison.
     pub compared_index: u64,
-    /// The node that was asked is the first.
+    /// All known nodes, starting with the reporting node.
     pub nodes: Vec<NodeReport>,
-    /// The last times that it came to lead.
+    /// The most recent occasions on which the reporting node became leader.
     pub leader_changes: Vec<LeaderChange>,
 }
 
-/// One node. The texts are empty of a member that the asked node has never heard of.
+/// The status of one node. The strings are empty if the reporting node does not know its profile.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct NodeReport {
     #[serde(flatten)]
     pub view: MemberView,
     pub version: String,
-    /// The newest cluster version that its program knows.
+    /// The highest cluster version that the node supports.
     #[serde(default)]
     pub cluster_version: u32,
-    /// `host:port`.
+    /// The HTTP address, as `host:port`.
     pub http: String,
-    /// Where its configuration is not that of the asked node.
+    /// The names of the settings that differ from those of the reporting node.
     pub differs_in: Vec<String>,
 }
 
@@ -40,18 +40,18 @@ impl ClusterReport {
         self.nodes.iter().find(|node| node.view.role == Role::Leader)
     }
 
-    /// The cluster version in force: the newest that every member knows.
+    /// Returns the active cluster version, which is the highest that all members support.
     pub fn cluster_version(&self) -> u32 {
         self.members().map(|node| node.cluster_version).min().unwrap_or(0)
     }
 
-    /// What keeps that cluster version from coming into force, for people; `None` if it is in force.
-    pub fn hindrance_to(&self, version: u32) -> Option<String> {
+    /// Returns a message listing the nodes that do not support `version`, or `None` if all do.
+    pub fn upgrade_blocker(&self, version: u32) -> Option<String> {
         let older = self.members().filter(|node| node.cluster_version < version);
         let names: Vec<&str> = older.map(|node| node.view.name.as_str()).collect();
         (!names.is_empty()).then(|| {
             format!(
-                "cluster version {version} comes into force when these nodes are upgraded or removed: {}",
+                "cluster version {version} is not active until these nodes are upgraded or removed: {}",
                 names.join(", ")
             )
         })
@@ -65,7 +65,7 @@ impl ClusterReport {
         self.nodes.iter().filter(|node| node.view.role.is_voter()).count()
     }
 
-    /// How many voters are alive and have caught up.
+    /// Returns the number of voters that are alive and caught up.
     pub fn caught_up(&self) -> usize {
         self.nodes.iter().filter(|node| node.view.is_caught_up).count()
     }

@@ -20,9 +20,9 @@ use tollgate_cluster::consensus::Frame;
 use tollgate_config::limits;
 use tollgate_sys::tls::WriteHalf;
 
-/// Frames are put together up to this size before they are written.
+/// Frames are coalesced into writes of about this size.
 const WRITE_BYTES: usize = 256 << 10;
-/// Entries of more bytes than this are worth waking the peers' thread for.
+/// Maximum entry bytes that a sender writes directly. Larger writes go to the transport thread.
 const DIRECT_BYTES_MAX: usize = 64 << 10;
 
 /// The two queues of each member: the first for urgent frames, the second for log entries.
@@ -31,13 +31,13 @@ pub struct SendQueues(pub(super) RwLock<BTreeMap<u64, [Arc<SendQueue>; 2]>>);
 
 impl Network for SendQueues {
     fn queue(&self, member: u64, frame: Frame) {
-        if let Some(outlets) = self.0.read().get(&member) {
-            outlets[usize::from(frame.is_bulk())].queue(frame);
+        if let Some(queues) = self.0.read().get(&member) {
+            queues[usize::from(frame.is_bulk())].queue(frame);
         }
     }
 
     fn flush(&self) {
-        self.0.read().values().flatten().for_each(|outlet| outlet.flush());
+        self.0.read().values().flatten().for_each(|queue| queue.flush());
     }
 }
 
@@ -53,11 +53,11 @@ pub(super) struct SendQueue {
 struct Writer {
     socket: WriteHalf,
     bytes: Vec<u8>,
-    /// How many of them the socket has taken.
+    /// Number of `bytes` already written to the socket.
     written: usize,
 }
 
-/// Closes the connection when [`SendQueue::serve`] ends or is given up.
+/// A guard that closes the connection when [`SendQueue::serve`] returns or is canceled.
 struct Connection<'a>(&'a SendQueue);
 
 impl Drop for Connection<'_> {
@@ -86,18 +86,18 @@ impl SendQueue {
         }
     }
 
-    /// Whether all could be written at once.
+    /// Writes the queued frames without blocking. Returns whether all were written.
     fn try_write(&self) -> bool {
-        let Some(mut seat) = self.writer.try_lock() else { return false };
-        let Some(writer) = seat.as_mut().filter(|writer| writer.bytes.is_empty()) else { return false };
+        let Some(mut guard) = self.writer.try_lock() else { return false };
+        let Some(writer) = guard.as_mut().filter(|writer| writer.bytes.is_empty()) else { return false };
         let outcome = self.poll_write(writer, &mut Context::from_waker(Waker::noop()));
         if let Poll::Ready(Err(_)) = outcome {
-            *seat = None;
+            *guard = None;
         }
         matches!(outcome, Poll::Ready(Ok(())))
     }
 
-    /// Frames leave the queue only under the writer's lock, which keeps their order.
+    /// Writes queued frames. They are dequeued only under the writer lock, which preserves their order.
     fn poll_write(&self, writer: &mut Writer, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let Writer { socket, bytes, written } = writer;
         let next_frame = || self.frames.lock().as_mut()?.pop_front();
@@ -123,14 +123,16 @@ impl SendQueue {
         }
     }
 
-    /// Has frames go into that socket until it fails, and writes what others leave.
+    /// Attaches the queue to `socket` and writes the frames that senders could not write directly. Runs until
+    /// the socket fails.
     pub(super) async fn serve(&self, socket: WriteHalf) -> io::Result<()> {
         let _connection = Connection(self);
         *self.writer.lock() = Some(Writer { socket, bytes: Vec::new(), written: 0 });
         *self.frames.lock() = Some(VecDeque::new());
         loop {
             self.leftover.notified().await;
-            // While this waits the writer has bytes, so nobody else polls the socket and takes the wake-up.
+            // While this is pending, the write buffer is not empty, so no sender polls the socket and
+            // replaces the waker.
             let write = poll_fn(|context| match &mut *self.writer.lock() {
                 Some(writer) => self.poll_write(writer, context),
                 None => Poll::Ready(Err(ErrorKind::BrokenPipe.into())),
@@ -151,9 +153,9 @@ mod tests {
         Frame::Digest(Digest { partition, index, tables: Vec::new() })
     }
 
-    fn send(outlet: &SendQueue, frame: Frame) {
-        outlet.queue(frame);
-        outlet.flush();
+    fn send(queue: &SendQueue, frame: Frame) {
+        queue.queue(frame);
+        queue.flush();
     }
 
     async fn receive(socket: &mut DuplexStream) -> Frame {
@@ -167,35 +169,41 @@ mod tests {
     }
 
     #[test]
-    fn a_small_frame_leaves_without_the_task_and_a_failure_ends_that() {
-        let (outlet, (near, mut far)) = (SendQueue::default(), duplex(1_000));
-        send(&outlet, frame(0, 1));
-        let mut task = pin!(outlet.serve(Box::new(near)));
+    fn small_frame_is_written_directly_and_write_error_ends_task() {
+        let (queue, (near, mut far)) = (SendQueue::default(), duplex(1_000));
+        send(&queue, frame(0, 1));
+        let mut task = pin!(queue.serve(Box::new(near)));
         assert!(poll_once(task.as_mut()).is_pending());
-        send(&outlet, frame(0, 2));
-        assert_eq!(poll_once(pin!(receive(&mut far))), Poll::Ready(frame(0, 2)), "the first one is lost");
+        send(&queue, frame(0, 2));
+        assert_eq!(
+            poll_once(pin!(receive(&mut far))),
+            Poll::Ready(frame(0, 2)),
+            "frame 1 predates the connection"
+        );
         drop(far);
-        send(&outlet, frame(0, 3));
+        send(&queue, frame(0, 3));
         assert!(matches!(poll_once(task), Poll::Ready(Err(_))));
     }
 
     #[tokio::test]
-    async fn frames_of_several_threads_arrive_whole_and_in_order_however_little_the_socket_takes() {
-        const EACH: u64 = 300;
-        for room_bytes in [1, 70, 500, 1 << 20] {
-            let (outlet, (near, mut far)) = (Arc::new(SendQueue::default()), duplex(room_bytes));
-            let served = outlet.clone();
+    async fn concurrent_frames_arrive_intact_and_in_order() {
+        const FRAMES_PER_THREAD: u64 = 300;
+        for buffer_bytes in [1, 70, 500, 1 << 20] {
+            let (queue, (near, mut far)) = (Arc::new(SendQueue::default()), duplex(buffer_bytes));
+            let served = queue.clone();
             tokio::spawn(async move { served.serve(Box::new(near)).await });
-            while outlet.frames.lock().is_none() {
+            while queue.frames.lock().is_none() {
                 tokio::task::yield_now().await;
             }
-            for (sender, outlet) in (0..3).zip(std::iter::repeat(outlet)) {
-                std::thread::spawn(move || (0..EACH).for_each(|index| send(&outlet, frame(sender, index))));
+            for (sender, queue) in (0..3).zip(std::iter::repeat(queue)) {
+                std::thread::spawn(move || {
+                    (0..FRAMES_PER_THREAD).for_each(|index| send(&queue, frame(sender, index)))
+                });
             }
             let mut next = [0; 3];
-            while next != [EACH; 3] {
+            while next != [FRAMES_PER_THREAD; 3] {
                 let frame = tokio::time::timeout(std::time::Duration::from_secs(60), receive(&mut far));
-                let Frame::Digest(digest) = frame.await.unwrap() else { panic!("no other was sent") };
+                let Frame::Digest(digest) = frame.await.unwrap() else { panic!("expected a digest frame") };
                 assert_eq!(digest.index, next[usize::from(digest.partition)]);
                 next[usize::from(digest.partition)] += 1;
             }

@@ -1,9 +1,11 @@
-//! Decides whether a forwarded request without a response is resubmitted.
+//! Decides whether to resubmit a forwarded request that received no response.
 //!
-//! Receipts make resubmission exactly-once, but a request that took down one leader would take down the next.
-//! A request that the lost leader did not finish is therefore not resubmitted if that leader crashed, if the
-//! request had been running for long (it may have exhausted memory or hung a thread), or if it was lost
-//! before.
+//! Receipts make resubmission exactly-once, but a request that took down one leader would also take down the
+//! next. An unfinished request is therefore not resubmitted if:
+//!
+//! - the leader crashed,
+//! - the request had been running for a long time (it may have exhausted memory or hung a thread), or
+//! - an earlier attempt was also lost.
 
 use super::cluster::Cluster;
 use crate::runtime::receipts::Subscription;
@@ -17,9 +19,11 @@ use tollgate_engine::{
 /// A follower's record of one forwarded request, across all attempts.
 pub struct Ticket {
     subscription: Subscription,
-    /// Its work is bounded, so a long wait is no sign that it harms the leader.
+    /// Whether the request does a bounded amount of work. If so, a long wait does not suggest that it harmed
+    /// the leader.
     pub is_bounded: bool,
-    /// When the current attempt was sent. `None` once the leader has reported that it is done with it.
+    /// The time at which the current attempt was sent. `None` once the leader has reported the attempt as
+    /// finished.
     pub running_since: Option<Instant>,
     was_lost: bool,
     receipts: Vec<u8>,
@@ -37,13 +41,13 @@ pub enum CloseReason {
     Crashed,
 }
 
-/// The failure of a request whose outcome this node cannot determine.
+/// Returns the error for a request whose outcome this node cannot determine.
 pub fn outcome_unknown() -> Failure {
-    let text = "the outcome is unknown: the leader was lost before it answered";
+    let text = "the outcome is unknown: the leader was lost before it responded";
     Failure::new(FailureKind::OutcomeUnknown, text)
 }
 
-/// The failure of a request that committed, but whose response cannot be rebuilt from its receipts.
+/// Returns the error for a committed request whose response cannot be rebuilt from its receipts.
 pub fn response_lost() -> Failure {
     let text = "the request was committed, at least in part, but its response was lost with the leader; \
                 check its effects before you send it again";
@@ -56,6 +60,7 @@ impl Ticket {
         Ticket { subscription, is_bounded, running_since: None, was_lost: false, receipts: Vec::new() }
     }
 
+    /// Returns the request ID, which is the same for all attempts.
     pub fn request(&self) -> u64 {
         self.subscription.request
     }
@@ -65,8 +70,8 @@ impl Ticket {
         &self.receipts
     }
 
-    /// Returns whether an earlier attempt committed anything. If so, report a later error as
-    /// [`response_lost`], because the client would conclude from it that nothing was changed.
+    /// Returns whether an earlier attempt committed anything. If so, report later errors as
+    /// [`response_lost`], because any other error would imply that nothing was changed.
     pub fn has_committed(&self) -> bool {
         !self.receipts.is_empty()
     }
@@ -85,15 +90,15 @@ impl Ticket {
     }
 
     /// Ends an attempt, given the result of [`Cluster::resolve`]. Succeeds if the request may be resubmitted.
-    pub fn end_attempt(&mut self, ending: Option<CloseReason>) -> Result<(), Failure> {
+    pub fn end_attempt(&mut self, close_reason: Option<CloseReason>) -> Result<(), Failure> {
         let collected = self.subscription.collected();
         self.receipts = collected.encoded;
-        let ending = ending.filter(|_| !collected.has_gap).ok_or_else(outcome_unknown)?;
+        let close_reason = close_reason.filter(|_| !collected.has_gap).ok_or_else(outcome_unknown)?;
         let Some(sent) = self.running_since.take() else { return Ok(()) };
-        let long = Duration::from_millis(limits::RESUBMITTED_RUNTIME_MAX_MS);
-        let suspicion = match ending {
-            CloseReason::Crashed => "the leader crashed while it had this request",
-            CloseReason::Replaced { last_heard } if !self.is_bounded && last_heard > sent + long => {
+        let runtime_max = Duration::from_millis(limits::RESUBMITTED_RUNTIME_MAX_MS);
+        let cause = match close_reason {
+            CloseReason::Crashed => "the leader crashed while processing this request",
+            CloseReason::Replaced { last_heard } if !self.is_bounded && last_heard > sent + runtime_max => {
                 "the leader was lost during this long-running request"
             }
             _ if self.was_lost => "the connection to the leader was lost twice during this request",
@@ -103,7 +108,7 @@ impl Ticket {
             }
         };
         Err(self.give_up(format_args!(
-            "not applied: {suspicion}. It was not resubmitted, because it may be the cause; see that node's log"
+            "not applied: {cause}. It was not resubmitted, because it may be the cause; see that node's log"
         )))
     }
 }

@@ -1,13 +1,14 @@
-//! The peers' thread: it ticks the consensus and carries its frames. No procedure and no snapshot runs here.
+//! The transport thread, which drives consensus ticks and exchanges frames with peers. It never runs
+//! procedures or writes snapshots.
 //!
-//! A node opens two connections to each other one and only writes to them: one for entries, one for what is
-//! small and urgent, so that a large round holds up no beat. Frames that find no connection are lost.
+//! A node opens two write-only connections to each peer: one for log entries and one for small, urgent
+//! frames, so that a large round cannot delay heartbeats. Frames are dropped while a peer is disconnected.
 
 use super::{
     admission::{Admission, Slot},
     cluster::{Cluster, TICK},
     link::{Greeting, Link, Purpose},
-    relay::{self, Arrival},
+    relay::{self, IncomingRelay},
     roster::Roster,
     send_queue::{SendQueue, SendQueues},
     transfer::{Download, Transfers},
@@ -43,31 +44,32 @@ use tollgate_config::{Config, limits};
 use tollgate_engine::expiry::Retention;
 use tollgate_sys::clock;
 
-/// A tick that is later than this puts off those after it.
+/// Maximum tick delay that is made up for. A longer delay postpones all later ticks.
 const TICK_LATE_MAX: Duration = Duration::from_millis(5);
 const REDIAL_AFTER: Duration = Duration::from_millis(100);
-const UPKEEP_EVERY: Duration = Duration::from_millis(500);
-/// A copy of a running node's directory is known as one if it is at least so old when it is brought back.
-const BIRTH_EVERY: Duration = Duration::from_secs(60);
-/// A node that is no member is forgotten when it was not heard at so many upkeeps.
-const STRANGER_UPKEEPS_MAX: u32 = 10;
+const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval between refreshes of the copy marker. A restored copy of a running node's directory is detected
+/// if it is at least this old.
+const COPY_MARKER_INTERVAL: Duration = Duration::from_secs(60);
+/// Number of consecutive maintenance passes after which a silent non-member is removed from the roster.
+const ABSENT_PASSES_MAX: u32 = 10;
 
-/// What the thread works with.
+/// The dependencies of the transport thread.
 pub struct TransportParts {
     pub config: Arc<Config>,
     pub cluster: Arc<Cluster>,
     pub socket: TcpSocket,
-    pub outlets: Arc<SendQueues>,
+    pub send_queues: Arc<SendQueues>,
     pub offers: mpsc::UnboundedReceiver<SnapshotOffer>,
-    /// To the net thread.
-    pub relays: mpsc::Sender<Arrival>,
+    /// Hands relay connections to the network thread.
+    pub relays: mpsc::Sender<IncomingRelay>,
     pub snapshots: SnapshotDirectory,
     pub snapshot_requests: Sender<snapshot_thread::Request>,
-    /// What expiry goes by; it follows the profiles.
+    /// The retention used for row expiry, updated as node profiles change.
     pub retention: Arc<RwLock<Retention>>,
 }
 
-/// Its thread's handle.
+/// A handle to the transport thread.
 pub struct PeersThread {
     stop: oneshot::Sender<()>,
     thread: JoinHandle<()>,
@@ -76,13 +78,13 @@ pub struct PeersThread {
 struct Transport {
     config: Arc<Config>,
     cluster: Arc<Cluster>,
-    relays: mpsc::Sender<Arrival>,
+    relays: mpsc::Sender<IncomingRelay>,
     /// Limits authenticated connections.
     connections: Semaphore,
     transfers: Transfers,
     retention: Arc<RwLock<Retention>>,
-    outlets: Arc<SendQueues>,
-    /// By member: the tasks that keep its connections. They end when they are dropped.
+    send_queues: Arc<SendQueues>,
+    /// The tasks that maintain the outgoing connections, by member ID. Dropping an entry aborts its tasks.
     senders: Mutex<BTreeMap<u64, JoinSet<()>>>,
 }
 
@@ -92,7 +94,7 @@ impl PeersThread {
             config,
             cluster,
             socket,
-            outlets,
+            send_queues,
             offers,
             relays,
             snapshots,
@@ -101,7 +103,8 @@ impl PeersThread {
         } = parts;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let listener = runtime.block_on(async { socket.listen(listeners::BACKLOG) });
-        let listener = listener.with_context(|| listeners::taken(config.cluster.listen, "cluster.listen"))?;
+        let listener =
+            listener.with_context(|| listeners::address_in_use(config.cluster.listen, "cluster.listen"))?;
         let transport = Arc::new(Transport {
             relays,
             connections: Semaphore::new(limits::PEER_CONNECTIONS_MAX),
@@ -113,20 +116,20 @@ impl PeersThread {
             config,
             cluster,
             retention,
-            outlets,
+            send_queues,
             senders: Mutex::default(),
         });
         let admission = Admission::start()?;
         let (stop, stopped) = oneshot::channel();
         let thread = spawn("peers", move || {
             runtime.block_on(async {
-                transport.follow_roster();
+                transport.connect_to_roster();
                 tokio::spawn(transport.clone().listen(listener, admission));
-                tokio::spawn(transport.clone().keep_up());
-                tokio::spawn(transport.clone().renew_birth());
+                tokio::spawn(transport.clone().run_maintenance());
+                tokio::spawn(transport.clone().refresh_copy_marker());
                 tokio::spawn(transport.clone().greet_seeds());
                 tokio::spawn(transport.clone().tick());
-                tokio::spawn(transport.clone().take_offers(offers));
+                tokio::spawn(transport.clone().handle_offers(offers));
                 let _ = stopped.await;
             });
             runtime.shutdown_background();
@@ -145,49 +148,54 @@ impl Transport {
     async fn tick(self: Arc<Self>) {
         let (replication, mut due) = (&self.cluster.replication, clock::now());
         loop {
-            let leader = replication.leadership().other;
+            let leader = replication.leadership().remote_leader;
             let ticks = replication.change(|consensus| {
                 consensus.set_applying(replication.backlog_bytes() >= limits::FOLLOWER_BACKLOG_BYTES);
                 consensus.tick_ahead()
             });
-            // After a pause of this process the peers' frames come first: they were not silent.
+            // Skip the ticks missed during a process pause. Otherwise peers would time out before their
+            // queued frames are read.
             due = due.max(clock::now() - TICK_LATE_MAX) + TICK * ticks as u32;
-            if timeout_at(due.into(), replication.wait_for(|now| now.other != leader)).await.is_ok() {
+            if timeout_at(due.into(), replication.wait_for(|leadership| leadership.remote_leader != leader))
+                .await
+                .is_ok()
+            {
                 due = due.min(clock::now() + TICK);
                 sleep_until(due.into()).await;
             }
         }
     }
 
-    async fn take_offers(self: Arc<Self>, mut offers: mpsc::UnboundedReceiver<SnapshotOffer>) {
+    async fn handle_offers(self: Arc<Self>, mut offers: mpsc::UnboundedReceiver<SnapshotOffer>) {
         while let Some(offer) = offers.recv().await {
             tokio::spawn(self.clone().fetch(offer));
         }
     }
 
-    /// Connects to every node of the roster that there is no connection to.
-    fn follow_roster(self: &Arc<Self>) {
+    /// Connects to every node in the roster that has no connection yet.
+    fn connect_to_roster(self: &Arc<Self>) {
         let roster = self.cluster.roster.lock().clone();
         for profile in roster.all().filter(|profile| profile.member != self.cluster.own.member) {
-            self.cluster.replication.change(|consensus| consensus.introduce(profile.member, &profile.name));
+            self.cluster.replication.change(|consensus| consensus.add_peer(profile.member, &profile.name));
             self.senders.lock().entry(profile.member).or_insert_with(|| {
-                let outlets: [Arc<SendQueue>; 2] = Default::default();
-                self.outlets.0.write().insert(profile.member, outlets.clone());
-                let send = |(outlet, is_urgent)| self.clone().keep_sending(profile.member, is_urgent, outlet);
-                outlets.into_iter().zip([true, false]).map(send).collect()
+                let send_queues: [Arc<SendQueue>; 2] = Default::default();
+                self.send_queues.0.write().insert(profile.member, send_queues.clone());
+                let send =
+                    |(queue, is_urgent)| self.clone().maintain_connection(profile.member, is_urgent, queue);
+                send_queues.into_iter().zip([true, false]).map(send).collect()
             });
         }
         *self.retention.write() = self.cluster.retention();
     }
 
-    /// The member that greets so, if it is another node of this cluster.
-    fn recognise(self: &Arc<Self>, greeting: Greeting) -> Option<u64> {
+    /// Processes a greeting. Returns the sender's member ID if it is another node of this cluster.
+    fn identify_peer(self: &Arc<Self>, greeting: Greeting) -> Option<u64> {
         self.cluster.check_epoch(&greeting, &self.config.data_dir);
         let sender = greeting.sender.filter(|sender| Some(&sender.cluster) == self.cluster.id.get())?;
         let member =
             Some(sender.profile.member).filter(|&member| member != self.cluster.own.member && member != 0)?;
         self.cluster.roster.lock().learn(sender.profile, sender.others);
-        self.follow_roster();
+        self.connect_to_roster();
         Some(member)
     }
 
@@ -196,30 +204,33 @@ impl Transport {
         let address = address.ok_or(ErrorKind::NotFound)?;
         let (link, greeting) =
             self.cluster.connector.connect(&address, &self.cluster.greeting(purpose)).await?;
-        if self.recognise(greeting) != Some(member) {
-            return Err(io::Error::new(ErrorKind::ConnectionRefused, "another data directory answers there"));
+        if self.identify_peer(greeting) != Some(member) {
+            return Err(io::Error::new(
+                ErrorKind::ConnectionRefused,
+                "a node with a different data directory is listening at this address",
+            ));
         }
         Ok(link)
     }
 
-    /// Keeps one connection to a member until that is forgotten.
-    async fn keep_sending(self: Arc<Self>, member: u64, is_urgent: bool, outlet: Arc<SendQueue>) {
+    /// Maintains one connection to `member`, reconnecting until the task is aborted.
+    async fn maintain_connection(self: Arc<Self>, member: u64, is_urgent: bool, queue: Arc<SendQueue>) {
         let node = self.cluster.roster.lock().get(member).map(|profile| profile.name.clone());
-        let mut was_reached = None;
+        let mut was_reachable = None;
         loop {
             let next_attempt = clock::now() + REDIAL_AFTER;
-            let dialled = self.dial(member, Purpose::Frames).await;
-            let is_news = is_urgent && was_reached.replace(dialled.is_ok()) != Some(dialled.is_ok());
-            match dialled {
+            let dialed = self.dial(member, Purpose::Frames).await;
+            let has_changed = is_urgent && was_reachable.replace(dialed.is_ok()) != Some(dialed.is_ok());
+            match dialed {
                 Ok(link) => {
-                    is_news.then(|| tracing::info!(node, member, "a node is reached"));
-                    let ended = send_frames(link, &outlet).await;
-                    tracing::debug!(node, ?ended, "a connection to a node ended");
+                    has_changed.then(|| tracing::info!(node, member, "connected to peer"));
+                    let ended = send_frames(link, &queue).await;
+                    tracing::debug!(node, ?ended, "outgoing peer connection closed");
                 }
                 Err(error) => {
-                    is_news.then(|| tracing::warn!(node, member, %error, "a node can't be reached"));
+                    has_changed.then(|| tracing::warn!(node, member, %error, "cannot reach peer"));
                     if matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset) {
-                        self.cluster.replication.change(|consensus| consensus.peer_is_gone(member));
+                        self.cluster.replication.change(|consensus| consensus.report_peer_down(member));
                     }
                 }
             }
@@ -229,33 +240,38 @@ impl Transport {
 
     async fn listen(self: Arc<Self>, listener: TcpListener, mut admission: Admission) {
         loop {
-            // Evicted connections close, and heartbeats run, between any two arrivals.
+            // Yield between accepts, so that evicted connections can close and heartbeats can run.
             tokio::task::yield_now().await;
             let Ok((stream, from)) = listener.accept().await else {
-                // Out of file descriptors, most likely: it passes when connections end.
+                // The likely cause is running out of file descriptors, which resolves as connections close.
                 sleep(REDIAL_AFTER).await;
                 continue;
             };
             let (transport, slot) = (self.clone(), admission.admit(from.ip()));
             tokio::spawn(async move {
                 let ended = transport.serve(stream, slot).await;
-                tracing::debug!(%from, ?ended, "a connection of a node ended");
+                tracing::debug!(%from, ?ended, "incoming peer connection closed");
             });
         }
     }
 
-    /// Nothing but the greeting is read of whoever is no node of this cluster.
+    /// Serves an incoming connection. A peer from outside this cluster is disconnected after its greeting.
     async fn serve(self: Arc<Self>, stream: TcpStream, mut slot: Slot) -> Result<()> {
         if slot.guard(relay::is_relay(&stream)).await? {
-            // An evicted socket stays open while it is queued, so a stalled net thread must not collect them.
-            return self.relays.try_send((stream.into_std()?, slot)).ok().context("the net thread is busy");
+            // An evicted socket stays open while it is queued, so do not let sockets pile up if the network
+            // thread stalls.
+            return self
+                .relays
+                .try_send((stream.into_std()?, slot))
+                .ok()
+                .context("the network thread is busy");
         }
         let cluster = self.cluster.clone();
         let greet =
             async move { cluster.connector.accept(stream, &cluster.greeting(Purpose::Nothing)).await };
         let (link, greeting) = slot.authenticate(greet).await?;
         let _connection = self.connections.try_acquire()?;
-        match (greeting.purpose, self.recognise(greeting)) {
+        match (greeting.purpose, self.identify_peer(greeting)) {
             (Purpose::Frames, Some(member)) => self.receive_frames(member, link).await,
             (Purpose::Snapshot(partition), Some(_)) => self.transfers.send(partition, link).await,
             (Purpose::Nothing, _) | (_, None) => Ok(()),
@@ -264,13 +280,13 @@ impl Transport {
 
     async fn receive_frames(&self, member: u64, mut link: Link) -> Result<()> {
         let mut frames = Vec::new();
-        // A node that was forgotten has to greet again.
+        // A node that was removed from the roster must reconnect and send a new greeting.
         while self.senders.lock().contains_key(&member) {
             frames.push(Frame::decode(&link.receive(limits::PEER_FRAME_BYTES_MAX).await?)?);
             while let Some(next) = link.buffered(limits::PEER_FRAME_BYTES_MAX)? {
                 frames.push(Frame::decode(&next)?);
             }
-            while frames[0].is_bulk() && self.has_enough_entries() {
+            while frames[0].is_bulk() && self.is_backlog_full() {
                 sleep(Duration::from_millis(1)).await;
             }
             // A superseded member must not help to commit anything while it notifies the others.
@@ -279,13 +295,13 @@ impl Transport {
                 frames.drain(..).try_for_each(|frame| consensus.receive(member, frame))
             };
             guarded("peers", || self.cluster.replication.change(receive));
-            // A connection that always has more must leave room for ticks and beats.
+            // A busy connection must not starve ticks and heartbeats.
             tokio::task::yield_now().await;
         }
         Ok(())
     }
 
-    fn has_enough_entries(&self) -> bool {
+    fn is_backlog_full(&self) -> bool {
         let replication = &self.cluster.replication;
         let bytes = replication.backlog_bytes();
         bytes >= limits::FOLLOWER_BACKLOG_BYTES_MAX
@@ -294,11 +310,13 @@ impl Transport {
 
     async fn fetch(self: Arc<Self>, offer: SnapshotOffer) {
         let outcome = self.fetch_all(offer).await;
-        let outcome = outcome.inspect_err(|error| tracing::warn!("snapshots are fetched again: {error:#}"));
+        let outcome = outcome
+            .inspect_err(|error| tracing::warn!("snapshot transfer failed and will be retried: {error:#}"));
         guarded("peers", || self.cluster.replication.change(|consensus| consensus.fetched(outcome.is_ok())));
     }
 
-    /// Each file is fetched while the one before is loaded, which takes about as long.
+    /// Fetches all missing snapshots. Each download overlaps with loading the previous file, which takes
+    /// about as long.
     async fn fetch_all(self: &Arc<Self>, offer: SnapshotOffer) -> Result<()> {
         let adopt = async |download| match download {
             Some(download) => self.transfers.adopt(download, offer.index).await,
@@ -306,10 +324,10 @@ impl Transport {
         };
         let mut last: Option<Download> = None;
         for partition in self.transfers.partitions_behind(offer.index).await? {
-            let spared = last.as_ref().map(|last| last.path.clone());
+            let in_use = last.as_ref().map(|last| last.path.clone());
             let receive = async {
                 let link = self.dial(offer.member, Purpose::Snapshot(partition)).await?;
-                self.transfers.receive(partition, offer, spared, link).await
+                self.transfers.receive(partition, offer, in_use, link).await
             };
             let (adopted, next) = tokio::join!(adopt(last), receive);
             last = Some(adopted.and(next)?);
@@ -317,7 +335,8 @@ impl Transport {
         adopt(last).await
     }
 
-    /// The seeds say where the others are now. They are asked each second while a node is missing.
+    /// Polls the seeds for current peer addresses: every second while a node is missing, and every 30 seconds
+    /// otherwise.
     async fn greet_seeds(self: Arc<Self>) {
         for second in 0_u64.. {
             let nodes = self.cluster.replication.read(Consensus::view).members;
@@ -331,93 +350,101 @@ impl Transport {
     async fn greet_each_seed(self: &Arc<Self>) {
         let mut warning = None;
         for seed in &self.config.cluster.seeds {
-            let answer = self.cluster.connector.connect(seed, &self.cluster.greeting(Purpose::Nothing)).await;
-            let Ok((_, greeting)) = answer else { continue };
+            let response =
+                self.cluster.connector.connect(seed, &self.cluster.greeting(Purpose::Nothing)).await;
+            let Ok((_, greeting)) = response else { continue };
             if self.cluster.check_seed(&greeting) {
                 warning = Some(format!(
-                    "the seed {seed} has separate data and is not in this cluster: start it with an empty data \
-                     directory, or correct cluster.seeds"
+                    "the seed {seed} has separate data and is not in this cluster: start it with an empty \
+                     data directory, or correct cluster.seeds"
                 ));
             }
-            self.recognise(greeting);
+            self.identify_peer(greeting);
         }
         self.cluster.warn("seeds", warning.as_deref());
     }
 
-    async fn keep_up(self: Arc<Self>) {
-        let (mut written, mut unheard, mut upkeeps_outside) = (Roster::default(), BTreeMap::new(), 0_u64);
+    async fn run_maintenance(self: Arc<Self>) {
+        let (mut written, mut absent_passes, mut passes_as_outsider) =
+            (Roster::default(), BTreeMap::new(), 0_u64);
         loop {
             let nodes = self.cluster.replication.read(Consensus::view).members;
-            self.forget_strangers(&nodes, &mut unheard);
-            upkeeps_outside = if nodes[0].role == Role::Outsider { upkeeps_outside + 1 } else { 0 };
-            // One look may have fallen between two leaders.
-            if upkeeps_outside == 2 {
-                tracing::error!("this node was removed from the cluster: stop it, and empty its directory");
+            self.prune_absent_nodes(&nodes, &mut absent_passes);
+            passes_as_outsider = if nodes[0].role == Role::Outsider { passes_as_outsider + 1 } else { 0 };
+            // A single observation may be a transient state during a leader change.
+            if passes_as_outsider == 2 {
+                tracing::error!(
+                    "this node was removed from the cluster; stop it and empty its data directory"
+                );
             }
             *self.retention.write() = self.cluster.retention();
             let roster = self.cluster.roster.lock().clone();
             if roster != written || self.cluster.id.get().is_none() {
-                let (transport, news) = (self.clone(), (roster != written).then(|| roster.clone()));
-                match tokio::task::spawn_blocking(move || transport.visit_directory(news)).await {
+                let (transport, changed_roster) = (self.clone(), (roster != written).then(|| roster.clone()));
+                match tokio::task::spawn_blocking(move || transport.sync_data_directory(changed_roster)).await
+                {
                     Ok(Err(error)) => {
-                        tracing::warn!("what is known of the cluster is not on disk: {error:#}")
+                        tracing::warn!("cannot save the cluster state to disk: {error:#}")
                     }
                     _ => written = roster,
                 }
             }
-            sleep(UPKEEP_EVERY).await;
+            sleep(MAINTENANCE_INTERVAL).await;
         }
     }
 
-    async fn renew_birth(self: Arc<Self>) {
+    async fn refresh_copy_marker(self: Arc<Self>) {
         loop {
-            sleep(BIRTH_EVERY).await;
+            sleep(COPY_MARKER_INTERVAL).await;
             let data_dir = self.config.data_dir.clone();
             if self.cluster.id.get().is_some()
                 && let Ok(Err(error)) =
-                    tokio::task::spawn_blocking(move || directory::renew_birth(&data_dir)).await
+                    tokio::task::spawn_blocking(move || directory::refresh_copy_marker(&data_dir)).await
             {
-                tracing::warn!("an old copy of the data directory might be taken for this one: {error:#}");
+                tracing::warn!(
+                    "cannot refresh the marker that detects stale copies of the data directory: {error:#}"
+                );
             }
         }
     }
 
-    /// Keeps the roster, and looks whether an operator has founded the cluster.
-    fn visit_directory(&self, roster: Option<Roster>) -> Result<()> {
+    /// Saves `roster`, if given, and checks whether an operator has initialized the cluster.
+    fn sync_data_directory(&self, roster: Option<Roster>) -> Result<()> {
         let data_dir = &self.config.data_dir;
         if let Some(identity) = MemberIdentity::read(data_dir)?
             && self.cluster.epoch.set(identity.epoch).is_ok()
             && self.cluster.id.set(identity.cluster).is_ok()
         {
-            tracing::info!("the cluster is founded: other nodes can join");
-            directory::renew_birth(data_dir)?;
+            tracing::info!("cluster initialized; other nodes can now join");
+            directory::refresh_copy_marker(data_dir)?;
         }
         roster.map_or(Ok(()), |roster| roster.write(data_dir))
     }
 
-    /// `unheard`: for how many upkeeps each node has been neither a member nor alive.
-    fn forget_strangers(&self, nodes: &[MemberView], unheard: &mut BTreeMap<u64, u32>) {
+    /// Removes nodes that are neither members nor alive. `absent_passes` counts the consecutive maintenance
+    /// passes in which each was absent.
+    fn prune_absent_nodes(&self, nodes: &[MemberView], absent_passes: &mut BTreeMap<u64, u32>) {
         let known: Vec<u64> = self.senders.lock().keys().copied().collect();
-        // A node that is behind does not know who is a member by now.
-        let strangers = known
+        // Prune only when caught up, because a lagging node may have an outdated member list.
+        let absent = known
             .into_iter()
             .filter(|&id| nodes[0].is_caught_up && nodes.iter().all(|node| node.member != id));
-        *unheard =
-            strangers.map(|member| (member, unheard.get(&member).map_or(1, |count| count + 1))).collect();
-        for (&member, _) in unheard.iter().filter(|&(_, &count)| count >= STRANGER_UPKEEPS_MAX) {
+        *absent_passes =
+            absent.map(|member| (member, absent_passes.get(&member).map_or(1, |count| count + 1))).collect();
+        for (&member, _) in absent_passes.iter().filter(|&(_, &count)| count >= ABSENT_PASSES_MAX) {
             self.senders.lock().remove(&member);
-            self.outlets.0.write().remove(&member);
+            self.send_queues.0.write().remove(&member);
             self.cluster.roster.lock().forget(member);
-            self.cluster.replication.change(|consensus| consensus.forget(member));
+            self.cluster.replication.change(|consensus| consensus.remove_peer(member));
         }
     }
 }
 
-async fn send_frames(link: Link, outlet: &SendQueue) -> io::Result<()> {
+async fn send_frames(link: Link, queue: &SendQueue) -> io::Result<()> {
     let (mut read, write) = link.into_stream()?.into_split();
     tokio::select! {
-        failure = outlet.serve(write) => failure,
-        // The other end sends nothing: this ends when its process does.
+        failure = queue.serve(write) => failure,
+        // The peer never writes, so this read completes only when the connection closes.
         ended = read.read_u8() => ended.map(drop),
     }
 }

@@ -1,5 +1,5 @@
-//! A connection as a front end gets it: after the handshake of TLS, and with what is proven of who connects.
-//! It never knows: whether there is such a user.
+//! Client connections as a front end receives them: after the TLS handshake, and with the client's verified
+//! identity.
 
 use super::port::ConnectionSlot;
 use anyhow::{Context, Result};
@@ -16,17 +16,19 @@ use tollgate_config::{ClientCertificateRule, TlsConfig, limits};
 use tollgate_engine::forwarding::Channel;
 use tollgate_sys::tls::{self, ClientCertificates, Reloadable, Stream};
 
-/// The first byte of every handshake of TLS.
+/// The first byte of a TLS handshake.
 pub(super) const HANDSHAKE: u8 = 0x16;
 
-/// Stands in a voucher for a demo's clients in the server's own process. No user can have this name.
+/// The user name in the client identity of the in-process demo simulators. It is not a valid name for a real
+/// user.
 pub(crate) const SIMULATORS: &str = "(simulators)";
 
+/// An accepted client connection.
 pub struct Client {
     pub stream: Stream,
-    pub place: ConnectionSlot,
-    pub voucher: ClientIdentity,
-    /// Another node of the cluster has connected, for a client of its own.
+    pub slot: ConnectionSlot,
+    pub identity: ClientIdentity,
+    /// Whether another cluster node opened the connection on behalf of its client.
     pub is_relayed: bool,
     /// Set if that node forwards requests exactly once.
     pub channel: Option<Arc<Channel>>,
@@ -42,13 +44,13 @@ pub struct ClientIdentity {
     pub user_id: Option<i64>,
 }
 
-/// `[tls]`, as its files are now.
+/// The reloadable `[tls]` configuration of the client ports.
 pub struct ServerTls(Reloadable<Arc<ServerConfig>>);
 
 impl ServerTls {
-    /// `None`: the ports speak no TLS.
+    /// Loads the certificates. Returns `None` if TLS is disabled.
     pub fn new(config: &TlsConfig) -> Result<Option<Arc<ServerTls>>> {
-        if !config.is_on() {
+        if !config.is_enabled() {
             return Ok(None);
         }
         let TlsConfig { certificate, key, client_ca, client_certificates } = config.clone();
@@ -64,25 +66,30 @@ impl ServerTls {
         Ok(Some(Arc::new(ServerTls(Reloadable::new(files, load).context("[tls]")?))))
     }
 
-    /// Reads the files if they have changed.
-    pub fn renew(&self) {
-        self.0.renew();
+    /// Reloads the certificate files if they have changed.
+    pub fn reload(&self) {
+        self.0.reload();
     }
 
-    /// An error of the kind `InvalidData`: the client has offered or shown what is not taken.
+    /// Performs the TLS handshake.
+    ///
+    /// # Errors
+    ///
+    /// Returns `InvalidData` if the client's TLS parameters or certificate are rejected, and `TimedOut` if
+    /// the client is too slow.
     pub async fn accept(&self, socket: TcpStream) -> io::Result<Stream> {
-        in_time(TlsAcceptor::from(self.0.get()).accept(socket)).await.map(Stream::tls)
+        with_handshake_timeout(TlsAcceptor::from(self.0.get()).accept(socket)).await.map(Stream::tls)
     }
 }
 
-/// Gives a part of a handshake as long as a login has.
-pub(super) async fn in_time<T>(part: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let outcome = tokio::time::timeout(Duration::from_millis(limits::LOGIN_MAX_MS), part).await;
-    outcome.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the TLS handshake did not come in time"))?
+/// Applies the login timeout to one step of the TLS handshake.
+pub(super) async fn with_handshake_timeout<T>(step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let outcome = tokio::time::timeout(Duration::from_millis(limits::LOGIN_MAX_MS), step).await;
+    outcome.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "TLS handshake timed out"))?
 }
 
-/// Waits until a client hangs up. To close on bytes that were not read resets the connection, and the client
-/// would lose the answers that it has not read yet.
+/// Discards input until the client closes the connection. Closing a socket with unread data resets the
+/// connection, and the client would lose its unread responses.
 pub async fn discard_rest(client: &mut (impl AsyncRead + Unpin)) -> std::io::Result<()> {
     tokio::io::copy(client, &mut tokio::io::sink()).await.map(drop)
 }
@@ -98,7 +105,7 @@ pub async fn read_large_frame(
     frame.extend_from_slice(start);
     let read = async {
         while frame.len() < length {
-            // Other connections wait during each read.
+            // Limit the size of each read, because it blocks the other connections.
             let step = (length - frame.len()).min(1 << 20);
             if (&mut *client).take(step as u64).read_buf(&mut frame).await? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());

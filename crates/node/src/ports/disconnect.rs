@@ -1,4 +1,4 @@
-//! Detects that a client has left while its request is running and nothing reads its socket.
+//! Detects a client disconnect while a request is running and the socket is not being read.
 
 use std::{
     os::fd::{AsRawFd, RawFd},
@@ -21,8 +21,8 @@ impl Disconnect {
         Disconnect(stream.socket().as_raw_fd())
     }
 
-    /// Completes once the client has closed the connection. TCP does not distinguish that from a client that
-    /// has only finished sending, so every request gets [`limits::QUERY_AFTER_HANG_UP_MAX_MS`] first.
+    /// Completes once the client has closed the connection. TCP cannot distinguish a close from a half-close,
+    /// so every request first gets a grace period of [`limits::QUERY_AFTER_HANG_UP_MAX_MS`].
     pub async fn wait(self) {
         loop {
             tokio::time::sleep(Duration::from_millis(limits::QUERY_AFTER_HANG_UP_MAX_MS)).await;

@@ -1,6 +1,8 @@
-//! The ports of the front ends. They are taken before the data is recovered, so that one that is taken
-//! already is told at once; meanwhile somebody may answer at the HTTP port, PostgreSQL's clients wait, and
-//! the others are refused.
+//! Listening sockets for the front ends.
+//!
+//! The ports are bound before recovery, so that an address conflict is reported immediately. During recovery,
+//! a temporary handler can serve the HTTP port, PostgreSQL clients wait in the backlog, and other connections
+//! are refused.
 
 use anyhow::{Context, Result};
 use std::{net::SocketAddr, thread::JoinHandle};
@@ -10,7 +12,7 @@ use tokio::{
     sync::oneshot,
 };
 use tollgate_config::Listen;
-use tollgate_sys::threads::{self, Processors};
+use tollgate_sys::threads::{self, CpuSet};
 
 /// Listeners, and the runtime that serves them.
 pub struct Listeners {
@@ -21,10 +23,10 @@ pub struct Listeners {
     pub postgres: TcpListener,
 }
 
-/// Connections that the system keeps until they are accepted.
+/// Length of the kernel's accept queue.
 pub const BACKLOG: u32 = 1024;
 
-/// Where the front ends listen.
+/// The addresses that the front ends listen on.
 #[derive(Clone, Copy, Debug)]
 pub struct Addresses {
     pub volt: SocketAddr,
@@ -34,17 +36,18 @@ pub struct Addresses {
 }
 
 impl Listeners {
+    /// Binds all client ports. `net_core` is set if the network thread has a dedicated CPU.
     pub fn bind(listen: &Listen, net_core: bool) -> Result<Listeners> {
         let mut builder = Builder::new_current_thread();
-        // Queries run on threads that the net thread starts.
+        // Query threads are spawned by the network thread and must not inherit its CPU affinity.
         if net_core {
-            builder.on_thread_start(|| threads::keep_to(Processors::Others));
+            builder.on_thread_start(|| threads::pin_to(CpuSet::Others));
         }
         let runtime = builder.enable_all().build()?;
         let (volt, http, kafka, postgres) = {
             let _context = runtime.enter();
             let http = bind(listen.http, "listen.http")?;
-            let http = http.listen(BACKLOG).with_context(|| taken(listen.http, "listen.http"))?;
+            let http = http.listen(BACKLOG).with_context(|| address_in_use(listen.http, "listen.http"))?;
             (bind(listen.volt, "listen.volt")?, http, bind(listen.kafka, "listen.kafka")?, postgres(listen)?)
         };
         Ok(Listeners { runtime, volt, http, kafka, postgres })
@@ -56,8 +59,8 @@ impl Listeners {
         Ok(Addresses { volt, http, kafka, postgres: self.postgres.local_addr()? })
     }
 
-    /// Has `work` answer at the HTTP port until the data is recovered.
-    pub fn meanwhile<W>(self, work: W) -> Result<RecoveringListeners>
+    /// Runs `work` on the HTTP listener, in a separate thread, until recovery ends.
+    pub fn serve_during_recovery<W>(self, work: W) -> Result<RecoveringListeners>
     where
         W: AsyncFnOnce(&TcpListener) + Send + 'static,
     {
@@ -65,7 +68,7 @@ impl Listeners {
         let run = move || {
             self.runtime.block_on(async {
                 tokio::select! {
-                    // When told to, or when recovery failed.
+                    // Completes when recovery has finished or failed.
                     _ = stopped => {}
                     () = work(&self.http) => {}
                 }
@@ -73,47 +76,53 @@ impl Listeners {
             self
         };
         let thread = std::thread::Builder::new().name("recovering".to_string()).spawn(run);
-        Ok(RecoveringListeners { stop, thread: thread.context("a thread could not be started")? })
+        Ok(RecoveringListeners { stop, thread: thread.context("cannot spawn a thread")? })
     }
 }
 
-/// Listeners of a node that recovers.
+/// The listeners of a node during recovery.
 pub struct RecoveringListeners {
     stop: oneshot::Sender<()>,
     thread: JoinHandle<Listeners>,
 }
 
 impl RecoveringListeners {
-    /// The node can serve.
+    /// Stops the temporary HTTP handler and returns the listeners.
     pub fn recovered(self) -> Listeners {
         drop(self.stop);
         self.thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 }
 
-/// PostgreSQL itself may run on this machine, which must not keep a node from starting whose configuration
-/// says nothing of the port. Only listening shows for certain whether a port is free.
+/// Listens on the PostgreSQL port. Unless the port is configured explicitly, a conflict falls back to a free
+/// port, because PostgreSQL itself may run on this machine. Binding alone would not reliably detect the
+/// conflict.
 fn postgres(listen: &Listen) -> Result<TcpListener> {
     const KEY: &str = "listen.postgres";
-    let listen_at = |address| bind(address, KEY)?.listen(BACKLOG).with_context(|| taken(address, KEY));
+    let listen_at =
+        |address| bind(address, KEY)?.listen(BACKLOG).with_context(|| address_in_use(address, KEY));
     let address = listen.postgres_address();
     listen_at(address).or_else(|error| {
         if listen.postgres.is_some() {
             return Err(error);
         }
-        tracing::info!("{address} is taken: PostgreSQL clients get a free port, unless {KEY} names one");
+        tracing::info!(
+            "{address} is already in use, so PostgreSQL clients are served on a free port; set {KEY} to \
+             choose one"
+        );
         listen_at(SocketAddr::new(address.ip(), 0))
     })
 }
 
-/// Takes a port without listening on it yet. `key`: of the configuration.
+/// Binds `address` without listening. `key` is the configuration key to name in errors.
 pub fn bind(address: SocketAddr, key: &str) -> Result<TcpSocket> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;
-    socket.bind(address).with_context(|| taken(address, key))?;
+    socket.bind(address).with_context(|| address_in_use(address, key))?;
     Ok(socket)
 }
 
-pub fn taken(address: SocketAddr, key: &str) -> String {
-    format!("{address} is taken: stop what listens there, or set {key} to another address")
+/// Returns the error message for an address conflict.
+pub fn address_in_use(address: SocketAddr, key: &str) -> String {
+    format!("{address} is already in use; stop the process that is using it, or set {key} to another address")
 }

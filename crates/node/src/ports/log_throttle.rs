@@ -9,20 +9,21 @@ use tollgate_config::limits;
 pub(crate) struct ThrottledLog {
     /// The earliest time for the next message, in microseconds on the caller's clock.
     next_us: AtomicU64,
-    left_out: AtomicU64,
+    suppressed: AtomicU64,
 }
 
 impl ThrottledLog {
-    /// How many were left out since the last line, if one may be written now.
-    pub(crate) fn due(&self, now_us: u64) -> Option<u64> {
+    /// Returns the number of messages suppressed since the last one, or `None` if this message must be
+    /// suppressed too.
+    pub(crate) fn try_acquire(&self, now_us: u64) -> Option<u64> {
         let next_us = self.next_us.load(Ordering::Relaxed);
         let later_us = now_us + limits::NOTICE_EVERY_MS * 1000;
         let is_due = now_us >= next_us
             && self.next_us.compare_exchange(next_us, later_us, Ordering::Relaxed, Ordering::Relaxed).is_ok();
         if is_due {
-            return Some(self.left_out.swap(0, Ordering::Relaxed));
+            return Some(self.suppressed.swap(0, Ordering::Relaxed));
         }
-        self.left_out.fetch_add(1, Ordering::Relaxed);
+        self.suppressed.fetch_add(1, Ordering::Relaxed);
         None
     }
 }
@@ -32,10 +33,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_line_in_a_while_says_how_many_were_left_out() {
-        let (notice, while_us) = (ThrottledLog::default(), limits::NOTICE_EVERY_MS * 1000);
-        assert_eq!([0, 1, while_us - 1].map(|now| notice.due(now)), [Some(0), None, None]);
-        assert_eq!([while_us, while_us + 1].map(|now| notice.due(now)), [Some(2), None]);
-        assert_eq!(notice.due(9 * while_us), Some(1));
+    fn logs_once_per_interval_with_suppressed_count() {
+        let (log, interval_us) = (ThrottledLog::default(), limits::NOTICE_EVERY_MS * 1000);
+        assert_eq!([0, 1, interval_us - 1].map(|now| log.try_acquire(now)), [Some(0), None, None]);
+        assert_eq!([interval_us, interval_us + 1].map(|now| log.try_acquire(now)), [Some(2), None]);
+        assert_eq!(log.try_acquire(9 * interval_us), Some(1));
     }
 }

@@ -31,9 +31,9 @@ use tollgate_sys::{clock, local_socket, offload, open_files, tls::Stream};
 
 type Relayed = (Stream, ClientIdentity, Option<Arc<Channel>>);
 
-const WITHOUT_TLS: &str = "the client speaks without TLS";
+const WITHOUT_TLS: &str = "the client did not use TLS";
 
-/// The node's.
+/// The node's client ports.
 pub struct Ports {
     pub volt: Arc<Port>,
     pub http: Arc<Port>,
@@ -49,93 +49,109 @@ pub type TlsFailureHook = Arc<dyn Fn(&'static str, SocketAddr, &str) + Send + Sy
 /// express it.
 #[derive(Clone, Default)]
 pub struct RejectMessages {
-    pub no_place: Bytes,
+    /// Sent when the connection limit is reached.
+    pub too_many_connections: Bytes,
+    /// Sent when a client connects without the required TLS.
     pub no_tls: Bytes,
 }
 
 impl Ports {
-    pub fn new(config: &Config, tls: Option<Arc<ServerTls>>, witness: &TlsFailureHook) -> Ports {
-        let places = config.limits.connections.min(open_files::connections_max(limits::EXTRA_CONNECTIONS));
+    pub fn new(config: &Config, tls: Option<Arc<ServerTls>>, on_tls_failure: &TlsFailureHook) -> Ports {
+        let capacity = config.limits.connections.min(open_files::connections_max(limits::EXTRA_CONNECTIONS));
         let per_address = match config.limits.connections_per_address {
-            0 => places.div_ceil(2),
-            most => most,
+            0 => capacity.div_ceil(2),
+            limit => limit,
         };
-        let rules = SlotLimits {
-            places,
+        let slot_limits = SlotLimits {
+            capacity,
             per_address,
-            for_operators: limits::OPERATOR_CONNECTIONS,
-            looks_at_requests: false,
-            silence_us: limits::CALLER_SILENCE_MS * 1000,
+            reserved: limits::OPERATOR_CONNECTIONS,
+            inspects_requests: false,
+            idle_us: limits::CLIENT_EVICTION_IDLE_MS * 1000,
         };
-        let of_http =
-            SlotLimits { looks_at_requests: true, silence_us: limits::HTTP_SILENCE_MS * 1000, ..rules };
-        let port = |protocol, rules, begins_plain| {
-            let port = Port::new(protocol, rules, tls.clone(), witness.clone());
-            Arc::new(Port { admits_simulators: config.security.admits_simulators, begins_plain, ..port })
+        let http_limits = SlotLimits {
+            inspects_requests: true,
+            idle_us: limits::HTTP_EVICTION_IDLE_MS * 1000,
+            ..slot_limits
         };
-        let (volt, http) = (port("volt", rules, false), port("http", of_http, false));
-        Ports { volt, http, kafka: port("kafka", rules, false), postgres: port("postgres", rules, true), tls }
+        let port = |protocol, slot_limits, starts_in_plaintext| {
+            let port = Port::new(protocol, slot_limits, tls.clone(), on_tls_failure.clone());
+            Arc::new(Port {
+                admits_simulators: config.security.admits_simulators,
+                starts_in_plaintext,
+                ..port
+            })
+        };
+        let (volt, http) = (port("volt", slot_limits, false), port("http", http_limits, false));
+        Ports {
+            volt,
+            http,
+            kafka: port("kafka", slot_limits, false),
+            postgres: port("postgres", slot_limits, true),
+            tls,
+        }
     }
 }
 
-/// One of them.
+/// A client port and its connection limits.
 pub struct Port {
     pub protocol: &'static str,
-    places: Mutex<SlotTable>,
-    farewells: Arc<Semaphore>,
+    slots: Mutex<SlotTable>,
+    reject_permits: Arc<Semaphore>,
     refused: [Rejections; Reason::ALL.len()],
-    /// About sockets that could not be accepted.
-    trouble: ThrottledLog,
+    /// Rate limiter for logging `accept` errors.
+    accept_error_log: ThrottledLog,
     tls: Option<Arc<ServerTls>>,
-    /// Its clients ask for TLS in their own protocol, so the front end calls [`ConnectionSlot::encrypt`].
-    begins_plain: bool,
-    witness: TlsFailureHook,
+    /// Whether clients negotiate TLS within the protocol. If so, the front end calls
+    /// `ConnectionSlot::start_tls`.
+    starts_in_plaintext: bool,
+    on_tls_failure: TlsFailureHook,
     admits_simulators: bool,
-    /// Takes the connections that other nodes pass on, once the port is served.
+    /// The queue of connections relayed by other nodes. Set when the port starts serving.
     relayed: OnceLock<mpsc::Sender<Relayed>>,
 }
 
 #[derive(Default)]
 struct Rejections {
     count: AtomicU64,
-    notice: ThrottledLog,
+    log: ThrottledLog,
 }
 
 impl Reason {
     pub const ALL: [Reason; 7] = [
         Reason::Full,
         Reason::Address,
-        Reason::GaveWay,
-        Reason::Late,
+        Reason::Evicted,
+        Reason::TimedOut,
         Reason::Login,
-        Reason::Unreadable,
+        Reason::InvalidData,
         Reason::Memory,
     ];
 
-    /// For metrics.
+    /// Returns the metric label.
     pub fn label(self) -> &'static str {
         match self {
             Reason::Full => "full",
             Reason::Address => "address",
-            Reason::GaveWay => "gave_way",
-            Reason::Late => "late",
+            Reason::Evicted => "gave_way",
+            Reason::TimedOut => "late",
             Reason::Login => "login",
-            Reason::Unreadable => "unreadable",
+            Reason::InvalidData => "unreadable",
             Reason::Memory => "memory",
         }
     }
 
-    /// For people: why, and what they can do.
+    /// Returns the log message, which follows the word "connection".
     fn text(self) -> &'static str {
         match self {
-            Reason::Full => "turned away: every place is taken by a caller (limits.connections)",
+            Reason::Full => "rejected: too many active connections (limits.connections)",
             Reason::Address => {
-                "turned away: its address has as many callers as it may have (limits.connections_per_address)"
+                "rejected: too many active connections from this address (limits.connections_per_address)"
             }
-            Reason::GaveWay => "cut: it was silent, and another one needed its place (limits.connections)",
-            Reason::Late => "cut: it did not log in or send a whole request in time",
-            Reason::Login => "cut: its login was refused, or is none: does it speak this port's protocol?",
-            Reason::Unreadable => "cut: what it sent cannot be read",
+            Reason::Evicted => "closed: evicted while idle to admit a new connection (limits.connections)",
+            Reason::TimedOut => "closed: timed out waiting for a login or a complete request",
+            Reason::Login => "closed: login failed, or the client uses the wrong protocol for this port",
+            Reason::InvalidData => "closed: the client sent invalid data",
             Reason::Memory => "closed: the node is out of request memory (limits.memory_bytes)",
         }
     }
@@ -144,46 +160,50 @@ impl Reason {
 impl Port {
     fn new(
         protocol: &'static str,
-        rules: SlotLimits,
+        slot_limits: SlotLimits,
         tls: Option<Arc<ServerTls>>,
-        witness: TlsFailureHook,
+        on_tls_failure: TlsFailureHook,
     ) -> Port {
-        let farewells = Arc::new(Semaphore::new(limits::FAREWELLS_MAX));
-        let (places, refused) = (Mutex::new(SlotTable::new(rules)), Default::default());
+        let reject_permits = Arc::new(Semaphore::new(limits::REJECTING_CONNECTIONS_MAX));
+        let (slots, refused) = (Mutex::new(SlotTable::new(slot_limits)), Default::default());
         Port {
             protocol,
-            places,
-            farewells,
+            slots,
+            reject_permits,
             refused,
-            trouble: ThrottledLog::default(),
+            accept_error_log: ThrottledLog::default(),
             tls,
-            begins_plain: false,
-            witness,
+            starts_in_plaintext: false,
+            on_tls_failure,
             admits_simulators: false,
             relayed: OnceLock::new(),
         }
     }
 
-    /// How many connections there are.
-    pub fn open(&self) -> usize {
-        self.places.lock().count()
+    /// Returns the number of open connections.
+    pub fn connection_count(&self) -> usize {
+        self.slots.lock().count()
     }
 
-    /// How many there may be, without those of operators.
-    pub fn places(&self) -> usize {
-        self.places.lock().rules().places
+    /// Returns the connection limit, excluding the slots reserved for operators.
+    pub fn capacity(&self) -> usize {
+        self.slots.lock().limits().capacity
     }
 
-    /// Connections that were turned away or cut since the start.
+    /// Returns the number of connections rejected or closed for `reason` since startup.
     pub fn refused(&self, reason: Reason) -> u64 {
         self.refused[reason as usize].count.load(Ordering::Relaxed)
     }
 
-    /// Accepts connections, and those that other nodes pass on, until the task is ended.
+    /// Accepts direct and relayed connections and spawns `serve` for each. Runs until the task is aborted.
+    ///
+    /// # Panics
+    ///
+    /// Panics if called more than once.
     pub async fn accept<F>(
         self: &Arc<Port>,
         listener: TcpListener,
-        farewells: RejectMessages,
+        reject_messages: RejectMessages,
         serve: impl Fn(Client) -> F + Clone + Send + 'static,
     ) where
         F: Future<Output = io::Result<()>> + Send + 'static,
@@ -193,45 +213,51 @@ impl Port {
         loop {
             let (socket, peer) = tokio::select! {
                 accepted = self.next_socket(&listener) => accepted,
-                Some((stream, voucher, channel)) = relayed.recv() => {
-                    if let Some(place) = self.place_for(voucher.address) {
-                        let (address, conduct) = (voucher.address, place.conduct.clone());
-                        let served = serve(Client { stream, place, voucher, is_relayed: true, channel });
-                        self.spawn(address, &conduct, served);
+                Some((stream, identity, channel)) = relayed.recv() => {
+                    if let Some(slot) = self.acquire_slot(identity.address) {
+                        let (address, activity) = (identity.address, slot.activity.clone());
+                        let served = serve(Client { stream, slot, identity, is_relayed: true, channel });
+                        self.spawn(address, &activity, served);
                     }
                     continue;
                 }
             };
-            let Some(place) = self.place_for(peer) else {
-                // A handshake for a farewell would cost what a place costs.
+            let Some(slot) = self.acquire_slot(peer) else {
+                // With TLS, a reject message would need a handshake, which costs as much as accepting the
+                // connection.
                 if self.tls.is_none() {
-                    self.turn_away(socket, farewells.no_place.clone());
+                    self.send_rejection(socket, reject_messages.too_many_connections.clone());
                 }
                 continue;
             };
-            let (port, conduct) = (self.clone(), place.conduct.clone());
-            let (serve, no_tls) = (serve.clone(), farewells.no_tls.clone());
-            self.spawn(peer, &conduct, async move {
+            let (port, activity) = (self.clone(), slot.activity.clone());
+            let (serve, no_tls) = (serve.clone(), reject_messages.no_tls.clone());
+            self.spawn(peer, &activity, async move {
                 let is_simulator =
-                    port.admits_simulators && local_socket::connects(peer, socket.local_addr()?);
+                    port.admits_simulators && local_socket::is_own_connection(peer, socket.local_addr()?);
                 socket.set_nodelay(true)?;
                 socket2::SockRef::from(&socket).set_keepalive(true)?;
-                let stream = match port.begins_plain {
+                let stream = match port.starts_in_plaintext {
                     true => Stream::Plain(socket),
-                    false => port.shake_hands(socket, peer, no_tls).await?,
+                    false => port.tls_handshake(socket, peer, no_tls).await?,
                 };
                 let user = if is_simulator { Some(client::SIMULATORS.into()) } else { stream.peer_name() };
-                let voucher = ClientIdentity { address: peer, user, user_id: None };
-                serve(Client { stream, place, voucher, is_relayed: false, channel: None }).await
+                let identity = ClientIdentity { address: peer, user, user_id: None };
+                serve(Client { stream, slot, identity, is_relayed: false, channel: None }).await
             });
         }
     }
 
-    /// Has a connection served that another node has passed on.
-    pub async fn take_relayed(&self, stream: Stream, voucher: ClientIdentity, channel: Option<Arc<Channel>>) {
+    /// Serves a connection that another node has relayed.
+    pub async fn serve_relayed(
+        &self,
+        stream: Stream,
+        identity: ClientIdentity,
+        channel: Option<Arc<Channel>>,
+    ) {
         if let Some(relayed) = self.relayed.get() {
-            // A port that is no longer served hangs up.
-            let _ = relayed.send((stream, voucher, channel)).await;
+            // If the port has stopped serving, dropping the stream closes it.
+            let _ = relayed.send((stream, identity, channel)).await;
         }
     }
 
@@ -241,10 +267,10 @@ impl Port {
                 Ok(accepted) => return accepted,
                 Err(error) => error,
             };
-            // Out of file descriptors, most likely: it passes when connections end.
-            if let Some(left_out) = self.trouble.due(self.now_us()) {
+            // The likely cause is running out of file descriptors, which resolves as connections close.
+            if let Some(suppressed) = self.accept_error_log.try_acquire(self.now_us()) {
                 let protocol = self.protocol;
-                tracing::warn!(protocol, %error, left_out, "a connection could not be accepted");
+                tracing::warn!(protocol, %error, left_out = suppressed, "cannot accept a connection");
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
@@ -253,52 +279,56 @@ impl Port {
     fn spawn(
         self: &Arc<Port>,
         peer: SocketAddr,
-        conduct: &Activity,
+        activity: &Activity,
         served: impl Future<Output = io::Result<()>> + Send + 'static,
     ) {
         let port = self.clone();
         let served = offload::task(served);
         let task = tokio::spawn(async move {
             if let Err(error) = served.await {
-                port.ended(peer, &error);
+                port.on_connection_error(peer, &error);
             }
         });
-        let _ = conduct.task.set(task.abort_handle());
+        let _ = activity.task.set(task.abort_handle());
     }
 
-    async fn shake_hands(&self, socket: TcpStream, peer: SocketAddr, no_tls: Bytes) -> io::Result<Stream> {
+    async fn tls_handshake(&self, socket: TcpStream, peer: SocketAddr, no_tls: Bytes) -> io::Result<Stream> {
         let Some(tls) = &self.tls else { return Ok(Stream::Plain(socket)) };
         let mut first = [client::HANDSHAKE];
-        client::in_time(socket.peek(&mut first)).await?;
+        client::with_handshake_timeout(socket.peek(&mut first)).await?;
         let reason = if first == [client::HANDSHAKE] {
             match tls.accept(socket).await {
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => error.to_string(),
                 outcome => return outcome,
             }
         } else {
-            self.turn_away(socket, no_tls);
+            self.send_rejection(socket, no_tls);
             WITHOUT_TLS.to_string()
         };
         Err(self.refuse_tls(peer, &reason))
     }
 
     fn refuse_tls(&self, peer: SocketAddr, reason: &str) -> io::Error {
-        (self.witness)(self.protocol, peer, reason);
-        io::Error::new(io::ErrorKind::InvalidData, format!("TLS handshake, which [tls] asks for: {reason}"))
+        (self.on_tls_failure)(self.protocol, peer, reason);
+        io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("TLS handshake failed (required by [tls]): {reason}"),
+        )
     }
 
-    /// Whoever has to go for it is cut off.
-    fn place_for(self: &Arc<Port>, peer: SocketAddr) -> Option<ConnectionSlot> {
-        let given = self.places.lock().give(peer, self.now_us());
-        match given {
-            Ok(SlotGrant { id, conduct, is_operators, gone }) => {
-                if let Some((gone, conduct)) = gone {
-                    self.refuse(gone, Reason::GaveWay, None);
-                    if let Some(task) = conduct.task.get() {
+    /// Acquires a slot for `peer` and aborts the evicted connection, if any. Returns `None` if `peer` is
+    /// rejected.
+    fn acquire_slot(self: &Arc<Port>, peer: SocketAddr) -> Option<ConnectionSlot> {
+        let grant = self.slots.lock().acquire(peer, self.now_us());
+        match grant {
+            Ok(SlotGrant { id, activity, is_reserved, evicted }) => {
+                if let Some((evicted, activity)) = evicted {
+                    self.refuse(evicted, Reason::Evicted, None);
+                    if let Some(task) = activity.task.get() {
                         task.abort();
                     }
                 }
-                Some(ConnectionSlot { port: self.clone(), id, peer, conduct, is_operators })
+                Some(ConnectionSlot { port: self.clone(), id, peer, activity, is_reserved })
             }
             Err(reason) => {
                 self.refuse(peer, reason, None);
@@ -307,14 +337,14 @@ impl Port {
         }
     }
 
-    /// A connection ended with this error. It counts if it was the server that ended it: its client only sees
-    /// that it was closed. A peer that hangs up needs no line.
-    fn ended(&self, peer: SocketAddr, error: &io::Error) {
+    /// Handles the error that ended a connection. If the server closed it, the reason is counted and logged,
+    /// because the client cannot see it. Client disconnects are logged only at debug level.
+    fn on_connection_error(&self, peer: SocketAddr, error: &io::Error) {
         let reason = match error.kind() {
-            // What the operating system reports is a broken line.
+            // An OS error is a network failure, not a rejection.
             _ if error.raw_os_error().is_some() => None,
-            io::ErrorKind::InvalidData => Some(Reason::Unreadable),
-            io::ErrorKind::TimedOut => Some(Reason::Late),
+            io::ErrorKind::InvalidData => Some(Reason::InvalidData),
+            io::ErrorKind::TimedOut => Some(Reason::TimedOut),
             io::ErrorKind::OutOfMemory => Some(Reason::Memory),
             _ => None,
         };
@@ -324,39 +354,38 @@ impl Port {
         }
     }
 
-    /// Counts it; the log gets one line of a kind in a while. `detail` may have something of the peer's in
-    /// it.
+    /// Counts a rejection and logs it, rate-limited per reason. `detail` may contain untrusted client input.
     fn refuse(&self, peer: SocketAddr, reason: Reason, detail: Option<&str>) {
         let refused = &self.refused[reason as usize];
         refused.count.fetch_add(1, Ordering::Relaxed);
-        if let Some(left_out) = refused.notice.due(self.now_us()) {
+        if let Some(suppressed) = refused.log.try_acquire(self.now_us()) {
             let (protocol, text) = (self.protocol, reason.text());
-            tracing::warn!(protocol, %peer, detail, left_out, "a connection was {text}");
+            tracing::warn!(protocol, %peer, detail, left_out = suppressed, "connection {text}");
         }
     }
 
-    /// Tells it why, unless it does not even listen, or too many are being told.
-    fn turn_away(&self, mut stream: TcpStream, farewell: Bytes) {
-        if farewell.is_empty() {
+    /// Sends a reject message on a best-effort basis, with limits on time and concurrency.
+    fn send_rejection(&self, mut stream: TcpStream, message: Bytes) {
+        if message.is_empty() {
             return;
         }
-        let Ok(permit) = self.farewells.clone().try_acquire_owned() else { return };
+        let Ok(permit) = self.reject_permits.clone().try_acquire_owned() else { return };
         tokio::spawn(async move {
             let _permit = permit;
-            let told = async {
-                stream.write_all(&farewell).await?;
+            let send = async {
+                stream.write_all(&message).await?;
                 stream.shutdown().await?;
-                // Hanging up on bytes that were not read may take those from the peer that were sent.
+                // Closing with unread data resets the connection, and the client could lose the message.
                 let mut rest = [0; 1024];
                 while stream.read(&mut rest).await? > 0 {}
                 io::Result::Ok(())
             };
-            let _ = tokio::time::timeout(Duration::from_millis(limits::FAREWELL_MAX_MS), told).await;
+            let _ = tokio::time::timeout(Duration::from_millis(limits::REJECT_MESSAGE_MAX_MS), send).await;
         });
     }
 
     fn now_us(&self) -> u64 {
-        // 0 means never.
+        // Add 1, because 0 means "never".
         clock::stopwatch_us() + 1
     }
 }
@@ -366,61 +395,62 @@ pub struct ConnectionSlot {
     port: Arc<Port>,
     id: u64,
     pub peer: SocketAddr,
-    conduct: Arc<Activity>,
-    is_operators: bool,
+    activity: Arc<Activity>,
+    is_reserved: bool,
 }
 
 impl ConnectionSlot {
-    /// There was no other: it is for an operator's request.
-    pub fn is_operators(&self) -> bool {
-        self.is_operators
+    /// Returns whether this slot is reserved for operator requests. Reserved slots are used only when the
+    /// port is full.
+    pub fn is_reserved(&self) -> bool {
+        self.is_reserved
     }
 
-    /// Shakes hands with a client that has asked for TLS.
-    pub async fn encrypt(&self, socket: TcpStream) -> io::Result<Stream> {
-        self.port.shake_hands(socket, self.peer, Bytes::new()).await
+    /// Performs the TLS handshake with a client that has requested TLS.
+    pub async fn start_tls(&self, socket: TcpStream) -> io::Result<Stream> {
+        self.port.tls_handshake(socket, self.peer, Bytes::new()).await
     }
 
-    /// Records that its client has not asked for TLS, and gives the error that ends the connection.
+    /// Records that the client did not request TLS, and returns the error to close the connection with.
     pub fn refuse_plain(&self) -> io::Error {
         self.port.refuse_tls(self.peer, WITHOUT_TLS)
     }
 
-    pub fn logged_in(&self) {
-        self.conduct.has_logged_in.store(true, Ordering::Relaxed);
+    pub fn record_login(&self) {
+        self.activity.has_logged_in.store(true, Ordering::Relaxed);
     }
 
     pub fn has_logged_in(&self) -> bool {
-        self.conduct.has_logged_in.load(Ordering::Relaxed)
+        self.activity.has_logged_in.load(Ordering::Relaxed)
     }
 
-    /// It called, at this time of the front ends' clock.
+    /// Records a call at `now_us`, a reading of `clock::stopwatch_us`.
     #[inline]
-    pub fn called_at(&self, now_us: u64) {
-        self.conduct.called_us.store(now_us.max(1), Ordering::Relaxed);
+    pub fn record_call_at(&self, now_us: u64) {
+        self.activity.last_call_us.store(now_us.max(1), Ordering::Relaxed);
     }
 
-    pub fn called(&self) {
-        self.called_at(self.port.now_us());
+    pub fn record_call(&self) {
+        self.record_call_at(self.port.now_us());
     }
 
-    /// When it called last, or got its answer; 0: never.
-    pub fn called_us(&self) -> u64 {
-        self.conduct.called_us.load(Ordering::Relaxed)
+    /// Returns the time of the last call or response, or 0 if there was none.
+    pub fn last_call_us(&self) -> u64 {
+        self.activity.last_call_us.load(Ordering::Relaxed)
     }
 
-    /// It does not give way until this is dropped.
-    pub fn under_way(self: &Arc<ConnectionSlot>) -> InFlight {
-        self.conduct.under_way.fetch_add(1, Ordering::Relaxed);
-        self.called();
+    /// Marks a request as in flight. The connection counts as active until the guard is dropped.
+    pub fn begin_request(self: &Arc<ConnectionSlot>) -> InFlight {
+        self.activity.in_flight.fetch_add(1, Ordering::Relaxed);
+        self.record_call();
         InFlight(self.clone())
     }
 
-    pub fn is_under_way(&self) -> bool {
-        self.conduct.under_way.load(Ordering::Relaxed) > 0
+    pub fn has_request_in_flight(&self) -> bool {
+        self.activity.in_flight.load(Ordering::Relaxed) > 0
     }
 
-    /// The connection is about to be ended, for this reason.
+    /// Counts and logs the reason the connection is about to be closed.
     pub fn refuse(&self, reason: Reason, detail: &str) {
         self.port.refuse(self.peer, reason, Some(detail));
     }
@@ -428,7 +458,7 @@ impl ConnectionSlot {
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        self.port.places.lock().leave(self.id);
+        self.port.slots.lock().release(self.id);
     }
 }
 
@@ -437,8 +467,8 @@ pub struct InFlight(Arc<ConnectionSlot>);
 
 impl Drop for InFlight {
     fn drop(&mut self) {
-        self.0.called();
-        self.0.conduct.under_way.fetch_sub(1, Ordering::Relaxed);
+        self.0.record_call();
+        self.0.activity.in_flight.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -447,15 +477,15 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn whoever_is_turned_away_is_told_so() {
+    async fn rejected_client_receives_reject_message() {
         let ports = Ports::new(&Config::default(), None, &(Arc::new(|_, _, _: &str| ()) as TlsFailureHook));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        // As clients do, it speaks first.
+        // Real clients send data before they read.
         client.write_all(&[0; 3000]).await.unwrap();
-        ports.volt.turn_away(listener.accept().await.unwrap().0, Bytes::from_static(b"no place"));
-        let mut told = Vec::new();
-        client.read_to_end(&mut told).await.unwrap();
-        assert_eq!(told, b"no place");
+        ports.volt.send_rejection(listener.accept().await.unwrap().0, Bytes::from_static(b"no place"));
+        let mut received = Vec::new();
+        client.read_to_end(&mut received).await.unwrap();
+        assert_eq!(received, b"no place");
     }
 }

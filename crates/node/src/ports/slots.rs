@@ -25,27 +25,27 @@ use tokio::task::AbortHandle;
 /// The connection limits of a port.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SlotLimits {
-    pub(crate) places: usize,
-    /// The maximum number of those slots for one remote address.
+    pub(crate) capacity: usize,
+    /// The maximum number of slots for one remote address.
     pub(crate) per_address: usize,
     /// The number of additional slots reserved for operators.
-    pub(crate) for_operators: usize,
+    pub(crate) reserved: usize,
     /// Whether the port inspects requests, so that operators may connect from any address. Otherwise they
     /// must connect from the local machine.
-    pub(crate) looks_at_requests: bool,
+    pub(crate) inspects_requests: bool,
     /// The idle time after which a caller can be evicted, in microseconds.
-    pub(crate) silence_us: u64,
+    pub(crate) idle_us: u64,
 }
 
-/// Why a connection got no place, or lost it.
+/// The reason a connection was rejected or closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
     Full,
     Address,
-    GaveWay,
-    Late,
+    Evicted,
+    TimedOut,
     Login,
-    Unreadable,
+    InvalidData,
     Memory,
 }
 
@@ -54,9 +54,9 @@ pub enum Reason {
 pub(crate) struct Activity {
     pub(crate) has_logged_in: AtomicBool,
     /// The time of the last call in microseconds, or 0 if there was none.
-    pub(crate) called_us: AtomicU64,
+    pub(crate) last_call_us: AtomicU64,
     /// The number of requests in flight, if the port tracks them.
-    pub(crate) under_way: AtomicU32,
+    pub(crate) in_flight: AtomicU32,
     /// The task that serves the connection. It is set before the next connection is admitted.
     pub(crate) task: OnceLock<AbortHandle>,
 }
@@ -68,55 +68,55 @@ enum Stage {
     Caller,
 }
 
-/// The eviction order: stage, start time of the stage, and connection ID. A stored rank dates from the last
-/// time the connection was examined. The actual rank can only have moved later since then.
+/// The eviction order: stage, start time of the stage, and connection ID. Stored ranks are updated lazily, so
+/// a connection's actual rank may be higher, but never lower.
 type EvictionRank = (Stage, u64, u64);
 
 impl Activity {
     fn stage(&self, accepted_us: u64, now_us: u64) -> (Stage, u64) {
-        match self.called_us.load(Ordering::Relaxed) {
-            _ if self.under_way.load(Ordering::Relaxed) > 0 => (Stage::Caller, now_us),
+        match self.last_call_us.load(Ordering::Relaxed) {
+            _ if self.in_flight.load(Ordering::Relaxed) > 0 => (Stage::Caller, now_us),
             0 if self.has_logged_in.load(Ordering::Relaxed) => (Stage::LoggedIn, accepted_us),
             0 => (Stage::Arriving, accepted_us),
-            called_us => (Stage::Caller, called_us),
+            last_call_us => (Stage::Caller, last_call_us),
         }
     }
 }
 
 struct OccupiedSlot {
-    conduct: Arc<Activity>,
+    activity: Arc<Activity>,
     peer: SocketAddr,
     accepted_us: u64,
-    rows: Vec<Row>,
+    pools: Vec<Pool>,
     rank: EvictionRank,
 }
 
-/// Places that are counted together.
+/// A group of slots that share a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Row {
+enum Pool {
     Ordinary,
     Operators,
-    Of(IpAddr),
+    Address(IpAddr),
 }
 
 /// The connections that hold a slot, in eviction order.
 pub(crate) struct SlotTable {
-    rules: SlotLimits,
-    taken: FxHashMap<u64, OccupiedSlot>,
-    rows: FxHashMap<Row, BTreeSet<EvictionRank>>,
+    limits: SlotLimits,
+    occupied: FxHashMap<u64, OccupiedSlot>,
+    pools: FxHashMap<Pool, BTreeSet<EvictionRank>>,
     last_id: u64,
 }
 
 /// A granted slot, and the connection evicted to free it, if any.
 pub(crate) struct SlotGrant {
     pub(crate) id: u64,
-    pub(crate) conduct: Arc<Activity>,
-    pub(crate) is_operators: bool,
-    pub(crate) gone: Option<(SocketAddr, Arc<Activity>)>,
+    pub(crate) activity: Arc<Activity>,
+    pub(crate) is_reserved: bool,
+    pub(crate) evicted: Option<(SocketAddr, Arc<Activity>)>,
 }
 
-/// What counts as one address; `None`: this machine, whose programs, tunnels and proxies are not counted.
-/// With IPv6 whoever has an address has its /64.
+/// Returns the key for the per-address limit, which is the /64 prefix for IPv6. Returns `None` for loopback,
+/// so local programs, tunnels and proxies are exempt.
 fn address_of(peer: SocketAddr) -> Option<IpAddr> {
     (!peer.ip().to_canonical().is_loopback()).then(|| network_of(peer.ip()))
 }
@@ -130,84 +130,86 @@ pub(crate) fn network_of(ip: IpAddr) -> IpAddr {
 }
 
 impl SlotTable {
-    pub(crate) fn new(rules: SlotLimits) -> SlotTable {
-        SlotTable { rules, taken: FxHashMap::default(), rows: FxHashMap::default(), last_id: 0 }
+    pub(crate) fn new(limits: SlotLimits) -> SlotTable {
+        SlotTable { limits, occupied: FxHashMap::default(), pools: FxHashMap::default(), last_id: 0 }
     }
 
-    pub(crate) fn rules(&self) -> SlotLimits {
-        self.rules
+    pub(crate) fn limits(&self) -> SlotLimits {
+        self.limits
     }
 
-    /// How many connections there are.
+    /// Returns the number of open connections.
     pub(crate) fn count(&self) -> usize {
-        self.taken.len()
+        self.occupied.len()
     }
 
-    /// A place for a newcomer, or why there is none.
-    pub(crate) fn give(&mut self, peer: SocketAddr, now_us: u64) -> Result<SlotGrant, Reason> {
-        let (rules, address) = (self.rules, address_of(peer));
-        let own = address.map(Row::Of);
-        let mut rows: Vec<Row> = [Some(Row::Ordinary), own].into_iter().flatten().collect();
-        let mut gone = None;
-        if let Some(own) = own.filter(|own| self.taken_of(*own) >= rules.per_address) {
-            gone = Some(self.make_room(own, rules.silence_us, now_us).ok_or(Reason::Address)?);
-        } else if self.taken_of(Row::Ordinary) >= rules.places {
-            gone = self.make_room(Row::Ordinary, rules.silence_us, now_us);
-            if gone.is_none() {
-                if address.is_some() && !rules.looks_at_requests {
+    /// Grants a slot to a new connection, evicting another connection if necessary.
+    pub(crate) fn acquire(&mut self, peer: SocketAddr, now_us: u64) -> Result<SlotGrant, Reason> {
+        let (limits, address) = (self.limits, address_of(peer));
+        let address_pool = address.map(Pool::Address);
+        let mut pools: Vec<Pool> = [Some(Pool::Ordinary), address_pool].into_iter().flatten().collect();
+        let mut evicted = None;
+        if let Some(address_pool) =
+            address_pool.filter(|address_pool| self.pool_size(*address_pool) >= limits.per_address)
+        {
+            evicted = Some(self.evict_one(address_pool, limits.idle_us, now_us).ok_or(Reason::Address)?);
+        } else if self.pool_size(Pool::Ordinary) >= limits.capacity {
+            evicted = self.evict_one(Pool::Ordinary, limits.idle_us, now_us);
+            if evicted.is_none() {
+                if address.is_some() && !limits.inspects_requests {
                     return Err(Reason::Full);
                 }
-                rows = vec![Row::Operators];
-                if self.taken_of(Row::Operators) >= rules.for_operators {
-                    gone = self.make_room(Row::Operators, 0, now_us);
+                pools = vec![Pool::Operators];
+                if self.pool_size(Pool::Operators) >= limits.reserved {
+                    evicted = self.evict_one(Pool::Operators, 0, now_us);
                 }
             }
         }
         self.last_id += 1;
-        let (id, conduct) = (self.last_id, Arc::<Activity>::default());
-        let is_operators = rows == [Row::Operators];
+        let (id, activity) = (self.last_id, Arc::<Activity>::default());
+        let is_reserved = pools == [Pool::Operators];
         let rank = (Stage::Arriving, now_us, id);
-        for row in &rows {
-            self.rows.entry(*row).or_default().insert(rank);
+        for pool in &pools {
+            self.pools.entry(*pool).or_default().insert(rank);
         }
-        self.taken
-            .insert(id, OccupiedSlot { conduct: conduct.clone(), peer, accepted_us: now_us, rows, rank });
-        Ok(SlotGrant { id, conduct, is_operators, gone })
+        self.occupied
+            .insert(id, OccupiedSlot { activity: activity.clone(), peer, accepted_us: now_us, pools, rank });
+        Ok(SlotGrant { id, activity, is_reserved, evicted })
     }
 
-    /// A connection is over; it may have given way before.
-    pub(crate) fn leave(&mut self, id: u64) -> Option<(SocketAddr, Arc<Activity>)> {
-        let taken = self.taken.remove(&id)?;
-        for row in &taken.rows {
-            let order = self.rows.get_mut(row).expect("it stands there");
-            order.remove(&taken.rank);
+    /// Frees a slot. Returns `None` if its connection was already evicted.
+    pub(crate) fn release(&mut self, id: u64) -> Option<(SocketAddr, Arc<Activity>)> {
+        let occupied = self.occupied.remove(&id)?;
+        for pool in &occupied.pools {
+            let order = self.pools.get_mut(pool).expect("the slot is in each of its pools");
+            order.remove(&occupied.rank);
             if order.is_empty() {
-                self.rows.remove(row);
+                self.pools.remove(pool);
             }
         }
-        Some((taken.peer, taken.conduct))
+        Some((occupied.peer, occupied.activity))
     }
 
-    fn taken_of(&self, row: Row) -> usize {
-        self.rows.get(&row).map_or(0, BTreeSet::len)
+    fn pool_size(&self, pool: Pool) -> usize {
+        self.pools.get(&pool).map_or(0, BTreeSet::len)
     }
 
-    /// Takes the place of whoever gives way first, if somebody has to. Each caller is looked at once in
-    /// `silence_us`, however many newcomers there are.
-    fn make_room(&mut self, row: Row, silence_us: u64, now_us: u64) -> Option<(SocketAddr, Arc<Activity>)> {
+    /// Evicts the lowest-ranked connection in `pool`, unless all are active. Each caller is re-ranked at most
+    /// once per `idle_us`, regardless of the connection rate.
+    fn evict_one(&mut self, pool: Pool, idle_us: u64, now_us: u64) -> Option<(SocketAddr, Arc<Activity>)> {
         loop {
-            let rank @ (stage, since_us, id) = *self.rows.get(&row)?.first()?;
-            if stage == Stage::Caller && now_us.saturating_sub(since_us) < silence_us {
+            let rank @ (stage, since_us, id) = *self.pools.get(&pool)?.first()?;
+            if stage == Stage::Caller && now_us.saturating_sub(since_us) < idle_us {
                 return None;
             }
-            let taken = self.taken.get_mut(&id).expect("whoever stands in a row has a place");
-            let (stage, since_us) = taken.conduct.stage(taken.accepted_us, now_us);
+            let occupied = self.occupied.get_mut(&id).expect("every ranked connection holds a slot");
+            let (stage, since_us) = occupied.activity.stage(occupied.accepted_us, now_us);
             if (stage, since_us, id) == rank {
-                return self.leave(id);
+                return self.release(id);
             }
-            taken.rank = (stage, since_us, id);
-            for row in &taken.rows {
-                let order = self.rows.get_mut(row).expect("it stands there");
+            occupied.rank = (stage, since_us, id);
+            for pool in &occupied.pools {
+                let order = self.pools.get_mut(pool).expect("the slot is in each of its pools");
                 order.remove(&rank);
                 order.insert((stage, since_us, id));
             }
@@ -219,118 +221,113 @@ impl SlotTable {
 mod tests {
     use super::*;
 
-    const SILENCE: u64 = 1000;
+    const IDLE_US: u64 = 1000;
 
-    struct World {
-        places: SlotTable,
+    struct Fixture {
+        table: SlotTable,
         now_us: u64,
     }
 
-    impl World {
-        fn new(places: usize, per_address: usize) -> World {
-            let rules = SlotLimits {
-                places,
-                per_address,
-                for_operators: 2,
-                looks_at_requests: false,
-                silence_us: SILENCE,
-            };
-            World { places: SlotTable::new(rules), now_us: 1 }
+    impl Fixture {
+        fn new(capacity: usize, per_address: usize) -> Fixture {
+            let limits =
+                SlotLimits { capacity, per_address, reserved: 2, inspects_requests: false, idle_us: IDLE_US };
+            Fixture { table: SlotTable::new(limits), now_us: 1 }
         }
 
-        /// Whoever had to go is told by his port.
-        fn come(&mut self, peer: &str) -> (Result<SlotGrant, Reason>, Option<u16>) {
+        /// Connects `peer`. Returns the result and the port number of the evicted connection, if any.
+        fn connect(&mut self, peer: &str) -> (Result<SlotGrant, Reason>, Option<u16>) {
             self.now_us += 1;
-            let given = self.places.give(peer.parse().expect("an address"), self.now_us);
-            let gone = given.as_ref().ok().and_then(|given| Some(given.gone.as_ref()?.0.port()));
-            (given, gone)
+            let grant = self.table.acquire(peer.parse().expect("an address"), self.now_us);
+            let evicted = grant.as_ref().ok().and_then(|grant| Some(grant.evicted.as_ref()?.0.port()));
+            (grant, evicted)
         }
 
         #[track_caller]
-        fn given(&mut self, peer: &str) -> SlotGrant {
-            let (given, gone) = self.come(peer);
-            assert_eq!(gone, None, "{peer}");
-            given.unwrap_or_else(|reason| panic!("{peer}: {reason:?}"))
+        fn grant(&mut self, peer: &str) -> SlotGrant {
+            let (grant, evicted) = self.connect(peer);
+            assert_eq!(evicted, None, "{peer}");
+            grant.unwrap_or_else(|reason| panic!("{peer}: {reason:?}"))
         }
 
-        fn call(&self, given: &SlotGrant) {
-            given.conduct.called_us.store(self.now_us, Ordering::Relaxed);
+        fn call(&self, grant: &SlotGrant) {
+            grant.activity.last_call_us.store(self.now_us, Ordering::Relaxed);
         }
     }
 
     #[test]
-    fn whoever_did_least_gives_way_first() {
-        let mut world = World::new(4, 4);
+    fn least_active_connection_is_evicted_first() {
+        let mut fixture = Fixture::new(4, 4);
         let [caller, logged_in, _silent, later] =
-            ["10.0.0.1:1", "10.0.0.2:2", "10.0.0.3:3", "10.0.0.4:4"].map(|peer| world.given(peer));
-        world.call(&caller);
-        logged_in.conduct.has_logged_in.store(true, Ordering::Relaxed);
-        assert_eq!(world.come("10.0.0.5:5").1, Some(3), "the oldest of those that said nothing");
-        world.call(&later);
-        let (newest, gone) = world.come("10.0.0.6:6");
-        assert_eq!(gone, Some(5));
-        world.call(&newest.expect("a place"));
-        assert_eq!(world.come("10.0.0.7:7").1, Some(2), "it never called");
-        assert_eq!(world.places.count(), 4);
+            ["10.0.0.1:1", "10.0.0.2:2", "10.0.0.3:3", "10.0.0.4:4"].map(|peer| fixture.grant(peer));
+        fixture.call(&caller);
+        logged_in.activity.has_logged_in.store(true, Ordering::Relaxed);
+        assert_eq!(fixture.connect("10.0.0.5:5").1, Some(3), "the oldest silent connection is evicted");
+        fixture.call(&later);
+        let (newest, evicted) = fixture.connect("10.0.0.6:6");
+        assert_eq!(evicted, Some(5));
+        fixture.call(&newest.expect("a slot"));
+        assert_eq!(fixture.connect("10.0.0.7:7").1, Some(2), "the connection without calls is evicted");
+        assert_eq!(fixture.table.count(), 4);
     }
 
     #[test]
-    fn callers_keep_their_places_until_they_are_silent_for_long() {
-        let mut world = World::new(2, 2);
-        let callers = ["10.0.0.1:1", "10.0.0.2:2"].map(|peer| world.given(peer));
-        callers.iter().for_each(|caller| world.call(caller));
-        assert_eq!(world.come("10.0.0.3:3").0.err(), Some(Reason::Full));
-        world.now_us += SILENCE;
-        world.call(&callers[0]);
-        callers[1].conduct.under_way.store(1, Ordering::Relaxed);
+    fn callers_are_evicted_only_after_idle_threshold() {
+        let mut fixture = Fixture::new(2, 2);
+        let callers = ["10.0.0.1:1", "10.0.0.2:2"].map(|peer| fixture.grant(peer));
+        callers.iter().for_each(|caller| fixture.call(caller));
+        assert_eq!(fixture.connect("10.0.0.3:3").0.err(), Some(Reason::Full));
+        fixture.now_us += IDLE_US;
+        fixture.call(&callers[0]);
+        callers[1].activity.in_flight.store(1, Ordering::Relaxed);
         assert_eq!(
-            world.come("10.0.0.3:3").0.err(),
+            fixture.connect("10.0.0.3:3").0.err(),
             Some(Reason::Full),
-            "one calls, one waits for an answer"
+            "one caller is active and the other has a request in flight"
         );
-        callers[1].conduct.under_way.store(0, Ordering::Relaxed);
-        world.call(&callers[1]);
-        world.now_us += SILENCE;
-        assert_eq!(world.come("10.0.0.3:3").1, Some(1), "the other one got its answer later");
+        callers[1].activity.in_flight.store(0, Ordering::Relaxed);
+        fixture.call(&callers[1]);
+        fixture.now_us += IDLE_US;
+        assert_eq!(fixture.connect("10.0.0.3:3").1, Some(1), "the other caller was active more recently");
     }
 
     #[test]
-    fn one_address_takes_no_more_than_its_share() {
-        let mut world = World::new(10, 2);
-        let callers = ["10.0.0.1:1", "10.0.0.1:2"].map(|peer| world.given(peer));
-        assert_eq!(world.come("10.0.0.1:3").1, Some(1), "of its own");
-        world.call(&callers[1]);
-        let (third, gone) = world.come("[::ffff:10.0.0.1]:4");
-        assert_eq!(gone, Some(3), "the same address in another form");
-        world.call(&third.expect("a place"));
-        assert_eq!(world.come("10.0.0.1:5").0.err(), Some(Reason::Address));
-        world.given("10.0.0.2:6");
-        ["[2001:db8::1]:7", "[2001:db8::2]:8"].iter().for_each(|peer| drop(world.given(peer)));
-        assert_eq!(world.come("[2001:db8::3]:9").1, Some(7), "a /64 is one address");
-        ["127.0.0.1:10", "127.0.0.1:11", "127.0.0.1:12"].iter().for_each(|peer| drop(world.given(peer)));
+    fn per_address_limit_is_enforced() {
+        let mut fixture = Fixture::new(10, 2);
+        let callers = ["10.0.0.1:1", "10.0.0.1:2"].map(|peer| fixture.grant(peer));
+        assert_eq!(fixture.connect("10.0.0.1:3").1, Some(1), "a connection from the same address is evicted");
+        fixture.call(&callers[1]);
+        let (third, evicted) = fixture.connect("[::ffff:10.0.0.1]:4");
+        assert_eq!(evicted, Some(3), "the same address in another form");
+        fixture.call(&third.expect("a slot"));
+        assert_eq!(fixture.connect("10.0.0.1:5").0.err(), Some(Reason::Address));
+        fixture.grant("10.0.0.2:6");
+        ["[2001:db8::1]:7", "[2001:db8::2]:8"].iter().for_each(|peer| drop(fixture.grant(peer)));
+        assert_eq!(fixture.connect("[2001:db8::3]:9").1, Some(7), "a /64 is one address");
+        ["127.0.0.1:10", "127.0.0.1:11", "127.0.0.1:12"].iter().for_each(|peer| drop(fixture.grant(peer)));
     }
 
     #[test]
-    fn an_operator_always_gets_in() {
-        let mut world = World::new(1, 1);
-        let caller = world.given("10.0.0.1:1");
-        world.call(&caller);
-        let operators = ["127.0.0.1:2", "[::1]:3"].map(|peer| world.given(peer));
-        operators.iter().for_each(|operator| world.call(operator));
-        assert!(operators.iter().all(|operator| operator.is_operators) && !caller.is_operators);
-        assert_eq!(world.come("127.0.0.1:4").1, Some(2), "the one who was silent longest");
-        assert_eq!(world.come("10.0.0.2:5").0.err(), Some(Reason::Full));
-        world.places.rules.looks_at_requests = true;
-        assert_eq!(world.come("10.0.0.2:5").1, Some(4), "he sent nothing yet");
+    fn operator_always_gets_slot() {
+        let mut fixture = Fixture::new(1, 1);
+        let caller = fixture.grant("10.0.0.1:1");
+        fixture.call(&caller);
+        let operators = ["127.0.0.1:2", "[::1]:3"].map(|peer| fixture.grant(peer));
+        operators.iter().for_each(|operator| fixture.call(operator));
+        assert!(operators.iter().all(|operator| operator.is_reserved) && !caller.is_reserved);
+        assert_eq!(fixture.connect("127.0.0.1:4").1, Some(2), "the operator idle for longest is evicted");
+        assert_eq!(fixture.connect("10.0.0.2:5").0.err(), Some(Reason::Full));
+        fixture.table.limits.inspects_requests = true;
+        assert_eq!(fixture.connect("10.0.0.2:5").1, Some(4), "the connection without requests is evicted");
     }
 
     #[test]
-    fn a_place_is_free_again_when_its_connection_ends() {
-        let mut world = World::new(1, 1);
-        let caller = world.given("10.0.0.1:1");
-        world.call(&caller);
-        assert!(world.places.leave(caller.id).is_some() && world.places.leave(caller.id).is_none());
-        assert!(world.places.rows.is_empty() && world.places.count() == 0);
-        world.given("10.0.0.2:2");
+    fn slot_is_freed_on_disconnect() {
+        let mut fixture = Fixture::new(1, 1);
+        let caller = fixture.grant("10.0.0.1:1");
+        fixture.call(&caller);
+        assert!(fixture.table.release(caller.id).is_some() && fixture.table.release(caller.id).is_none());
+        assert!(fixture.table.pools.is_empty() && fixture.table.count() == 0);
+        fixture.grant("10.0.0.2:2");
     }
 }

@@ -1,5 +1,5 @@
-//! Committed entries that some executor has not applied yet. A follower keeps them few: it has to apply them
-//! all before it can take over.
+//! Tracks the size of the committed entries that at least one executor has not applied. A follower limits
+//! this backlog, because it must apply all of it before it can become leader.
 
 use std::sync::{
     Arc,
@@ -10,7 +10,7 @@ use tollgate_cluster::consensus::LogEvent;
 #[derive(Clone, Default)]
 pub(super) struct CommitBacklog(Arc<AtomicUsize>);
 
-/// Events that all executors share; they count until the last one has dropped them.
+/// Log events shared by all executors. They count toward the backlog until the last executor drops them.
 pub struct EventBatch {
     pub(super) events: Vec<LogEvent>,
     bytes: usize,

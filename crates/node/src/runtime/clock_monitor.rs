@@ -1,5 +1,5 @@
-//! Runs the node's [`ClockGuard`]: feeds it readings, stores it in the data directory so that a restart does
-//! not legitimize a jump, and reports its state to the cluster and to operators.
+//! Runs the node's [`ClockGuard`] and reports its state to the cluster and to operators. The guard is saved
+//! in the data directory, so that a clock jump is still detected after a restart.
 
 use super::{directory, replication::Replication};
 use parking_lot::Mutex;
@@ -38,8 +38,9 @@ impl ClockStatus {
         match (self.jump_seconds, self.transactions_ahead_seconds) {
             (0, 0) => None,
             (0, ahead) => Some(format!(
-                "the latest transaction is {ahead} s ahead of the clock, so time windows do not advance until \
-                 the clock catches up; correct the clock, or restore a backup from before it was wrong"
+                "the latest transaction is {ahead} s ahead of the clock, so time windows do not advance \
+                 until the clock catches up; correct the clock, or restore a backup from before it was \
+                 wrong"
             )),
             (jump, _) => Some(format!(
                 "the system clock jumped by {jump:+} s; the node ignores the jump and has suspended expiry. \
@@ -105,7 +106,7 @@ impl ClockMonitor {
         }
     }
 
-    /// Makes the system time the node time, and returns the step in seconds. Blocks on the disk.
+    /// Sets the node time to the system time, and returns the step in seconds. Blocks on disk I/O.
     pub fn accept(&self, data_us: i64) -> i64 {
         let step_seconds = seconds(self.observe(data_us).jump_us);
         tracing::warn!(step_seconds, "an operator accepted the system clock");

@@ -1,4 +1,4 @@
-//! The data directory: who owns it, what was fixed when it was made, and whether it is a member's copy.
+//! The data directory: creation, locking, identity files, and detection of stale copies of a cluster member.
 
 use anyhow::{Context, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
@@ -16,11 +16,11 @@ use tollgate_registry::Registry;
 use tollgate_schema::{catalog::Catalog, ddl};
 use tollgate_sys::clock;
 
-/// Written once, when the directory is made.
+/// The contents of `identity.toml`, written when the database is created.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Identity {
-    /// Of this directory's layout.
+    /// Version of the directory layout.
     version: u32,
     partitions: u16,
     cluster_start_ms: i64,
@@ -29,21 +29,21 @@ struct Identity {
     epoch: u64,
 }
 
-/// Keeps files readable by earlier versions until an epoch is started.
+/// Omits a zero epoch, so that older versions can read the file until an epoch is started.
 fn is_zero(epoch: &u64) -> bool {
     *epoch == 0
 }
 
-/// Written once, when the node founds a cluster or joins one. No backup has it: what is restored is a node
-/// alone.
+/// The contents of `cluster.toml`, written once when the node initializes or joins a cluster. Backups omit
+/// it, so a restored node is standalone.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MemberIdentity {
-    /// Random, and never 0.
+    /// The cluster ID, which is random and nonzero.
     pub cluster: u64,
     pub member: u64,
     pub name: String,
-    /// Of the cluster that it joined.
+    /// The creation time of the joined cluster's database. `None` on the node that initialized the cluster.
     pub cluster_start_ms: Option<i64>,
     /// The cluster epoch; 0 for a cluster that was initialized without data.
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -53,37 +53,40 @@ pub struct MemberIdentity {
 const MEMBER_IDENTITY: &str = "cluster.toml";
 
 impl MemberIdentity {
-    /// `None`: the directory belongs to no cluster.
+    /// Reads the identity. Returns `None` if the directory is not part of a cluster.
     pub fn read(directory: &Path) -> Result<Option<MemberIdentity>> {
         let path = directory.join(MEMBER_IDENTITY);
         let read = || anyhow::Ok(toml::from_str(&fs::read_to_string(&path)?)?);
         path.try_exists()?.then(read).transpose().with_context(|| path.display().to_string())
     }
 
-    /// Makes the directory if there is none. Fails if it has an identity, even one that came meanwhile.
+    /// Writes the identity, creating the directory if necessary.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an identity already exists, even if it was written concurrently.
     pub fn write(&self, directory: &Path) -> Result<()> {
         if !is_database(directory) {
             create(directory)?;
         }
-        let (draft, path) =
+        let (temporary, path) =
             (directory.join(format!("member-{}", self.member)), directory.join(MEMBER_IDENTITY));
-        write(directory, &draft, &toml::to_string(self)?)?;
-        let linked = fs::hard_link(&draft, &path);
-        fs::remove_file(&draft)?;
+        write(directory, &temporary, &toml::to_string(self)?)?;
+        let linked = fs::hard_link(&temporary, &path);
+        fs::remove_file(&temporary)?;
         linked.and_then(|()| File::open(directory)?.sync_all()).with_context(|| path.display().to_string())
     }
 }
 
 /// Marks a directory that `tollgate restore` created.
 pub const RESTORED: &str = "restored";
-pub(crate) const AWAITS_INIT: &str = "this data directory was restored from a backup and does not serve in a \
-    cluster until you run `tollgate cluster init`. Run it on exactly one node, and start the others with empty \
-    data directories";
+pub(crate) const AWAITS_INIT: &str = "this data directory was restored from a backup and does not serve in a cluster until you run \
+     `tollgate cluster init`. Run it on exactly one node, and start the others with empty data directories";
 
-/// Returns whether this is a restored cluster node that no operator has chosen yet.
+/// Returns whether this is a restored cluster node on which `tollgate cluster init` has not been run.
 pub(crate) fn awaits_init(config: &Config) -> bool {
     let has = |name| config.data_dir.join(name).exists();
-    config.cluster.is_on() && has(RESTORED) && !has(MEMBER_IDENTITY)
+    config.cluster.is_enabled() && has(RESTORED) && !has(MEMBER_IDENTITY)
 }
 
 /// Marks a database that runs without compiled schemas. The data records this too, but
@@ -113,7 +116,7 @@ const SUPERSEDED: &str = "superseded";
 
 /// Durably prevents a server from starting on the directory.
 pub(crate) fn mark_superseded(directory: &Path, epoch: u64) -> Result<()> {
-    // The name alone is enough, so a full disk that rejects the content does not defeat it.
+    // Only the file's existence matters, so ignore write errors such as a full disk.
     let mut file = File::create(directory.join(SUPERSEDED))?;
     let _ = write!(file, "{epoch}").and_then(|()| file.sync_all());
     Ok(File::open(directory)?.sync_all()?)
@@ -121,9 +124,10 @@ pub(crate) fn mark_superseded(directory: &Path, epoch: u64) -> Result<()> {
 
 pub(crate) fn superseded_error(directory: &Path, epoch: &str) -> anyhow::Error {
     anyhow::anyhow!(
-        "this node's cluster was superseded by cluster epoch {epoch}, which `tollgate cluster init` started on a \
-         copy of its data. Move {} aside, because it may hold decisions that the new cluster lacks, and start \
-         the node with an empty data directory (docs/operations/cluster.md, \"Disaster recovery\")",
+        "this node's cluster was superseded by cluster epoch {epoch}, which `tollgate cluster init` \
+         started on a copy of its data. Move {} aside, because it may hold decisions that the new cluster \
+         lacks, and start the node with an empty data directory (docs/operations/cluster.md, \"Disaster \
+         recovery\")",
         directory.display()
     )
 }
@@ -140,55 +144,56 @@ pub fn identity_for_backup(directory: &Path) -> Result<String> {
     Ok(toml::to_string(&Identity { epoch, ..identity })?)
 }
 
-/// A file that says when it was made. A copy of it is made at another time, and still says the old one.
-const BIRTH: &str = "birth";
+/// A file that contains its own creation time. In a copy, the content no longer matches the creation time.
+const COPY_MARKER: &str = "birth";
 
-/// Refuses a copy of a member's directory. It has forgotten the votes and the entries that the original has
-/// promised since, and with one other node it is a majority that drops acknowledged decisions.
-fn refuse_copy(directory: &Path) -> Result<()> {
-    let path = directory.join(BIRTH);
+/// Rejects a copy of a member's directory. A copy lacks the votes and entries that the original acknowledged
+/// later, so it could help form a quorum that loses acknowledged decisions.
+fn ensure_not_copy(directory: &Path) -> Result<()> {
+    let path = directory.join(COPY_MARKER);
     let is_original = || {
-        let (said, birth) = (fs::read(&path)?, birth_of(&File::open(&path)?)?);
-        // A system may tell the time of birth at one start and not at another.
-        io::Result::Ok(said == birth || said.is_empty() || birth.is_empty())
+        let (recorded, actual) = (fs::read(&path)?, creation_time(&File::open(&path)?)?);
+        // The OS may report creation times at one startup and not at another.
+        io::Result::Ok(recorded == actual || recorded.is_empty() || actual.is_empty())
     };
     ensure!(
         !path.exists() || is_original().with_context(|| path.display().to_string())?,
-        "{} is a copy of a member's directory, and lacks what that member has acknowledged since. If it was moved \
-         here whole after the node had stopped, and the original never runs again, remove {}. Else, if a majority \
-         runs without this node, empty the directory: the node joins anew and gets all data",
+        "{} is a copy of a member's directory and lacks the writes that the member acknowledged later. If \
+         it was moved intact after the node stopped, and the original will never run again, remove {}. \
+         Otherwise, if a quorum is running without this node, empty the directory so that the node \
+         rejoins and fetches all data",
         directory.display(),
         path.display()
     );
-    renew_birth(directory)
+    refresh_copy_marker(directory)
 }
 
-/// Makes that file anew. Whoever brings back an older copy then has to bring back that file, too, though he
-/// may leave alone what has not changed.
-pub(crate) fn renew_birth(directory: &Path) -> Result<()> {
-    let (draft, path) = (directory.join(BIRTH).with_extension("tmp"), directory.join(BIRTH));
+/// Recreates the copy marker. This ensures that restoring an older copy replaces the marker, even with a tool
+/// that skips unchanged files.
+pub(crate) fn refresh_copy_marker(directory: &Path) -> Result<()> {
+    let (temporary, path) = (directory.join(COPY_MARKER).with_extension("tmp"), directory.join(COPY_MARKER));
     let renew = || {
-        let mut file = File::create(&draft)?;
-        file.write_all(&birth_of(&file)?)?;
+        let mut file = File::create(&temporary)?;
+        file.write_all(&creation_time(&file)?)?;
         file.sync_all()?;
-        // If a crash loses the new name, the file before is as true as it was.
-        fs::rename(&draft, &path)
+        // No directory sync is needed: if a crash undoes the rename, the previous marker is still valid.
+        fs::rename(&temporary, &path)
     };
     renew().with_context(|| path.display().to_string())
 }
 
-/// Empty where the file system keeps no such time.
-fn birth_of(file: &File) -> io::Result<Vec<u8>> {
+/// Returns the file's creation time as text, or nothing if the file system does not record it.
+fn creation_time(file: &File) -> io::Result<Vec<u8>> {
     let since_1970 = file.metadata()?.created().ok().and_then(|made| made.duration_since(UNIX_EPOCH).ok());
     Ok(since_1970.map_or_else(Vec::new, |time| format!("{}\n", time.as_nanos()).into_bytes()))
 }
 
-/// In layout 1 each partition had a raft group of its own.
+/// The current layout version. In version 1, each partition had its own Raft group.
 const VERSION: u32 = 2;
 const IDENTITY: &str = "identity.toml";
 const TOKEN_KEY_FINGERPRINT: &str = "token-key-fingerprint";
 
-/// An open data directory; no other process has it open.
+/// An open, exclusively locked data directory.
 pub struct DataDirectory {
     path: PathBuf,
     is_new: bool,
@@ -198,29 +203,30 @@ pub struct DataDirectory {
     _lock: File,
 }
 
-/// Says that a directory was made and never served: the first start makes the rest. Without it an empty
-/// directory is the place of a disk that is not mounted, or of files that are lost.
+/// Marks a directory that is waiting for its first start. An empty directory without this marker may be an
+/// unmounted disk or the result of data loss.
 const NEW: &str = "new";
 const NEW_TEXT: &str =
-    "This directory was made for a new database. The first start of a server removes this file.\n";
+    "This directory was created for a new database. The server removes this file on its first start.\n";
 
-/// Makes a directory for a new database, or marks an empty one as such.
+/// Creates a directory for a new database, or marks an existing empty one.
 ///
 /// # Errors
-/// If anything is in it already.
+///
+/// Fails if the directory is not empty or cannot be written.
 pub fn create(path: &Path) -> Result<()> {
-    ensure!(is_unused(path)?, "{} is not empty and is left as it is", path.display());
+    ensure!(is_unused(path)?, "{} is not empty; nothing was changed", path.display());
     let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
-    made.with_context(|| format!("{} could not be made", path.display()))?;
+    made.with_context(|| format!("cannot create {}", path.display()))?;
     write(path, &path.join(NEW), NEW_TEXT).with_context(|| format!("{}", path.display()))
 }
 
-/// Whether a database was made there, if only for later.
+/// Returns whether `path` holds a database, including one that has never been started.
 pub fn is_database(path: &Path) -> bool {
     [IDENTITY, NEW].iter().any(|name| path.join(name).exists())
 }
 
-/// Whether nothing is there, but for what a file system and a refused or killed start leave.
+/// Returns whether `path` is missing or empty, ignoring `lost+found` and leftovers from a failed start.
 fn is_unused(path: &Path) -> Result<bool> {
     let entries = match fs::read_dir(path) {
         Ok(entries) => entries,
@@ -237,12 +243,13 @@ fn is_unused(path: &Path) -> Result<bool> {
 }
 
 impl DataDirectory {
-    /// Remembers the first token key by its fingerprint. With another key every card would be a new one, and
-    /// a node that takes over would find none on any list.
+    /// Records the fingerprint of the first token key and verifies it on later starts. A different key would
+    /// produce different tokens, so no card would match its history or any list.
     ///
     /// # Errors
-    /// If the directory had a key before, and this is another one or none.
-    pub fn hold_to_token_key(&self, fingerprint: Option<&str>) -> Result<()> {
+    ///
+    /// Fails if a fingerprint is recorded and `fingerprint` differs from it or is `None`.
+    pub fn pin_token_key(&self, fingerprint: Option<&str>) -> Result<()> {
         let path = self.path.join(TOKEN_KEY_FINGERPRINT);
         let name = || path.display().to_string();
         if !path.try_exists().with_context(name)? {
@@ -250,29 +257,35 @@ impl DataDirectory {
         }
         ensure!(
             Some(fs::read_to_string(&path).with_context(name)?.trim()) == fingerprint,
-            "token_key_file does not name the key that this data directory was used with: name that one again. \
-             Only if no token of it matters any more, remove {}",
+            "token_key_file does not match the key that this data directory was used with; restore the \
+             original key, or remove {} if the existing tokens are no longer needed",
             path.display()
         );
         Ok(())
     }
 
-    /// Opens the directory. A new one is made only if the configuration asks for it.
+    /// Opens and locks the directory. Creates it only if `create_data_dir` is set.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory is missing, in use, incomplete, or inconsistent with the configuration.
     pub fn open(config: &Config) -> Result<DataDirectory> {
         let path = config.data_dir.clone();
         if is_unused(&path)? {
             ensure!(
                 config.create_data_dir,
-                "there is no database in {0}. If its disk is not mounted, mount it. For a new database, `tollgate init` \
-                 makes the directory, or start once with --create",
+                "there is no database in {0}. Check that its disk is mounted. To create a new database, \
+                 run `tollgate init` or start once with --create",
                 path.display()
             );
             create(&path)?;
-            tracing::info!("a new database is made in {}", path.display());
+            tracing::info!("created a new database in {}", path.display());
         }
-        // What it holds is for its owner, whoever made it.
+        // Restrict access to the owner, even if another tool created the directory.
         let private = fs::set_permissions(&path, fs::Permissions::from_mode(0o700));
-        private.with_context(|| format!("{} is not this user's own", path.display()))?;
+        private.with_context(|| {
+            format!("cannot set the permissions of {}; check that the current user owns it", path.display())
+        })?;
         let lock = lock(&path)?;
         let is_new = path.join(NEW).exists() && !has_log(&path);
         let member = MemberIdentity::read(&path)?;
@@ -284,26 +297,27 @@ impl DataDirectory {
         let Identity { version, partitions, cluster_start_ms, .. } = read_identity(&path)?;
         ensure!(
             (1..=VERSION).contains(&version),
-            "{}: layout version {version}, this binary knows {VERSION}",
+            "{}: unsupported layout version {version}; this binary supports up to {VERSION}",
             path.display()
         );
         ensure!(
             partitions == config.partitions,
-            "{} was made with {partitions} partitions, the configuration says {}: the number is fixed when the \
-             directory is made",
+            "{} was created with {partitions} partitions, but the configuration specifies {}; the \
+             partition count cannot be changed",
             path.display(),
             config.partitions
         );
         ensure!(
             is_new || has_log(&path),
-            "{0} has an identity.toml and no log: if log/ is on a disk of its own, mount it; if it is lost, restore a \
-             backup (`tollgate restore`, docs/operations/backup.md); if this database never served, remove {0} and make it again",
+            "{0} has an identity.toml but no log. If log/ is on a separate disk, mount it. If it is lost, \
+             restore a backup with `tollgate restore` (see docs/operations/backup.md). If this database \
+             was never used, remove {0} and create it again",
             path.display()
         );
         Ok(DataDirectory { path, is_new, cluster_start_ms, member, _lock: lock })
     }
 
-    /// What its log and its snapshots name.
+    /// Returns the database ID that is recorded in the WAL and in snapshots.
     pub fn database(&self) -> DatabaseId {
         DatabaseId(crc32c::crc32c(&self.cluster_start_ms.to_le_bytes()).max(1))
     }
@@ -313,13 +327,13 @@ impl DataDirectory {
         record_compiled_schemas(&self.path, !registry.lacks_compiled_schemas())
     }
 
-    /// Whether it never served.
+    /// Returns whether this is the database's first start.
     pub fn is_new(&self) -> bool {
         self.is_new
     }
 
-    /// The log has begun: from now on it must be there, and it is of this layout.
-    pub fn log_has_begun(&self) -> Result<()> {
+    /// Records that the WAL exists and uses the current layout. From now on, a missing WAL is an error.
+    pub fn mark_log_started(&self) -> Result<()> {
         let Identity { version, partitions, cluster_start_ms, .. } = read_identity(&self.path)?;
         if version < VERSION {
             write_identity(&self.path, partitions, cluster_start_ms)?;
@@ -339,7 +353,8 @@ impl DataDirectory {
         self.path.join("snapshots")
     }
 
-    /// The schema that the first versions kept beside data that did not carry its own.
+    /// Returns the schema from `schema.sql`, which early versions used before the data contained its own
+    /// schema.
     pub fn legacy_schema(&self) -> Option<Arc<Catalog>> {
         legacy_schema(&self.path)
     }
@@ -350,7 +365,7 @@ pub fn legacy_schema(data_dir: &Path) -> Option<Arc<Catalog>> {
     ddl::parse(&fs::read_to_string(data_dir.join("schema.sql")).ok()?).ok().map(Arc::new)
 }
 
-/// Under another name first, so that a crash leaves either none or all of it.
+/// Writes a file atomically and durably, by renaming a temporary file.
 pub(crate) fn write(directory: &Path, path: &Path, text: &str) -> Result<()> {
     let temporary = path.with_extension("tmp");
     let mut file = File::create(&temporary)?;
@@ -368,7 +383,7 @@ fn lock(directory: &Path) -> Result<File> {
         Err(TryLockError::WouldBlock) => {
             bail!("{} is in use by another server: stop it, or choose another data_dir", directory.display())
         }
-        Err(TryLockError::Error(error)) => Err(error).context("the data directory's lock"),
+        Err(TryLockError::Error(error)) => Err(error).context("cannot lock the data directory"),
     }
 }
 
@@ -378,7 +393,8 @@ fn read_identity(directory: &Path) -> Result<Identity> {
         Ok(text) => toml::from_str(&text).with_context(|| format!("{}", path.display())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             bail!(
-                "{} has files and no {IDENTITY}: it is no data directory, or a backup has to be restored (docs/operations/backup.md)",
+                "{} is not empty but has no {IDENTITY}; check data_dir, or restore a backup (see \
+                 docs/operations/backup.md)",
                 directory.display()
             )
         }
@@ -386,17 +402,18 @@ fn read_identity(directory: &Path) -> Result<Identity> {
     }
 }
 
-/// How many partitions the database in a directory has.
+/// Returns the partition count of the database in `directory`.
 pub fn partitions(directory: &Path) -> Result<u16> {
     Ok(read_identity(directory)?.partitions)
 }
 
-/// Whether a server ever ran on that directory.
+/// Returns whether a server has ever run on `directory`.
 pub(crate) fn has_served(directory: &Path) -> bool {
     has_log(directory) || directory.join(IDENTITY).exists() && !directory.join(NEW).exists()
 }
 
-/// A member's directory is used by that member only: two nodes with one vote could elect two leaders.
+/// Checks that a member's directory is used only by that member. Two nodes sharing one vote could elect two
+/// leaders.
 fn check_member(config: &Config, member: Option<&MemberIdentity>, is_new: bool) -> Result<()> {
     let (path, name) = (config.data_dir.display(), &config.cluster.name);
     let superseded = config.data_dir.join(SUPERSEDED);
@@ -405,20 +422,22 @@ fn check_member(config: &Config, member: Option<&MemberIdentity>, is_new: bool) 
     }
     ensure!(!awaits_init(config), AWAITS_INIT);
     match member {
-        Some(member) if !config.cluster.is_on() => bail!(
-            "{path} is that of the node {:?} of a cluster, and the configuration has no [cluster]: put that back. A \
-             node alone is made from a backup (docs/operations/cluster.md)",
+        Some(member) if !config.cluster.is_enabled() => bail!(
+            "{path} belongs to cluster node {:?}, but the configuration has no [cluster] section. Add the \
+             section back, or restore a backup to create a standalone node (see \
+             docs/operations/cluster.md)",
             member.name
         ),
         Some(member) if member.name != *name => bail!(
-            "{path} is that of the node {:?} of a cluster, and cluster.name is {name:?}. A new node begins with an \
-             empty directory; a node alone is made from a backup (docs/operations/cluster.md)",
+            "{path} belongs to cluster node {:?}, but cluster.name is {name:?}. Use an empty directory \
+             for a new node, or restore a backup to create a standalone node (see \
+             docs/operations/cluster.md)",
             member.name
         ),
-        None if is_new && config.cluster.is_on() => {
-            bail!("{path} has neither founded a cluster (`tollgate cluster init`) nor joined one")
+        None if is_new && config.cluster.is_enabled() => {
+            bail!("{path} is not part of a cluster; run `tollgate cluster init` or join an existing cluster")
         }
-        Some(_) => refuse_copy(&config.data_dir),
+        Some(_) => ensure_not_copy(&config.data_dir),
         None => Ok(()),
     }
 }
@@ -428,7 +447,7 @@ fn write_identity(directory: &Path, partitions: u16, cluster_start_ms: i64) -> R
     write(directory, &directory.join(IDENTITY), &toml::to_string(&identity)?)
 }
 
-/// Whether the log has a segment. A database that ever served has one.
+/// Returns whether the WAL has a segment, which is true of every database that has ever been served.
 fn has_log(directory: &Path) -> bool {
     let names =
         fs::read_dir(directory.join("log")).into_iter().flatten().flatten().map(|entry| entry.file_name());
@@ -444,70 +463,70 @@ mod tests {
         Config { data_dir: directory.join("data"), create_data_dir: true, ..Config::default() }
     }
 
-    /// As the log does when the first leader is there.
+    /// Simulates the creation of the WAL after the first election.
     fn begin_log(directory: &DataDirectory) {
         fs::create_dir_all(directory.log()).expect("a directory");
         fs::write(directory.log().join("0000000000000001.log"), "records").expect("a segment");
-        directory.log_has_begun().expect("it is noted");
+        directory.mark_log_started().expect("the log is marked as started");
     }
 
-    fn refusal(config: &Config) -> String {
-        DataDirectory::open(config).err().expect("it is refused").to_string()
+    fn open_error(config: &Config) -> String {
+        DataDirectory::open(config).err().expect("open should fail").to_string()
     }
 
     #[test]
-    fn one_server_a_directory_and_a_fixed_number_of_partitions() {
+    fn directory_is_exclusive_and_partition_count_is_fixed() {
         let temporary = tempfile::tempdir().expect("a directory");
         let config = config(temporary.path());
-        let first = DataDirectory::open(&config).expect("made");
+        let first = DataDirectory::open(&config).expect("created");
         begin_log(&first);
-        let error = refusal(&config);
+        let error = open_error(&config);
         assert!(error.contains("in use by another server"), "{error}");
         let start = first.cluster_start_ms;
         drop(first);
-        let again = DataDirectory::open(&config).expect("again");
+        let again = DataDirectory::open(&config).expect("reopened");
         assert_eq!((again.cluster_start_ms, again.is_new()), (start, false));
         drop(again);
-        let error = refusal(&Config { partitions: 7, ..config });
-        assert!(error.contains("made with 4 partitions, the configuration says 7"), "{error}");
+        let error = open_error(&Config { partitions: 7, ..config });
+        assert!(error.contains("created with 4 partitions, but the configuration specifies 7"), "{error}");
     }
 
-    /// The number of partitions may still be changed then.
+    /// The partition count can be changed until the database has been served.
     #[test]
-    fn a_directory_that_never_served_is_still_new() {
+    fn unserved_directory_is_still_new() {
         let temporary = tempfile::tempdir().expect("a directory");
         let config = Config { create_data_dir: false, ..config(temporary.path()) };
         fs::create_dir(&config.data_dir).expect("a directory");
-        fs::write(config.data_dir.join(NEW).with_extension("tmp"), "").expect("what a kill leaves");
-        create(&config.data_dir).expect("made");
-        assert!(create(&config.data_dir).is_err(), "only once");
+        fs::write(config.data_dir.join(NEW).with_extension("tmp"), "").expect("a leftover temporary file");
+        create(&config.data_dir).expect("created");
+        assert!(create(&config.data_dir).is_err(), "creating it twice should fail");
         assert!(DataDirectory::open(&config).expect("opened").is_new());
         assert!(DataDirectory::open(&Config { partitions: 7, ..config }).expect("opened").is_new());
     }
 
-    /// It would look like a database that has lost everything.
+    /// Treating the mount point as a new database would look like total data loss.
     #[test]
-    fn a_disk_that_is_not_mounted_is_no_new_database() {
+    fn unmounted_disk_is_not_treated_as_new_database() {
         let temporary = tempfile::tempdir().expect("a directory");
         let made = config(temporary.path());
         let usual = Config { create_data_dir: false, ..made.clone() };
-        assert!(refusal(&usual).contains("there is no database in"), "nothing is there");
-        fs::create_dir(&usual.data_dir).expect("the place of a disk");
-        assert!(refusal(&usual).contains("there is no database in"), "an empty directory is there");
-        begin_log(&DataDirectory::open(&made).expect("made"));
-        fs::remove_file(usual.data_dir.join("log/0000000000000001.log")).expect("it is there");
-        assert!(refusal(&made).contains("and no log"), "log/ is empty, whoever asks");
-        fs::remove_file(usual.data_dir.join(IDENTITY)).expect("it is there");
-        assert!(refusal(&made).contains("no identity.toml"));
+        assert!(open_error(&usual).contains("there is no database in"), "missing directory");
+        fs::create_dir(&usual.data_dir).expect("a mount point");
+        assert!(open_error(&usual).contains("there is no database in"), "empty directory");
+        begin_log(&DataDirectory::open(&made).expect("created"));
+        fs::remove_file(usual.data_dir.join("log/0000000000000001.log")).expect("the segment exists");
+        assert!(open_error(&made).contains("but no log"), "an empty log/ is rejected even with --create");
+        fs::remove_file(usual.data_dir.join(IDENTITY)).expect("the identity file exists");
+        assert!(open_error(&made).contains("no identity.toml"));
     }
 
     #[test]
-    fn the_directory_is_for_its_owner_only() {
+    fn directory_is_accessible_only_to_owner() {
         let temporary = tempfile::tempdir().expect("a directory");
         let config = config(temporary.path());
-        fs::create_dir(&config.data_dir).expect("a directory for everybody");
-        let directory = DataDirectory::open(&config).expect("made");
-        let mode = fs::metadata(&directory.path).expect("it is there").permissions().mode();
+        fs::create_dir(&config.data_dir).expect("a directory with default permissions");
+        let directory = DataDirectory::open(&config).expect("created");
+        let mode = fs::metadata(&directory.path).expect("the directory exists").permissions().mode();
         assert_eq!(mode & 0o777, 0o700);
     }
 }

@@ -1,13 +1,16 @@
-//! An executor: what owns some of the partitions. In a round it takes the log's news and the batches in
-//! its mailbox, runs them on its [`Engine`], proposes what they changed to the log and sends what is
-//! committed to the front ends. Never blocks on disk or socket.
+//! The executor, which owns a subset of the partitions.
 //!
-//! Runs on: whatever thread holds it.
+//! In each step it takes log notifications and call batches from its mailbox, runs them on its [`Engine`],
+//! proposes the changes to the log, and sends committed replies to the front ends. It runs on whichever
+//! thread holds its mailbox lock, and never blocks on disk or network I/O.
+//!
+//! A long-running call borrows its partitions and runs on a separate thread. Inputs for those partitions are
+//! postponed until it returns them.
 
 use super::{
     backlog::EventBatch,
     executors::Executors,
-    mailbox::{Done, Mailbox, RunOn, Worker},
+    mailbox::{Mailbox, RunOn, StepOutcome, Worker},
     status_board::StatusBoard,
     stream_slice::SliceRequest,
     thread::spawn,
@@ -35,68 +38,67 @@ use tollgate_engine::{
 use tollgate_storage::SliceCursor;
 use tollgate_sys::clock;
 
-/// What an executor is asked: a closed list.
+/// A request to an executor.
 pub enum Input {
     Calls(Batch),
-    /// Committed rows of a stream of one partition of this executor's.
+    /// Reads committed stream rows from one partition.
     Slice(SliceRequest),
-    /// Freeze every partition of the node at one moment; each view is published once it is committed. Only
-    /// the first executor is asked.
+    /// Takes a consistent read snapshot of all partitions and publishes each part once it is committed. Only
+    /// executor 0 accepts this request.
     FreezeAll(Publish),
-    /// Freeze one partition of this executor's; the view is published once it is committed.
+    /// Takes a read snapshot of one partition and publishes it once it is committed.
     Freeze {
         partition: PartitionId,
         freshness: Freshness,
         publish: Publish,
     },
-    /// The same for the next slice of a walk over a history.
+    /// Like `Freeze`, but for the next slice of a history table scan.
     FreezeSlice {
         partition: PartitionId,
-        place: SliceCursor,
+        cursor: SliceCursor,
         publish: PublishSlice,
     },
-    /// Publish what operators are shown now, memory too, and say so.
-    PublishFacts {
+    /// Publishes statistics immediately, including memory usage, and then signals `done`.
+    PublishStats {
         done: Sender<()>,
     },
-    /// Put a block without effects into the partition's log, so that what comes next has a position of its
-    /// own.
+    /// Appends an empty block to the partition's log, to advance its log position.
     Advance {
         partition: PartitionId,
     },
-    /// Have all nodes compare their copies of the partition.
+    /// Makes all nodes compare their replicas of the partition.
     Compare {
         partition: PartitionId,
     },
-    /// Keep so many replies for idempotency keys in the partition.
-    KeepSessions {
+    /// Sets the number of replies that the partition retains for idempotency keys.
+    SetSessionLimit {
         partition: PartitionId,
         rows: u64,
     },
-    /// Let this look at the engine, once all that came before is taken, and the partition, if it names one,
-    /// is back from a long call.
-    Look {
+    /// Runs a callback on the engine after all earlier inputs. If `partition` is lent to a long call, waits
+    /// for its return.
+    Inspect {
         partition: Option<PartitionId>,
-        look: Box<dyn FnOnce(&Engine) + Send>,
+        inspect: Box<dyn FnOnce(&Engine) + Send>,
     },
-    /// A long call is over: its partitions, with what it counted.
-    Returned(Box<Engine>),
-    /// Partitions of this executor's that were away for a call over all.
-    Home(Vec<Partition>),
+    /// Returns the partitions and counters of a finished long call.
+    LongCallFinished(Box<Engine>),
+    /// Returns partitions that this executor lent to a long multi-partition call.
+    ReturnPartitions(Vec<Partition>),
     Stop,
 }
 
 impl Input {
-    /// The one partition that it needs here.
+    /// Returns the single partition that must be present to handle this input, if any.
     fn partition(&self) -> Option<PartitionId> {
         match self {
-            Input::Slice(request) => Some(request.wanted.partition),
+            Input::Slice(request) => Some(request.range.partition),
             Input::Freeze { partition, .. }
             | Input::FreezeSlice { partition, .. }
-            | Input::KeepSessions { partition, .. }
+            | Input::SetSessionLimit { partition, .. }
             | Input::Advance { partition }
             | Input::Compare { partition } => Some(*partition),
-            Input::Look { partition, .. } => *partition,
+            Input::Inspect { partition, .. } => *partition,
             _ => None,
         }
     }
@@ -109,57 +111,57 @@ pub enum LogNotification {
     Snapshot(PartitionId, Box<PartitionState>),
 }
 
-/// Where an executor's inputs and the log's news wait.
+/// The queue of an executor's inputs and log notifications.
 pub type ExecutorMailbox = Mailbox<Executor>;
 
-/// What the executors of a node share.
+/// State shared by all executors of a node.
 pub struct ExecutorContext {
     pub executors: Executors,
     pub board: Arc<StatusBoard>,
-    /// How far each stream reaches.
+    /// The end offset of each stream.
     pub high_watermarks: Arc<HighWatermarks>,
-    /// Looks after calls that take long.
+    /// Monitors long-running calls.
     pub watchdog: Arc<Watchdog>,
     pub short_procedures: Arc<ShortProcedures>,
-    /// What expiry goes by.
+    /// The retention used for row expiry.
     pub retention: Arc<RwLock<Retention>>,
-    /// Another node may lead.
+    /// Whether the node is part of a cluster, and so may be a follower.
     pub is_in_cluster: bool,
-    /// No long call of a single partition begins, so that all partitions come to be home at once. The first
-    /// executor says so.
-    pub holds_long_calls: AtomicBool,
+    /// Set by executor 0 to defer new single-partition long calls, so that a multi-partition call can acquire
+    /// all partitions.
+    pub defers_long_calls: AtomicBool,
 }
 
-/// One executor: the engine of its partitions, and the channels by which its results leave.
+/// An engine with its partitions, and its connection to the replicated log.
 pub struct Executor {
     number: usize,
     engine: Engine,
     log: Box<dyn ReplicatedLog + Send>,
-    /// The other executors' mailboxes, for the first one.
+    /// The mailboxes of the other executors. Empty except on executor 0.
     others: Vec<Arc<ExecutorMailbox>>,
     context: Arc<ExecutorContext>,
-    /// Batches that were taken and are about to run together.
-    gathered: Vec<Batch>,
-    /// How many of them came from the mailbox, which has room for others then.
-    taken: usize,
-    /// What needs partitions that are away.
+    /// Batches collected to run together.
+    pending_batches: Vec<Batch>,
+    /// Number of pending batches that came from the mailbox, each of which holds a queue permit.
+    permits_to_release: usize,
+    /// Inputs waiting for partitions that are lent to a long call.
     postponed: Vec<Input>,
-    /// Some may be back.
-    looks_again: bool,
+    /// Whether the next step should retry `postponed`.
+    retry_postponed: bool,
     ticks: u64,
-    /// For how many of them something has waited for all partitions.
+    /// Number of ticks for which multi-partition work has been waiting.
     waited_ticks: u64,
-    /// For how many of them the log has not grown and nothing has waited.
+    /// Number of consecutive ticks without log growth or waiting work.
     quiet_ticks: u64,
     stopping: bool,
 }
 
-/// Memory is measured this often: it walks the tables.
+/// Ticks between memory measurements, which have to visit every table.
 const MEMORY_TICKS: u64 = 20;
 
 impl Worker for Executor {
     type Input = Input;
-    type Answer = LogNotification;
+    type Notification = LogNotification;
 
     fn weight(input: &Input) -> usize {
         match input {
@@ -168,45 +170,49 @@ impl Worker for Executor {
         }
     }
 
-    fn step(&mut self, mailbox: &ExecutorMailbox) -> Result<Done, FatalError> {
-        self.take_news(mailbox)?;
-        if std::mem::take(&mut self.looks_again) {
-            self.take_postponed(mailbox)?;
+    fn step(&mut self, mailbox: &ExecutorMailbox) -> Result<StepOutcome, FatalError> {
+        self.handle_notifications(mailbox)?;
+        if std::mem::take(&mut self.retry_postponed) {
+            self.handle_postponed(mailbox)?;
         }
         for _ in 0..limits::INPUTS_PER_LOOP_MAX {
-            if self.gathered_calls() >= limits::CALLS_PER_LOOP_MAX {
+            if self.pending_calls() >= limits::CALLS_PER_LOOP_MAX {
                 break;
             }
             match mailbox.take() {
                 Some(input) => {
-                    self.taken += usize::from(matches!(input, Input::Calls(_)));
-                    self.take(mailbox, input)?;
+                    self.permits_to_release += usize::from(matches!(input, Input::Calls(_)));
+                    self.handle_input(mailbox, input)?;
                 }
                 None => break,
             }
         }
-        self.run_gathered(mailbox);
+        self.run_pending(mailbox);
         self.flush(self.engine.rounds_in_flight() < limits::ROUNDS_IN_FLIGHT_MAX);
         self.begin_long_calls();
-        // By then the memory of the last change has been measured.
-        mailbox
-            .set_idle(self.quiet_ticks > MEMORY_TICKS && self.engine.is_complete() && !self.waits_for_all());
-        let is_done = self.stopping && self.engine.rounds_in_flight() == 0 && self.engine.is_complete();
-        Ok(if is_done { Done::ForGood } else { Done::ForNow })
+        // Go idle only after memory has been measured since the last change.
+        mailbox.set_idle(
+            self.quiet_ticks > MEMORY_TICKS
+                && self.engine.has_all_partitions()
+                && !self.needs_all_partitions(),
+        );
+        let is_done =
+            self.stopping && self.engine.rounds_in_flight() == 0 && self.engine.has_all_partitions();
+        Ok(if is_done { StepOutcome::Stop } else { StepOutcome::Continue })
     }
 
     fn on_tick(&mut self) {
         self.ticks += 1;
-        self.looks_again = !self.postponed.is_empty();
+        self.retry_postponed = !self.postponed.is_empty();
         if self.number == 0 {
-            self.note_wait(if self.waits_for_all() { self.waited_ticks + 1 } else { 0 });
+            self.set_waited_ticks(if self.needs_all_partitions() { self.waited_ticks + 1 } else { 0 });
         }
         self.engine.tick();
         self.engine.expire(clock::wall_us(), clock::is_trusted(), &self.context.retention.read());
         let is_quiet = self.postponed.is_empty() && !self.engine.needs_ticks();
         self.quiet_ticks = if is_quiet { self.quiet_ticks + 1 } else { 0 };
         if self.context.is_in_cluster {
-            self.engine.follow_leader_s_catalog();
+            self.engine.sync_catalog_on_follower();
         }
         let measures_memory = self.ticks.is_multiple_of(MEMORY_TICKS);
         if measures_memory {
@@ -223,10 +229,10 @@ impl Executor {
         log: Box<dyn ReplicatedLog + Send>,
         context: Arc<ExecutorContext>,
     ) -> Executor {
-        engine.measure_by(clock::stopwatch_ns);
-        engine.spare_long_calls(context.short_procedures.clone());
+        engine.set_stopwatch(clock::stopwatch_ns);
+        engine.enable_long_calls(context.short_procedures.clone());
         context.watchdog.watch(engine.running());
-        // The first one coordinates.
+        // Executor 0 coordinates multi-partition work.
         let others = if number == 0 { context.executors.mailboxes()[1..].to_vec() } else { Vec::new() };
         Executor {
             number,
@@ -234,10 +240,10 @@ impl Executor {
             log,
             others,
             context,
-            gathered: Vec::new(),
-            taken: 0,
+            pending_batches: Vec::new(),
+            permits_to_release: 0,
             postponed: Vec::new(),
-            looks_again: false,
+            retry_postponed: false,
             ticks: 0,
             waited_ticks: 0,
             quiet_ticks: 0,
@@ -245,16 +251,19 @@ impl Executor {
         }
     }
 
-    /// A follower that catches up always has news, and the thread that holds it has other work, too.
-    fn take_news(&mut self, mailbox: &ExecutorMailbox) -> Result<(), FatalError> {
-        for news in std::iter::from_fn(|| mailbox.answers.pop()).take(limits::NEWS_PER_LOOP_MAX) {
-            if !matches!(&news, LogNotification::Log(batch) if matches!(batch.events[..], [LogEvent::Proof(_)]))
+    /// Handles a bounded number of log notifications. A follower that is catching up always has more, and the
+    /// current thread has other work to do.
+    fn handle_notifications(&mut self, mailbox: &ExecutorMailbox) -> Result<(), FatalError> {
+        for notification in
+            std::iter::from_fn(|| mailbox.notifications.pop()).take(limits::NOTIFICATIONS_PER_LOOP_MAX)
+        {
+            if !matches!(&notification, LogNotification::Log(batch) if matches!(batch.events[..], [LogEvent::ReadIndexConfirmed(_)]))
             {
                 self.quiet_ticks = 0;
             }
-            match news {
+            match notification {
                 LogNotification::Log(batch) => {
-                    batch.events.iter().try_for_each(|event| self.engine.hear(event))?
+                    batch.events.iter().try_for_each(|event| self.engine.handle_event(event))?
                 }
                 LogNotification::Snapshot(partition, state) => self.engine.install(partition, state)?,
             }
@@ -270,252 +279,276 @@ impl Executor {
         }
     }
 
-    fn flush(&mut self, room: bool) {
-        self.engine.flush(&mut *self.log, room);
+    fn flush(&mut self, has_capacity: bool) {
+        self.engine.flush(&mut *self.log, has_capacity);
     }
 
-    fn take_postponed(&mut self, mailbox: &ExecutorMailbox) -> Result<(), FatalError> {
-        std::mem::take(&mut self.postponed).into_iter().try_for_each(|input| self.take(mailbox, input))
+    fn handle_postponed(&mut self, mailbox: &ExecutorMailbox) -> Result<(), FatalError> {
+        std::mem::take(&mut self.postponed)
+            .into_iter()
+            .try_for_each(|input| self.handle_input(mailbox, input))
     }
 
-    /// Takes one input. Calls are only gathered, so that those of many small batches run as one.
-    fn take(&mut self, mailbox: &ExecutorMailbox, input: Input) -> Result<(), FatalError> {
-        if input.partition().is_some_and(|partition| self.engine.is_away(partition)) {
+    /// Handles one input. Calls are only collected here, so that many small batches run together.
+    fn handle_input(&mut self, mailbox: &ExecutorMailbox, input: Input) -> Result<(), FatalError> {
+        if input.partition().is_some_and(|partition| self.engine.is_detached(partition)) {
             self.postponed.push(input);
             return Ok(());
         }
         match input {
             Input::Calls(batch) => {
-                self.gathered.push(batch);
+                self.pending_batches.push(batch);
                 return Ok(());
             }
-            // What is committed is committed, whatever the calls that wait will do.
+            // This reads only committed rows, so it need not wait for pending calls.
             Input::Slice(request) => {
-                let partition = self.engine.partition(request.wanted.partition);
-                request.answer(partition, &self.context.high_watermarks);
+                let partition = self.engine.partition(request.range.partition);
+                request.respond(partition, &self.context.high_watermarks);
                 return Ok(());
             }
             _ => {}
         }
-        self.run_gathered(mailbox);
+        self.run_pending(mailbox);
         match input {
-            Input::Calls(_) | Input::Slice(_) => unreachable!("they were taken above"),
+            Input::Calls(_) | Input::Slice(_) => unreachable!("handled above"),
             Input::FreezeAll(publish) => {
-                if !self.with_all(|engine, log| engine.freeze(log, Target::All, Freshness::Latest, &publish))
-                {
+                if !self.with_all_partitions(|engine, log| {
+                    engine.freeze(log, Target::All, Freshness::Latest, &publish)
+                }) {
                     self.postponed.push(Input::FreezeAll(publish));
                 }
             }
-            // What waits for the partitions gets them now: the next long call leaves at the end of this step.
-            Input::Returned(guest) => self.take_back(*guest).and_then(|()| self.take_postponed(mailbox))?,
-            Input::Home(partitions) => {
-                self.welcome(partitions).and_then(|()| self.take_postponed(mailbox))?
+            // Run postponed inputs now, before the next long call takes the partitions at the end of this
+            // step.
+            Input::LongCallFinished(call_engine) => {
+                self.finish_long_call(*call_engine).and_then(|()| self.handle_postponed(mailbox))?
+            }
+            Input::ReturnPartitions(partitions) => {
+                self.reclaim_partitions(partitions).and_then(|()| self.handle_postponed(mailbox))?
             }
             Input::Freeze { partition, freshness, publish } => {
                 self.engine.freeze(&mut *self.log, Target::Partition(partition), freshness, &publish);
             }
-            Input::FreezeSlice { partition, place, publish } => {
-                self.engine.freeze_slice(&mut *self.log, partition, &place, publish);
+            Input::FreezeSlice { partition, cursor, publish } => {
+                self.engine.freeze_slice(&mut *self.log, partition, &cursor, publish);
             }
-            Input::PublishFacts { done } => {
+            Input::PublishStats { done } => {
                 self.context.board.publish(self.number, &self.engine, true);
-                // Whoever asked may have given up.
+                // The requester may have timed out.
                 let _ = done.send(());
             }
             Input::Advance { partition } => {
-                let partition = self.engine.partition_mut(partition).expect("its owner is asked");
-                if partition.serves() {
-                    partition.joined();
+                let partition =
+                    self.engine.partition_mut(partition).expect("the input was sent to the owner");
+                if partition.is_serving() {
+                    partition.record_transaction();
                 }
             }
             Input::Compare { partition } => {
-                self.engine.partition_mut(partition).expect("its owner is asked").compare();
+                self.engine
+                    .partition_mut(partition)
+                    .expect("the input was sent to the owner")
+                    .request_digest();
             }
-            Input::KeepSessions { partition, rows } => {
-                self.engine.partition_mut(partition).expect("its owner is asked").sessions_max = rows;
+            Input::SetSessionLimit { partition, rows } => {
+                self.engine.partition_mut(partition).expect("the input was sent to the owner").sessions_max =
+                    rows;
             }
-            Input::Look { look, .. } => look(&self.engine),
+            Input::Inspect { inspect, .. } => inspect(&self.engine),
             Input::Stop => self.stopping = true,
         }
         Ok(())
     }
 
-    fn gathered_calls(&self) -> usize {
-        self.gathered.iter().map(|batch| batch.calls.len()).sum()
+    fn pending_calls(&self) -> usize {
+        self.pending_batches.iter().map(|batch| batch.calls.len()).sum()
     }
 
-    fn run_gathered(&mut self, mailbox: &ExecutorMailbox) {
-        if self.gathered.is_empty() {
+    fn run_pending(&mut self, mailbox: &ExecutorMailbox) {
+        if self.pending_batches.is_empty() {
             return;
         }
         self.context.watchdog.wake();
-        let mut batches = std::mem::take(&mut self.gathered);
-        mailbox.room.add_permits(std::mem::take(&mut self.taken));
+        let mut batches = std::mem::take(&mut self.pending_batches);
+        mailbox.permits.add_permits(std::mem::take(&mut self.permits_to_release));
         let now_us = clock::wall_us();
-        if !Engine::wants_all(&batches) {
+        if !Engine::needs_all_partitions(&batches) {
             self.engine.run(&batches, now_us);
-        } else if self.has_postponed_calls() || !self.with_all(|engine, _| engine.run(&batches, now_us)) {
-            let over_all = batches.iter_mut().filter_map(take_calls_over_all);
-            self.postponed.extend(over_all.map(Input::Calls));
+        } else if self.has_postponed_calls()
+            || !self.with_all_partitions(|engine, _| engine.run(&batches, now_us))
+        {
+            let multi_partition = batches.iter_mut().filter_map(take_multi_partition_calls);
+            self.postponed.extend(multi_partition.map(Input::Calls));
             self.engine.run(&batches, now_us);
         }
         batches.clear();
-        self.gathered = batches;
+        self.pending_batches = batches;
     }
 
-    fn waits_for_all(&self) -> bool {
+    fn needs_all_partitions(&self) -> bool {
         let needs_all = |input: &Input| matches!(input, Input::Calls(_) | Input::FreezeAll(_));
-        self.postponed.iter().any(needs_all) || self.engine.wants_to_depart_with_all()
+        self.postponed.iter().any(needs_all) || self.engine.has_long_multi_partition_call()
     }
 
-    fn note_wait(&mut self, ticks: u64) {
+    fn set_waited_ticks(&mut self, ticks: u64) {
         self.waited_ticks = ticks;
-        let holds = limits::LONG_CALLS_HELD_MS.contains(&(ticks * limits::EXECUTOR_TICK_MS));
-        self.context.holds_long_calls.store(holds, Ordering::Relaxed);
+        let should_defer = limits::LONG_CALLS_HELD_MS.contains(&(ticks * limits::EXECUTOR_TICK_MS));
+        self.context.defers_long_calls.store(should_defer, Ordering::Relaxed);
     }
 
-    /// Whether calls over all partitions wait: those that come after them do, too.
+    /// Returns whether multi-partition calls are postponed, and schedules a retry if so. Later
+    /// multi-partition calls must queue behind them.
     fn has_postponed_calls(&mut self) -> bool {
         let has_some = self.postponed.iter().any(|input| matches!(input, Input::Calls(_)));
-        self.looks_again |= has_some;
+        self.retry_postponed |= has_some;
         has_some
     }
 
-    /// Does something with every partition of the node here, and cuts what was changed into one round of the
-    /// log before the partitions go home. Nobody else holds the other executors meanwhile; nobody waits for
-    /// this mailbox there. False: some partition is away, and nothing was done.
-    fn with_all(&mut self, work: impl FnOnce(&mut Engine, &mut dyn ReplicatedLog)) -> bool {
-        assert_eq!(self.number, 0, "the first executor coordinates");
+    /// Borrows all partitions from the other executors, runs `work`, and proposes the changes as one round
+    /// before giving them back. Returns `false` without running `work` if a partition is lent to a long call.
+    ///
+    /// The other executors stay locked throughout. This cannot deadlock, because they never lock this
+    /// executor.
+    fn with_all_partitions(&mut self, work: impl FnOnce(&mut Engine, &mut dyn ReplicatedLog)) -> bool {
+        assert_eq!(self.number, 0, "only executor 0 coordinates");
         let others = self.others.clone();
-        let mut lenders: Vec<_> = others.iter().map(|mailbox| mailbox.visit()).collect();
-        if !self.are_all_complete(&lenders) {
+        let mut lenders: Vec<_> = others.iter().map(|mailbox| mailbox.lock_worker()).collect();
+        if !self.are_all_partitions_present(&lenders) {
             drop(lenders);
-            others.iter().for_each(|mailbox| mailbox.visited());
+            others.iter().for_each(|mailbox| mailbox.after_unlock());
             return false;
         }
-        self.note_wait(0);
-        let mut homes = Vec::new();
-        for lender in lenders.iter_mut().filter_map(|seat| seat.as_mut()) {
+        self.set_waited_ticks(0);
+        let mut lent_ids = Vec::new();
+        for lender in lenders.iter_mut().filter_map(|guard| guard.as_mut()) {
             let partitions = lender.engine.lend();
-            homes.push(partitions.iter().map(|partition| partition.id).collect::<Vec<_>>());
-            self.engine.take_in(partitions);
+            lent_ids.push(partitions.iter().map(|partition| partition.id).collect::<Vec<_>>());
+            self.engine.add_partitions(partitions);
         }
         work(&mut self.engine, &mut *self.log);
-        if !homes.is_empty() {
+        if !lent_ids.is_empty() {
             self.flush(true);
         }
-        for (lender, ids) in lenders.iter_mut().filter_map(|seat| seat.as_mut()).zip(homes) {
-            lender.engine.take_in(self.engine.take_out(&ids));
+        for (lender, ids) in lenders.iter_mut().filter_map(|guard| guard.as_mut()).zip(lent_ids) {
+            lender.engine.add_partitions(self.engine.remove_partitions(&ids));
         }
         drop(lenders);
-        // Whoever brought work meanwhile found the executor taken.
-        others.iter().for_each(|mailbox| mailbox.visited());
+        // Inputs that arrived while the executors were locked did not wake them.
+        others.iter().for_each(|mailbox| mailbox.after_unlock());
         true
     }
 
-    fn are_all_complete(&self, lenders: &[MutexGuard<'_, Option<Executor>>]) -> bool {
-        let mut lenders = lenders.iter().filter_map(|seat| seat.as_ref());
-        self.engine.is_complete() && lenders.all(|lender| lender.engine.is_complete())
+    fn are_all_partitions_present(&self, lenders: &[MutexGuard<'_, Option<Executor>>]) -> bool {
+        let mut lenders = lenders.iter().filter_map(|guard| guard.as_ref());
+        self.engine.has_all_partitions() && lenders.all(|lender| lender.engine.has_all_partitions())
     }
 
-    /// Has the long calls whose partitions have settled run on threads of their own.
+    /// Starts a thread for each long call whose partitions are ready to be lent.
     fn begin_long_calls(&mut self) {
-        if !self.context.holds_long_calls.load(Ordering::Relaxed) {
-            self.engine.depart().into_iter().for_each(|departure| self.send_away(departure));
+        if !self.context.defers_long_calls.load(Ordering::Relaxed) {
+            self.engine.detach_long_calls().into_iter().for_each(|long_call| self.spawn_long_call(long_call));
         }
-        if !self.engine.wants_to_depart_with_all() {
+        if !self.engine.has_long_multi_partition_call() {
             return;
         }
-        // What is under way is in the log before the partitions leave.
+        // Propose pending changes before lending the partitions.
         self.flush(true);
         let others = self.others.clone();
-        let mut lenders: Vec<_> = others.iter().map(|mailbox| mailbox.visit()).collect();
-        if self.are_all_complete(&lenders) {
-            let lent = lenders.iter_mut().filter_map(|seat| seat.as_mut());
-            let lent = lent.flat_map(|lender| lender.engine.lend_for_long()).collect();
-            let departure = self.engine.depart_with_all(lent);
-            self.note_wait(0);
-            self.send_away(departure);
+        let mut lenders: Vec<_> = others.iter().map(|mailbox| mailbox.lock_worker()).collect();
+        if self.are_all_partitions_present(&lenders) {
+            let lent = lenders.iter_mut().filter_map(|guard| guard.as_mut());
+            let lent = lent.flat_map(|lender| lender.engine.lend_for_long_call()).collect();
+            let long_call = self.engine.detach_multi_partition_call(lent);
+            self.set_waited_ticks(0);
+            self.spawn_long_call(long_call);
         }
         drop(lenders);
-        others.iter().for_each(|mailbox| mailbox.visited());
+        others.iter().for_each(|mailbox| mailbox.after_unlock());
     }
 
-    /// Runs a long call on a thread of its own, or here if there can't be one.
-    fn send_away(&self, departure: LongCallRun) {
+    /// Runs a long call on a new thread, or inline if no thread can be spawned.
+    fn spawn_long_call(&self, long_call: LongCallRun) {
         let (context, number) = (self.context.clone(), self.number);
-        context.watchdog.watch(departure.engine.running());
-        let (hand_over, handed_over) = crossbeam::channel::bounded(1);
+        context.watchdog.watch(long_call.engine.running());
+        let (sender, receiver) = crossbeam::channel::bounded(1);
         let thread = spawn("long call", move || {
-            if let Ok(departure) = handed_over.recv() {
-                run_long_call(&context, number, departure);
+            if let Ok(long_call) = receiver.recv() {
+                run_long_call(&context, number, long_call);
             }
             Ok(())
         });
         match thread {
-            Ok(_) => hand_over.send(departure).unwrap_or_else(|_| unreachable!("the thread waits for it")),
+            Ok(_) => sender.send(long_call).unwrap_or_else(|_| unreachable!("the thread is receiving")),
             Err(error) => {
-                tracing::error!("a long call runs among others: {error:#}");
-                run_long_call(&self.context, number, departure);
+                tracing::error!("running a long call inline, which delays other calls: {error:#}");
+                run_long_call(&self.context, number, long_call);
             }
         }
     }
 
-    /// The partitions of a long call are back. What it changed in several becomes one round of the log
-    /// before they go home.
-    fn take_back(&mut self, mut guest: Engine) -> Result<(), FatalError> {
-        // The blocks of several long calls might not fit one record of the log.
+    /// Takes back the partitions of a long call. Multi-partition changes are proposed as one round before the
+    /// partitions return to their owners.
+    fn finish_long_call(&mut self, mut call_engine: Engine) -> Result<(), FatalError> {
+        // The blocks of several long calls might not fit in one WAL record.
         self.flush(false);
-        self.engine.counters.add(&guest.counters);
+        self.engine.counters.add(&call_engine.counters);
         let executors = self.context.executors.clone();
-        let (own, others): (Vec<_>, Vec<_>) =
-            guest.lend().into_iter().partition(|partition| executors.owner_of(partition.id) == self.number);
+        let (own, others): (Vec<_>, Vec<_>) = call_engine
+            .lend()
+            .into_iter()
+            .partition(|partition| executors.owner_of(partition.id) == self.number);
         let ids: Vec<PartitionId> = others.iter().map(|partition| partition.id).collect();
-        self.welcome(own)?;
+        self.reclaim_partitions(own)?;
         if ids.is_empty() {
-            // Else a large block would have the calls refused that waited behind it.
+            // Otherwise a large unflushed block would cause the calls queued behind it to be rejected.
             self.flush(false);
             return Ok(());
         }
-        self.engine.take_in(others);
+        self.engine.add_partitions(others);
         self.flush(true);
         for (mailbox, executor) in self.others.iter().zip(1..) {
-            let at_home = |id: &PartitionId| executors.owner_of(*id) == executor;
-            let ids: Vec<PartitionId> = ids.iter().copied().filter(at_home).collect();
-            mailbox.put(Input::Home(self.engine.take_out(&ids)), RunOn::Owner);
+            let is_owned = |id: &PartitionId| executors.owner_of(*id) == executor;
+            let ids: Vec<PartitionId> = ids.iter().copied().filter(is_owned).collect();
+            mailbox.put(Input::ReturnPartitions(self.engine.remove_partitions(&ids)), RunOn::Owner);
         }
         Ok(())
     }
 
-    fn welcome(&mut self, partitions: Vec<Partition>) -> Result<(), FatalError> {
-        let waiting = self.engine.take_back(partitions)?;
-        self.gathered.extend(waiting);
-        // Calls that were postponed came after those, and before all that is still to come.
+    fn reclaim_partitions(&mut self, partitions: Vec<Partition>) -> Result<(), FatalError> {
+        let waiting = self.engine.reattach(partitions)?;
+        self.pending_batches.extend(waiting);
+        // Preserve order: postponed calls arrived after the `waiting` ones and before any still in the
+        // mailbox.
         for input in std::mem::take(&mut self.postponed) {
             match input {
-                Input::Calls(batch) => self.gathered.push(batch),
+                Input::Calls(batch) => self.pending_batches.push(batch),
                 other => self.postponed.push(other),
             }
         }
-        self.looks_again = true;
+        self.retry_postponed = true;
         Ok(())
     }
 }
 
-/// The calls over all partitions of a batch, as one of their own.
-fn take_calls_over_all(batch: &mut Batch) -> Option<Batch> {
+/// Moves the multi-partition calls of `batch`, if any, into a new batch.
+fn take_multi_partition_calls(batch: &mut Batch) -> Option<Batch> {
     let calls: Vec<_> = batch.calls.extract_if(.., |call| call.target == Target::All).collect();
     let Batch { sink, received_us, bytes, .. } = batch;
     let (sink, received_us, bytes) = (sink.clone(), *received_us, bytes.clone());
     (!calls.is_empty()).then_some(Batch { sink, received_us, bytes, calls, shortage: batch.shortage.clone() })
 }
 
-fn run_long_call(context: &ExecutorContext, executor: usize, mut departure: LongCallRun) {
+fn run_long_call(context: &ExecutorContext, executor: usize, mut long_call: LongCallRun) {
     let started = clock::now();
-    let procedure = departure.call.calls[0].procedure;
-    departure.engine.run(&[departure.call], clock::wall_us());
+    let procedure = long_call.call.calls[0].procedure;
+    long_call.engine.run(&[long_call.call], clock::wall_us());
     let is_short = started.elapsed() <= Duration::from_millis(limits::SHORT_PROCEDURE_MAX_MS);
-    context.short_procedures.learn(procedure, is_short);
-    // Refused only by an executor that has stopped: what is not committed was told to nobody.
-    let _ = context.executors.put(executor, Input::Returned(Box::new(departure.engine)), RunOn::NetThread);
+    context.short_procedures.record(procedure, is_short);
+    // This fails only if the executor has stopped. The uncommitted changes were never acknowledged, so they
+    // can be dropped.
+    let _ = context.executors.put(
+        executor,
+        Input::LongCallFinished(Box::new(long_call.engine)),
+        RunOn::NetThread,
+    );
 }

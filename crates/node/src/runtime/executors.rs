@@ -1,5 +1,5 @@
-//! The executors of a node, as others see them: which one has a partition, and what it can be asked. It never
-//! knows: what a call means.
+//! The interface to a node's executors: maps partitions to executors, submits inputs, and takes read
+//! snapshots.
 
 use super::{
     executor::{ExecutorMailbox, Input},
@@ -19,29 +19,29 @@ use tollgate_sys::clock;
 #[derive(Clone)]
 pub struct Executors {
     mailboxes: Arc<[Arc<ExecutorMailbox>]>,
-    /// By partition. Each call asks, and a division takes longer.
+    /// The executor of each partition. Every call needs it, and a lookup is faster than a division.
     owners: Arc<[usize]>,
 }
 
-/// How long a thread that no call waits for gives an executor to answer a freeze. It answers when the
-/// partition's blocks are committed: after a few log rounds.
-pub const FREEZE_MAX: Duration = Duration::from_secs(30);
+/// Timeout for read snapshots requested by background threads. A snapshot is normally ready after a few log
+/// rounds, once the partition's blocks are committed.
+pub const READ_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A follower's own rows, for a reader who takes them although they may be out of date.
+/// The position and staleness of a follower's replica, for readers that accept stale data.
 #[derive(Clone, Copy, Debug)]
 pub struct LocalCopy {
-    /// They reach this entry, or will when the executors have applied what waits.
+    /// The log index that the replica reflects once the executors have applied their backlog.
     pub index: u64,
     pub age: Duration,
 }
 
-/// The executor takes no more inputs.
+/// The error returned when an executor no longer accepts inputs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the server is shutting down")]
 pub struct ExecutorStopped;
 
 impl Executors {
-    /// `mailboxes`: each executor's. Partition p is owned by executor `p % executors`.
+    /// Creates a handle from one mailbox per executor. Partitions are assigned to executors round-robin.
     pub fn new(mailboxes: Vec<Arc<ExecutorMailbox>>, partitions: PartitionId) -> Executors {
         let owners = (0..usize::from(partitions)).map(|partition| partition % mailboxes.len()).collect();
         Executors { mailboxes: mailboxes.into(), owners }
@@ -55,149 +55,153 @@ impl Executors {
         self.mailboxes.len()
     }
 
-    /// How many partitions they have together.
+    /// Returns the total number of partitions.
     pub fn partitions(&self) -> PartitionId {
         self.owners.len() as PartitionId
     }
 
-    /// The executor that has a partition. The first one refuses calls of a partition that there is not.
+    /// Returns the executor that owns `partition`. Unknown partitions map to executor 0, which rejects their
+    /// calls.
     #[inline]
     pub fn owner_of(&self, partition: PartitionId) -> usize {
         self.owners.get(usize::from(partition)).copied().unwrap_or(0)
     }
 
-    /// How many inputs wait for each.
+    /// Returns the number of queued inputs for each executor.
     pub fn queue_depths(&self) -> Vec<u32> {
-        self.mailboxes.iter().map(|mailbox| mailbox.waiting() as u32).collect()
+        self.mailboxes.iter().map(|mailbox| mailbox.queue_depth() as u32).collect()
     }
 
-    /// Puts something into an executor's mailbox, whatever room there is.
-    pub fn put(&self, executor: usize, input: Input, by: RunOn) -> Result<(), ExecutorStopped> {
-        if self.mailboxes[executor].put(input, by) { Ok(()) } else { Err(ExecutorStopped) }
+    /// Queues an input, regardless of the queue's capacity.
+    pub fn put(&self, executor: usize, input: Input, run_on: RunOn) -> Result<(), ExecutorStopped> {
+        if self.mailboxes[executor].put(input, run_on) { Ok(()) } else { Err(ExecutorStopped) }
     }
 
-    /// The same for what the executor's own thread does.
-    pub fn tell(&self, executor: usize, input: Input) -> Result<(), ExecutorStopped> {
+    /// Queues an input to run on the executor's own thread.
+    pub fn send(&self, executor: usize, input: Input) -> Result<(), ExecutorStopped> {
         self.put(executor, input, RunOn::Owner)
     }
 
-    /// A consistent, committed view of every partition, in order. Waits for the log, not for a disk of its
-    /// own.
-    pub fn freeze_all(&self, longest: Duration) -> anyhow::Result<Vec<PositionedSnapshot>> {
+    /// Returns a consistent read snapshot of all partitions, in partition order. Blocks until the snapshot's
+    /// contents are committed.
+    pub fn freeze_all(&self, timeout: Duration) -> anyhow::Result<Vec<PositionedSnapshot>> {
         let (sender, views) = crossbeam::channel::unbounded();
-        // A receiver that gave up needs no view.
+        // The receiver may have timed out.
         let publish = Arc::new(move |view| drop(sender.send(view)));
-        self.tell(0, Input::FreezeAll(publish)).context("the executor is gone")?;
-        let deadline = clock::now() + longest;
+        self.send(0, Input::FreezeAll(publish)).context("the executor has stopped")?;
+        let deadline = clock::now() + timeout;
         let count = self.owners.len();
         let mut frozen: Vec<PositionedSnapshot> = Vec::with_capacity(count);
         while frozen.len() < count {
-            frozen.push(views.recv_deadline(deadline).context("not every partition answered in time")?);
+            frozen.push(views.recv_deadline(deadline).context("not all partitions responded in time")?);
         }
         frozen.sort_by_key(|view| view.partition);
         Ok(frozen)
     }
 
-    /// A committed view of one partition that has everything that was answered before this was called.
+    /// Returns a committed read snapshot of one partition that includes all writes acknowledged before this
+    /// call.
     pub fn freeze_one(
         &self,
         partition: PartitionId,
-        longest: Duration,
+        timeout: Duration,
     ) -> anyhow::Result<PositionedSnapshot> {
-        self.freeze(partition, Freshness::Latest, longest)
+        self.freeze(partition, Freshness::Latest, timeout)
     }
 
-    /// A committed view of one partition.
+    /// Returns a committed read snapshot of one partition.
     pub fn freeze(
         &self,
         partition: PartitionId,
         freshness: Freshness,
-        longest: Duration,
+        timeout: Duration,
     ) -> anyhow::Result<PositionedSnapshot> {
         let (sender, view) = crossbeam::channel::bounded(1);
         let publish = Arc::new(move |frozen| drop(sender.try_send(frozen)));
         let freeze = Input::Freeze { partition, freshness, publish };
-        self.tell(self.owner_of(partition), freeze).context("the executor is gone")?;
-        view.recv_timeout(longest).with_context(|| format!("partition {partition} did not answer in time"))
+        self.send(self.owner_of(partition), freeze).context("the executor has stopped")?;
+        view.recv_timeout(timeout).with_context(|| format!("partition {partition} did not respond in time"))
     }
 
-    /// A committed view of one partition that is no older than the copy says.
+    /// Returns a committed read snapshot of one partition at or after `copy.index`.
     pub fn freeze_copy(
         &self,
         partition: PartitionId,
         copy: LocalCopy,
-        longest: Duration,
+        timeout: Duration,
     ) -> anyhow::Result<PositionedSnapshot> {
-        let began = clock::now();
+        let started = clock::now();
         loop {
-            let view = self.freeze(partition, Freshness::Local, longest.saturating_sub(began.elapsed()))?;
+            let view = self.freeze(partition, Freshness::Local, timeout.saturating_sub(started.elapsed()))?;
             if view.position.index >= copy.index {
                 return Ok(view);
             }
-            anyhow::ensure!(began.elapsed() < longest, "partition {partition} has not caught up in time");
+            anyhow::ensure!(started.elapsed() < timeout, "partition {partition} did not catch up in time");
             std::thread::park_timeout(Duration::from_millis(1));
         }
     }
 
-    /// The next slice of a walk over a history, committed. `None`: the walk can't go on.
+    /// Returns the next committed slice of a history table scan, or `None` if the scan cannot continue.
     pub fn freeze_slice(
         &self,
         partition: PartitionId,
-        place: SliceCursor,
-        longest: Duration,
+        cursor: SliceCursor,
+        timeout: Duration,
     ) -> anyhow::Result<Option<HistorySlice>> {
         let (sender, slice) = crossbeam::channel::bounded(1);
         let publish = Box::new(move |frozen| drop(sender.try_send(frozen)));
-        let freeze = Input::FreezeSlice { partition, place, publish };
-        self.tell(self.owner_of(partition), freeze).context("the executor is gone")?;
-        slice.recv_timeout(longest).with_context(|| format!("partition {partition} did not answer in time"))
+        let freeze = Input::FreezeSlice { partition, cursor, publish };
+        self.send(self.owner_of(partition), freeze).context("the executor has stopped")?;
+        slice.recv_timeout(timeout).with_context(|| format!("partition {partition} did not respond in time"))
     }
 
-    /// What that finds in a partition's store, leading or not. It waits for a long call that has the
-    /// partition, and calls wait for it.
+    /// Runs `callback` on a partition's store, on a leader or a follower. Waits if the partition is lent to a
+    /// long call. The callback blocks the executor, so keep it short.
     pub async fn read<T: Send + 'static>(
         &self,
         partition: PartitionId,
-        find: impl FnOnce(&Store) -> T + Send + 'static,
+        callback: impl FnOnce(&Store) -> T + Send + 'static,
     ) -> Result<T, ExecutorStopped> {
-        let find = move |engine: &Engine| find(engine.partition(partition).expect("it is home").store());
-        self.look(self.owner_of(partition), Some(partition), find).await
+        let callback = move |engine: &Engine| {
+            callback(engine.partition(partition).expect("the partition is not lent out").store())
+        };
+        self.inspect(self.owner_of(partition), Some(partition), callback).await
     }
 
-    async fn look<T: Send + 'static>(
+    async fn inspect<T: Send + 'static>(
         &self,
         executor: usize,
         partition: Option<PartitionId>,
-        find: impl FnOnce(&Engine) -> T + Send + 'static,
+        callback: impl FnOnce(&Engine) -> T + Send + 'static,
     ) -> Result<T, ExecutorStopped> {
-        let (answer, found) = tokio::sync::oneshot::channel();
-        // Whoever asked may have given up.
-        let look = Box::new(move |engine: &Engine| drop(answer.send(find(engine))));
-        self.tell(executor, Input::Look { partition, look })?;
-        found.await.map_err(|_| ExecutorStopped)
+        let (sender, result) = tokio::sync::oneshot::channel();
+        // The caller may have been canceled.
+        let inspect = Box::new(move |engine: &Engine| drop(sender.send(callback(engine))));
+        self.send(executor, Input::Inspect { partition, inspect })?;
+        result.await.map_err(|_| ExecutorStopped)
     }
 
-    /// Waits until that has held of each engine.
+    /// Waits until `condition` has been true for each engine, not necessarily at the same time.
     pub async fn wait_for(
         &self,
-        holds: impl Fn(&Engine) -> bool + Copy + Send + 'static,
+        condition: impl Fn(&Engine) -> bool + Copy + Send + 'static,
     ) -> Result<(), ExecutorStopped> {
         for executor in 0..self.count() {
-            while !self.look(executor, None, holds).await? {
+            while !self.inspect(executor, None, condition).await? {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         }
         Ok(())
     }
 
-    /// Has every executor publish its facts now, memory too. What came in time is published; the rest is as
-    /// it was.
-    pub fn refresh(&self, longest: Duration) {
+    /// Makes every executor publish its statistics, including memory usage. An executor that misses the
+    /// timeout keeps its previous values.
+    pub fn refresh(&self, timeout: Duration) {
         let (done, published) = crossbeam::channel::unbounded();
-        let asked = (0..self.count())
-            .filter(|&executor| self.tell(executor, Input::PublishFacts { done: done.clone() }).is_ok());
-        let deadline = clock::now() + longest;
-        for _ in 0..asked.count() {
+        let requested = (0..self.count())
+            .filter(|&executor| self.send(executor, Input::PublishStats { done: done.clone() }).is_ok());
+        let deadline = clock::now() + timeout;
+        for _ in 0..requested.count() {
             if published.recv_deadline(deadline).is_err() {
                 return;
             }

@@ -1,10 +1,10 @@
-//! Decides whether a node's snapshots make the corrupt records of its log unnecessary.
+//! Repair of a WAL whose corrupt records are covered by snapshots.
 
 use anyhow::Result;
 use std::path::Path;
 use tollgate_cluster::{DatabaseId, consensus::GROUP, disk::Disk, log::Repair, snapshot};
 
-/// Returns a repair of the log in directory `log` that loses nothing, if there is one.
+/// Returns a lossless repair for the WAL in directory `log`, if one is possible.
 pub fn plan<'a>(
     disk: &'a dyn Disk,
     log: &Path,
@@ -15,7 +15,9 @@ pub fn plan<'a>(
     let mut positions = Vec::new();
     for partition in 0..u32::from(partitions) {
         match snapshot::open_latest(disk, snapshots, partition, u64::MAX)?.snapshot {
-            Some(newest) if !newest.head.database.contradicts(database) => positions.push(newest.head.meta),
+            Some(newest) if !newest.head.database.conflicts_with(database) => {
+                positions.push(newest.head.meta)
+            }
             _ => return Ok(None),
         }
     }

@@ -10,24 +10,30 @@ use std::{
 use tollgate_cluster::log::{LogBatch, LogError, LogFiles, LogWriter};
 use tollgate_sys::clock;
 
-/// What the log thread is asked: a closed list.
+/// A request to the log thread.
 pub enum Request {
     Append(LogBatch),
-    /// Sync all that was appended so far, with async durability too, and say so.
+    /// Syncs all earlier appends, even with async durability, and then replies.
     Sync(Sender<()>),
-    /// Sync likewise, and lend the log's files to somebody who copies them.
+    /// Syncs, and then replies with the WAL files so that they can be copied.
     Lend(Sender<LogFiles>),
     /// See [`LogWriter::seal`].
     Seal(Sender<u64>),
     Stop,
 }
 
-/// No more is added to a record that has so much: a follower may get any amount at once.
+/// Size at which a record stops taking more batches. A follower can receive an unbounded amount at once.
 const RECORD_BYTES: usize = 64 << 20;
 
-/// Runs until it is told to stop. `persisted` takes the ready number of each record. An error is final:
-/// nothing may be promised after a failed sync, so the process ends (invariant 14). `sync_every`: for a
-/// writer that does not sync each append itself.
+/// Runs the log thread until it is stopped.
+///
+/// `persisted` receives the Raft ready number of each written record. `sync_every` is the sync interval for a
+/// writer with async durability.
+///
+/// # Errors
+///
+/// Any error is fatal. Nothing may be acknowledged after a failed sync, so the process must exit (invariant
+/// 14).
 pub fn run(
     mut writer: LogWriter,
     requests: Receiver<Request>,
@@ -36,10 +42,10 @@ pub fn run(
     commit_delay: Duration,
     sync_every: Option<Duration>,
 ) -> Result<(), LogError> {
-    let mut due = SyncDue { interval: sync_every, deadline: None };
+    let mut schedule = SyncSchedule { interval: sync_every, deadline: None };
     loop {
-        let first = match due.deadline {
-            None => sleep_for_next(&requests).map_err(|_| RecvTimeoutError::Disconnected),
+        let first = match schedule.deadline {
+            None => recv_without_yield(&requests).map_err(|_| RecvTimeoutError::Disconnected),
             Some(deadline) => requests.recv_deadline(deadline),
         };
         let mut waiting = Vec::new();
@@ -47,28 +53,28 @@ pub fn run(
             Ok(Request::Append(mut batch)) => {
                 waiting = fill_batch(&mut batch, &requests, commit_delay);
                 write_batch(&mut writer, &batch, &persisted, &board)?;
-                due.appended(clock::now());
+                schedule.appended(clock::now());
             }
             Ok(request) => waiting.push(request),
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return writer.sync(),
         }
-        // Asked after each batch too: under load the wait for one never lasts until the deadline.
-        if due.is_due(clock::now()) || !waiting.is_empty() {
+        // Check after every batch, because under load the receive above never times out.
+        if schedule.is_due(clock::now()) || !waiting.is_empty() {
             writer.sync()?;
-            due.synced();
+            schedule.synced();
             board.log.lock().stats = writer.stats();
         }
         for request in waiting {
-            // Whoever asked may have gone.
+            // The requester may no longer be waiting.
             match request {
-                Request::Append(_) => unreachable!("it was written"),
+                Request::Append(_) => unreachable!("appends are handled above"),
                 Request::Sync(done) => drop(done.send(())),
-                Request::Lend(files) => drop(files.send(writer.lend()?)),
-                Request::Seal(answer) => {
+                Request::Lend(files) => drop(files.send(writer.pin_files()?)),
+                Request::Seal(reply) => {
                     let segment = writer.seal()?;
                     board.log.lock().stats = writer.stats();
-                    let _ = answer.send(segment);
+                    let _ = reply.send(segment);
                 }
                 Request::Stop => return Ok(()),
             }
@@ -76,9 +82,10 @@ pub fn run(
     }
 }
 
-/// `recv` yields the processor several times before it sleeps. A thread that has yielded can't be woken: on a
-/// busy machine the next batch would wait until the others have used up their slices.
-fn sleep_for_next(requests: &Receiver<Request>) -> Result<Request, RecvError> {
+/// Waits for a request without yielding first. `Receiver::recv` yields the CPU several times before it parks,
+/// and a thread that has yielded cannot be woken. On a busy machine, the next batch would wait for other
+/// threads to use up their time slices.
+fn recv_without_yield(requests: &Receiver<Request>) -> Result<Request, RecvError> {
     let mut select = Select::new();
     select.recv(requests);
     select.select().recv(requests)
@@ -108,7 +115,7 @@ fn fill_batch(batch: &mut LogBatch, requests: &Receiver<Request>, commit_delay: 
     waiting
 }
 
-/// Writes a batch as one record, then answers whoever waits for it.
+/// Writes a batch as one record and reports it to `persisted`.
 fn write_batch(
     writer: &mut LogWriter,
     batch: &LogBatch,
@@ -119,22 +126,22 @@ fn write_batch(
     writer.append(batch)?;
     let took_us = started.elapsed().as_micros() as u64;
     persisted(batch.ready_number());
-    let mut facts = board.log.lock();
-    facts.stats = writer.stats();
-    facts.syncs += 1;
-    facts.sync_us += took_us;
+    let mut log_stats = board.log.lock();
+    log_stats.stats = writer.stats();
+    log_stats.syncs += 1;
+    log_stats.sync_us += took_us;
     Ok(())
 }
 
-/// When the log must be synced beyond what an append does: never with sync durability, where each append
-/// syncs; with async durability within the interval that the configuration states as the loss window.
-struct SyncDue {
+/// The schedule of background syncs. With async durability, each append must be synced within the configured
+/// loss window. With sync durability, `interval` is `None`.
+struct SyncSchedule {
     interval: Option<Duration>,
-    /// When the first append that no sync covers must be covered.
+    /// The time by which the oldest unsynced append must be synced.
     deadline: Option<Instant>,
 }
 
-impl SyncDue {
+impl SyncSchedule {
     fn appended(&mut self, now: Instant) {
         if let Some(interval) = self.interval {
             self.deadline.get_or_insert(now + interval);
@@ -161,50 +168,50 @@ mod tests {
         log::{self, GroupAppend, LogConfig},
     };
 
-    /// With async durability an answer to an append promises nothing about a power cut, an answer to a sync
-    /// does.
+    /// With async durability, only an acknowledged sync guarantees that appends survive a power failure.
     #[test]
-    fn a_sync_that_was_asked_for_makes_durable_what_was_appended() {
+    fn sync_request_makes_earlier_appends_durable() {
         let (disk, path) = (FaultyDisk::new(1), Path::new("/log"));
         let config =
             LogConfig { durability: log::Durability::Async, spares_at_open: 0, ..LogConfig::default() };
         let opened = log::open(Arc::new(disk.clone()), path, config.clone()).expect("an empty log");
         let (requests, queue) = unbounded();
-        let (answer, answers) = unbounded();
-        let persisted = move |number| answer.send(number).expect("somebody waits");
+        let (reply, replies) = unbounded();
+        let persisted = move |number| reply.send(number).expect("the receiver is alive");
         let hour = Duration::from_secs(3600);
         let thread = std::thread::spawn(move || {
             run(opened.writer, queue, persisted, Arc::default(), Duration::ZERO, Some(hour))
         });
         let append = |first_index| {
             let batch = LogBatch {
-                groups: vec![GroupAppend::of_blocks(0, 1, first_index, vec![Bytes::from_static(b"block")])],
+                groups: vec![GroupAppend::from_blocks(0, 1, first_index, vec![Bytes::from_static(b"block")])],
             };
-            requests.send(Request::Append(batch)).expect("it runs");
-            answers.recv().expect("an answer");
+            requests.send(Request::Append(batch)).expect("the log thread is running");
+            replies.recv().expect("a reply");
         };
-        let survive = || {
+        let blocks_after_crash = || {
             let after = Arc::new(disk.after_crash(CrashRetention::Durable, 1));
             let mut opened = log::open(after, path, config.clone()).expect("the log opens again");
             opened.take_group(0).blocks().count()
         };
         append(1);
-        assert_eq!(survive(), 0, "nobody asked for a sync");
+        assert_eq!(blocks_after_crash(), 0, "no sync was requested");
         let (done, synced) = unbounded();
-        requests.send(Request::Sync(done)).expect("it runs");
-        synced.recv().expect("an answer");
-        assert_eq!(survive(), 1);
+        requests.send(Request::Sync(done)).expect("the log thread is running");
+        synced.recv().expect("a reply");
+        assert_eq!(blocks_after_crash(), 1);
         append(2);
-        assert_eq!(survive(), 1, "what came after it is not");
+        assert_eq!(blocks_after_crash(), 1, "an append after the sync is not durable");
         drop(requests);
         thread.join().expect("no panic").expect("no failure");
-        assert_eq!(survive(), 2, "at the end all of it is");
+        assert_eq!(blocks_after_crash(), 2, "shutdown syncs everything");
     }
 
     #[test]
-    fn group_commit_takes_queued_batches_and_waits_for_the_commit_delay() {
+    fn group_commit_merges_batches_and_honors_delay() {
         let (requests, queue) = unbounded();
-        let part = |index| LogBatch { groups: vec![GroupAppend::of_blocks(0, 1, index, vec![Bytes::new()])] };
+        let part =
+            |index| LogBatch { groups: vec![GroupAppend::from_blocks(0, 1, index, vec![Bytes::new()])] };
         let mut batch = part(1);
         for (index, delay) in [(2, Duration::ZERO), (3, Duration::from_millis(5))] {
             requests.send(Request::Append(part(index))).expect("the queue is open");
@@ -219,24 +226,27 @@ mod tests {
     }
 
     #[test]
-    fn async_appends_are_synced_within_the_interval_of_the_first() {
+    fn async_sync_deadline_starts_at_first_append() {
         let interval = Some(Duration::from_millis(200));
-        let (mut due, start) = (SyncDue { interval, deadline: None }, clock::now());
-        assert!(!due.is_due(start + Duration::from_secs(9)), "nothing was appended");
-        due.appended(start);
-        due.appended(start + Duration::from_millis(150));
-        assert!(!due.is_due(start + Duration::from_millis(199)));
-        assert!(due.is_due(start + Duration::from_millis(200)), "a later append does not move the deadline");
-        due.synced();
-        assert!(!due.is_due(start + Duration::from_secs(9)), "everything is synced");
-        due.appended(start + Duration::from_secs(1));
-        assert!(due.is_due(start + Duration::from_millis(1200)));
+        let (mut schedule, start) = (SyncSchedule { interval, deadline: None }, clock::now());
+        assert!(!schedule.is_due(start + Duration::from_secs(9)), "nothing was appended");
+        schedule.appended(start);
+        schedule.appended(start + Duration::from_millis(150));
+        assert!(!schedule.is_due(start + Duration::from_millis(199)));
+        assert!(
+            schedule.is_due(start + Duration::from_millis(200)),
+            "a later append does not move the deadline"
+        );
+        schedule.synced();
+        assert!(!schedule.is_due(start + Duration::from_secs(9)), "everything is synced");
+        schedule.appended(start + Duration::from_secs(1));
+        assert!(schedule.is_due(start + Duration::from_millis(1200)));
     }
 
     #[test]
     fn synced_appends_need_no_further_sync() {
-        let (mut due, start) = (SyncDue { interval: None, deadline: None }, clock::now());
-        due.appended(start);
-        assert_eq!(due.deadline, None);
+        let (mut schedule, start) = (SyncSchedule { interval: None, deadline: None }, clock::now());
+        schedule.appended(start);
+        assert_eq!(schedule.deadline, None);
     }
 }

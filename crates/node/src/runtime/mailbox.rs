@@ -1,11 +1,13 @@
-//! An executor's mailbox: its inputs, and the executor itself behind a lock. Whoever holds the lock works on
-//! all that waits, others' inputs too, and looks again after letting go (flat combining). Usually the net
-//! thread does that itself once it has read what there is: a lone call wakes no other thread then but the
-//! log's. Where more waits than a wake-up is worth, the owners of all executors but the first do theirs
-//! meanwhile. When more has come than gets done so, the executors' own threads take over, and the net thread
-//! only brings.
+//! An executor's mailbox: its input queues, and the executor itself behind a lock.
 //!
-//! Runs on: the net thread, the log thread, executor threads. It never knows: what the work is.
+//! The design is flat combining. The thread that holds the lock processes all queued inputs, and checks the
+//! queues again after unlocking. Which thread that is depends on the load:
+//!
+//! - Under light load, the network thread (the *helper*) runs the executors after reading its sockets, so a
+//!   single call wakes only the log thread.
+//! - When enough work is queued to justify a wake-up, the helper runs executor 0 while the other executors
+//!   run on their own threads (the *owners*).
+//! - When the helper cannot keep up, the owners take over and the network thread only queues inputs.
 
 use super::thread;
 use crossbeam::queue::SegQueue;
@@ -23,65 +25,67 @@ use tollgate_config::limits;
 use tollgate_engine::partition::FatalError;
 use tollgate_sys::clock;
 
-/// What a mailbox holds behind its lock.
+/// The state behind a mailbox's lock, which processes its queues.
 pub trait Worker: Sized + Send {
-    /// What it is asked.
+    /// A request to the worker.
     type Input: Send;
-    /// What it is told about what it asked for; looked at first.
-    type Answer: Send;
+    /// A notification, which is processed before any inputs.
+    type Notification: Send;
 
-    /// How much there is to do for an input, about: in calls.
+    /// Returns the approximate cost of an input, measured in calls.
     fn weight(input: &Self::Input) -> usize;
 
-    /// Does a bounded part of what waits in its mailbox. A failure ends the process.
-    fn step(&mut self, mailbox: &Mailbox<Self>) -> Result<Done, FatalError>;
+    /// Processes a bounded amount of queued work. An error terminates the process.
+    fn step(&mut self, mailbox: &Mailbox<Self>) -> Result<StepOutcome, FatalError>;
 
-    /// Time has passed, on the worker's own thread.
+    /// Performs periodic work. Always runs on the owner thread.
     fn on_tick(&mut self);
 }
 
-/// Whether a worker has ended.
+/// The worker's state after a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Done {
-    ForNow,
-    ForGood,
+pub enum StepOutcome {
+    Continue,
+    Stop,
 }
 
-/// Which thread is to do what was put into a mailbox.
+/// The thread that should process a queued item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RunOn {
-    /// The helper, when it has done what it is about: nobody has to wake up.
+    /// The network thread, after its current task. This avoids a wake-up.
     NetThread,
-    /// The worker's own thread: the helper has enough to do.
+    /// The worker's own thread, which keeps the network thread free.
     Owner,
-    /// The same, when it next wakes by itself: nobody waits for it.
+    /// The worker's own thread at its next tick, for work that is not urgent.
     NextTick,
 }
 
-/// The inputs of one worker, which are put in by many threads and done by whichever of them holds the worker.
+/// A worker and its queues. Any thread can enqueue, and the thread that holds the lock processes the queues.
 pub struct Mailbox<W: Worker> {
     inputs: SegQueue<W::Input>,
-    /// The weight of the inputs, or a little more.
+    /// Total weight of the queued inputs. It may briefly be too high.
     weight: AtomicUsize,
-    pub answers: SegQueue<W::Answer>,
-    /// A permit for each batch there is room for; the worker gives it back when it takes the batch.
-    pub room: Semaphore,
+    pub notifications: SegQueue<W::Notification>,
+    /// Queue capacity, with one permit per batch. The worker releases the permit after dequeuing the batch.
+    pub permits: Semaphore,
     worker: Mutex<Option<W>>,
     /// The worker's own thread, once it runs.
     owner: OnceLock<Thread>,
     helper: Arc<Helper>,
     closed: AtomicBool,
-    /// The worker has nothing that needs each tick.
+    /// Whether the worker can run at a reduced tick rate.
     is_idle: AtomicBool,
     idle_change: Notify,
     /// Set by each tick of the worker's own thread.
     heartbeat: AtomicBool,
 }
 
-/// A helper does not stay longer with one executor: it has others, and sockets.
+/// Maximum consecutive steps that the helper runs for one executor, because it also serves sockets and other
+/// executors.
 const HELPER_STEPS_MAX: usize = 4;
 
-/// Nearly all that an idle node costs is its wake-ups.
+/// Factor by which ticks slow down for an idle worker. Wake-ups account for nearly all CPU use of an idle
+/// node.
 const IDLE_TICKS: u32 = 10;
 
 impl<W: Worker> Mailbox<W> {
@@ -89,8 +93,8 @@ impl<W: Worker> Mailbox<W> {
         Mailbox {
             inputs: SegQueue::new(),
             weight: AtomicUsize::new(0),
-            answers: SegQueue::new(),
-            room: Semaphore::new(limits::EXECUTOR_BATCHES_MAX),
+            notifications: SegQueue::new(),
+            permits: Semaphore::new(limits::EXECUTOR_BATCHES_MAX),
             worker: Mutex::new(None),
             owner: OnceLock::new(),
             helper,
@@ -101,55 +105,57 @@ impl<W: Worker> Mailbox<W> {
         }
     }
 
-    /// From now on somebody works here.
-    pub fn seat(&self, worker: W) {
+    /// Installs the worker.
+    pub fn set_worker(&self, worker: W) {
         *self.worker.lock() = Some(worker);
     }
 
-    /// Puts an input down; false: nobody will ever work here again.
-    pub fn put(&self, input: W::Input, by: RunOn) -> bool {
+    /// Queues an input. Returns `false` if the mailbox is closed.
+    pub fn put(&self, input: W::Input, run_on: RunOn) -> bool {
         if self.closed.load(Ordering::Acquire) {
             return false;
         }
         self.weight.fetch_add(W::weight(&input), Ordering::Relaxed);
         self.inputs.push(input);
-        self.call(by);
+        self.wake(run_on);
         true
     }
 
-    /// The next input.
+    /// Dequeues the next input.
     pub fn take(&self) -> Option<W::Input> {
         let input = self.inputs.pop()?;
         self.weight.fetch_sub(W::weight(&input), Ordering::Relaxed);
         Some(input)
     }
 
-    /// How many inputs wait.
-    pub fn waiting(&self) -> usize {
+    /// Returns the number of queued inputs.
+    pub fn queue_depth(&self) -> usize {
         self.inputs.len()
     }
 
-    /// Puts an answer down. Who holds the executor takes answers in order, some between any two steps.
-    pub fn answer(&self, answer: W::Answer, by: RunOn) {
-        self.answers.push(answer);
-        self.call(by);
+    /// Queues a notification. The worker processes notifications in order, at the start of each step.
+    pub fn notify(&self, notification: W::Notification, run_on: RunOn) {
+        self.notifications.push(notification);
+        self.wake(run_on);
     }
 
-    /// Has what was put down done.
-    pub(super) fn call(&self, by: RunOn) {
-        // The work was put down before; whoever lets go of the executor looks at it after that.
+    /// Ensures that a thread will process the queued work.
+    pub(super) fn wake(&self, run_on: RunOn) {
+        // Pairs with the fence in `has_work`: if the lock is held, its holder sees the new work after
+        // unlocking.
         fence(Ordering::SeqCst);
         if self.worker.is_locked() {
             return;
         }
-        match by {
+        match run_on {
             RunOn::NextTick if !self.is_idle.load(Ordering::Relaxed) => {}
-            RunOn::NetThread if self.helper.call() => {}
+            RunOn::NetThread if self.helper.wake() => {}
             RunOn::NextTick | RunOn::NetThread | RunOn::Owner => self.wake_owner(),
         }
     }
 
-    /// An idle worker gets only one tick in [`IDLE_TICKS`]. Whoever holds it says so.
+    /// Sets whether the worker is idle, which slows its ticks by [`IDLE_TICKS`]. The caller must hold the
+    /// lock.
     pub(super) fn set_idle(&self, is_idle: bool) {
         if self.is_idle.load(Ordering::Relaxed) != is_idle {
             self.is_idle.store(is_idle, Ordering::Relaxed);
@@ -158,7 +164,8 @@ impl<W: Worker> Mailbox<W> {
         }
     }
 
-    /// Waits for as long as the worker has been idle ever since the last such wait. For one waiter only.
+    /// Waits until the worker is active. Returns immediately if it has been active since the previous call.
+    /// Supports only one waiter.
     pub(crate) async fn wait_for_activity(&self) {
         if self.is_idle.load(Ordering::Relaxed) {
             self.idle_change.notified().await;
@@ -177,29 +184,30 @@ impl<W: Worker> Mailbox<W> {
     }
 
     fn has_work(&self) -> bool {
-        // The mailbox was left before: either we see what was put down, or who put it down sees that nobody
-        // is here.
+        // Pairs with the fence in `wake`: either this thread sees the new work, or the producer sees that the
+        // lock is free.
         fence(Ordering::SeqCst);
-        !self.inputs.is_empty() || !self.answers.is_empty()
+        !self.inputs.is_empty() || !self.notifications.is_empty()
     }
 
-    /// Calls the owner if more waits than a wake-up costs.
-    fn share(&self) {
-        if self.weight.load(Ordering::Relaxed) >= limits::CALLS_WORTH_A_WAKE && !self.worker.is_locked() {
+    /// Wakes the owner if enough work is queued to justify the cost.
+    fn wake_owner_if_busy(&self) {
+        if self.weight.load(Ordering::Relaxed) >= limits::EXECUTOR_WAKE_CALLS && !self.worker.is_locked() {
             self.wake_owner();
         }
     }
 
-    /// Does what waits, on the calling thread, if nobody holds the executor; what stays is the owner's.
+    /// Processes queued work on the calling thread, unless the worker is locked. Wakes the owner for any
+    /// remaining work.
     pub fn help(&self) {
         for _ in 0..HELPER_STEPS_MAX {
             if !self.has_work() {
                 return;
             }
-            let Some(mut seat) = self.worker.try_lock() else { return };
-            let Some(worker) = seat.as_mut() else { return };
-            if thread::guarded("net", || worker.step(self)) == Done::ForGood {
-                self.close(&mut seat);
+            let Some(mut guard) = self.worker.try_lock() else { return };
+            let Some(worker) = guard.as_mut() else { return };
+            if thread::guarded("net", || worker.step(self)) == StepOutcome::Stop {
+                self.close(&mut guard);
             }
         }
         if self.has_work() {
@@ -207,85 +215,84 @@ impl<W: Worker> Mailbox<W> {
         }
     }
 
-    /// Works until the worker is done for good, or fails. On the worker's own thread.
+    /// Runs the owner thread's loop until the worker stops.
     pub fn work(&self, tick: Duration) {
         let _ = self.owner.set(std::thread::current());
         let mut last_tick = clock::now();
         while !self.closed.load(Ordering::Acquire) {
             let tick_due =
                 last_tick + if self.is_idle.load(Ordering::Relaxed) { tick * IDLE_TICKS } else { tick };
-            // Under load there is always work: time passes all the same.
+            // Ticks must also run under load, when the queue is never empty.
             let is_tick = clock::now() >= tick_due;
-            let seat = match is_tick {
+            let guard = match is_tick {
                 true => Some(self.worker.lock()),
                 false => self.has_work().then(|| self.worker.try_lock()).flatten(),
             };
-            let Some(mut seat) = seat else {
+            let Some(mut guard) = guard else {
                 std::thread::park_timeout(tick_due.saturating_duration_since(clock::now()));
                 continue;
             };
-            let Some(worker) = seat.as_mut() else { continue };
+            let Some(worker) = guard.as_mut() else { continue };
             // A failure exits with the lock held, so no thread uses the worker while stderr is flushed.
-            let done = thread::guarded("executor", || {
+            let outcome = thread::guarded("executor", || {
                 if is_tick {
                     last_tick = clock::now();
                     worker.on_tick();
                     self.heartbeat.store(true, Ordering::Relaxed);
                 }
-                // After a tick too: what it changed has to leave, though nobody put anything down.
+                // Step after a tick even if the queues are empty, to flush the tick's changes.
                 worker.step(self)
             });
-            if done == Done::ForGood {
-                self.close(&mut seat);
+            if outcome == StepOutcome::Stop {
+                self.close(&mut guard);
             }
         }
     }
 
-    fn close(&self, seat: &mut Option<W>) {
+    fn close(&self, worker: &mut Option<W>) {
         self.closed.store(true, Ordering::Release);
-        *seat = None;
+        *worker = None;
         while self.take().is_some() {}
         self.wake_owner();
     }
 
-    /// The worker, when whoever holds the executor leaves it. Call [`Mailbox::visited`] after it is given
-    /// back.
-    pub fn visit(&self) -> MutexGuard<'_, Option<W>> {
+    /// Locks the worker, blocking if necessary. Call `after_unlock` after dropping the guard.
+    pub fn lock_worker(&self) -> MutexGuard<'_, Option<W>> {
         self.worker.lock()
     }
 
-    /// Who put something down during a visit found the mailbox taken.
-    pub fn visited(&self) {
+    /// Wakes the owner for work that was queued while the guard from `lock_worker` was held.
+    pub fn after_unlock(&self) {
         if self.has_work() {
             self.wake_owner();
         }
     }
 }
 
-/// Whoever helps the executors, told once for any number of inputs.
+/// The task that runs executors on the network thread. One wake-up covers any number of inputs.
 #[derive(Default)]
 pub struct Helper {
-    called: Notify,
+    wakeup: Notify,
     present: AtomicBool,
 }
 
 impl Helper {
-    /// False: there is none.
-    fn call(&self) -> bool {
+    /// Wakes the helper. Returns `false` if it is not running.
+    fn wake(&self) -> bool {
         let present = self.present.load(Ordering::Acquire);
         if present {
-            self.called.notify_one();
+            self.wakeup.notify_one();
         }
         present
     }
 
-    /// Helps these executors for as long as it is polled. What is put down in the moment that it ends waits
-    /// for the next tick. `gather` runs a round so that its parts share one sync.
+    /// Runs queued work in `mailboxes` until the future is dropped. Work that is queued just as it is dropped
+    /// waits for the next tick. `gather` wraps a pass over all executors so that they share one WAL sync.
     pub async fn help<W: Worker>(&self, mailboxes: &[Arc<Mailbox<W>>], gather: impl Fn(&dyn Fn())) {
         self.present.store(true, Ordering::Release);
-        let _present = Present(&self.present);
+        let _present = PresenceGuard(&self.present);
         loop {
-            self.called.notified().await;
+            self.wakeup.notified().await;
             run_round(mailboxes, &gather);
         }
     }
@@ -294,20 +301,21 @@ impl Helper {
 /// Runs the queued work of each executor once.
 fn run_round<W: Worker>(mailboxes: &[Arc<Mailbox<W>>], gather: impl Fn(&dyn Fn())) {
     let weights = mailboxes.iter().map(|mailbox| mailbox.weight.load(Ordering::Relaxed));
-    let (calls, most) = weights.fold((0, 0), |(sum, most), weight| (sum + weight, weight.max(most)));
-    // While the helper has the first executor.
-    mailboxes.iter().skip(1).for_each(|mailbox| mailbox.share());
+    let (calls, heaviest) =
+        weights.fold((0, 0), |(sum, heaviest), weight| (sum + weight, weight.max(heaviest)));
+    // The other executors can run in parallel while the helper runs executor 0.
+    mailboxes.iter().skip(1).for_each(|mailbox| mailbox.wake_owner_if_busy());
     let help_all = || mailboxes.iter().for_each(|mailbox| mailbox.help());
-    // The rest of a small round takes less time than a sync.
-    match most < calls && most < limits::CALLS_WORTH_A_WAKE {
+    // If several executors each have a little work, waiting for all of them is cheaper than an extra sync.
+    match heaviest < calls && heaviest < limits::EXECUTOR_WAKE_CALLS {
         true => gather(&help_all),
         false => help_all(),
     }
 }
 
-struct Present<'a>(&'a AtomicBool);
+struct PresenceGuard<'a>(&'a AtomicBool);
 
-impl Drop for Present<'_> {
+impl Drop for PresenceGuard<'_> {
     fn drop(&mut self) {
         self.0.store(false, Ordering::Release);
     }
@@ -319,7 +327,7 @@ mod tests {
     use rand::{Rng, SeedableRng, rngs::SmallRng};
     use std::sync::mpsc::{Sender, channel};
 
-    /// Says in a step that there was a tick before.
+    /// A worker that reports each step that follows a tick.
     struct Ticking {
         seen: Sender<()>,
         ticked: bool,
@@ -327,17 +335,17 @@ mod tests {
 
     impl Worker for Ticking {
         type Input = ();
-        type Answer = ();
+        type Notification = ();
 
         fn weight((): &()) -> usize {
             1
         }
 
-        fn step(&mut self, mailbox: &Mailbox<Ticking>) -> Result<Done, FatalError> {
+        fn step(&mut self, mailbox: &Mailbox<Ticking>) -> Result<StepOutcome, FatalError> {
             if std::mem::take(&mut self.ticked) {
-                self.seen.send(()).expect("somebody waits");
+                self.seen.send(()).expect("the receiver is alive");
             }
-            Ok(if mailbox.take().is_some() { Done::ForGood } else { Done::ForNow })
+            Ok(if mailbox.take().is_some() { StepOutcome::Stop } else { StepOutcome::Continue })
         }
 
         fn on_tick(&mut self) {
@@ -345,12 +353,12 @@ mod tests {
         }
     }
 
-    /// Or rows that a tick lets go would not be durably gone before the next call.
+    /// Otherwise, the deletion of expired rows would not become durable until the next call.
     #[test]
-    fn a_tick_is_followed_by_a_step_though_nothing_was_put_down() {
+    fn tick_triggers_step_with_empty_queue() {
         let mailbox = Mailbox::new(Arc::default());
         let (seen, steps) = channel();
-        mailbox.seat(Ticking { seen, ticked: false });
+        mailbox.set_worker(Ticking { seen, ticked: false });
         std::thread::scope(|scope| {
             scope.spawn(|| mailbox.work(Duration::from_millis(1)));
             let stepped = (0..3).all(|_| steps.recv_timeout(Duration::from_secs(60)).is_ok());
@@ -359,43 +367,43 @@ mod tests {
         });
     }
 
-    /// Waits in a step until another one is in a step, too.
-    struct Meeting {
+    /// A worker whose step waits for another worker to enter its step.
+    struct Rendezvous {
         here: Sender<()>,
         there: std::sync::mpsc::Receiver<()>,
         met: Sender<bool>,
     }
 
-    impl Worker for Meeting {
+    impl Worker for Rendezvous {
         type Input = bool;
-        type Answer = ();
+        type Notification = ();
 
         fn weight(_: &bool) -> usize {
             1
         }
 
-        fn step(&mut self, mailbox: &Mailbox<Meeting>) -> Result<Done, FatalError> {
+        fn step(&mut self, mailbox: &Mailbox<Rendezvous>) -> Result<StepOutcome, FatalError> {
             let inputs: Vec<bool> = std::iter::from_fn(|| mailbox.take()).collect();
             if !inputs.is_empty() {
                 let _ = self.here.send(());
                 let _ = self.met.send(self.there.recv_timeout(Duration::from_secs(60)).is_ok());
             }
-            Ok(if inputs.contains(&true) { Done::ForGood } else { Done::ForNow })
+            Ok(if inputs.contains(&true) { StepOutcome::Stop } else { StepOutcome::Continue })
         }
 
         fn on_tick(&mut self) {
-            panic!("the test is over before the first tick");
+            panic!("unexpected tick");
         }
     }
 
     #[test]
-    fn what_is_worth_a_wake_is_done_while_the_helper_has_the_first_executor() {
+    fn busy_executor_runs_in_parallel_with_helper() {
         let helper = Arc::new(Helper::default());
         let mailboxes = [(); 2].map(|()| Arc::new(Mailbox::new(helper.clone())));
         let (met, meetings) = channel();
         let ((first, at_second), (second, at_first)) = (channel(), channel());
-        mailboxes[0].seat(Meeting { here: first, there: at_first, met: met.clone() });
-        mailboxes[1].seat(Meeting { here: second, there: at_second, met });
+        mailboxes[0].set_worker(Rendezvous { here: first, there: at_first, met: met.clone() });
+        mailboxes[1].set_worker(Rendezvous { here: second, there: at_second, met });
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
         std::thread::scope(|scope| {
             scope.spawn(|| mailboxes[1].work(AN_HOUR));
@@ -412,18 +420,18 @@ mod tests {
             while !helper.present.load(Ordering::Acquire) || mailboxes[1].owner.get().is_none() {
                 std::thread::yield_now();
             }
-            for number in 1..=limits::CALLS_WORTH_A_WAKE {
+            for number in 1..=limits::EXECUTOR_WAKE_CALLS {
                 mailboxes.iter().for_each(|mailbox| mailbox.inputs.push(number == 1));
                 mailboxes.iter().for_each(|mailbox| _ = mailbox.weight.fetch_add(1, Ordering::Relaxed));
             }
-            assert!(helper.call());
+            assert!(helper.wake());
             assert_eq!([meetings.recv(), meetings.recv()], [Ok(true); 2]);
             let _ = stop.send(());
             helping.join().expect("no panic");
         });
     }
 
-    /// Hands on what it gets, a few at a time, as the executor does.
+    /// A worker that forwards its inputs, a few per step.
     struct Counting {
         seen: Sender<u64>,
         ends: bool,
@@ -431,62 +439,62 @@ mod tests {
 
     impl Worker for Counting {
         type Input = Option<u64>;
-        type Answer = u64;
+        type Notification = u64;
 
         fn weight(_: &Option<u64>) -> usize {
             1
         }
 
-        fn step(&mut self, mailbox: &Mailbox<Counting>) -> Result<Done, FatalError> {
-            while let Some(number) = mailbox.answers.pop() {
-                self.seen.send(number).expect("somebody counts");
+        fn step(&mut self, mailbox: &Mailbox<Counting>) -> Result<StepOutcome, FatalError> {
+            while let Some(number) = mailbox.notifications.pop() {
+                self.seen.send(number).expect("the receiver is alive");
             }
             for _ in 0..3 {
                 match mailbox.take() {
-                    Some(Some(number)) => self.seen.send(number).expect("somebody counts"),
+                    Some(Some(number)) => self.seen.send(number).expect("the receiver is alive"),
                     Some(None) => self.ends = true,
                     None => break,
                 }
             }
-            Ok(if self.ends && !mailbox.has_work() { Done::ForGood } else { Done::ForNow })
+            Ok(if self.ends && !mailbox.has_work() { StepOutcome::Stop } else { StepOutcome::Continue })
         }
 
         fn on_tick(&mut self) {
-            panic!("the test is over before the first tick");
+            panic!("unexpected tick");
         }
     }
 
     const AN_HOUR: Duration = Duration::from_secs(3600);
 
-    /// Puts down some of `numbers` for each of the two, sometimes visits in between.
-    fn bring(mailbox: &Mailbox<Counting>, numbers: std::ops::Range<u64>) {
+    /// Queues `numbers` as a random mix of inputs and notifications, occasionally locking the worker.
+    fn produce(mailbox: &Mailbox<Counting>, numbers: std::ops::Range<u64>) {
         let mut rng = SmallRng::seed_from_u64(numbers.start);
-        let only = rng.random_ratio(1, 2).then_some(RunOn::NetThread);
+        let fixed = rng.random_ratio(1, 2).then_some(RunOn::NetThread);
         for number in numbers {
-            let by = only.unwrap_or(if rng.random() { RunOn::Owner } else { RunOn::NetThread });
+            let run_on = fixed.unwrap_or(if rng.random() { RunOn::Owner } else { RunOn::NetThread });
             match rng.random_range(0..10) {
-                0 => mailbox.answer(number, by),
-                _ => assert!(mailbox.put(Some(number), by)),
+                0 => mailbox.notify(number, run_on),
+                _ => assert!(mailbox.put(Some(number), run_on)),
             }
             if rng.random_ratio(1, 20) {
-                drop(mailbox.visit());
-                mailbox.visited();
+                drop(mailbox.lock_worker());
+                mailbox.after_unlock();
             }
         }
     }
 
-    /// Again and again some threads put things down at once, a helper helps, visitors come: all of it is
-    /// done, once, although no tick ever finds what nobody was woken for.
+    /// Races producers, the helper and `lock_worker`. Every item must be processed exactly once. Ticks are
+    /// disabled, so that they cannot hide a lost wake-up.
     #[test]
-    fn whatever_is_put_down_is_done_without_a_tick() {
+    fn no_wakeup_is_lost() {
         const ROUNDS: u64 = 1000;
         const EACH: u64 = 24;
         let helper = Arc::new(Helper::default());
         let mailbox = Arc::new(Mailbox::new(helper.clone()));
         let (seen, numbers) = channel();
-        mailbox.seat(Counting { seen, ends: false });
+        mailbox.set_worker(Counting { seen, ends: false });
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-        let longest = Duration::from_secs(60);
+        let timeout = Duration::from_secs(60);
         std::thread::scope(|scope| {
             scope.spawn(|| mailbox.work(AN_HOUR));
             let (stop, stopped) = tokio::sync::oneshot::channel();
@@ -502,32 +510,32 @@ mod tests {
             let mut next = 0;
             for round in 0..ROUNDS {
                 let first = next;
-                std::thread::scope(|bringing| {
+                std::thread::scope(|producers| {
                     for _ in 0..=round % 3 {
-                        let some = next..next + 1 + (round * 7) % EACH;
-                        next = some.end;
+                        let range = next..next + 1 + (round * 7) % EACH;
+                        next = range.end;
                         let mailbox = &mailbox;
-                        bringing.spawn(move || bring(mailbox, some));
+                        producers.spawn(move || produce(mailbox, range));
                     }
                 });
                 let got = (first..next).map(|_| {
-                    numbers.recv_timeout(longest).unwrap_or_else(|_| {
-                        // Or its thread, and so the test, would never end.
+                    numbers.recv_timeout(timeout).unwrap_or_else(|_| {
+                        // Stop the owner thread, or the test would hang.
                         mailbox.put(None, RunOn::Owner);
-                        panic!("nobody was woken for what was put down in round {round}");
+                        panic!("lost wake-up in round {round}");
                     })
                 });
                 let mut got: Vec<u64> = got.collect();
                 got.sort_unstable();
-                assert!(got.into_iter().eq(first..next), "each of them once");
+                assert!(got.into_iter().eq(first..next), "each item is processed exactly once");
             }
             let _ = stop.send(());
             helping.join().expect("no panic");
             assert!(mailbox.put(Some(next), RunOn::NetThread), "the owner is woken when there is no helper");
-            assert_eq!(numbers.recv_timeout(longest), Ok(next));
+            assert_eq!(numbers.recv_timeout(timeout), Ok(next));
             assert!(mailbox.put(None, RunOn::Owner));
         });
-        assert!(!mailbox.put(Some(0), RunOn::NetThread), "nobody will ever be there again");
+        assert!(!mailbox.put(Some(0), RunOn::NetThread), "the mailbox is closed");
         assert!(numbers.recv().is_err());
     }
 }

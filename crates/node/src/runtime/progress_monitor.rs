@@ -1,5 +1,5 @@
-//! A thread that reports to the consensus whether the node's other threads are making progress. The
-//! consensus derives leadership transfers and health from these reports. Calls do no work for it.
+//! A thread that checks whether the node's other threads are making progress. The consensus module uses its
+//! reports to determine health and to transfer leadership. It adds no overhead to calls.
 
 use super::{executors::Executors, replication::Replication, thread::spawn, watchdog::Watchdog};
 use anyhow::Result;

@@ -32,8 +32,8 @@ pub struct Subscription {
 }
 
 impl Receipts {
-    /// Starts after the entry at `index`. Request IDs count up from a point chosen by the random `seed`,
-    /// which keeps them apart from those of other processes.
+    /// Starts collecting after the entry at `index`. The random `seed` determines the first request ID, which
+    /// avoids collisions with other processes.
     pub(super) fn new(index: u64, seed: u64) -> Receipts {
         let (position, in_flight) = (Position { term: 0, index }, FxHashMap::default());
         Receipts(Arc::new(Mutex::new(State { position, last_request: seed >> 2, in_flight })))
@@ -87,7 +87,7 @@ mod tests {
     use tollgate_cluster::replica::EntryKind;
 
     #[test]
-    fn collects_only_for_requests_in_flight_and_detects_skipped_entries() {
+    fn collects_in_flight_receipts_and_detects_gaps() {
         let receipts = Receipts::new(4, 0);
         let commit = |index, request| {
             let mut encoded = Vec::new();

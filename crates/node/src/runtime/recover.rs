@@ -1,5 +1,5 @@
-//! From what is on disk to partitions that are up to date: the newest snapshot of each that is whole, then
-//! the log behind it. The partitions are independent, so each is recovered on a thread of its own.
+//! Crash recovery: loads the latest valid snapshot of each partition and replays the WAL on top of it.
+//! Partitions are independent, so they are recovered in parallel.
 
 use super::{
     recovery_progress::RecoveryProgress,
@@ -22,76 +22,76 @@ use tollgate_engine::{
 use tollgate_schema::catalog::Catalog;
 use tollgate_storage::Store;
 
-/// What the partitions of a node are recovered with.
+/// The inputs to recovery.
 pub struct Recovery<'a> {
     pub partitions: u16,
-    /// What a partition without data begins with.
+    /// The catalog of a partition that has no snapshot.
     pub initial: Arc<Catalog>,
     pub snapshots: SnapshotDirectory,
     pub progress: &'a RecoveryProgress,
 }
 
-/// What recovery hands over.
+/// The result of recovery.
 pub struct NodeState {
     pub partitions: Vec<Partition>,
     pub snapshots: SnapshotFiles,
     pub report: ReplayReport,
 }
 
-/// What recovery had to do.
+/// Recovery statistics.
 #[derive(Clone, Copy, Default)]
 pub struct ReplayReport {
-    /// Blocks that are in no snapshot, and their bytes.
+    /// Number of blocks not covered by a snapshot. `log_bytes` is their total size.
     pub blocks: u64,
     pub log_bytes: u64,
-    /// Snapshots that were not usable.
+    /// Number of corrupt snapshots that were skipped.
     pub snapshots_refused: u64,
 }
 
-/// The blocks of one partition that a log has, each with its index.
+/// The blocks of one partition in the WAL, each with its log index.
 pub type Blocks = Vec<(u64, Bytes)>;
 
 impl Recovery<'_> {
-    /// Recovers every partition up to an entry that is committed.
+    /// Recovers every partition through the committed entry `through_index`.
     pub fn run(&self, log: &RecoveredGroup, through_index: u64) -> Result<NodeState> {
         let recover = |id, blocks: Blocks| -> Result<_> {
             let mut report = ReplayReport::default();
-            let (mut partition, head) = self.begin(id, &mut report)?;
-            check(log, &blocks, head.as_ref())?;
+            let (mut partition, header) = self.load_snapshot(id, &mut report)?;
+            check(log, &blocks, header.as_ref())?;
             self.replay(&mut partition, log, &blocks, through_index, &mut report)?;
-            Ok((partition, head.map(|head| head.meta), report))
+            Ok((partition, header.map(|header| header.meta), report))
         };
         let work = (0..).zip(blocks_by_partition(log, self.partitions)?);
         let results: Vec<_> = std::thread::scope(|scope| {
             let threads: Vec<_> = work.map(|(id, blocks)| scope.spawn(move || recover(id, blocks))).collect();
-            threads.into_iter().map(|t| t.join().expect("a panic here was a bug and was reported")).collect()
+            threads.into_iter().map(|t| t.join().expect("a recovery thread panicked")).collect()
         });
         let (mut partitions, mut report) = (Vec::new(), ReplayReport::default());
         let mut bases: Vec<Option<SnapshotMeta>> = Vec::new();
         for (id, result) in results.into_iter().enumerate() {
-            let (partition, base, own) =
-                result.with_context(|| format!("partition {id} could not be recovered"))?;
+            let (partition, base, partition_report) =
+                result.with_context(|| format!("cannot recover partition {id}"))?;
             partitions.push(partition);
             bases.push(base);
-            report.blocks += own.blocks;
-            report.log_bytes += own.log_bytes;
-            report.snapshots_refused += own.snapshots_refused;
+            report.blocks += partition_report.blocks;
+            report.log_bytes += partition_report.log_bytes;
+            report.snapshots_refused += partition_report.snapshots_refused;
         }
         Ok(NodeState { partitions, snapshots: SnapshotFiles::new(self.snapshots.clone(), bases), report })
     }
 
-    /// A partition as its newest usable snapshot has it.
-    pub(super) fn begin(
+    /// Loads a partition from its latest usable snapshot, or creates an empty one.
+    pub(super) fn load_snapshot(
         &self,
         id: PartitionId,
         report: &mut ReplayReport,
     ) -> Result<(Partition, Option<SnapshotHeader>)> {
-        let (state, head) = self.snapshots.newest_usable(id, &mut report.snapshots_refused)?.unzip();
+        let (state, header) = self.snapshots.newest_usable(id, &mut report.snapshots_refused)?.unzip();
         let state = state.unwrap_or_else(|| PartitionState::empty(Store::new(self.initial.clone())));
-        Ok((Partition::new(id, state, self.snapshots.legacy.clone()), head))
+        Ok((Partition::new(id, state, self.snapshots.legacy.clone()), header))
     }
 
-    /// Applies those of its blocks that a partition lacks, up to an entry.
+    /// Applies the blocks after the partition's applied index, up to and including `through_index`.
     pub(super) fn replay(
         &self,
         partition: &mut Partition,
@@ -101,7 +101,7 @@ impl Recovery<'_> {
         report: &mut ReplayReport,
     ) -> Result<(), FatalError> {
         let blocks = &blocks[blocks.partition_point(|&(index, _)| index <= partition.applied_index())..];
-        // All are looked at before any is applied: a block of a newer program is told at once.
+        // Decode all blocks first, to fail early if one was written by a newer version.
         for &(index, ref data) in blocks {
             block::decode(data).map_err(|error| FatalError::Block {
                 partition: partition.id,
@@ -111,11 +111,11 @@ impl Recovery<'_> {
             report.blocks += 1;
             report.log_bytes += data.len() as u64;
         }
-        self.progress.found(report.log_bytes);
+        self.progress.add_total(report.log_bytes);
         let position = |index| Position { index, term: log.term_of(index).expect("the log has the entry") };
         for (index, data) in blocks.iter().take_while(|&&(index, _)| index <= through_index) {
             partition.apply(position(*index), Some(data))?;
-            self.progress.applied(data.len() as u64);
+            self.progress.add_applied(data.len() as u64);
         }
         if through_index > partition.applied_index() {
             partition.apply(position(through_index), None)?;
@@ -124,7 +124,7 @@ impl Recovery<'_> {
     }
 }
 
-/// Takes the rounds of a log apart.
+/// Splits the rounds in the WAL into blocks, grouped by partition.
 pub fn blocks_by_partition(log: &RecoveredGroup, partitions: u16) -> Result<Vec<Blocks>, FatalError> {
     let mut blocks = vec![Vec::new(); usize::from(partitions)];
     for (index, data) in log.blocks() {
@@ -135,23 +135,26 @@ pub fn blocks_by_partition(log: &RecoveredGroup, partitions: u16) -> Result<Vec<
     Ok(blocks)
 }
 
-/// Whether the log and a partition's newest snapshot are of one node and one past, with nothing missing
-/// between them.
+/// Checks that the WAL and a partition's snapshot share the same history, with no gap between them.
 pub fn check(log: &RecoveredGroup, blocks: &Blocks, snapshot: Option<&SnapshotHeader>) -> Result<()> {
-    replica::check(log, snapshot.map(|head| &head.meta))?;
-    // The clocks of several members may differ by more than the time between two blocks, so only what the
-    // snapshot's own leader wrote is compared.
-    let Some(head) = snapshot.filter(|head| head.meta.members.is_of_one()) else { return Ok(()) };
-    for &(index, ref data) in blocks.iter().filter(|(index, _)| log.term_of(*index) <= Some(head.meta.term)) {
-        // One that is no block is reported by who applies it.
-        let time_us = block::decode(data).map_or(head.state_us, |block| block.timestamp_us);
-        let fits = if index <= head.meta.index { time_us <= head.state_us } else { time_us >= head.state_us };
+    replica::check(log, snapshot.map(|header| &header.meta))?;
+    // Clock skew between members can exceed the time between two blocks, so compare timestamps only if a
+    // single node wrote both the snapshot and the blocks.
+    let Some(header) = snapshot.filter(|header| header.meta.members.is_single_member()) else {
+        return Ok(());
+    };
+    for &(index, ref data) in blocks.iter().filter(|(index, _)| log.term_of(*index) <= Some(header.meta.term))
+    {
+        // Replay reports blocks that cannot be decoded.
+        let time_us = block::decode(data).map_or(header.state_us, |block| block.timestamp_us);
+        let is_consistent =
+            if index <= header.meta.index { time_us <= header.state_us } else { time_us >= header.state_us };
         ensure!(
-            fits,
-            "partition {}: the snapshot at {} and block {index} of the log are of different nodes or moments. Restore a \
-             backup (`tollgate restore`, docs/operations/backup.md)",
-            head.group,
-            head.meta.index
+            is_consistent,
+            "partition {}: the snapshot at index {} and log block {index} come from different nodes or \
+             points in time; restore a backup with `tollgate restore` (see docs/operations/backup.md)",
+            header.group,
+            header.meta.index
         );
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! How far recovery is: written by the threads that recover, read by whoever tells an operator.
+//! Recovery progress, updated by the recovery threads and reported to operators.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
@@ -6,53 +6,51 @@ use std::{
 };
 use tollgate_sys::clock;
 
-/// How often the log says how far it is.
-const TELL_EVERY: Duration = Duration::from_secs(5);
+/// Interval between progress log messages.
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Bytes of the log that have to be applied again, and how many of them are. 0 of 0: the log is still being
-/// read.
+/// The total and applied bytes of WAL replay. Both are 0 while the WAL is still being read.
 #[derive(Debug)]
 pub struct RecoveryProgress {
     pub started: Instant,
-    found_bytes: AtomicU64,
+    total_bytes: AtomicU64,
     applied_bytes: AtomicU64,
 }
 
 impl Default for RecoveryProgress {
-    /// Begins now.
     fn default() -> RecoveryProgress {
-        let (found_bytes, applied_bytes) = (AtomicU64::new(0), AtomicU64::new(0));
-        RecoveryProgress { started: clock::now(), found_bytes, applied_bytes }
+        let (total_bytes, applied_bytes) = (AtomicU64::new(0), AtomicU64::new(0));
+        RecoveryProgress { started: clock::now(), total_bytes, applied_bytes }
     }
 }
 
 impl RecoveryProgress {
-    /// So much more has to be applied.
-    pub fn found(&self, bytes: u64) {
-        self.found_bytes.fetch_add(bytes, Ordering::Relaxed);
+    /// Adds to the number of bytes that must be replayed.
+    pub fn add_total(&self, bytes: u64) {
+        self.total_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// So much more is.
-    pub fn applied(&self, bytes: u64) {
+    /// Adds to the number of bytes that have been replayed.
+    pub fn add_applied(&self, bytes: u64) {
         self.applied_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Bytes that are applied, and bytes that have to be.
+    /// Returns `(applied, total)` in bytes.
     pub fn bytes(&self) -> (u64, u64) {
-        let found = self.found_bytes.load(Ordering::Relaxed);
-        (self.applied_bytes.load(Ordering::Relaxed).min(found), found)
+        let total = self.total_bytes.load(Ordering::Relaxed);
+        (self.applied_bytes.load(Ordering::Relaxed).min(total), total)
     }
 
-    /// Has the log say how far it is, for ever.
+    /// Logs the progress periodically until the future is dropped.
     pub async fn log(&self) {
         loop {
-            tokio::time::sleep(TELL_EVERY).await;
+            tokio::time::sleep(LOG_INTERVAL).await;
             let (applied, total) = self.bytes();
             let percent = (applied * 100).checked_div(total).unwrap_or(0);
             tracing::info!(
                 applied_mib = applied >> 20,
                 total_mib = total >> 20,
-                "recovering, {percent} % is done"
+                "recovering, {percent}% complete"
             );
         }
     }

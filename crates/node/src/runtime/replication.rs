@@ -1,8 +1,8 @@
-//! The node's [`Consensus`] behind a lock. Whoever has something for it does that on its own thread and hands
-//! on what comes of it: an executor a round, the log thread a sync, the peers' thread a frame or a tick. So a
-//! call waits for no further thread, and no procedure holds up a heartbeat.
+//! Shared access to the node's [`Consensus`] state machine.
 //!
-//! It never knows: sockets, what is in a round.
+//! There is no consensus thread. Executors (proposals), the log thread (syncs) and the transport thread
+//! (frames and ticks) each take the lock, update the state and dispatch the resulting actions. This saves a
+//! thread hop per call, and a slow procedure cannot delay heartbeats.
 
 use super::{
     backlog::CommitBacklog, executor::LogNotification, executors::Executors, log_thread, mailbox::RunOn,
@@ -37,8 +37,8 @@ struct Inner {
     network: Arc<dyn Network>,
     offers: mpsc::UnboundedSender<SnapshotOffer>,
     leadership: watch::Sender<Leadership>,
-    /// The number of the last proof of leadership that has come.
-    proof: watch::Sender<u64>,
+    /// The number of the latest completed leadership confirmation.
+    read_index_confirmed: watch::Sender<u64>,
 }
 
 struct State {
@@ -50,8 +50,8 @@ struct State {
 
 impl State {
     fn change<T>(&mut self, work: impl FnOnce(&mut Consensus) -> T) -> T {
-        self.consensus.set_time(Now { steady_us: clock::stopwatch_us(), wall_us: clock::node_us() });
-        // Tasks of a runtime outlive a panic, and must not go on with a state that it left half changed.
+        self.consensus.set_time(Now { monotonic_us: clock::stopwatch_us(), wall_us: clock::node_us() });
+        // A Tokio runtime survives a panicking task, so exit before other tasks see half-updated state.
         let guard = ExitOnPanic;
         let outcome = work(&mut self.consensus);
         self.consensus.poll(&mut self.actions);
@@ -61,24 +61,24 @@ impl State {
     }
 }
 
-/// The way to the other members. Frames may get lost on it, and no call of it waits.
+/// The transport to the other members. It may drop frames, and must never block.
 pub trait Network: Send + Sync {
-    /// Puts a frame behind those that wait for the member.
+    /// Queues a frame for `member`.
     fn queue(&self, member: u64, frame: Frame);
-    /// Sends all that wait.
+    /// Sends all queued frames.
     fn flush(&self);
 }
 
-/// Who runs calls, as far as this node knows.
+/// This node's view of the current leader.
 #[derive(Clone, Copy, Debug)]
 pub struct Leadership {
-    /// Of this node, while it leads.
-    pub tenure: Option<LeaderEpoch>,
-    /// Everything is ready for clients in that tenure.
+    /// The leader epoch, if this node is the leader.
+    pub leader_epoch: Option<LeaderEpoch>,
+    /// Whether this node is the leader and ready to serve clients.
     pub is_serving: bool,
-    /// The member that leads, if it is another one.
-    pub other: Option<u64>,
-    /// Since when calls have had nowhere to go, while that is so.
+    /// The leader's member ID, if another node is the leader.
+    pub remote_leader: Option<u64>,
+    /// The time at which the last serving leader was lost. Meaningful only while there is none.
     pub(crate) vacant_since: Instant,
 }
 
@@ -91,7 +91,12 @@ impl Replication {
         network: Arc<dyn Network>,
         offers: mpsc::UnboundedSender<SnapshotOffer>,
     ) -> Replication {
-        let nobody = Leadership { tenure: None, is_serving: false, other: None, vacant_since: clock::now() };
+        let leaderless = Leadership {
+            leader_epoch: None,
+            is_serving: false,
+            remote_leader: None,
+            vacant_since: clock::now(),
+        };
 
         Replication(Arc::new(Inner {
             member,
@@ -102,22 +107,23 @@ impl Replication {
             backlog: CommitBacklog::default(),
             network,
             offers,
-            leadership: watch::Sender::new(nobody),
-            proof: watch::Sender::new(0),
+            leadership: watch::Sender::new(leaderless),
+            read_index_confirmed: watch::Sender::new(0),
         }))
     }
 
-    /// This node's member id.
+    /// Returns this node's member ID.
     pub fn member(&self) -> u64 {
         self.0.member
     }
 
-    /// Looks at the state machine, for a moment.
-    pub fn read<T>(&self, look: impl FnOnce(&Consensus) -> T) -> T {
-        look(&self.0.state.lock().consensus)
+    /// Reads the consensus state under its lock. Keep `inspect` short.
+    pub fn read<T>(&self, inspect: impl FnOnce(&Consensus) -> T) -> T {
+        inspect(&self.0.state.lock().consensus)
     }
 
-    /// Changes the state machine and hands on what it wants done, under the lock so that the order stays.
+    /// Updates the consensus state and dispatches the resulting actions. Both happen under the lock, which
+    /// preserves their order.
     pub fn change<T>(&self, work: impl FnOnce(&mut Consensus) -> T) -> T {
         let mut state = self.0.state.lock();
         let outcome = state.change(work);
@@ -125,7 +131,7 @@ impl Replication {
         outcome
     }
 
-    /// What is proposed during `work` reaches the log and the followers together, so each syncs once for it.
+    /// Batches the proposals made during `work`, so that the local WAL and each follower sync only once.
     pub fn gather(&self, work: impl FnOnce()) {
         self.0.state.lock().is_gathering = true;
         work();
@@ -137,60 +143,65 @@ impl Replication {
     fn release(&self, mut state: MutexGuard<'_, State>) {
         let State { consensus, actions, .. } = &mut *state;
         let has_frames = !actions.frames.is_empty();
-        let news_for = self.hand_on(consensus, actions);
-        // A thread that is woken often takes the waker's processor, and would then wait for this lock.
+        let wake_on = self.dispatch(consensus, actions);
+        // Unlock first. A woken thread often preempts its waker, and would then block on this lock.
         drop(state);
         if has_frames {
             self.0.network.flush();
         }
-        if let Some(by) = news_for {
-            self.0.executors.mailboxes().iter().for_each(|mailbox| mailbox.call(by));
+        if let Some(run_on) = wake_on {
+            self.0.executors.mailboxes().iter().for_each(|mailbox| mailbox.wake(run_on));
         }
     }
 
-    /// Answers who is to be called if the executors have news.
-    fn hand_on(&self, consensus: &Consensus, actions: &mut Actions) -> Option<RunOn> {
+    /// Dispatches the pending actions. Returns the thread to wake if the executors received notifications.
+    fn dispatch(&self, consensus: &Consensus, actions: &mut Actions) -> Option<RunOn> {
         let Inner { member, executors, network, offers, .. } = &*self.0;
         actions.frames.drain(..).for_each(|(to, frame)| network.queue(to, frame));
         if let Some(offer) = actions.fetch.take() {
-            // Nobody takes it when the node stops.
+            // The receiver is dropped during shutdown.
             let _ = offers.send(offer);
         }
         if !actions.appends.is_empty() {
-            self.ask_log(log_thread::Request::Append(LogBatch {
+            self.send_to_log(log_thread::Request::Append(LogBatch {
                 groups: std::mem::take(&mut actions.appends),
             }));
         }
         for event in &actions.events {
             match event {
-                LogEvent::Proof(number) => _ = self.0.proof.send_replace(*number),
+                LogEvent::ReadIndexConfirmed(number) => _ = self.0.read_index_confirmed.send_replace(*number),
                 LogEvent::Commit(entry) => self.0.receipts.observe(entry),
                 _ => {}
             }
         }
-        let news_for = (!actions.events.is_empty()).then(|| {
+        let wake_on = (!actions.events.is_empty()).then(|| {
             let events = self.0.backlog.add(std::mem::take(&mut actions.events));
             executors
                 .mailboxes()
                 .iter()
-                .for_each(|mailbox| mailbox.answers.push(LogNotification::Log(events.clone())));
-            // A follower's net thread passes calls on, and must not be held by a long entry.
-            match consensus.tenure() {
+                .for_each(|mailbox| mailbox.notifications.push(LogNotification::Log(events.clone())));
+            // A follower's network thread forwards calls, so it must not be delayed by applying a large
+            // entry.
+            match consensus.leader_epoch() {
                 Some(_) => RunOn::NetThread,
-                None if self.backlog_bytes() < limits::FOLLOWER_BYTES_WORTH_A_WAKE => RunOn::NextTick,
+                None if self.backlog_bytes() < limits::FOLLOWER_WAKE_BYTES => RunOn::NextTick,
                 None => RunOn::Owner,
             }
         });
-        let (tenure, other) = (consensus.tenure(), consensus.leader().filter(|leader| leader != member));
-        let known = self.leadership();
-        if (known.tenure, known.other) != (tenure, other) {
-            self.publish(|known| *known = Leadership { tenure, other, is_serving: false, ..*known });
+        let (leader_epoch, other) =
+            (consensus.leader_epoch(), consensus.leader().filter(|leader| leader != member));
+        let current = self.leadership();
+        if (current.leader_epoch, current.remote_leader) != (leader_epoch, other) {
+            self.publish(|current| {
+                *current = Leadership { leader_epoch, remote_leader: other, is_serving: false, ..*current }
+            });
         }
-        news_for
+        wake_on
     }
 
-    /// If the log thread is gone the process is ending, and whoever waits for an answer hears of that.
-    pub fn ask_log(&self, request: log_thread::Request) {
+    /// Sends a request to the log thread. If that thread has exited, the request is dropped, which closes its
+    /// reply channel.
+    pub fn send_to_log(&self, request: log_thread::Request) {
         let _ = self.0.log.send(request);
     }
 
@@ -198,7 +209,7 @@ impl Replication {
         &self.0.receipts
     }
 
-    /// Bytes of committed entries that wait for an executor.
+    /// Returns the size of the committed entries that are not yet applied.
     pub(crate) fn backlog_bytes(&self) -> usize {
         self.0.backlog.bytes()
     }
@@ -207,58 +218,58 @@ impl Replication {
         *self.0.leadership.borrow()
     }
 
-    /// Waits until that holds.
-    pub async fn wait_for(&self, holds: impl FnMut(&Leadership) -> bool) -> Leadership {
-        *self.0.leadership.subscribe().wait_for(holds).await.expect("the sender is here")
+    /// Waits until the leadership state satisfies `condition`, and returns that state.
+    pub async fn wait_for(&self, condition: impl FnMut(&Leadership) -> bool) -> Leadership {
+        *self.0.leadership.subscribe().wait_for(condition).await.expect("self owns the sender")
     }
 
-    /// Asks a majority whether this node still leads. One that stood still does not know by itself, and what
-    /// it has in memory may be out of date.
+    /// Confirms with a quorum that this node is still the leader. A node that was paused may have been
+    /// deposed without knowing it, and its data may be stale.
     pub(crate) async fn still_leads(&self) -> bool {
-        let Some(tenure) = self.leadership().tenure else { return false };
-        let wanted = match self.change(|consensus| consensus.prove(tenure)) {
-            Some(ReadIndexTicket::Number(wanted)) => wanted,
+        let Some(leader_epoch) = self.leadership().leader_epoch else { return false };
+        let ticket = match self.change(|consensus| consensus.request_read_index(leader_epoch)) {
+            Some(ReadIndexTicket::Number(ticket)) => ticket,
             other => return other.is_some(),
         };
-        let mut proofs = self.0.proof.subscribe();
+        let mut confirmations = self.0.read_index_confirmed.subscribe();
         tokio::select! {
             biased;
-            _ = self.wait_for(|now| now.tenure != Some(tenure)) => false,
-            proof = proofs.wait_for(|number| *number >= wanted) => proof.is_ok(),
+            _ = self.wait_for(|leadership| leadership.leader_epoch != Some(leader_epoch)) => false,
+            confirmed = confirmations.wait_for(|number| *number >= ticket) => confirmed.is_ok(),
         }
     }
 
-    /// Clients' calls run here, or no longer do, if that tenure still lasts.
-    pub fn set_serving(&self, tenure: LeaderEpoch, is_serving: bool) {
-        self.publish(|known| {
-            if known.tenure == Some(tenure) {
-                known.is_serving = is_serving;
+    /// Starts or stops serving client calls. Does nothing if `leader_epoch` has ended.
+    pub fn set_serving(&self, leader_epoch: LeaderEpoch, is_serving: bool) {
+        self.publish(|current| {
+            if current.leader_epoch == Some(leader_epoch) {
+                current.is_serving = is_serving;
             }
         });
     }
 
     fn publish(&self, change: impl FnOnce(&mut Leadership)) {
-        self.0.leadership.send_modify(|known| {
-            if known.is_serving || known.other.is_some() {
-                known.vacant_since = clock::now();
+        self.0.leadership.send_modify(|current| {
+            if current.is_serving || current.remote_leader.is_some() {
+                current.vacant_since = clock::now();
             }
-            change(known);
+            change(current);
         });
     }
 }
 
 impl ReplicatedLog for Replication {
-    fn propose(&mut self, tenure: LeaderEpoch, data: Bytes) -> Option<Position> {
+    fn propose(&mut self, leader_epoch: LeaderEpoch, data: Bytes) -> Option<Position> {
         let mut state = self.0.state.lock();
-        let position = state.change(|consensus| consensus.propose(tenure, data));
+        let position = state.change(|consensus| consensus.propose(leader_epoch, data));
         if !state.is_gathering {
             self.release(state);
         }
         position
     }
 
-    fn prove(&mut self, tenure: LeaderEpoch) -> Option<ReadIndexTicket> {
-        self.change(|consensus| consensus.prove(tenure))
+    fn request_read_index(&mut self, leader_epoch: LeaderEpoch) -> Option<ReadIndexTicket> {
+        self.change(|consensus| consensus.request_read_index(leader_epoch))
     }
 }
 
@@ -280,17 +291,20 @@ pub(super) mod tests {
         fn flush(&self) {}
     }
 
-    /// That of a single node with one partition, whose executor does not run.
-    pub(crate) fn alone(group: RecoveredGroup, log: Sender<log_thread::Request>) -> (Replication, Executors) {
+    /// Creates the replication state for a single node with one partition. Its executor is not started.
+    pub(crate) fn single_node(
+        group: RecoveredGroup,
+        log: Sender<log_thread::Request>,
+    ) -> (Replication, Executors) {
         let executors = Executors::new(vec![Arc::new(ExecutorMailbox::new(Arc::default()))], 1);
-        let alone = MemberConfig {
+        let single_node = MemberConfig {
             member: FOUNDER,
             name: String::new(),
             recent_bytes_max: 0,
             election_timeout_ms: 500,
             seed: 1,
         };
-        let (consensus, offers) = (Consensus::new(alone, group).unwrap(), mpsc::unbounded_channel().0);
+        let (consensus, offers) = (Consensus::new(single_node, group).unwrap(), mpsc::unbounded_channel().0);
         (Replication::new(FOUNDER, consensus, log, executors.clone(), Arc::new(NoNetwork), offers), executors)
     }
 
@@ -299,18 +313,21 @@ pub(super) mod tests {
         let config = LogConfig { spares_at_open: 0, ..LogConfig::default() };
         let mut opened = log::open(Arc::new(FaultyDisk::new(1)), Path::new("/log"), config).unwrap();
         let (log, requests) = crossbeam::channel::unbounded();
-        let (replication, _) = alone(opened.take_group(GROUP), log);
+        let (replication, _) = single_node(opened.take_group(GROUP), log);
         let persist = |request| {
-            let log_thread::Request::Append(batch) = request else { panic!("nothing else is asked") };
+            let log_thread::Request::Append(batch) = request else { panic!("expected an append") };
             replication.change(|consensus| consensus.persisted(batch.ready_number()));
             batch.data_bytes()
         };
         let written_bytes = || requests.try_iter().map(persist).collect::<Vec<_>>();
         replication.change(|_| ());
         written_bytes();
-        let tenure = replication.leadership().tenure.unwrap();
-        let propose =
-            || ["a", "bc"].into_iter().for_each(|data| _ = replication.clone().propose(tenure, data.into()));
+        let leader_epoch = replication.leadership().leader_epoch.unwrap();
+        let propose = || {
+            ["a", "bc"]
+                .into_iter()
+                .for_each(|data| _ = replication.clone().propose(leader_epoch, data.into()))
+        };
         replication.gather(propose);
         assert_eq!(written_bytes(), [3]);
         propose();

@@ -1,5 +1,5 @@
-//! Where the node's threads publish how they are, each in a place of its own: whoever reads it takes no lock
-//! that a call waits for. It never knows: who reads it.
+//! Metrics published by the node's threads. Each thread has its own slot, so readers never need an executor's
+//! lock.
 
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -9,10 +9,10 @@ use tollgate_engine::{counters::Counters, engine::Engine, expiry::ExpiryCounts};
 use tollgate_storage::TableMemory;
 use tollgate_sys::throttle::Throttle;
 
-/// The last facts that each executor and each thread has published.
+/// The latest metrics of each executor and background thread.
 #[derive(Debug, Default)]
 pub struct StatusBoard {
-    /// By executor.
+    /// Indexed by executor.
     executors: Vec<Mutex<ExecutorMetrics>>,
     pub log: Mutex<LogMetrics>,
     pub snapshots: Mutex<SnapshotMetrics>,
@@ -27,6 +27,7 @@ struct ExecutorMetrics {
     last_timestamp_us: i64,
 }
 
+/// The state and resource use of one partition.
 #[derive(Clone, Debug, Default)]
 pub struct PartitionMetrics {
     pub partition: u16,
@@ -40,7 +41,7 @@ pub struct PartitionMetrics {
     pub expired: Vec<ExpiryCounts>,
 }
 
-/// What the node is to a partition.
+/// This node's replication role and position for one partition.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct PartitionRole {
     pub partition: u16,
@@ -48,6 +49,7 @@ pub struct PartitionRole {
     pub applied_index: u64,
 }
 
+/// WAL statistics since startup.
 #[derive(Clone, Debug, Default)]
 pub struct LogMetrics {
     pub stats: LogStats,
@@ -56,6 +58,7 @@ pub struct LogMetrics {
     pub sync_us: u64,
 }
 
+/// Snapshot statistics since startup.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct SnapshotMetrics {
     pub taken: u64,
@@ -68,6 +71,7 @@ pub struct SnapshotMetrics {
     pub running: bool,
 }
 
+/// Statistics of the recovery at startup.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct RecoveryMetrics {
     pub ms: u64,
@@ -77,11 +81,11 @@ pub struct RecoveryMetrics {
 }
 
 impl StatusBoard {
-    /// Tells each time whether calls have written something since the time before.
+    /// Returns a closure that reports whether the WAL was written since its previous invocation.
     pub(crate) fn watch_calls(&self) -> impl FnMut() -> bool {
         let syncs = || self.log.lock().syncs;
-        let mut known = syncs();
-        move || std::mem::replace(&mut known, syncs()) != known
+        let mut previous = syncs();
+        move || std::mem::replace(&mut previous, syncs()) != previous
     }
 
     /// Returns a throttle for background work on the calling thread.
@@ -94,42 +98,43 @@ impl StatusBoard {
         StatusBoard { executors: (0..executors).map(|_| Mutex::default()).collect(), ..Default::default() }
     }
 
-    /// An executor shows what it has.
+    /// Publishes an executor's metrics. Memory use and stream offsets are updated only if `with_memory` is
+    /// set.
     pub fn publish(&self, executor: usize, engine: &Engine, with_memory: bool) {
-        let mut facts = self.executors[executor].lock();
-        facts.counters.clone_from(&engine.counters);
+        let mut metrics = self.executors[executor].lock();
+        metrics.counters.clone_from(&engine.counters);
         for partition in engine.partitions() {
-            facts.last_timestamp_us = facts.last_timestamp_us.max(partition.last_timestamp_us());
-            let place = facts.partitions.iter().position(|p| p.partition == partition.id);
-            let place = place.unwrap_or_else(|| {
-                facts
+            metrics.last_timestamp_us = metrics.last_timestamp_us.max(partition.last_timestamp_us());
+            let index = metrics.partitions.iter().position(|p| p.partition == partition.id);
+            let index = index.unwrap_or_else(|| {
+                metrics
                     .partitions
                     .push(PartitionMetrics { partition: partition.id, ..PartitionMetrics::default() });
-                facts.partitions.len() - 1
+                metrics.partitions.len() - 1
             });
-            let shown = &mut facts.partitions[place];
-            shown.leads = partition.serves();
-            shown.applied_index = partition.applied_index();
-            shown.expired.clear();
-            shown.expired.extend(partition.expired());
+            let entry = &mut metrics.partitions[index];
+            entry.leads = partition.is_serving();
+            entry.applied_index = partition.applied_index();
+            entry.expired.clear();
+            entry.expired.extend(partition.expired());
             if with_memory {
-                shown.memory = partition.store().memory();
-                shown.streams = partition.streams();
+                entry.memory = partition.store().memory();
+                entry.streams = partition.streams();
             }
         }
     }
 
-    /// Each executor's counters.
+    /// Returns the counters of each executor.
     pub fn counters(&self) -> Vec<Counters> {
-        self.executors.iter().map(|facts| facts.lock().counters.clone()).collect()
+        self.executors.iter().map(|metrics| metrics.lock().counters.clone()).collect()
     }
 
-    /// Of all partitions, in order.
+    /// Returns the roles of all partitions, in partition order.
     pub fn roles(&self) -> Vec<PartitionRole> {
-        let role = |facts: &PartitionMetrics| PartitionRole {
-            partition: facts.partition,
-            leads: facts.leads,
-            applied_index: facts.applied_index,
+        let role = |metrics: &PartitionMetrics| PartitionRole {
+            partition: metrics.partition,
+            leads: metrics.leads,
+            applied_index: metrics.applied_index,
         };
         let mut all = Vec::new();
         for executor in &self.executors {
@@ -141,15 +146,15 @@ impl StatusBoard {
 
     /// Returns the time of the latest transaction in any partition.
     pub fn last_timestamp_us(&self) -> i64 {
-        self.executors.iter().map(|facts| facts.lock().last_timestamp_us).max().unwrap_or(0)
+        self.executors.iter().map(|metrics| metrics.lock().last_timestamp_us).max().unwrap_or(0)
     }
 
     /// Sums a measure over the tables of all partitions.
     pub fn sum_tables(&self, measure: impl Fn(&TableMemory) -> u64) -> u64 {
-        let sum = |facts: &ExecutorMetrics| {
-            facts.partitions.iter().flat_map(|it| &it.memory).map(&measure).sum::<u64>()
+        let sum = |metrics: &ExecutorMetrics| {
+            metrics.partitions.iter().flat_map(|it| &it.memory).map(&measure).sum::<u64>()
         };
-        self.executors.iter().map(|facts| sum(&facts.lock())).sum()
+        self.executors.iter().map(|metrics| sum(&metrics.lock())).sum()
     }
 
     /// Returns the memory that rows occupy, without indexes and free slots.
@@ -157,10 +162,10 @@ impl StatusBoard {
         self.sum_tables(|table| table.copied_bytes() - table.reusable_bytes)
     }
 
-    /// Facts of all partitions, in order.
+    /// Returns the metrics of all partitions, in partition order.
     pub fn partitions(&self) -> Vec<PartitionMetrics> {
         let mut all: Vec<_> =
-            self.executors.iter().flat_map(|facts| facts.lock().partitions.clone()).collect();
+            self.executors.iter().flat_map(|metrics| metrics.lock().partitions.clone()).collect();
         all.sort_by_key(|p| p.partition);
         all
     }

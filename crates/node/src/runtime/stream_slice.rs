@@ -1,5 +1,5 @@
-//! What an executor is asked for when somebody reads a stream: committed rows as they lie in their partition.
-//! To take them costs the partition a pointer for each 64 rows. Never knows: what becomes of the rows.
+//! The executor side of a stream read. A slice shares committed rows with the partition, at a cost of one
+//! pointer copy per 64 rows.
 
 use tokio::sync::oneshot;
 use tollgate_engine::{call::PartitionId, high_watermarks::HighWatermarks, partition::Partition};
@@ -17,22 +17,22 @@ pub struct SliceRange {
     pub bytes: usize,
 }
 
-/// What an executor is asked.
+/// A request to an executor for stream rows.
 pub struct SliceRequest {
-    pub wanted: SliceRange,
-    /// `None`: the partition is not led here, or the stream was dropped.
+    pub range: SliceRange,
+    /// Receives `None` if this node does not lead the partition or the stream was dropped.
     pub reply: oneshot::Sender<Option<StreamSlice>>,
 }
 
 impl SliceRequest {
-    /// Rows that are not committed are seen by nobody, so the slice ends before them.
-    pub(super) fn answer(self, partition: Option<&Partition>, ends: &HighWatermarks) {
-        let SliceRange { stream, partition: number, from, bytes } = self.wanted;
-        let store = partition.filter(|partition| partition.serves()).map(Partition::store);
+    /// Replies with the requested rows, stopping before the first uncommitted one.
+    pub(super) fn respond(self, partition: Option<&Partition>, high_watermarks: &HighWatermarks) {
+        let SliceRange { stream, partition: number, from, bytes } = self.range;
+        let store = partition.filter(|partition| partition.is_serving()).map(Partition::store);
         let slice = store
             .filter(|store| store.catalog().table(stream).is_stream())
-            .map(|store| store.stream_slice(stream, from, ends.end(stream, number), bytes));
-        // Whoever asked may have gone.
+            .map(|store| store.stream_slice(stream, from, high_watermarks.end(stream, number), bytes));
+        // The reader may have been canceled.
         let _ = self.reply.send(slice);
     }
 }

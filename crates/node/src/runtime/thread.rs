@@ -1,5 +1,5 @@
-//! The node's threads, and how the process ends when one failed that the data depends on: a state that may be
-//! wrong, or a log that may not be durable, must answer nobody.
+//! Fail-stop handling for critical threads. If one fails, the process exits, because it must not serve from
+//! state that may be wrong or a WAL that may not be durable.
 
 use anyhow::{Context, Result};
 use std::{
@@ -9,15 +9,14 @@ use std::{
 };
 use tollgate_sys::{clock, crash, logging};
 
-/// The process's exit code then.
+/// Exit code after a fatal error.
 const EXIT_FATAL: i32 = 70;
 
-/// Does work that the data depends on. Its failure is logged here, once, and ends the process at once; so
-/// does its panic.
+/// Runs critical work. If it fails or panics, logs the error and exits the process immediately.
 pub fn guarded<T, E: Display>(name: &str, work: impl FnOnce() -> Result<T, E>) -> T {
     let guard = ExitOnPanic;
     let done = work().unwrap_or_else(|error| {
-        tracing::error!(thread = name, "the server cannot go on: {error:#}");
+        tracing::error!(thread = name, "fatal error, exiting: {error:#}");
         logging::exit(EXIT_FATAL);
     });
     std::mem::forget(guard);
@@ -30,24 +29,25 @@ pub(super) struct ExitOnPanic;
 impl Drop for ExitOnPanic {
     fn drop(&mut self) {
         crash::notify();
-        tracing::error!("a thread that the data depends on panicked; the server ends");
+        tracing::error!("a critical thread panicked, exiting");
         logging::exit(EXIT_FATAL);
     }
 }
 
-/// A thread of the node that the data depends on: its failure ends the process.
+/// Spawns a critical thread, whose failure terminates the process.
 pub fn spawn(name: &str, work: impl FnOnce() -> Result<()> + Send + 'static) -> Result<JoinHandle<()>> {
     let label = name.to_string();
     let thread = std::thread::Builder::new().name(name.to_string()).spawn(move || guarded(&label, work));
-    thread.with_context(|| format!("the {name} thread could not be started"))
+    thread.with_context(|| format!("cannot spawn the {name} thread"))
 }
 
-/// Waits for a thread's end. One that panicked has told so already; the others are still ended in order.
+/// Waits for a thread until `deadline`. A panic has already been reported and is ignored, so that shutdown
+/// can continue.
 pub fn join(thread: JoinHandle<()>, deadline: Instant) {
     while !thread.is_finished() {
         if clock::now() >= deadline {
             let name = thread.thread().name().unwrap_or_default().to_string();
-            tracing::warn!(thread = name, "a thread is still busy; the node stops without it");
+            tracing::warn!(thread = name, "thread did not stop in time; shutting down without it");
             return;
         }
         std::thread::park_timeout(Duration::from_millis(1));

@@ -1,7 +1,8 @@
-//! Data directories of layout 1, where each partition had a raft group of its own. They are brought to the
-//! one log of today when they are opened: a snapshot of each partition behind all of its blocks, then one
-//! record that begins the new log there and lets the old ones go. Until that record is durable, the old log
-//! counts.
+//! Opens the WAL, upgrading data directories from layout 1, in which each partition had its own Raft group.
+//!
+//! The upgrade writes a snapshot of each partition that includes all of its blocks. It then appends one
+//! record that starts the single new log and discards the old ones. The old logs remain authoritative until
+//! that record is durable.
 
 use super::{
     log_repair,
@@ -20,14 +21,14 @@ use tollgate_cluster::{
 use tollgate_engine::{call::PartitionId, partition::PositionedSnapshot, round::RoundError};
 use tollgate_sys::clock;
 
-/// Opens a node's log, of either layout.
+/// Opens the WAL, repairing or upgrading it if necessary.
 pub fn open_log(
     path: &Path,
     config: &LogConfig,
     recovery: &Recovery<'_>,
 ) -> Result<(LogWriter, RecoveredGroup)> {
     let disk = &recovery.snapshots.disk;
-    let open = || log::open(disk.clone(), path, config.clone()).context("the log could not be opened");
+    let open = || log::open(disk.clone(), path, config.clone()).context("cannot open the log");
     let mut opened = match open() {
         Err(error) => {
             let Some(LogError::Corrupt { path: file, offset, reason }) = error.downcast_ref() else {
@@ -53,7 +54,7 @@ pub fn open_log(
         Ok(opened) => opened,
     };
     if !opened.groups().is_empty() && !opened.groups().contains(&GROUP) {
-        tracing::info!("the data is of an earlier version: a snapshot brings it to this one's layout");
+        tracing::info!("upgrading the data directory from an earlier layout");
         upgrade(opened, recovery)?;
         opened = open()?;
     }
@@ -61,14 +62,14 @@ pub fn open_log(
         tracing::warn!(
             file,
             offset,
-            "the log ended in a write that is not whole, as after a crash; it is cut off"
+            "truncated an incomplete write at the end of the log, which is expected after a crash"
         );
     }
     let group = opened.take_group(GROUP);
     Ok((opened.writer, group))
 }
 
-/// The blocks in a partition's own group.
+/// Returns the blocks of a layout 1 group, which belongs to a single partition.
 pub fn blocks_of(group: &RecoveredGroup) -> Blocks {
     group.blocks().map(|(index, data)| (index, data.clone())).collect()
 }
@@ -84,13 +85,13 @@ fn upgrade(mut log: OpenedLog, recovery: &Recovery<'_>) -> Result<()> {
         reset: true,
         index: 1 + groups.iter().map(RecoveredGroup::last_index).max().unwrap_or(0),
         term: 1 + groups.iter().filter_map(|group| group.term_of(group.last_index())).max().unwrap_or(0),
-        members: Membership::of_voters(&[FOUNDER]),
+        members: Membership::from_voters(&[FOUNDER]),
     };
     for (id, group) in (0..).zip(&groups) {
         write_snapshot(id, group, &start, recovery)
-            .with_context(|| format!("partition {id} could not be recovered"))?;
+            .with_context(|| format!("cannot recover partition {id}"))?;
     }
-    let parts = numbers.into_iter().chain([GROUP]).map(|number| GroupAppend::anew(number, start.clone()));
+    let parts = numbers.into_iter().chain([GROUP]).map(|number| GroupAppend::reset(number, start.clone()));
     log.writer.append(&LogBatch { groups: parts.collect() })?;
     Ok(log.writer.sync()?)
 }
@@ -103,15 +104,15 @@ fn write_snapshot(
 ) -> Result<()> {
     let position = Position { term: start.term, index: start.index };
     let mut report = ReplayReport::default();
-    let (mut partition, head) = recovery.begin(id, &mut report)?;
-    // An upgrade that was cut short came that far.
-    if partition.view().position == position {
+    let (mut partition, head) = recovery.load_snapshot(id, &mut report)?;
+    // An interrupted upgrade has already written this snapshot.
+    if partition.read_snapshot().position == position {
         return Ok(());
     }
     let blocks = blocks_of(group);
     recover::check(group, &blocks, head.as_ref())?;
-    // The group had one voter, so all that it wrote is committed.
+    // The group had one voter, so all of its entries are committed.
     recovery.replay(&mut partition, group, &blocks, group.last_index(), &mut report)?;
-    let view = PositionedSnapshot { position, ..partition.view() };
+    let view = PositionedSnapshot { position, ..partition.read_snapshot() };
     recovery.snapshots.write(view, start.members.clone(), clock::wall_us(), &mut |_| Ok(())).map(drop)
 }

@@ -1,8 +1,8 @@
-//! Looks after calls that take long, wherever they run: one that holds up others is interrupted, so that it
-//! begins again alone; one that runs alone is ended at its limit. Says whose call it is, and what can't be
-//! ended.
+//! The watchdog for long-running calls.
 //!
-//! Runs on: a thread of its own, a hundred times a second while calls come.
+//! A call that blocks its executor is interrupted and restarted on a dedicated thread. There it is aborted if
+//! it reaches its time limit. Slow calls, and calls that ignore the interrupt, are logged with their caller.
+//! The watchdog thread checks 100 times per second while the node is active.
 
 use super::thread::join;
 use anyhow::{Context, Result};
@@ -27,17 +27,17 @@ use tollgate_registry::SharedRegistry;
 use tollgate_schema::suggest::did_you_mean;
 use tollgate_sys::{clock, memory_pool::MemoryPool, stop::StopSignal};
 
-/// Interrupts and ends calls by how long it has seen them run.
+/// A monitor that interrupts and aborts calls based on their observed running time.
 pub struct Watchdog {
     memory_pool: MemoryPool,
     registry: Arc<SharedRegistry>,
-    /// What a call may take at most; `None`: as long as it likes.
+    /// The default time limit for a call, or `None` for no limit.
     limit: Option<Duration>,
-    /// The same for some procedures, by their name in lower case.
+    /// Per-procedure overrides of `limit`, keyed by lowercase name.
     limits: FxHashMap<String, Option<Duration>>,
     watched: Mutex<Vec<Watched>>,
     stop: StopSignal,
-    /// Calls have come since the last look.
+    /// Whether any calls have started since the last check.
     has_work: AtomicBool,
     thread: OnceLock<Thread>,
 }
@@ -45,7 +45,7 @@ pub struct Watchdog {
 struct Watched {
     running: Arc<CallTracker>,
     seen: Option<ObservedCall>,
-    /// Its call was canceled before its time limit.
+    /// Whether the call was canceled before its time limit.
     is_canceled: bool,
 }
 
@@ -55,7 +55,7 @@ struct ObservedCall {
     call: RunningCall,
     since: Instant,
     /// The last action taken.
-    measure: Escalation,
+    escalation: Escalation,
 }
 
 /// The actions taken against a long-running call, in escalating order.
@@ -63,62 +63,64 @@ struct ObservedCall {
 enum Escalation {
     Nothing,
     /// Interrupt the call and restart it outside the executor, so that other calls can proceed.
-    MakeWay,
+    Preempt,
     /// Log a warning that identifies the caller.
-    Tell,
+    Warn,
     /// Abort the call, which has reached its time limit.
-    End,
+    Abort,
     /// Report that the call is still running despite the interrupt.
-    GiveUp,
+    ReportStuck,
 }
 
-/// A call that has run for a while, as operators see it.
+/// The status of a long-running call, as reported to operators.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct LongCall {
     pub procedure: String,
-    /// `None`: all.
+    /// `None` for a multi-partition call.
     pub partition: Option<PartitionId>,
     pub caller: String,
     pub running_ms: u64,
-    /// It was to end and did not.
+    /// Whether the call is still running despite being interrupted.
     pub cannot_be_ended: bool,
 }
 
-/// How often it looks.
-const LOOK_EVERY: Duration = Duration::from_millis(limits::SHORT_CALL_MAX_MS);
-/// The same on an idle node, unless it is woken.
-const IDLE_LOOK_EVERY: Duration = Duration::from_millis(250);
-/// A call that runs among others holds them up no longer than that: the next look ends it.
-const MAKES_WAY_AFTER: Duration = LOOK_EVERY;
-/// The same for a procedure whose work is bounded. It takes so long only where the machine has no time for
-/// it, and a producer of Kafka's that has to send a batch again may send it behind a later one.
-const BOUNDED_MAKES_WAY_AFTER: Duration = Duration::from_secs(1);
-/// A call that runs longer is named in the log.
-const TELL_AFTER: Duration = Duration::from_secs(1);
-/// What was interrupted and still runs after that never looks.
-const ENDS_WITHIN: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_millis(limits::SHORT_CALL_MAX_MS);
+/// Check interval on an idle node. A new call wakes the watchdog earlier.
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Time for which a call may block its executor before it is preempted.
+const PREEMPT_AFTER: Duration = CHECK_INTERVAL;
+/// Preemption threshold for procedures that do bounded work. They are slow only on an overloaded machine, and
+/// interrupting them could make a Kafka producer resend a batch out of order.
+const BOUNDED_PREEMPT_AFTER: Duration = Duration::from_secs(1);
+/// Running time after which a call is logged.
+const WARN_AFTER: Duration = Duration::from_secs(1);
+/// Time after an interrupt at which a call that is still running is considered stuck.
+const INTERRUPT_GRACE: Duration = Duration::from_secs(1);
 
 impl Watchdog {
+    /// Creates a watchdog without starting its thread.
+    ///
     /// # Errors
-    /// If the configuration names a procedure that there is not.
+    ///
+    /// Fails if `config` sets a limit for an unknown procedure.
     pub fn new(
         config: &ProceduresConfig,
         registry: Arc<SharedRegistry>,
         memory_pool: MemoryPool,
     ) -> Result<Watchdog> {
         let limit = |ms: u64| (ms > 0).then(|| Duration::from_millis(ms));
-        let known = registry.get();
+        let current = registry.get();
         let mut limits = FxHashMap::default();
         for (name, &Milliseconds(ms)) in &config.time_limits_ms {
-            let names = known.named().map(|registered| registered.procedure.name.as_str());
+            let names = current.named().map(|registered| registered.procedure.name.as_str());
             anyhow::ensure!(
-                known.find(name).is_some(),
-                "procedures.time_limits_ms names {name}, and there is no such procedure{}",
+                current.find(name).is_some(),
+                "procedures.time_limits_ms references unknown procedure {name}{}",
                 did_you_mean(name, names)
             );
             limits.insert(name.to_ascii_lowercase(), limit(ms));
         }
-        drop(known);
+        drop(current);
         let limit = limit(config.time_limit_ms);
         let (watched, stop, has_work, thread) = Default::default();
         Ok(Watchdog { memory_pool, registry, limit, limits, watched, stop, has_work, thread })
@@ -128,7 +130,8 @@ impl Watchdog {
         *self.limits.get(&procedure.name.to_ascii_lowercase()).unwrap_or(&self.limit)
     }
 
-    /// Calls that run there are looked after, until nobody else knows the place.
+    /// Starts monitoring the calls of `running` and limits their memory. A long call's tracker is removed
+    /// once all other references to it are dropped.
     pub fn watch(&self, running: &Arc<CallTracker>) {
         let pool = self.memory_pool.clone();
         running.interrupt.limit_memory(move || {
@@ -139,7 +142,7 @@ impl Watchdog {
         self.wake();
     }
 
-    /// Calls are about to run.
+    /// Signals that calls are about to run.
     pub fn wake(&self) {
         if !self.has_work.load(Ordering::Relaxed) {
             self.has_work.store(true, Ordering::Relaxed);
@@ -149,88 +152,91 @@ impl Watchdog {
 
     fn is_idle(&self) -> bool {
         !self.has_work.swap(false, Ordering::Relaxed)
-            && self.watched.lock().iter().all(|place| place.seen.is_none())
+            && self.watched.lock().iter().all(|entry| entry.seen.is_none())
     }
 
-    /// Looks until it is told to stop.
+    /// Starts the watchdog thread.
     pub fn start(self: &Arc<Watchdog>) -> Result<WatchdogThread> {
         let watchdog = self.clone();
         let work = move || {
             watchdog.thread.get_or_init(std::thread::current);
-            while !watchdog.stop.wait_until(clock::now() + LOOK_EVERY) {
-                watchdog.look(clock::now());
+            while !watchdog.stop.wait_until(clock::now() + CHECK_INTERVAL) {
+                watchdog.check(clock::now());
                 if watchdog.is_idle() {
-                    std::thread::park_timeout(IDLE_LOOK_EVERY);
+                    std::thread::park_timeout(IDLE_CHECK_INTERVAL);
                 }
             }
-            // Executors wait for the partitions of long calls before they end.
-            let give_up = clock::now() + ENDS_WITHIN;
-            while clock::now() < give_up && watchdog.end_all("nothing was done: the node stops") {
+            // Cancel long calls, because executors wait for their partitions before stopping.
+            let deadline = clock::now() + INTERRUPT_GRACE;
+            while clock::now() < deadline
+                && watchdog.cancel_long_calls("not applied: the node is shutting down")
+            {
                 std::thread::park_timeout(Duration::from_millis(1));
             }
         };
         let thread = std::thread::Builder::new().name("watchdog".to_string()).spawn(work);
-        let thread = thread.context("the watchdog could not be started")?;
+        let thread = thread.context("cannot spawn the watchdog thread")?;
         Ok(WatchdogThread { watchdog: self.clone(), thread })
     }
 
-    fn look(&self, now: Instant) {
+    fn check(&self, now: Instant) {
         let mut watched = self.watched.lock();
-        // Of a long call that is over nobody else has the place.
-        watched.retain(|watched| !watched.running.is_alone() || Arc::strong_count(&watched.running) > 1);
+        // Once a long call has finished, the watchdog holds the only reference to its tracker.
+        watched.retain(|watched| !watched.running.is_isolated() || Arc::strong_count(&watched.running) > 1);
         for Watched { running, seen, .. } in watched.iter_mut() {
             let call = running.call();
             let Some(found) = seen.as_mut().filter(|seen| Some(seen.call) == call) else {
-                *seen = call.map(|call| ObservedCall { call, since: now, measure: Escalation::Nothing });
+                *seen = call.map(|call| ObservedCall { call, since: now, escalation: Escalation::Nothing });
                 continue;
             };
             let registry = self.registry.get();
             let procedure = &registry.get(found.call.procedure).procedure;
             let limit = self.limit_of(procedure);
-            let make_way_after = (!running.is_alone()).then(|| make_way_after(procedure));
-            let due = measure(now.duration_since(found.since), make_way_after, limit);
-            if due > found.measure {
-                found.measure = due;
-                self.take(due, running, found.call);
+            let preempt_after = (!running.is_isolated()).then(|| preempt_after(procedure));
+            let due = escalation(now.duration_since(found.since), preempt_after, limit);
+            if due > found.escalation {
+                found.escalation = due;
+                self.escalate(due, running, found.call);
             }
         }
     }
 
-    fn take(&self, measure: Escalation, running: &CallTracker, call: RunningCall) {
+    fn escalate(&self, escalation: Escalation, running: &CallTracker, call: RunningCall) {
         let registry = self.registry.get();
         let (called, caller) = (&registry.get(call.procedure).procedure, running.caller());
         let procedure = &called.name;
-        let place = match call.partition {
+        let scope = match call.partition {
             Some(partition) => format!("partition {partition}"),
             None => "all partitions".to_string(),
         };
         let limit = self.limit_of(called).unwrap_or_default();
-        match notice(measure, procedure, &place, limit) {
-            Some(notice) if measure == Escalation::Tell => tracing::warn!(%caller, "{notice}"),
+        match notice(escalation, procedure, &scope, limit) {
+            Some(notice) if escalation == Escalation::Warn => tracing::warn!(%caller, "{notice}"),
             Some(notice) => tracing::error!(%caller, "{notice}"),
             None => {}
         }
-        match measure {
-            Escalation::MakeWay => running.end(call.number, "it makes way for others"),
-            Escalation::End => {
+        match escalation {
+            Escalation::Preempt => running.cancel(call.number, "interrupted to let other calls run"),
+            Escalation::Abort => {
                 let reason = format!(
-                    "{procedure} ran for {limit:?} and was ended; nothing was done. If it may take longer, raise \
-                     procedures.time_limits_ms"
+                    "{procedure} exceeded its time limit of {limit:?} and was rolled back; raise \
+                     procedures.time_limits_ms to allow more time"
                 );
-                running.end(call.number, &reason);
+                running.cancel(call.number, &reason);
             }
-            Escalation::Nothing | Escalation::Tell | Escalation::GiveUp => {}
+            Escalation::Nothing | Escalation::Warn | Escalation::ReportStuck => {}
         }
     }
 
-    /// Ends every call that runs alone, with that reason for its caller; false: there is none.
-    pub fn end_all(&self, reason: &str) -> bool {
+    /// Cancels all calls that run on dedicated threads, with `reason` as the error message. Returns whether
+    /// there were any.
+    pub fn cancel_long_calls(&self, reason: &str) -> bool {
         let mut any = false;
         for Watched { running, is_canceled, .. } in
-            self.watched.lock().iter_mut().filter(|watched| watched.running.is_alone())
+            self.watched.lock().iter_mut().filter(|watched| watched.running.is_isolated())
         {
             if let Some(call) = running.call() {
-                running.end(call.number, reason);
+                running.cancel(call.number, reason);
                 *is_canceled = true;
                 any = true;
             }
@@ -241,81 +247,82 @@ impl Watchdog {
     /// Returns whether a long call still holds its partitions although it was canceled.
     pub(super) fn has_canceled_call(&self) -> bool {
         self.watched.lock().iter().any(|Watched { running, seen, is_canceled }| {
-            let has_timed_out = seen.is_some_and(|seen| seen.measure >= Escalation::End);
-            running.is_alone() && running.call().is_some() && (*is_canceled || has_timed_out)
+            let has_timed_out = seen.is_some_and(|seen| seen.escalation >= Escalation::Abort);
+            running.is_isolated() && running.call().is_some() && (*is_canceled || has_timed_out)
         })
     }
 
-    /// Calls that have run for a second and more.
+    /// Returns the calls that have been running for at least a second.
     pub fn long_calls(&self) -> Vec<LongCall> {
         let now = clock::now();
         let watched = self.watched.lock();
         let long = watched.iter().filter_map(|Watched { running, seen, .. }| {
-            let ObservedCall { call, since, measure } = (*seen)?;
-            (running.call() == Some(call) && measure >= Escalation::Tell).then(|| LongCall {
+            let ObservedCall { call, since, escalation } = (*seen)?;
+            (running.call() == Some(call) && escalation >= Escalation::Warn).then(|| LongCall {
                 procedure: self.registry.get().get(call.procedure).procedure.name.clone(),
                 partition: call.partition,
                 caller: running.caller(),
                 running_ms: now.duration_since(since).as_millis() as u64,
-                cannot_be_ended: measure == Escalation::GiveUp,
+                cannot_be_ended: escalation == Escalation::ReportStuck,
             })
         });
         long.collect()
     }
 }
 
-/// How long a call may hold up others.
-fn make_way_after(procedure: &Procedure) -> Duration {
-    if procedure.is_bounded { BOUNDED_MAKES_WAY_AFTER } else { MAKES_WAY_AFTER }
+/// Returns how long a call to `procedure` may block its executor.
+fn preempt_after(procedure: &Procedure) -> Duration {
+    if procedure.is_bounded { BOUNDED_PREEMPT_AFTER } else { PREEMPT_AFTER }
 }
 
-/// What the log says of a measure. Whether a call that is to end does so shows only afterwards.
-fn notice(measure: Escalation, procedure: &str, place: &str, limit: Duration) -> Option<String> {
-    match measure {
-        Escalation::Nothing | Escalation::MakeWay => None,
-        Escalation::Tell => {
-            Some(format!("a call of {procedure} has run for a second; other calls of {place} wait for it"))
+/// Returns the log message for an escalation step. It must not claim that the call has stopped, because that
+/// is not known yet.
+fn notice(escalation: Escalation, procedure: &str, scope: &str, limit: Duration) -> Option<String> {
+    match escalation {
+        Escalation::Nothing | Escalation::Preempt => None,
+        Escalation::Warn => {
+            Some(format!("a call to {procedure} has run for 1s and is blocking other calls on {scope}"))
         }
-        Escalation::End => Some(format!(
-            "a call of {procedure} has run for {limit:?}: it is being ended, and what it did will be undone"
+        Escalation::Abort => Some(format!(
+            "a call to {procedure} has run for {limit:?}; canceling it and rolling back its changes"
         )),
-        Escalation::GiveUp => Some(format!(
-            "a call of {procedure} can't be ended, for it never asks for a table or the time: {place} will answer \
-             nobody until it ends by itself or the node is restarted"
+        Escalation::ReportStuck => Some(format!(
+            "a call to {procedure} cannot be canceled because it does not access a table or the clock; \
+             {scope} will be unavailable until it returns or the node is restarted"
         )),
     }
 }
 
-/// What is due for a call that has run so long. `make_way_after`: how long it may hold up others; `None`: it
-/// runs alone.
-fn measure(running: Duration, make_way_after: Option<Duration>, limit: Option<Duration>) -> Escalation {
+/// Returns the action for a call with the given running time. `preempt_after` is `None` if the call already
+/// runs on a dedicated thread.
+fn escalation(running: Duration, preempt_after: Option<Duration>, limit: Option<Duration>) -> Escalation {
     let limit = limit.unwrap_or(Duration::MAX);
-    match make_way_after {
-        Some(after) if running >= after + ENDS_WITHIN => Escalation::GiveUp,
-        Some(after) if running >= after => Escalation::MakeWay,
+    match preempt_after {
+        Some(after) if running >= after + INTERRUPT_GRACE => Escalation::ReportStuck,
+        Some(after) if running >= after => Escalation::Preempt,
         Some(_) => Escalation::Nothing,
-        None if running >= limit.saturating_add(ENDS_WITHIN) => Escalation::GiveUp,
-        None if running >= limit => Escalation::End,
-        None if running >= TELL_AFTER => Escalation::Tell,
+        None if running >= limit.saturating_add(INTERRUPT_GRACE) => Escalation::ReportStuck,
+        None if running >= limit => Escalation::Abort,
+        None if running >= WARN_AFTER => Escalation::Warn,
         None => Escalation::Nothing,
     }
 }
 
-/// Its thread's handle.
+/// A handle to the watchdog thread.
 pub struct WatchdogThread {
     watchdog: Arc<Watchdog>,
     thread: JoinHandle<()>,
 }
 
 impl WatchdogThread {
-    /// Ends the calls that run alone. [`WatchdogThread::stop`] waits for that.
-    pub fn ask_to_stop(&self) {
+    /// Signals the watchdog to cancel all long calls and exit. [`WatchdogThread::stop`] also waits for it.
+    pub fn request_stop(&self) {
         self.watchdog.stop.stop();
         self.thread.thread().unpark();
     }
 
     pub fn stop(self, deadline: Instant) {
-        self.ask_to_stop();
+        self.request_stop();
         join(self.thread, deadline);
     }
 }
@@ -326,70 +333,76 @@ mod tests {
     use tollgate_procedures::{builtin::logs::LogAppend, system_call::SystemCall, tasks::RunTaskInPartition};
 
     #[test]
-    fn one_measure_after_the_other() {
+    fn escalation_follows_running_time() {
         let ms = Duration::from_millis;
-        let among_others = [
+        let on_executor = [
             (0, Escalation::Nothing),
-            (10, Escalation::MakeWay),
-            (999, Escalation::MakeWay),
-            (1010, Escalation::GiveUp),
+            (10, Escalation::Preempt),
+            (999, Escalation::Preempt),
+            (1010, Escalation::ReportStuck),
         ];
-        for (running, expected) in among_others {
-            assert_eq!(measure(ms(running), Some(MAKES_WAY_AFTER), Some(ms(5000))), expected, "{running} ms");
+        for (running, expected) in on_executor {
+            assert_eq!(
+                escalation(ms(running), Some(PREEMPT_AFTER), Some(ms(5000))),
+                expected,
+                "{running} ms"
+            );
         }
-        let bounded = [(999, Escalation::Nothing), (1000, Escalation::MakeWay), (2000, Escalation::GiveUp)];
+        let bounded =
+            [(999, Escalation::Nothing), (1000, Escalation::Preempt), (2000, Escalation::ReportStuck)];
         for (running, expected) in bounded {
-            assert_eq!(measure(ms(running), Some(BOUNDED_MAKES_WAY_AFTER), None), expected, "{running} ms");
+            assert_eq!(escalation(ms(running), Some(BOUNDED_PREEMPT_AFTER), None), expected, "{running} ms");
         }
         let alone = [
             (999, Escalation::Nothing),
-            (1000, Escalation::Tell),
-            (4999, Escalation::Tell),
-            (5000, Escalation::End),
-            (6000, Escalation::GiveUp),
+            (1000, Escalation::Warn),
+            (4999, Escalation::Warn),
+            (5000, Escalation::Abort),
+            (6000, Escalation::ReportStuck),
         ];
         for (running, expected) in alone {
-            assert_eq!(measure(ms(running), None, Some(ms(5000))), expected, "{running} ms");
+            assert_eq!(escalation(ms(running), None, Some(ms(5000))), expected, "{running} ms");
         }
-        assert_eq!(measure(ms(u64::MAX), None, None), Escalation::Tell, "it may take as long as it likes");
-        assert_eq!(measure(ms(100), None, Some(ms(100))), Escalation::End, "a limit below a second");
+        assert_eq!(escalation(ms(u64::MAX), None, None), Escalation::Warn, "no time limit");
+        assert_eq!(escalation(ms(100), None, Some(ms(100))), Escalation::Abort, "a limit below a second");
     }
 
     #[test]
-    fn what_a_client_sends_in_order_is_not_interrupted_soon() {
+    fn bounded_procedures_are_preempted_later() {
         let registry = tollgate_metro::registry();
-        let after = |name| make_way_after(&registry.get(registry.find(name).expect("it is there")).procedure);
-        assert_eq!(after(LogAppend::NAME), BOUNDED_MAKES_WAY_AFTER);
-        assert_eq!(after("CARDS.insert"), BOUNDED_MAKES_WAY_AFTER);
-        assert_eq!(after("ValidateEntry"), BOUNDED_MAKES_WAY_AFTER);
-        assert_eq!(after(RunTaskInPartition::NAME), MAKES_WAY_AFTER);
+        let after =
+            |name| preempt_after(&registry.get(registry.find(name).expect("the procedure exists")).procedure);
+        assert_eq!(after(LogAppend::NAME), BOUNDED_PREEMPT_AFTER);
+        assert_eq!(after("CARDS.insert"), BOUNDED_PREEMPT_AFTER);
+        assert_eq!(after("ValidateEntry"), BOUNDED_PREEMPT_AFTER);
+        assert_eq!(after(RunTaskInPartition::NAME), PREEMPT_AFTER);
     }
 
     #[test]
-    fn a_call_is_not_said_to_have_ended_before_it_has() {
-        let notice =
-            |measure| notice(measure, "Stuck", "partition 3", Duration::from_secs(10)).expect("told");
-        let first = notice(Escalation::End);
-        assert_eq!(
-            first,
-            "a call of Stuck has run for 10s: it is being ended, and what it did will be undone"
-        );
-        assert!(notice(Escalation::GiveUp).starts_with("a call of Stuck can't be ended"));
+    fn log_message_does_not_claim_call_has_stopped() {
+        let notice = |escalation| {
+            notice(escalation, "Stuck", "partition 3", Duration::from_secs(10)).expect("a message")
+        };
+        let first = notice(Escalation::Abort);
+        assert_eq!(first, "a call to Stuck has run for 10s; canceling it and rolling back its changes");
+        assert!(notice(Escalation::ReportStuck).starts_with("a call to Stuck cannot be canceled"));
     }
 
     #[test]
-    fn a_limit_for_a_procedure_that_is_not_there_is_refused() {
+    fn limit_for_unknown_procedure_is_rejected() {
         let mut config = ProceduresConfig::default();
         config.time_limits_ms.insert("validateentry".to_string(), Milliseconds(5));
         let registry = Arc::new(SharedRegistry::from(tollgate_metro::registry()));
         let watchdog =
-            Watchdog::new(&config, registry.clone(), MemoryPool::new(0)).expect("it is there, in any case");
-        let known = registry.get();
-        let limit_of = |name| watchdog.limit_of(&known.get(known.find(name).expect("it is there")).procedure);
+            Watchdog::new(&config, registry.clone(), MemoryPool::new(0)).expect("names are case-insensitive");
+        let current = registry.get();
+        let limit_of = |name| {
+            watchdog.limit_of(&current.get(current.find(name).expect("the procedure exists")).procedure)
+        };
         assert_eq!(limit_of("ValidateEntry"), Some(Duration::from_millis(5)));
         assert_eq!(limit_of("RechargeCard"), Some(Duration::from_millis(config.time_limit_ms)));
         config.time_limits_ms.insert("ValidateEntri".to_string(), Milliseconds(5));
-        let error = Watchdog::new(&config, registry, MemoryPool::new(0)).err().expect("refused").to_string();
+        let error = Watchdog::new(&config, registry, MemoryPool::new(0)).err().expect("an error").to_string();
         assert!(error.contains("did you mean ValidateEntry?"), "{error}");
     }
 }

@@ -1,5 +1,5 @@
-//! Users, roles and browsers' sessions as one value, and the changes that may be made to it. Pure: it never
-//! knows where it is kept, nor who asks.
+//! Users, roles and browser sessions as a single value, and the validated changes to it. This module performs
+//! no I/O and does not authorize the changes.
 
 use super::verifier::Verifier;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -9,7 +9,7 @@ use tollgate_procedures::builtin::accounts::AccountEntry;
 use tollgate_registry::privileges::{Grant, Permission, Privileges};
 use tollgate_schema::{catalog::RoleDef, suggest::did_you_mean};
 
-/// Roles that are always there; docs/operations/security.md says whom each is for.
+/// The built-in roles, described in `docs/operations/security.md`.
 pub(crate) const BUILT_IN_ROLES: [(&str, &[Permission]); 7] = {
     use Permission::*;
     [
@@ -33,6 +33,7 @@ pub(super) const CONFIGURED_USER_ID: UserId = -1;
 /// more addresses than can be stored.
 const ADDRESS_AGE_MIN_US: i64 = 24 * 3600 * 1_000_000;
 
+/// A user account.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct User {
     /// Assigned at creation; never changed or reused.
@@ -40,44 +41,46 @@ pub struct User {
     pub id: UserId,
     pub roles: Vec<String>,
     pub disabled: bool,
-    /// `None`: the user comes by a certificate or by single sign-on.
+    /// `None` if the user authenticates with a certificate or single sign-on.
     pub verifier: Option<Verifier>,
-    /// A change ends a lockout, on every node.
+    /// The time of the last change. Any change clears the user's lockout on every node.
     pub(crate) changed_us: i64,
-    /// Of `[[users]]`, and no row.
+    /// Whether the user is defined in `[[users]]` rather than stored in the database.
     #[serde(skip)]
     pub is_configured: bool,
 }
 
-/// Who has logged in.
+/// An authenticated identity.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Identity {
     pub name: String,
     /// The user that had this name at login. `None` for a single sign-on identity without a local user.
     pub user_id: Option<UserId>,
-    /// Of somebody who came by single sign-on: the roles that his groups there give him.
+    /// For single sign-on, the roles mapped from the user's groups at the identity provider.
     pub(crate) group_roles: Option<Vec<String>>,
 }
 
+/// A browser session.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Session {
     pub identity: Identity,
     pub address: IpAddr,
-    /// It ends then, unless it is used before.
+    /// The idle expiry time, which is extended when the session is used.
     pub(crate) idle_end_us: i64,
-    /// It ends then in any case.
+    /// The absolute expiry time.
     pub(crate) end_us: i64,
 }
 
 impl Session {
-    pub(crate) fn is_over(&self, now_us: i64) -> bool {
+    pub(crate) fn is_expired(&self, now_us: i64) -> bool {
         now_us >= self.idle_end_us.min(self.end_us)
     }
 }
 
+/// A change to the accounts.
 #[derive(Clone, Debug)]
 pub enum Change {
-    /// What is `None` stays as it is.
+    /// Creates or updates a user. Fields that are `None` keep their value.
     PutUser {
         name: String,
         verifier: Option<Box<Verifier>>,
@@ -87,9 +90,10 @@ pub enum Change {
     RemoveUser(String),
     PutRole(String, Vec<Grant>),
     RemoveRole(String),
-    /// Under the hash of its cookie, so that rows and backups let nobody in.
+    /// Stores a session under the hash of its cookie, so that the stored rows and backups cannot be used to
+    /// log in.
     BeginSession(String, Session),
-    ProlongSession {
+    ExtendSession {
         key: String,
         idle_end_us: i64,
     },
@@ -110,53 +114,59 @@ pub enum AccountsError {
     Conflict(String),
 }
 
+/// All users, roles and sessions.
 #[derive(Clone, Default)]
 pub struct Accounts {
     /// The time of the last change; 0 before the first.
     pub version: i64,
     pub users: BTreeMap<String, Arc<User>>,
-    /// Without those that are built in.
+    /// Stored roles, excluding the built-in ones.
     pub roles: BTreeMap<String, Vec<Grant>>,
     pub sessions: BTreeMap<String, Session>,
-    /// Addresses of successful password logins and the time of the first, by user, oldest first.
+    /// For each user, the addresses of successful password logins with the time each was first seen, oldest
+    /// first.
     pub(super) login_addresses: BTreeMap<String, Vec<(IpAddr, i64)>>,
-    /// Those of `CREATE ROLE`, which are no rows. Any other role of the name comes first.
+    /// Roles declared with `CREATE ROLE`. A built-in or stored role with the same name takes precedence.
     pub(crate) declared_roles: Vec<RoleDef>,
-    /// Tells these accounts from all others that this process has had.
-    pub(crate) edition: i64,
+    /// A process-local counter that identifies this version of the accounts.
+    pub(crate) generation: i64,
 }
 
 pub(crate) fn check_name(name: &str) -> Result<(), AccountsError> {
-    let most = limits::ACCOUNT_NAME_BYTES_MAX;
-    // A colon ends the name in HTTP's Basic.
-    let is_plain = name.chars().all(|letter| letter.is_alphanumeric() || "-_.@+".contains(letter));
-    if is_plain && name.len() <= most && name.starts_with(char::is_alphanumeric) {
+    let max = limits::ACCOUNT_NAME_BYTES_MAX;
+    // Colons are excluded, because they end the user name in HTTP Basic authentication.
+    let is_plain = name.chars().all(|c| c.is_alphanumeric() || "-_.@+".contains(c));
+    if is_plain && name.len() <= max && name.starts_with(char::is_alphanumeric) {
         return Ok(());
     }
-    let reason =
-        format!("a name begins with a letter or a digit, and has up to {most} of these and of - _ . @ +");
+    let reason = format!(
+        "a name must start with a letter or digit, contain only letters, digits and - _ . @ +, and be \
+             at most {max} bytes long"
+    );
     Err(AccountsError::Invalid("name", reason))
 }
 
 pub(crate) fn check_password(password: &str) -> Result<(), AccountsError> {
-    let (fewest, most) = (limits::PASSWORD_CHARS_MIN, limits::PASSWORD_BYTES_MAX);
-    if password.chars().count() >= fewest && password.len() <= most && !password.contains(char::is_control) {
+    let (min, max) = (limits::PASSWORD_CHARS_MIN, limits::PASSWORD_BYTES_MAX);
+    if password.chars().count() >= min && password.len() <= max && !password.contains(char::is_control) {
         return Ok(());
     }
-    let reason = format!("a password has at least {fewest} characters, at most {most} bytes, and one line");
+    let reason = format!(
+        "a password must have at least {min} characters, at most {max} bytes, and no control characters"
+    );
     Err(AccountsError::Invalid("password", reason))
 }
 
 fn check_count(field: &'static str, count: usize) -> Result<(), AccountsError> {
-    let most = limits::GRANTS_MAX;
-    (count <= most)
+    let max = limits::GRANTS_MAX;
+    (count <= max)
         .then_some(())
-        .ok_or_else(|| AccountsError::Invalid(field, format!("{most} {field} are the most")))
+        .ok_or_else(|| AccountsError::Invalid(field, format!("too many {field}; the maximum is {max}")))
 }
 
 impl Accounts {
-    /// What the rows say. An entry that can't be read allows nothing; a user of the configuration hides a row
-    /// of his name.
+    /// Builds the accounts from stored entries. An entry that cannot be parsed grants nothing. A configured
+    /// user overrides a stored user with the same name.
     pub(super) fn read(
         version: i64,
         entries: &[AccountEntry],
@@ -187,7 +197,7 @@ impl Accounts {
         }
     }
 
-    /// The entries to put and the names to remove, so that the rows of `before` become these.
+    /// Returns the entries to write and the names to delete to turn `before` into `self`.
     pub(super) fn changes_since(&self, before: &Accounts) -> (Vec<AccountEntry>, Vec<String>) {
         fn compare<T: PartialEq>(
             kind: &str,
@@ -198,8 +208,8 @@ impl Accounts {
             for (name, value) in after.iter().filter(|(name, value)| before.get(*name) != Some(value)) {
                 put.push(AccountEntry { name: format!("{kind}{name}"), json: json(value).to_string() });
             }
-            let gone = before.keys().filter(|name| !after.contains_key(*name));
-            remove.extend(gone.map(|name| format!("{kind}{name}")));
+            let removed = before.keys().filter(|name| !after.contains_key(*name));
+            remove.extend(removed.map(|name| format!("{kind}{name}")));
         }
         let mut changes = Default::default();
         compare("user/", (&before.users, &self.users), |user| serde_json::json!(**user), &mut changes);
@@ -244,23 +254,25 @@ impl Accounts {
 
     pub fn role_names(&self) -> impl Iterator<Item = &str> + Clone {
         let declared = self.declared_roles.iter().map(|role| role.name.as_str());
-        let own = BUILT_IN_ROLES.iter().map(|(name, _)| *name).chain(self.roles.keys().map(String::as_str));
-        own.chain(declared.filter(|name| !self.hides(name)))
+        let managed =
+            BUILT_IN_ROLES.iter().map(|(name, _)| *name).chain(self.roles.keys().map(String::as_str));
+        managed.chain(declared.filter(|name| !self.shadows_declared_role(name)))
     }
 
-    /// Whether a role that is built in or a row has that name, so that the schema's does not count.
-    pub(super) fn hides(&self, role: &str) -> bool {
+    /// Returns whether a built-in or stored role has this name, and so overrides a role declared in the
+    /// schema.
+    pub(super) fn shadows_declared_role(&self, role: &str) -> bool {
         BUILT_IN_ROLES.iter().any(|(name, _)| *name == role) || self.roles.contains_key(role)
     }
 
-    /// The role of the schema that goes by that name.
+    /// Returns the schema role with this name (case-insensitive), unless it is overridden.
     pub(crate) fn declared_role(&self, name: &str) -> Option<&RoleDef> {
         self.declared_roles
             .iter()
-            .find(|role| role.name.eq_ignore_ascii_case(name) && !self.hides(&role.name))
+            .find(|role| role.name.eq_ignore_ascii_case(name) && !self.shadows_declared_role(&role.name))
     }
 
-    /// `None`: there is no such role.
+    /// Returns the grants of a role, or `None` if the role does not exist.
     pub fn grants_of(&self, role: &str) -> Option<Vec<Grant>> {
         match BUILT_IN_ROLES.iter().find(|(name, _)| *name == role) {
             Some((_, permissions)) => Some(permissions.iter().copied().map(Grant::Permission).collect()),
@@ -276,9 +288,11 @@ impl Accounts {
         }
     }
 
-    /// `None`: he may not come in, or no longer. Single sign-on never leads to a user who has a password: at
-    /// the provider somebody else may be called `admin`.
-    pub(super) fn rights_of(&self, identity: &Identity) -> Option<Privileges> {
+    /// Returns the privileges of `identity`, or `None` if it is denied access.
+    ///
+    /// Single sign-on never maps to a user with a password, because a different person may be named `admin`
+    /// at the identity provider.
+    pub(super) fn privileges_of(&self, identity: &Identity) -> Option<Privileges> {
         let user = self.users.get(&identity.name);
         if identity.user_id.is_some() && identity.user_id != user.map(|user| user.id) {
             return None;
@@ -294,18 +308,31 @@ impl Accounts {
         Some(Privileges::new(roles, grants))
     }
 
-    /// A role of the schema does not count: DROP ROLE asks nobody here.
+    /// Returns whether an administrator can log in. Schema roles are ignored, because `DROP ROLE` bypasses
+    /// this check.
     fn has_administrator(&self) -> bool {
-        let own = Accounts { users: self.users.clone(), roles: self.roles.clone(), ..Accounts::default() };
-        let rights = |name: &String| own.rights_of(&own.identity(name, None));
-        let able = self.users.iter().filter(|(_, user)| user.verifier.is_some() || user.is_configured);
-        able.filter_map(|(name, _)| rights(name)).any(|rights| rights.has(Permission::Admin))
+        let managed =
+            Accounts { users: self.users.clone(), roles: self.roles.clone(), ..Accounts::default() };
+        let privileges = |name: &String| managed.privileges_of(&managed.identity(name, None));
+        let candidates = self.users.iter().filter(|(_, user)| user.verifier.is_some() || user.is_configured);
+        candidates
+            .filter_map(|(name, _)| privileges(name))
+            .any(|privileges| privileges.has(Permission::Admin))
     }
 
-    /// The accounts after a change. `is_open`: nobody has to log in so far.
-    pub(super) fn with(&self, change: Change, is_open: bool, now_us: i64) -> Result<Accounts, AccountsError> {
+    /// Returns the accounts with `change` applied and expired sessions removed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the change is invalid, exceeds a limit, or would leave no administrator.
+    pub(super) fn apply(
+        &self,
+        change: Change,
+        is_auth_disabled: bool,
+        now_us: i64,
+    ) -> Result<Accounts, AccountsError> {
         let mut next = self.clone();
-        next.sessions.retain(|_, session| !session.is_over(now_us));
+        next.sessions.retain(|_, session| !session.is_expired(now_us));
         match change {
             Change::PutUser { name, verifier, roles, disabled } => {
                 next.put_user(name, verifier.map(|verifier| *verifier), roles, disabled, now_us)?;
@@ -314,7 +341,7 @@ impl Accounts {
             Change::PutRole(name, grants) => next.put_role(name, grants)?,
             Change::RemoveRole(name) => next.remove_role(&name)?,
             Change::BeginSession(key, session) => next.begin_session(key, session),
-            Change::ProlongSession { key, idle_end_us } => {
+            Change::ExtendSession { key, idle_end_us } => {
                 next.sessions.entry(key).and_modify(|session| session.idle_end_us = idle_end_us);
             }
             Change::EndSession(key) => drop(next.sessions.remove(&key)),
@@ -323,27 +350,33 @@ impl Accounts {
         let conflict = |text: &str| Err(AccountsError::Conflict(text.to_string()));
         let count = |accounts: &Accounts| accounts.users.len() + accounts.roles.len();
         if count(&next) > count(self).max(limits::ACCOUNTS_MAX) {
-            conflict(&format!("there are {} users and roles: remove some", limits::ACCOUNTS_MAX))
+            conflict(&format!(
+                "the limit of {} users and roles has been reached; remove unused ones",
+                limits::ACCOUNTS_MAX
+            ))
         } else if next.has_administrator() {
             Ok(next)
-        } else if is_open && !next.users.is_empty() {
+        } else if is_auth_disabled && !next.users.is_empty() {
             conflict(
-                "from the first user on everybody has to log in, so he needs a password and the role admin",
+                "creating the first user enables authentication, so that user needs a password and the \
+                 role admin",
             )
         } else if self.has_administrator() {
             conflict(
-                "nobody with a password and the permission ADMIN would be left: make another such user first",
+                "no user with a password and the ADMIN permission would be left; create another \
+                 administrator first",
             )
         } else {
             Ok(next)
         }
     }
 
-    /// A user whom a change may touch, if there is one of that name.
-    fn row_of(&self, name: &str) -> Result<Option<&User>, AccountsError> {
+    /// Returns the stored user `name`, if any. Fails for a configured user, which cannot be changed at
+    /// runtime.
+    fn stored_user(&self, name: &str) -> Result<Option<&User>, AccountsError> {
         match self.users.get(name) {
             Some(user) if user.is_configured => Err(AccountsError::Conflict(format!(
-                "{name} is one of [[users]] in the configuration: change it there, on every node"
+                "user {name} is defined in [[users]]; change it in the configuration of every node"
             ))),
             user => Ok(user.map(|user| &**user)),
         }
@@ -359,7 +392,8 @@ impl Accounts {
     ) -> Result<(), AccountsError> {
         check_name(&name)?;
         // Every change increases the version, so no earlier user had this ID.
-        let user = self.row_of(&name)?.cloned().unwrap_or(User { id: self.version + 1, ..User::default() });
+        let user =
+            self.stored_user(&name)?.cloned().unwrap_or(User { id: self.version + 1, ..User::default() });
         let mut roles = roles.unwrap_or(user.roles);
         roles.sort();
         roles.dedup();
@@ -368,7 +402,7 @@ impl Accounts {
             let known = self.role_names().take(30).collect::<Vec<_>>().join(", ");
             return Err(AccountsError::Invalid(
                 "roles",
-                format!("there is no role {role:.80}; there are {known}"),
+                format!("unknown role {role:.80}; available roles: {known}"),
             ));
         }
         let disabled = disabled.unwrap_or(user.disabled);
@@ -391,9 +425,9 @@ impl Accounts {
     }
 
     fn remove_user(&mut self, name: &str) -> Result<(), AccountsError> {
-        if self.row_of(name)?.is_none() {
+        if self.stored_user(name)?.is_none() {
             let hint = did_you_mean(name, self.users.keys().map(String::as_str));
-            return Err(AccountsError::Unknown(format!("there is no user {name:.80}{hint}")));
+            return Err(AccountsError::Unknown(format!("unknown user {name:.80}{hint}")));
         }
         self.users.remove(name);
         self.login_addresses.remove(name);
@@ -403,15 +437,15 @@ impl Accounts {
 
     fn put_role(&mut self, name: String, mut grants: Vec<Grant>) -> Result<(), AccountsError> {
         check_name(&name)?;
-        // `ALLOW` in the DDL knows no case, so two roles must differ in more.
-        let namesake = self.role_names().find(|known| known.eq_ignore_ascii_case(&name));
-        if let Some(known) = namesake.filter(|_| !self.roles.contains_key(&name)) {
+        // `ALLOW` in DDL is case-insensitive, so role names must differ by more than case.
+        let existing = self.role_names().find(|known| known.eq_ignore_ascii_case(&name));
+        if let Some(known) = existing.filter(|_| !self.roles.contains_key(&name)) {
             let kind = match self.declared_role(known) {
-                Some(_) => "the schema's",
-                None if self.roles.contains_key(known) => "there already",
-                None => "built in",
+                Some(_) => "is declared in the schema",
+                None if self.roles.contains_key(known) => "already exists",
+                None => "is built in",
             };
-            return Err(AccountsError::Conflict(format!("the role {known} is {kind}: choose another name")));
+            return Err(AccountsError::Conflict(format!("role {known} {kind}; choose another name")));
         }
         grants.sort();
         grants.dedup();
@@ -423,16 +457,16 @@ impl Accounts {
     fn remove_role(&mut self, name: &str) -> Result<(), AccountsError> {
         if self.roles.remove(name).is_none() {
             return Err(match self.grants_of(name) {
-                Some(_) if self.declared_role(name).is_some() => {
-                    AccountsError::Conflict(format!("the role {name} is the schema's: DROP ROLE removes it"))
-                }
-                Some(_) => AccountsError::Conflict(format!("the role {name} is built in")),
-                None => AccountsError::Unknown(format!("there is no role {name:.80}")),
+                Some(_) if self.declared_role(name).is_some() => AccountsError::Conflict(format!(
+                    "role {name} is declared in the schema; use DROP ROLE to remove it"
+                )),
+                Some(_) => AccountsError::Conflict(format!("role {name} is built in and cannot be removed")),
+                None => AccountsError::Unknown(format!("unknown role {name:.80}")),
             });
         }
         match self.users.iter().find(|(_, user)| user.roles.iter().any(|role| role == name)) {
             Some((user, _)) => {
-                Err(AccountsError::Conflict(format!("{user} has the role {name}: take it away first")))
+                Err(AccountsError::Conflict(format!("user {user} has the role {name}; revoke it first")))
             }
             None => Ok(()),
         }
@@ -440,14 +474,15 @@ impl Accounts {
 
     fn begin_session(&mut self, key: String, session: Session) {
         let name = &session.identity.name;
-        let own: Vec<_> = self.sessions.iter().filter(|(_, other)| other.identity.name == *name).collect();
-        let rivals = match own.len() >= limits::BROWSER_SESSIONS_PER_USER_MAX {
-            true => own,
+        let user_sessions: Vec<_> =
+            self.sessions.iter().filter(|(_, other)| other.identity.name == *name).collect();
+        let candidates = match user_sessions.len() >= limits::BROWSER_SESSIONS_PER_USER_MAX {
+            true => user_sessions,
             false if self.sessions.len() >= limits::BROWSER_SESSIONS_MAX => self.sessions.iter().collect(),
             false => Vec::new(),
         };
         if let Some(oldest) =
-            rivals.into_iter().min_by_key(|(_, other)| other.idle_end_us).map(|(key, _)| key.clone())
+            candidates.into_iter().min_by_key(|(_, other)| other.idle_end_us).map(|(key, _)| key.clone())
         {
             self.sessions.remove(&oldest);
         }
@@ -477,14 +512,14 @@ mod tests {
         )
     }
 
-    fn made(changes: impl IntoIterator<Item = Change>) -> Result<Accounts, AccountsError> {
-        changes
-            .into_iter()
-            .try_fold(Accounts::default(), |now, change| now.with(change, now.users.is_empty(), 0))
+    fn apply_all(changes: impl IntoIterator<Item = Change>) -> Result<Accounts, AccountsError> {
+        changes.into_iter().try_fold(Accounts::default(), |accounts, change| {
+            accounts.apply(change, accounts.users.is_empty(), 0)
+        })
     }
 
     #[test]
-    fn every_refusal_says_what_to_do() {
+    fn invalid_changes_have_actionable_errors() {
         let ann = || user("ann", &["admin"], true);
         let role = |name: &str| Change::PutRole(name.into(), Vec::new());
         for (changes, part) in [
@@ -492,28 +527,30 @@ mod tests {
             (vec![user("ann", &["admin"], false)], "needs a password and the role admin"),
             (vec![ann(), Change::RemoveUser("ann".into())], "would be left"),
             (vec![ann(), Change::RemoveUser("anne".into())], "did you mean"),
-            (vec![user("a:b", &["admin"], true)], "a name begins"),
-            (vec![user("ann", &["boss"], true)], "there is no role boss; there are admin"),
+            (vec![user("a:b", &["admin"], true)], "a name must start"),
+            (vec![user("ann", &["boss"], true)], "unknown role boss; available roles: admin"),
             (vec![role("Admin")], "built in"),
-            (vec![role("gate"), role("GATE")], "there already"),
+            (vec![role("gate"), role("GATE")], "already exists"),
             (vec![Change::RemoveRole("admin".into())], "built in"),
             (
                 vec![ann(), role("r"), user("bob", &["r"], false), Change::RemoveRole("r".into())],
                 "bob has the role",
             ),
         ] {
-            let refusal = made(changes).err().expect(part).to_string();
-            assert!(refusal.contains(part), "{refusal}");
+            let error = apply_all(changes).err().expect(part).to_string();
+            assert!(error.contains(part), "{error}");
         }
         assert!(check_password("eleven char").is_err() && check_password("twelve chars").is_ok());
     }
 
     #[test]
-    fn single_sign_on_never_becomes_a_user_with_a_password() {
-        let accounts = made([user("ann", &["admin"], true), user("bob", &["auditor"], false)]).unwrap();
+    fn sso_never_maps_to_password_user() {
+        let accounts = apply_all([user("ann", &["admin"], true), user("bob", &["auditor"], false)]).unwrap();
         let roles = |name: &str, roles: &[&str]| {
             let group_roles = Some(roles.iter().map(|role| role.to_string()).collect());
-            accounts.rights_of(&accounts.identity(name, group_roles)).map(|rights| rights.roles().join(" "))
+            accounts
+                .privileges_of(&accounts.identity(name, group_roles))
+                .map(|privileges| privileges.roles().join(" "))
         };
         assert_eq!(roles("ann", &["monitor"]), None);
         assert_eq!(roles("bob", &["monitor"]).unwrap(), "auditor monitor");
@@ -522,14 +559,15 @@ mod tests {
     }
 
     #[test]
-    fn sessions_end_with_their_time_their_password_and_their_number() {
+    fn sessions_end_on_expiry_password_change_or_limit() {
         let many = (0..30).map(|n| session(&format!("{n:02}"), "bob", 100 + n));
         let accounts =
-            made([user("ann", &["admin"], true), session("a", "ann", 50)].into_iter().chain(many)).unwrap();
+            apply_all([user("ann", &["admin"], true), session("a", "ann", 50)].into_iter().chain(many))
+                .unwrap();
         let keys = |accounts: &Accounts| accounts.sessions.keys().cloned().collect::<Vec<_>>();
         assert_eq!(keys(&accounts), (10..30).map(|n| n.to_string()).chain(["a".into()]).collect::<Vec<_>>());
-        assert_eq!(keys(&accounts.with(user("bob", &[], true), false, 0).unwrap()), ["a"]);
-        assert_eq!(keys(&accounts.with(user("bob", &[], false), false, 128).unwrap()), ["29"]);
+        assert_eq!(keys(&accounts.apply(user("bob", &[], true), false, 0).unwrap()), ["a"]);
+        assert_eq!(keys(&accounts.apply(user("bob", &[], false), false, 128).unwrap()), ["29"]);
     }
 
     fn any_change() -> impl Strategy<Value = Change> {
@@ -551,10 +589,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_rows_say_all_and_an_administrator_is_always_left(changes in prop::collection::vec(any_change(), 0..30)) {
+        fn changes_round_trip_and_preserve_an_administrator(changes in prop::collection::vec(any_change(), 0..30)) {
             let (mut accounts, mut rows) = (Accounts::default(), BTreeMap::new());
             for (change, now_us) in changes.into_iter().zip(0..) {
-                let Ok(next) = accounts.with(change, accounts.users.is_empty(), now_us) else { continue };
+                let Ok(next) = accounts.apply(change, accounts.users.is_empty(), now_us) else { continue };
                 let (put, remove) = next.changes_since(&accounts);
                 rows.extend(put.into_iter().map(|entry| (entry.name.clone(), entry)));
                 rows.retain(|name, _| !remove.contains(name));

@@ -1,6 +1,5 @@
-//! How events become rows of the audit trail: the leader appends them, and other nodes send theirs to it. A
-//! batch whose fate is unknown is sent again, so an event may be there twice. It never knows: what is worth a
-//! row.
+//! Delivery of events to the audit log. The leader appends events, and other nodes send theirs to the leader.
+//! Delivery is at-least-once: a batch with an unknown outcome is sent again.
 
 use super::{Security, accounts::Change, backlog::Backlog, login::PASSWORD_LOGIN, subject};
 use crate::{
@@ -21,33 +20,33 @@ use tokio::{
 use tollgate_procedures::builtin::audit::{AuditAppend, AuditEvent};
 use tollgate_sys::{clock, tls::Stream};
 
-/// So many fit into one message between nodes, however their texts are escaped.
+/// Maximum events per batch. This many fit in one peer message even with worst-case JSON escaping.
 const BATCH_EVENTS: usize = 16;
-/// A change is answered after so long although its row is not written: operators must be able to act on a
-/// cluster that has no leader.
-const WAIT_MAX: Duration = Duration::from_secs(1);
-const SEND_MAX: Duration = Duration::from_secs(5);
+/// Maximum time that a change waits for its audit row before it is acknowledged anyway. Operators must be
+/// able to act on a cluster that has no leader.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(200);
 const COUNTS_EVERY: Duration = Duration::from_secs(5);
 
-/// The column `KIND`.
+/// The type of an event, stored in the `KIND` column.
 #[derive(Clone, Copy, Hash)]
 pub(crate) enum Kind {
     Login,
     LoginRefused,
     Logout,
-    /// Somebody who has logged in may not do that.
+    /// An authenticated user was denied permission.
     Refusal,
     Change,
     /// A routine data write. It is counted separately, so that a flood of failed changes cannot hide it.
     Write,
     PersonalRead,
-    /// What befell the trail itself, or its node.
+    /// An event concerning the node or the audit log itself.
     Node,
 }
 
 impl Kind {
-    fn word(self) -> &'static str {
+    fn as_str(self) -> &'static str {
         match self {
             Kind::Login => "login",
             Kind::LoginRefused => "login_refused",
@@ -60,7 +59,7 @@ impl Kind {
     }
 }
 
-/// Where a client comes from.
+/// A client's protocol and IP address.
 #[derive(Clone, Copy, Debug)]
 pub struct Origin {
     pub protocol: &'static str,
@@ -73,18 +72,19 @@ impl Origin {
     }
 }
 
+/// The node's writer for the audit log.
 pub struct Audit {
-    /// Empty for a node alone.
+    /// The node name, or empty on a standalone node.
     node: String,
     backlog: Mutex<Backlog>,
-    news: Notify,
+    wakeup: Notify,
     written: watch::Sender<u64>,
 }
 
 impl Audit {
     pub(super) fn new(node: &str) -> Audit {
-        let (backlog, news, written) = Default::default();
-        Audit { node: node.to_string(), backlog, news, written }
+        let (backlog, wakeup, written) = Default::default();
+        Audit { node: node.to_string(), backlog, wakeup, written }
     }
 
     pub(super) fn event(
@@ -99,17 +99,17 @@ impl Audit {
         let origin = client.into_iter().chain(node).collect::<Vec<_>>().join(" ");
         AuditEvent {
             at_us: clock::wall_us(),
-            kind: kind.word().to_string(),
+            kind: kind.as_str().to_string(),
             user_name: user.to_string(),
             origin,
             subject: subject::redact(subject),
         }
     }
 
-    /// Has an event written soon, or counted if it was a moment ago.
-    pub(super) fn note(&self, kind: Kind, user: &str, origin: Option<Origin>, subject: String) {
+    /// Queues an event, or only counts it if it repeats a recent one.
+    pub(super) fn record_or_count(&self, kind: Kind, user: &str, origin: Option<Origin>, subject: String) {
         if self.backlog.lock().push_or_count(kind, self.event(kind, user, origin, subject)) {
-            self.news.notify_one();
+            self.wakeup.notify_one();
         }
     }
 
@@ -119,45 +119,49 @@ impl Audit {
         for subject in parts {
             backlog.push(AuditEvent { subject, ..event.clone() });
         }
-        self.news.notify_one();
+        self.wakeup.notify_one();
     }
 
-    /// Has what is being counted written, too: the node stops.
+    /// Flushes all events, including pending duplicate counts. Called at shutdown.
     pub(super) async fn close(&self) {
-        self.backlog.lock().close_counts(clock::wall_us(), true);
+        self.backlog.lock().flush_counts(clock::wall_us(), true);
         self.flush().await;
     }
 
-    /// Waits until the events so far are rows.
+    /// Waits up to one second for all queued events to be written.
     pub async fn flush(&self) {
         let end = self.backlog.lock().end();
-        self.news.notify_one();
-        let _ = timeout(WAIT_MAX, self.written.subscribe().wait_for(|written| *written >= end)).await;
+        self.wakeup.notify_one();
+        let _ = timeout(FLUSH_TIMEOUT, self.written.subscribe().wait_for(|written| *written >= end)).await;
     }
 
-    /// How many events are no rows yet.
-    pub(super) fn waiting(&self) -> u64 {
+    /// Returns the number of events that are not yet written.
+    pub(super) fn pending(&self) -> u64 {
         let written = *self.written.borrow();
         self.backlog.lock().end() - written
     }
 
-    /// Writes events until the task is ended.
+    /// Writes events until the task is aborted.
     pub(super) async fn write_all(&self, security: &Security, cluster: Option<&Cluster>) {
         loop {
-            self.backlog.lock().close_counts(clock::wall_us(), false);
+            self.backlog.lock().flush_counts(clock::wall_us(), false);
             let events = self.backlog.lock().oldest(BATCH_EVENTS);
             let count = events.len();
             if count == 0 {
-                let _ = timeout(COUNTS_EVERY, self.news.notified()).await;
+                let _ = timeout(COUNTS_EVERY, self.wakeup.notified()).await;
             } else if let Err(error) = write(security, cluster, events).await {
-                tracing::debug!("the audit trail waits: {error:#}");
+                tracing::debug!("cannot write the audit log, retrying: {error:#}");
                 sleep(RETRY).await;
             } else {
                 let (written, lost) = self.backlog.lock().confirm(count);
                 self.written.send_replace(written);
                 if lost > 0 {
-                    tracing::error!(lost, "events found no place while the audit trail could not be written");
-                    self.note(Kind::Node, "", None, format!("{lost} events were lost"));
+                    tracing::error!(
+                        lost,
+                        "audit events were dropped because the queue filled up while the audit log was \
+                         unavailable"
+                    );
+                    self.record_or_count(Kind::Node, "", None, format!("{lost} events were lost"));
                 }
             }
         }
@@ -168,37 +172,38 @@ async fn write(security: &Security, cluster: Option<&Cluster>, events: Vec<Audit
     let Some(cluster) = cluster else { return append(security, events).await };
     let Route::Leader(leader) = cluster.route().await? else { return append(security, events).await };
     let stream = cluster.connect(leader, Service::Audit, None, clock::now()).await?;
-    let mut link = Link::new(stream.context("the leader is gone")?);
+    let mut link = Link::new(stream.context("the leader is unreachable")?);
     link.send_json(&events).await?;
-    timeout(SEND_MAX, link.receive_json::<bool>()).await??;
+    timeout(SEND_TIMEOUT, link.receive_json::<bool>()).await??;
     Ok(())
 }
 
-/// The trail goes on while writes are paused or refused: who does what matters most then.
+/// Appends events on the leader. This works even while writes are paused or rejected, when auditing matters
+/// most.
 async fn append(security: &Security, events: Vec<AuditEvent>) -> Result<()> {
     let (accounts, now_us) = (security.accounts(), clock::wall_us());
     let mut logins: Vec<_> = events.iter().filter_map(password_login).collect();
     logins.retain(|(name, address)| accounts.accepts_login_address(name, *address, now_us));
-    // The logins of all nodes pass through here. Replicating their addresses lets every node exempt them
-    // from a lockout caused elsewhere, also after a restart.
+    // Logins from all nodes pass through here. Replicating their addresses lets every node, even after a
+    // restart, exempt them from a lockout triggered by other addresses.
     if !logins.is_empty()
         && let Err(error) = security.change(Change::AddLoginAddresses(logins), None).await
     {
         tracing::debug!(%error, "cannot store login addresses; a later login will retry");
     }
-    Ok(SystemCalls::in_need(&security.router).run_with(Some(0), AuditAppend { events }).await?)
+    Ok(SystemCalls::essential(&security.router).run_with(Some(0), AuditAppend { events }).await?)
 }
 
 /// Returns the user and the client address if the event is a successful password login.
 fn password_login(event: &AuditEvent) -> Option<(String, IpAddr)> {
     let address = event.origin.split(' ').nth(1)?.parse().ok()?;
-    (event.kind == Kind::Login.word() && event.subject == PASSWORD_LOGIN)
+    (event.kind == Kind::Login.as_str() && event.subject == PASSWORD_LOGIN)
         .then(|| (event.user_name.clone(), address))
 }
 
-/// Appends the events that another node sends, and tells it when they are committed.
+/// Appends a batch of events from another node, and acknowledges it after the commit.
 pub async fn receive(security: &Security, stream: Stream) -> Result<()> {
     let mut link = Link::new(stream);
-    append(security, timeout(SEND_MAX, link.receive_json()).await??).await?;
+    append(security, timeout(SEND_TIMEOUT, link.receive_json()).await??).await?;
     Ok(link.send_json(&true).await?)
 }

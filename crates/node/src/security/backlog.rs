@@ -1,6 +1,8 @@
-//! Events on their way to the audit trail. A program that logs in with each request, or is refused a thousand
-//! times a second, must not fill the trail: what is repeated is a row at once, and another with its count
-//! after a minute. Pure; it never knows how rows are written.
+//! The queue of unwritten audit events, with deduplication.
+//!
+//! A client that logs in with every request, or is rejected thousands of times per second, must not flood the
+//! audit log. The first occurrence of an event is queued immediately, and its duplicates are summarized in
+//! one row after a minute.
 
 use super::audit::Kind;
 use rustc_hash::FxHashMap;
@@ -11,22 +13,22 @@ use std::{
 use tollgate_config::limits;
 use tollgate_procedures::builtin::audit::{AuditEvent, TEXT_BYTES_MAX};
 
-const COUNTED_FOR_US: i64 = 60_000_000;
-/// The count fits behind it.
+const DEDUP_WINDOW_US: i64 = 60_000_000;
+/// Leaves space to append the duplicate count.
 const SUBJECT_BYTES_MAX: usize = TEXT_BYTES_MAX - 64;
 
 #[derive(Default)]
 pub(super) struct Backlog {
     waiting: VecDeque<AuditEvent>,
-    /// How many events have left.
+    /// Total number of events written.
     written: u64,
     lost: u64,
-    /// Events whose repetitions are being counted, oldest first.
+    /// Events whose duplicates are being counted, oldest first.
     counted: VecDeque<Counted>,
-    /// Number of repetitions by [`Counted::key`].
-    repetitions: FxHashMap<u64, u64>,
+    /// Number of duplicates by [`Counted::key`].
+    duplicates: FxHashMap<u64, u64>,
     /// Number of distinct events by [`Counted::group`].
-    variety: FxHashMap<u64, usize>,
+    distinct: FxHashMap<u64, usize>,
     /// Randomly keyed, so that clients cannot construct collisions.
     hasher: RandomState,
 }
@@ -53,43 +55,44 @@ impl Backlog {
         event.subject.truncate(event.subject.floor_char_boundary(SUBJECT_BYTES_MAX));
         let group = self.hasher.hash_one((kind, &event.user_name));
         let mut key = self.hasher.hash_one((group, &event.origin, &event.subject));
-        let variety = self.variety.entry(group).or_default();
-        if *variety >= limits::AUDIT_VARIETY_MAX && !self.repetitions.contains_key(&key) {
+        let distinct = self.distinct.entry(group).or_default();
+        if *distinct >= limits::AUDIT_DISTINCT_EVENTS_MAX && !self.duplicates.contains_key(&key) {
             key = group;
         }
-        if let Some(count) = self.repetitions.get_mut(&key) {
+        if let Some(count) = self.duplicates.get_mut(&key) {
             *count += 1;
             return false;
         }
         if key == group {
             event.origin.clear();
-            event.subject = "too many different events to name them".to_string();
+            event.subject = "too many distinct events to list".to_string();
         }
         event.subject.shrink_to_fit();
-        *variety += 1;
-        self.repetitions.insert(key, 0);
+        *distinct += 1;
+        self.duplicates.insert(key, 0);
         self.counted.push_back(Counted { first: event.clone(), group, key });
         self.push(event);
         true
     }
 
-    /// Queues the counts whose minute is over, or all counts if `is_end`.
-    pub(super) fn close_counts(&mut self, now_us: i64, is_end: bool) {
+    /// Queues the duplicate counts whose window has ended, or all counts if `is_shutdown` is set.
+    pub(super) fn flush_counts(&mut self, now_us: i64, is_shutdown: bool) {
         // The clock may have been set back.
-        let is_due = |counted: &&Counted| is_end || (now_us - counted.first.at_us).abs() >= COUNTED_FOR_US;
+        let is_due =
+            |counted: &&Counted| is_shutdown || (now_us - counted.first.at_us).abs() >= DEDUP_WINDOW_US;
         let due = self.counted.iter().take_while(is_due).count();
         for Counted { first, group, key } in self.counted.drain(..due).collect::<Vec<_>>() {
-            if let Some(variety @ 2..) = self.variety.remove(&group) {
-                self.variety.insert(group, variety - 1);
+            if let Some(distinct @ 2..) = self.distinct.remove(&group) {
+                self.distinct.insert(group, distinct - 1);
             }
-            if let Some(count @ 1..) = self.repetitions.remove(&key) {
+            if let Some(count @ 1..) = self.duplicates.remove(&key) {
                 let subject = format!("{} ({count} more within a minute)", first.subject);
                 self.push(AuditEvent { at_us: now_us, subject, ..first });
             }
         }
     }
 
-    /// How many have to be written until all are that wait now.
+    /// Returns the value that `written` reaches once all queued events are written.
     pub(super) fn end(&self) -> u64 {
         self.written + self.waiting.len() as u64
     }
@@ -98,7 +101,8 @@ impl Backlog {
         self.waiting.iter().take(count).cloned().collect()
     }
 
-    /// The oldest are rows now. Returns how many are in all, and how many found no place meanwhile.
+    /// Marks the oldest `count` events as written. Returns the total written, and the number dropped since
+    /// the last call.
     pub(super) fn confirm(&mut self, count: usize) -> (u64, u64) {
         self.waiting.drain(..count);
         self.written += count as u64;
@@ -120,45 +124,45 @@ mod tests {
     }
 
     #[test]
-    fn repetitions_are_counted_and_none_is_forgotten() {
+    fn duplicates_are_counted_and_summarized() {
         let mut backlog = Backlog::default();
         assert_eq!(
             ["a", "a", "b", "a"].map(|subject| backlog.push_or_count(Kind::Refusal, event(subject, 5))),
             [true, false, true, false]
         );
-        backlog.close_counts(COUNTED_FOR_US, false);
+        backlog.flush_counts(DEDUP_WINDOW_US, false);
         assert_eq!(subjects(&backlog), ["a", "b"]);
-        backlog.close_counts(COUNTED_FOR_US + 5, false);
+        backlog.flush_counts(DEDUP_WINDOW_US + 5, false);
         assert_eq!(subjects(&backlog), ["a", "b", "a (2 more within a minute)"]);
-        assert!(backlog.push_or_count(Kind::Refusal, event("a", COUNTED_FOR_US + 6)));
+        assert!(backlog.push_or_count(Kind::Refusal, event("a", DEDUP_WINDOW_US + 6)));
     }
 
     #[test]
     fn floods_are_bounded_and_counted() {
         let mut backlog = Backlog::default();
-        for number in 0..limits::AUDIT_VARIETY_MAX + 500 {
+        for number in 0..limits::AUDIT_DISTINCT_EVENTS_MAX + 500 {
             backlog.push_or_count(Kind::Refusal, event(&number.to_string(), 0));
         }
         backlog.push_or_count(Kind::Refusal, AuditEvent { user_name: "bob".into(), ..event("his own", 0) });
         assert_eq!(subjects(&backlog).pop().unwrap(), "his own");
-        backlog.close_counts(1, true);
-        assert_eq!(subjects(&backlog).len(), limits::AUDIT_VARIETY_MAX + 3);
+        backlog.flush_counts(1, true);
+        assert_eq!(subjects(&backlog).len(), limits::AUDIT_DISTINCT_EVENTS_MAX + 3);
         assert!(subjects(&backlog).pop().unwrap().ends_with("(499 more within a minute)"));
         for _ in 0..limits::AUDIT_EVENTS_WAITING_MAX {
             backlog.push(event("a change", 2));
         }
-        assert_eq!(backlog.confirm(7), (7, limits::AUDIT_VARIETY_MAX as u64 + 3));
+        assert_eq!(backlog.confirm(7), (7, limits::AUDIT_DISTINCT_EVENTS_MAX as u64 + 3));
     }
 
     #[test]
-    fn a_flood_of_failed_changes_hides_no_write_and_leaves_no_state() {
+    fn failed_change_flood_hides_no_write_and_leaks_no_state() {
         let mut backlog = Backlog::default();
-        for number in 0..2 * limits::AUDIT_VARIETY_MAX {
+        for number in 0..2 * limits::AUDIT_DISTINCT_EVENTS_MAX {
             backlog.push_or_count(Kind::Change, event(&number.to_string(), 0));
         }
         backlog.push_or_count(Kind::Write, event("CARDS.delete", 0));
         assert_eq!(subjects(&backlog).pop().unwrap(), "CARDS.delete");
-        backlog.close_counts(COUNTED_FOR_US, false);
-        assert!(backlog.counted.is_empty() && backlog.repetitions.is_empty() && backlog.variety.is_empty());
+        backlog.flush_counts(DEDUP_WINDOW_US, false);
+        assert!(backlog.counted.is_empty() && backlog.duplicates.is_empty() && backlog.distinct.is_empty());
     }
 }

@@ -1,5 +1,5 @@
-//! Whom a connection or a request belongs to, and what he may do. Every port asks here, and every refusal is
-//! recorded here. It never knows: how he has logged in, how a refusal is worded on the wire.
+//! Authorization for connections and requests. Every protocol checks permissions through [`Caller`], which
+//! also records denials in the audit log.
 
 use super::{
     Security,
@@ -40,16 +40,17 @@ impl From<PermissionDenied> for SchemaRejection {
     }
 }
 
-/// Cheap to clone.
+/// The identity and privileges of a client. Cheap to clone.
 #[derive(Clone)]
 pub struct Caller {
     pub(super) security: Arc<Security>,
-    /// `None`: nobody has logged in, who may do everything on an open node and nothing on another.
+    /// `None` for an anonymous client, which has all privileges if authentication is disabled and none
+    /// otherwise.
     pub(super) identity: Option<Arc<Identity>>,
     pub origin: Origin,
-    pub(super) rights: Arc<Privileges>,
-    /// Of the accounts that the rights are from.
-    pub(super) edition: i64,
+    pub(super) privileges: Arc<Privileges>,
+    /// The generation of the accounts from which the privileges were computed.
+    pub(super) generation: i64,
 }
 
 /// The audit record of a change in flight. Clones share the record. If the last one is dropped unfinished,
@@ -64,7 +65,11 @@ struct PendingChange {
 
 impl PendingChange {
     fn take_subjects(&self) -> Vec<String> {
-        if self.caller.security.is_open() { Vec::new() } else { std::mem::take(&mut *self.subjects.lock()) }
+        if self.caller.security.is_auth_disabled() {
+            Vec::new()
+        } else {
+            std::mem::take(&mut *self.subjects.lock())
+        }
     }
 
     /// Queues the subjects and returns whether there were any.
@@ -81,28 +86,30 @@ impl PendingChange {
 }
 
 impl ChangeRecord {
-    /// Replaces the description once the effects are known, unless there are none. Each gets its own row.
+    /// Replaces the description with the actual effects, one audit row each. Keeps it if `effects` returns
+    /// none.
     pub fn describe(&self, effects: impl FnOnce() -> Vec<String>) {
-        if !self.0.caller.security.is_open()
+        if !self.0.caller.security.is_auth_disabled()
             && let Some(effects) = Some(effects()).filter(|all| !all.is_empty())
         {
             *self.0.subjects.lock() = effects;
         }
     }
 
-    /// Waits for the row, so that a change which is acknowledged is in the trail. Failures cost their caller
-    /// nothing, so those that are repeated are counted.
-    pub async fn finish(self, is_done: bool) {
+    /// Records the outcome. On success, waits for the audit row, so that an acknowledged change is in the
+    /// audit log. Failures are cheap to provoke, so they are deduplicated.
+    pub async fn finish(self, succeeded: bool) {
         let caller = &self.0.caller;
-        if !is_done {
+        if !succeeded {
             for subject in self.0.take_subjects() {
-                caller.note(Kind::Change, format_args!("failed: {subject}"));
+                caller.audit(Kind::Change, format_args!("failed: {subject}"));
             }
         } else if self.0.record("done") {
             caller.security.audit.flush().await;
         }
     }
 
+    /// Runs `change` and records its outcome.
     pub async fn around<T, E>(self, change: impl Future<Output = Result<T, E>>) -> Result<T, E> {
         let outcome = change.await;
         self.finish(outcome.is_ok()).await;
@@ -117,7 +124,7 @@ impl Drop for PendingChange {
 }
 
 impl Caller {
-    /// The user, if somebody has logged in.
+    /// Returns the user name, or `None` for an anonymous client.
     pub fn name(&self) -> Option<&str> {
         self.identity.as_ref().map(|identity| identity.name.as_str())
     }
@@ -127,25 +134,25 @@ impl Caller {
     }
 
     /// Returns the client identity that a follower sends along with forwarded requests.
-    pub fn voucher(&self, address: SocketAddr) -> ClientIdentity {
+    pub fn client_identity(&self, address: SocketAddr) -> ClientIdentity {
         let user_id = self.identity().and_then(|identity| identity.user_id);
         ClientIdentity { address, user: self.name().map(str::to_string), user_id }
     }
 
-    pub fn rights(&self) -> &Privileges {
-        &self.rights
+    pub fn privileges(&self) -> &Privileges {
+        &self.privileges
     }
 
-    /// False: he has not logged in where he has to, or his user is disabled or gone by now.
+    /// Returns `false` if a required login is missing, or if the user is disabled or removed.
     pub fn is_admitted(&self) -> bool {
-        !Arc::ptr_eq(&self.rights, &self.security.nothing)
+        !Arc::ptr_eq(&self.privileges, &self.security.no_privileges)
     }
 
-    /// Follows changes of users and roles: a connection may last for months.
+    /// Reloads the privileges if users or roles have changed. A connection can stay open for months.
     #[inline]
     pub fn refresh(&mut self) {
-        if self.edition != self.security.edition() {
-            (self.edition, self.rights) = self.security.rights_of(self.identity.as_deref());
+        if self.generation != self.security.generation() {
+            (self.generation, self.privileges) = self.security.privileges_of(self.identity.as_deref());
         }
     }
 
@@ -153,12 +160,12 @@ impl Caller {
     /// costs one atomic load while the accounts are unchanged.
     #[inline]
     pub fn is_revoked(&self) -> bool {
-        if self.edition == self.security.edition() || !self.is_admitted() {
+        if self.generation == self.security.generation() || !self.is_admitted() {
             return false;
         }
-        let (_, current) = self.security.rights_of(self.identity());
-        Arc::ptr_eq(&current, &self.security.nothing)
-            || !current.includes(&self.rights, self.security.router.registry().catalog())
+        let (_, current) = self.security.privileges_of(self.identity());
+        Arc::ptr_eq(&current, &self.security.no_privileges)
+            || !current.includes(&self.privileges, self.security.router.registry().catalog())
     }
 
     /// Fails if [`Caller::is_revoked`]. Any request that can wait or run for long calls this before it
@@ -168,10 +175,11 @@ impl Caller {
             return Ok(());
         }
         self.security.denials.fetch_add(1, Ordering::Relaxed);
-        self.note(Kind::Refusal, "continue a request after a revocation");
+        self.audit(Kind::Refusal, "continue a request after a revocation");
         let user = self.name().unwrap_or("anonymous clients");
         Err(PermissionDenied(format!(
-            "permissions of {user} were revoked while the request was in flight; send it again if it is still allowed"
+            "permissions of {user} were revoked while the request was in flight; send it again if it is \
+             still allowed"
         )))
     }
 
@@ -186,7 +194,8 @@ impl Caller {
         }
     }
 
-    /// Who is written down as the author of something. Only an open node takes anybody's word.
+    /// Returns the name to record as an author. The client's `claim` is used only if authentication is
+    /// disabled.
     pub fn author(&self, claim: Option<String>) -> Option<String> {
         self.name().map(str::to_string).or(claim)
     }
@@ -195,10 +204,10 @@ impl Caller {
         self.security.audit.event(kind, self.name().unwrap_or_default(), Some(self.origin), subject)
     }
 
-    /// Has an event recorded, if anybody has to log in.
-    fn note(&self, kind: Kind, subject: impl Display) {
-        if !self.security.is_open() {
-            self.security.audit.note(
+    /// Records an audit event if authentication is enabled.
+    fn audit(&self, kind: Kind, subject: impl Display) {
+        if !self.security.is_auth_disabled() {
+            self.security.audit.record_or_count(
                 kind,
                 self.name().unwrap_or_default(),
                 Some(self.origin),
@@ -212,15 +221,17 @@ impl Caller {
         ChangeRecord(Arc::new(PendingChange { caller: self.clone(), subjects: Mutex::new(vec![subject]) }))
     }
 
-    /// Records a change of the kind that programs make many of.
-    pub fn note_change(&self, subject: impl Display) {
-        self.note(Kind::Write, subject);
+    /// Records a routine data write in the audit log, with deduplication.
+    pub fn audit_write(&self, subject: impl Display) {
+        self.audit(Kind::Write, subject);
     }
 
-    /// Records the tables that a call of a bulk loader names in its parameters.
+    /// Records the target tables of a bulk load call in the audit log.
     #[cold]
-    pub fn note_bulk_load(&self, parameters: &[u8]) {
-        let (false, Ok(mut reader)) = (self.security.is_open(), ParamReader::new(parameters)) else { return };
+    pub fn audit_bulk_load(&self, parameters: &[u8]) {
+        let (false, Ok(mut reader)) = (self.security.is_auth_disabled(), ParamReader::new(parameters)) else {
+            return;
+        };
         // An optional partition key precedes triples of table name, upsert flag and rows.
         let keys = reader.total() % 3;
         let names = std::iter::from_fn(|| reader.next_param().ok()?).skip(keys).step_by(3);
@@ -228,102 +239,109 @@ impl Caller {
             names.filter_map(|name| name.as_str().map(str::to_ascii_uppercase)).collect();
         let registry = self.security.router.registry();
         for table in registry.catalog().tables.iter().filter(|table| names.contains(&table.name)) {
-            self.note_change(format_args!("bulk load into {}", table.name));
+            self.audit_write(format_args!("bulk load into {}", table.name));
         }
     }
 
-    pub fn note_personal_read(&self, source: impl Display) {
-        self.note(Kind::PersonalRead, source);
+    pub fn audit_personal_read(&self, source: impl Display) {
+        self.audit(Kind::PersonalRead, source);
     }
 
-    /// Records a refusal. `action` follows "may not"; `need` follows "that takes".
+    /// Records a denial and returns its error, which reads "may not `action`: requires `need`".
     #[cold]
     pub fn deny(&self, action: impl Display, need: impl Display) -> PermissionDenied {
         self.security.denials.fetch_add(1, Ordering::Relaxed);
-        self.note(Kind::Refusal, &action);
+        self.audit(Kind::Refusal, &action);
         PermissionDenied(match self.name() {
             Some(user) if !self.is_admitted() => format!("user {user} is disabled or removed"),
-            Some(user) => format!("user {user} may not {action}: that takes {need} (docs/operations/security.md)"),
-            None => format!("this node has users by now: connect again and log in, to {action}"),
+            Some(user) => {
+                format!("user {user} may not {action}: requires {need} (see docs/operations/security.md)")
+            }
+            None => format!("authentication is now enabled; reconnect and log in to {action}"),
         })
     }
 
+    /// Fails unless the caller has `permission`. `action` is a verb phrase for the error message.
     pub fn require(&self, permission: Permission, action: impl Display) -> Result<(), PermissionDenied> {
-        match self.rights.has(permission) {
+        match self.privileges.has(permission) {
             true => Ok(()),
             false => Err(self.deny(action, format_args!("a role with {permission}"))),
         }
     }
 
+    /// Fails unless the caller may call the procedure. Records audited calls.
     pub fn check_call(&self, registry: &Registry, id: ProcedureId) -> Result<(), PermissionDenied> {
-        if self.security.is_open() {
+        if self.security.is_auth_disabled() {
             return Ok(());
         }
         let (catalog, registered) = (registry.catalog(), registry.get(id));
         let (name, permission) = (&registered.procedure.name, registered.permission());
-        if !self.rights.may_call(catalog, registered) {
+        if !self.privileges.may_call(catalog, registered) {
             let grant = if name.starts_with('@') { String::new() } else { format!(" or call:{name}") };
             return Err(
                 self.deny(format_args!("call {name}"), format_args!("a role with {permission}{grant}"))
             );
         }
         match permission {
-            _ if registered.is_audited() => self.note_change(name),
-            // Its rows go from the partition to the socket as they are.
+            _ if registered.is_audited() => self.audit_write(name),
+            // The rows of a default procedure go straight to the socket and cannot be masked.
             Permission::DefaultProcRead
                 if registered
-                    .default_of(catalog)
+                    .default_procedure_table(catalog)
                     .is_some_and(|table| self.mask(catalog, table).is_some()) =>
             {
-                let need = "a role with PERSONAL, for it has personal columns; SELECT masks them";
+                let need = "a role with PERSONAL because the table has personal columns; use SELECT to read \
+                     masked values";
                 return Err(self.deny(format_args!("call {name}"), need));
             }
-            // Whoever may call these sees everything.
-            Permission::Admin => self.note_personal_read(name),
+            // Admin procedures return unmasked data.
+            Permission::Admin => self.audit_personal_read(name),
             _ => {}
         }
         Ok(())
     }
 
-    /// Of a stream or a topic.
+    /// Records and returns a denial for reading the stream or topic `name`.
     pub fn deny_reading(&self, name: &str) -> PermissionDenied {
         let need = format_args!("a role with read:{name:.80}, or with STREAMREAD if its topic has no ALLOW");
         self.deny(format_args!("read {name:.80}"), need)
     }
 
-    /// An answer as he may see it. `mask` hides what is personal in it, and says whether there was anything.
-    /// If he sees personal values, the audit trail calls it `source`, followed by its key or id as the masked
-    /// answer has that: auditors may see no personal value.
-    pub fn view_of(&self, mask: impl FnOnce(&mut Json) -> bool, answer: Json, source: &str) -> Json {
-        if self.security.is_open() {
-            return answer;
+    /// Returns `response`, masked unless the caller may see personal data. `mask` hides the personal values
+    /// and returns whether there were any.
+    ///
+    /// An unmasked read is audited as `source` followed by the key or ID. These are taken from the masked
+    /// response, because auditors must not see personal values.
+    pub fn mask_response(&self, mask: impl FnOnce(&mut Json) -> bool, response: Json, source: &str) -> Json {
+        if self.security.is_auth_disabled() {
+            return response;
         }
-        let mut masked = answer.clone();
-        if !mask(&mut masked) || !self.rights.has(Permission::Personal) {
+        let mut masked = response.clone();
+        if !mask(&mut masked) || !self.privileges.has(Permission::Personal) {
             return masked;
         }
         match masked["key"].as_str().or(masked["id"].as_str()) {
             Some(name) => {
-                self.note_personal_read(format_args!("{source} {:.100}", subject::redact(name.to_string())))
+                self.audit_personal_read(format_args!("{source} {:.100}", subject::redact(name.to_string())))
             }
-            None => self.note_personal_read(source),
+            None => self.audit_personal_read(source),
         }
-        answer
+        response
     }
 
-    /// Whether he may ask for an entity of a policy by its key.
+    /// Returns whether the caller may look up `entity` by its key.
     pub fn may_look_up(&self, policy: &Policy, catalog: &Catalog, entity: &str) -> bool {
-        self.rights.has(Permission::Personal) || !masking::is_personal_key(policy, catalog, entity)
+        self.privileges.has(Permission::Personal) || !masking::is_personal_key(policy, catalog, entity)
     }
 
-    /// What hides the personal columns of a table that is about to be read. `None`: it has none, or he may
-    /// see them, which is recorded.
+    /// Returns the mask to apply when reading `table`. Returns `None` if the table has no personal columns,
+    /// or if the caller may see them, in which case the read is audited.
     pub fn mask(&self, catalog: &Catalog, table: TableId) -> Option<Mask> {
         let mask = Mask::of(catalog, table)?;
-        if !self.rights.has(Permission::Personal) {
+        if !self.privileges.has(Permission::Personal) {
             return Some(mask);
         }
-        self.note_personal_read(&catalog.table(table).name);
+        self.audit_personal_read(&catalog.table(table).name);
         None
     }
 }

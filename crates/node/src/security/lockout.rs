@@ -16,11 +16,12 @@ pub(super) struct LoginAttempts {
     by_name: BTreeMap<String, Counts>,
 }
 
-/// One login that is tried.
+/// A login attempt.
 #[derive(Clone, Copy)]
 pub(super) struct Attempt<'a> {
     pub(super) name: &'a str,
-    /// When that user was last changed; `None`: there is no such user, which nobody must be able to tell.
+    /// The time of the user's last change. `None` for an unknown user, which must look the same to the
+    /// client.
     pub(super) changed_us: Option<i64>,
     pub(super) address: IpAddr,
     /// Whether the replicated accounts list this address for the user.
@@ -31,35 +32,35 @@ pub(super) struct Attempt<'a> {
 #[derive(Default)]
 struct Counts {
     changed_us: Option<i64>,
-    of_strangers: Count,
-    /// The newest last.
-    of_known: VecDeque<(IpAddr, Count)>,
+    unknown_addresses: Count,
+    /// Per-address counters, oldest first.
+    known_addresses: VecDeque<(IpAddr, Count)>,
 }
 
 impl Counts {
     /// Gives an address its own count and returns its index.
     fn add_known(&mut self, address: IpAddr) -> usize {
-        if self.of_known.len() == limits::LOGIN_ADDRESSES_MAX {
-            self.of_known.pop_front();
+        if self.known_addresses.len() == limits::LOGIN_ADDRESSES_MAX {
+            self.known_addresses.pop_front();
         }
-        self.of_known.push_back((address, Count::default()));
-        self.of_known.len() - 1
+        self.known_addresses.push_back((address, Count::default()));
+        self.known_addresses.len() - 1
     }
 }
 
 #[derive(Clone, Copy, Default)]
 struct Count {
     failures: u32,
-    /// They are forgotten then.
-    end_us: i64,
+    /// The time at which the failure count resets.
+    expires_us: i64,
 }
 
-/// What became of an attempt.
+/// The result of a login attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
-    Right,
-    Wrong,
-    /// The password was not looked at. The lockout ends at this time.
+pub(super) enum AttemptOutcome {
+    Accepted,
+    WrongPassword,
+    /// The user is locked out until this time. The password was not checked.
     LockedOut(i64),
 }
 
@@ -68,8 +69,12 @@ impl LoginAttempts {
         LoginAttempts { failures_max, lockout_us, by_name: BTreeMap::new() }
     }
 
-    /// Asks whether the password is right, unless the user is locked out, and counts the answer.
-    pub(super) fn judge(&mut self, attempt: Attempt<'_>, is_right: impl FnOnce() -> bool) -> Verdict {
+    /// Checks the password with `is_valid`, unless the user is locked out, and updates the failure count.
+    pub(super) fn evaluate(
+        &mut self,
+        attempt: Attempt<'_>,
+        is_valid: impl FnOnce() -> bool,
+    ) -> AttemptOutcome {
         let Attempt { name, changed_us, address, is_known_address, now_us } = attempt;
         if !self.by_name.contains_key(name) {
             if self.by_name.len() >= limits::LOGIN_NAMES_MAX {
@@ -77,33 +82,33 @@ impl LoginAttempts {
             }
             self.by_name.insert(name.to_string(), Counts::default());
         }
-        let counts = self.by_name.get_mut(name).expect("it was just put there");
+        let counts = self.by_name.get_mut(name).expect("inserted above");
         if std::mem::replace(&mut counts.changed_us, changed_us) != changed_us {
-            counts.of_strangers = Count::default();
-            counts.of_known.iter_mut().for_each(|(_, count)| *count = Count::default());
+            counts.unknown_addresses = Count::default();
+            counts.known_addresses.iter_mut().for_each(|(_, count)| *count = Count::default());
         }
-        let known = counts.of_known.iter().position(|(known, _)| *known == address);
+        let known = counts.known_addresses.iter().position(|(known, _)| *known == address);
         let known = known.or_else(|| is_known_address.then(|| counts.add_known(address)));
-        let count = known.map_or(&mut counts.of_strangers, |at| &mut counts.of_known[at].1);
-        let failures = if now_us < count.end_us { count.failures } else { 0 };
+        let count = known.map_or(&mut counts.unknown_addresses, |at| &mut counts.known_addresses[at].1);
+        let failures = if now_us < count.expires_us { count.failures } else { 0 };
         if failures >= self.failures_max {
-            return Verdict::LockedOut(count.end_us);
+            return AttemptOutcome::LockedOut(count.expires_us);
         }
-        if !is_right() {
-            *count = Count { failures: failures + 1, end_us: now_us + self.lockout_us };
-            return Verdict::Wrong;
+        if !is_valid() {
+            *count = Count { failures: failures + 1, expires_us: now_us + self.lockout_us };
+            return AttemptOutcome::WrongPassword;
         }
         *count = Count::default();
         if known.is_none() {
             counts.add_known(address);
         }
-        Verdict::Right
+        AttemptOutcome::Accepted
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Verdict::*, *};
+    use super::{AttemptOutcome::*, *};
 
     fn ann(host: u8, now_us: i64) -> Attempt<'static> {
         Attempt {
@@ -116,35 +121,41 @@ mod tests {
     }
 
     #[test]
-    fn guessing_locks_out_strangers_and_not_the_user_s_own_machine() {
+    fn lockout_exempts_known_addresses() {
         let mut attempts = LoginAttempts::new(3, 100);
-        assert_eq!(attempts.judge(ann(1, 0), || true), Right);
+        assert_eq!(attempts.evaluate(ann(1, 0), || true), Accepted);
         for host in 2..5 {
-            assert_eq!(attempts.judge(ann(host, 10), || false), Wrong);
+            assert_eq!(attempts.evaluate(ann(host, 10), || false), WrongPassword);
         }
-        assert_eq!(attempts.judge(ann(9, 20), || panic!("no password is looked at")), LockedOut(110));
-        assert_eq!(attempts.judge(ann(1, 20), || true), Right);
-        assert_eq!(attempts.judge(ann(9, 109), || true), LockedOut(110));
-        assert_eq!(attempts.judge(ann(9, 110), || true), Right);
+        assert_eq!(
+            attempts.evaluate(ann(9, 20), || panic!("the password must not be checked")),
+            LockedOut(110)
+        );
+        assert_eq!(attempts.evaluate(ann(1, 20), || true), Accepted);
+        assert_eq!(attempts.evaluate(ann(9, 109), || true), LockedOut(110));
+        assert_eq!(attempts.evaluate(ann(9, 110), || true), Accepted);
     }
 
     #[test]
-    fn a_right_password_or_a_change_of_the_user_ends_the_count() {
+    fn successful_login_or_user_change_resets_count() {
         let mut attempts = LoginAttempts::new(2, 100);
-        let verdicts =
-            [true, false, true, false, false, true].map(|is_right| attempts.judge(ann(1, 0), || is_right));
-        assert_eq!(verdicts, [Right, Wrong, Right, Wrong, Wrong, LockedOut(100)]);
-        assert_eq!(attempts.judge(Attempt { changed_us: Some(5), ..ann(1, 6) }, || true), Right);
+        let outcomes =
+            [true, false, true, false, false, true].map(|is_valid| attempts.evaluate(ann(1, 0), || is_valid));
+        assert_eq!(
+            outcomes,
+            [Accepted, WrongPassword, Accepted, WrongPassword, WrongPassword, LockedOut(100)]
+        );
+        assert_eq!(attempts.evaluate(Attempt { changed_us: Some(5), ..ann(1, 6) }, || true), Accepted);
     }
 
     #[test]
-    fn a_flood_of_names_is_bounded_and_ends_no_lockout() {
+    fn name_flood_is_bounded_and_preserves_lockouts() {
         let mut attempts = LoginAttempts::new(1, 100);
-        attempts.judge(ann(1, 0), || false);
+        attempts.evaluate(ann(1, 0), || false);
         for number in 0..2 * limits::LOGIN_NAMES_MAX {
-            attempts.judge(Attempt { name: &number.to_string(), changed_us: None, ..ann(1, 0) }, || false);
+            attempts.evaluate(Attempt { name: &number.to_string(), changed_us: None, ..ann(1, 0) }, || false);
         }
         assert!(attempts.by_name.len() <= limits::LOGIN_NAMES_MAX);
-        assert_eq!(attempts.judge(ann(1, 1), || true), LockedOut(100));
+        assert_eq!(attempts.evaluate(ann(1, 1), || true), LockedOut(100));
     }
 }

@@ -1,5 +1,5 @@
-//! Authentication, authorization and auditing (docs/operations/security.md). Users, roles and sessions are stored as
-//! rows. Each node caches them in memory, so no check waits for a partition or the leader.
+//! Authentication, authorization and auditing (docs/operations/security.md). Users, roles and sessions are
+//! stored as rows. Each node caches them in memory, so no check waits for a partition or the leader.
 //!
 //! In reading order:
 //! - [`verifier`]: stored password verifiers.
@@ -78,18 +78,19 @@ use tollgate_storage::Store;
 use tollgate_sys::{clock, password::Password};
 use verifier::{Hash, Verifier};
 
-/// A follower learns of a change of the accounts so late.
+/// Polling interval for account changes, which determines how long a follower takes to notice one.
 const REFRESH_EVERY: Duration = Duration::from_millis(200);
-/// A change is tried so often while its node has not seen the newest rows.
+/// Maximum attempts for a change that conflicts with a newer version of the accounts.
 const CHANGE_TRIES: usize = 5;
-/// The name of the entry with a cluster's configuration.
+/// The name of the account entry that stores the replicated configuration.
 const CONFIG_ENTRY: &str = "cluster/configuration";
 
-/// For a user whose password is not in this node's file. Without any, single sign-on would lead to him.
+/// A random verifier for a configured user whose password is missing from this node's file. Without a
+/// verifier, single sign-on could log in as that user.
 static UNKNOWN_PASSWORD: LazyLock<Verifier> =
-    LazyLock::new(|| Verifier::new(&random_text(), &clock::secret()));
+    LazyLock::new(|| Verifier::new(&random_secret(), &clock::secret()));
 
-/// Why the accounts are not changed.
+/// The reason an account change failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ChangeError {
     #[error(transparent)]
@@ -100,64 +101,66 @@ pub enum ChangeError {
     Revoked(#[from] PermissionDenied),
 }
 
+/// The security settings and counters reported to operators.
 #[derive(Clone, Copy, Debug, serde::Serialize)]
 pub struct SecurityStatus {
     pub login_required: bool,
     pub tls: bool,
-    /// Since the start.
+    /// Failed logins since startup.
     pub logins_refused: u64,
-    /// Of requests that their users may not make, since the start.
+    /// Requests denied for lack of permission since startup.
     pub denials: u64,
-    /// They are no rows yet.
+    /// Audit events that are not yet written.
     pub audit_events_waiting: u64,
 }
 
-/// What all ports of a node share.
+/// The authentication, authorization and audit state shared by all ports.
 pub struct Security {
     config: Arc<Config>,
     data_config: Arc<ReplicatedConfig>,
     router: Arc<CallRouter>,
     executors: Executors,
     replication: Replication,
-    /// Of the passwords in this node's file, by user.
+    /// Verifiers for the passwords in this node's configuration, by user name.
     file_verifiers: BTreeMap<String, Verifier>,
     accounts: RwLock<Arc<Accounts>>,
-    /// That of the accounts, for those who look at each call whether it is still theirs.
-    edition: AtomicI64,
-    /// Notified whenever `edition` changes.
+    /// A copy of the accounts' generation, so that each call can check for changes without locking.
+    generation: AtomicI64,
+    /// Notified whenever `generation` changes.
     changed: tokio::sync::Notify,
-    is_open: AtomicBool,
-    /// One change at a time.
-    changing: tokio::sync::Mutex<()>,
+    is_auth_disabled: AtomicBool,
+    /// Serializes account changes.
+    change_lock: tokio::sync::Mutex<()>,
     attempts: Mutex<LoginAttempts>,
-    /// By user: an HMAC of the password that was last found right, under `secret`. HTTP's clients send theirs
-    /// with each request.
-    proven: Mutex<BTreeMap<String, Vec<u8>>>,
-    /// Only this process knows it.
+    /// For each user, an HMAC of the last verified password, keyed with `secret`. HTTP clients send their
+    /// password with every request.
+    verified_passwords: Mutex<BTreeMap<String, Vec<u8>>>,
+    /// A random key that never leaves this process.
     secret: String,
-    /// What everybody may do on an open node, and on another.
-    everything: Arc<Privileges>,
-    nothing: Arc<Privileges>,
+    /// The privileges of every client while authentication is disabled.
+    all_privileges: Arc<Privileges>,
+    no_privileges: Arc<Privileges>,
     logins_refused: AtomicU64,
     denials: AtomicU64,
     pub audit: Audit,
     pub provider: Option<Arc<Provider>>,
 }
 
-/// 256 bits that nobody can guess.
-pub fn random_text() -> String {
+/// Returns 256 cryptographically random bits in URL-safe base64.
+pub fn random_secret() -> String {
     URL_SAFE_NO_PAD.encode(clock::secret())
 }
 
-/// The keys of a new password. They take some milliseconds, which the net thread does not have.
+/// Validates a new password and derives its verifier. Derivation takes milliseconds, so it runs off the
+/// network thread.
 pub async fn new_verifier(password: String) -> Result<Box<Verifier>, ChangeError> {
     accounts::check_password(&password)?;
-    let made = tokio::task::spawn_blocking(move || Box::new(Verifier::new(&password, &clock::secret())));
-    Ok(made.await.map_err(|_| CallError::from(AdmissionError::Stopping))?)
+    let task = tokio::task::spawn_blocking(move || Box::new(Verifier::new(&password, &clock::secret())));
+    Ok(task.await.map_err(|_| CallError::from(AdmissionError::Stopping))?)
 }
 
 impl Security {
-    /// It knows no rows until [`Security::read`] is called.
+    /// Creates the state without any accounts. Call [`Security::read`] to load them.
     pub fn new(
         config: Arc<Config>,
         data_config: Arc<ReplicatedConfig>,
@@ -177,14 +180,14 @@ impl Security {
             replication,
             file_verifiers: BTreeMap::new(),
             accounts: RwLock::default(),
-            edition: AtomicI64::new(0),
+            generation: AtomicI64::new(0),
             changed: tokio::sync::Notify::new(),
-            is_open: AtomicBool::new(false),
-            changing: tokio::sync::Mutex::default(),
-            proven: Mutex::default(),
-            secret: random_text(),
-            everything: Arc::new(Privileges::all()),
-            nothing: Arc::default(),
+            is_auth_disabled: AtomicBool::new(false),
+            change_lock: tokio::sync::Mutex::default(),
+            verified_passwords: Mutex::default(),
+            secret: random_secret(),
+            all_privileges: Arc::new(Privileges::all()),
+            no_privileges: Arc::default(),
             logins_refused: AtomicU64::new(0),
             denials: AtomicU64::new(0),
         };
@@ -201,13 +204,14 @@ impl Security {
         let password = Password::read(&config.password_file)?.or_else(|| config.password.clone());
         let password = password.as_ref().map(Password::reveal);
         password.map(accounts::check_password).transpose()?;
-        Ok(password.map(|password| Verifier::new(password, &self.seed_of(&config.name))))
+        Ok(password.map(|password| Verifier::new(password, &self.salt_seed(&config.name))))
     }
 
-    /// Follows the cluster's configuration, which is one of the entries, and adds its users to the others.
+    /// Applies the replicated configuration found in `entries`, and returns the stored accounts merged with
+    /// its users.
     fn read_entries(&self, version: i64, entries: &[AccountEntry]) -> Accounts {
         self.data_config
-            .follow(entries.iter().find(|entry| entry.name == CONFIG_ENTRY).map(|entry| &*entry.json));
+            .apply(entries.iter().find(|entry| entry.name == CONFIG_ENTRY).map(|entry| &*entry.json));
         let user = |(name, user): (&String, &UserRoles)| {
             let verifier = || self.file_verifiers.get(name).unwrap_or_else(|| &*UNKNOWN_PASSWORD).clone();
             let (roles, verifier) = (user.roles.clone(), user.has_password.then(verifier));
@@ -217,25 +221,27 @@ impl Security {
         Accounts::read(version, entries, &self.data_config.get().users.iter().map(user).collect())
     }
 
-    /// Makes that the cluster's configuration. It is kept with the accounts, for it names users.
+    /// Stores `json` as the replicated configuration. It is stored with the accounts because it defines
+    /// users.
     pub async fn store_config(&self, json: String) -> Result<()> {
-        let _turn = self.changing.lock().await;
+        let _guard = self.change_lock.lock().await;
         let put = vec![AccountEntry { name: CONFIG_ENTRY.to_string(), json }];
         let call = AccountsChange { version: self.accounts().version, put, remove: Vec::new(), event: None };
-        let is_stored = SystemCalls::in_need(&self.router).run_with(Some(0), call).await?;
+        let is_stored = SystemCalls::essential(&self.router).run_with(Some(0), call).await?;
         self.read_changes().await;
-        ensure!(is_stored, "the accounts have changed meanwhile");
-        tracing::info!("what the nodes' files agree on is the cluster's configuration now");
+        ensure!(is_stored, "the accounts were changed concurrently");
+        tracing::info!("updated the cluster configuration from the nodes' matching configuration files");
         Ok(())
     }
 
-    /// What the salts of a name are made of that has no row. Who could compute that could tell them from
-    /// those of users.
-    fn seed_of(&self, name: &str) -> Vec<u8> {
+    /// Returns the salt seed for a name that is not a stored user. It must be secret, or a client could
+    /// distinguish decoy salts from real ones.
+    fn salt_seed(&self, name: &str) -> Vec<u8> {
         Hash::Sha256.hmac(self.secret.as_bytes(), &[b"seed of ", name.as_bytes()])
     }
 
-    /// Takes the accounts of partition 0 as a start has found them, and says what is wrong with them.
+    /// Loads the accounts from the recovered store of partition 0, and warns about unknown roles in the
+    /// configuration.
     pub fn read(&self, store: &Store) {
         let rows = self.read_entries(rows::version(store), &rows::entries(store));
         self.install(rows, store.catalog().roles.clone());
@@ -244,7 +250,8 @@ impl Security {
             self.config.users.iter().map(|user| &user.roles).chain(self.config.security.groups.values());
         for role in named.flatten().filter(|role| accounts.grants_of(role).is_none()) {
             tracing::warn!(
-                "the configuration names the role {role}, which allows nothing until `tollgate role set` makes it"
+                "the configuration references unknown role {role}, which grants nothing until you create \
+                 it with `tollgate role set`"
             );
         }
     }
@@ -253,27 +260,29 @@ impl Security {
         let mut current = self.accounts.write();
         let is_new = |role: &&RoleDef| !current.declared_roles.contains(role);
         for RoleDef { name, .. } in
-            declared_roles.iter().filter(is_new).filter(|role| accounts.hides(&role.name))
+            declared_roles.iter().filter(is_new).filter(|role| accounts.shadows_declared_role(&role.name))
         {
             tracing::warn!(
-                "CREATE ROLE {name} is passed over: there is such a role (`tollgate role list`), which allows what it did"
+                "CREATE ROLE {name} is ignored because an existing role with that name takes precedence \
+                 (see `tollgate role list`)"
             );
         }
-        let accounts = Accounts { declared_roles, edition: current.edition + 1, ..accounts };
+        let accounts = Accounts { declared_roles, generation: current.generation + 1, ..accounts };
         let has_users = !accounts.users.is_empty() || self.config.has_sign_on();
-        self.is_open.store(!has_users && exposure::may_be_open(&self.config), Ordering::Release);
-        self.edition.store(accounts.edition, Ordering::Release);
+        self.is_auth_disabled
+            .store(!has_users && exposure::may_disable_auth(&self.config), Ordering::Release);
+        self.generation.store(accounts.generation, Ordering::Release);
         *current = Arc::new(accounts);
         self.changed.notify_waiters();
     }
 
-    /// Reads the rows if they have changed.
+    /// Reloads the accounts if they have changed.
     pub async fn refresh(&self) {
-        let _turn = self.changing.lock().await;
+        let _guard = self.change_lock.lock().await;
         self.read_changes().await;
     }
 
-    /// The same, once the rows here are as far as that copy.
+    /// Like `refresh`, but first waits until partition 0 has applied `copy.index`.
     pub async fn refresh_from(&self, copy: LocalCopy) -> Result<(), ExecutorStopped> {
         self.executors
             .wait_for(move |engine| {
@@ -285,11 +294,11 @@ impl Security {
     }
 
     async fn read_changes(&self) {
-        let known = self.accounts();
+        let cached = self.accounts();
         let found = self.executors.read(0, move |store| {
             let version = rows::version(store);
             let roles = &store.catalog().roles;
-            (version != known.version || *roles != known.declared_roles)
+            (version != cached.version || *roles != cached.declared_roles)
                 .then(|| (version, rows::entries(store), roles.clone()))
         });
         if let Ok(Some((version, entries, roles))) = found.await {
@@ -302,65 +311,68 @@ impl Security {
     }
 
     #[inline]
-    fn edition(&self) -> i64 {
-        self.edition.load(Ordering::Acquire)
+    fn generation(&self) -> i64 {
+        self.generation.load(Ordering::Acquire)
     }
 
-    /// Whether a user may call a procedure who has not logged in: a task does it in his name.
+    /// Returns whether `user` may call a procedure. Scheduled tasks use it, because they run on behalf of a
+    /// user without logging in.
     pub fn may_call(&self, user: &str, registry: &Registry, id: ProcedureId) -> bool {
-        let (_, rights) = self.rights_of(Some(&self.accounts().identity(user, None)));
-        rights.may_call(registry.catalog(), registry.get(id))
+        let (_, privileges) = self.privileges_of(Some(&self.accounts().identity(user, None)));
+        privileges.may_call(registry.catalog(), registry.get(id))
     }
 
     /// Returns whether an identity from an earlier request currently has a permission.
     pub fn permits(&self, identity: Option<&Identity>, permission: Permission) -> bool {
-        self.rights_of(identity).1.has(permission)
+        self.privileges_of(identity).1.has(permission)
     }
 
-    /// Whether everybody may do everything without a login.
+    /// Returns whether authentication is disabled, which gives every client all privileges.
     #[inline]
-    pub fn is_open(&self) -> bool {
-        self.is_open.load(Ordering::Acquire)
+    pub fn is_auth_disabled(&self) -> bool {
+        self.is_auth_disabled.load(Ordering::Acquire)
     }
 
     pub fn status(&self) -> SecurityStatus {
         SecurityStatus {
-            login_required: !self.is_open(),
-            tls: self.config.tls.is_on(),
+            login_required: !self.is_auth_disabled(),
+            tls: self.config.tls.is_enabled(),
             logins_refused: self.logins_refused.load(Ordering::Relaxed),
             denials: self.denials.load(Ordering::Relaxed),
-            audit_events_waiting: self.audit.waiting(),
+            audit_events_waiting: self.audit.pending(),
         }
     }
 
-    /// Whether anybody could log in.
+    /// Returns whether any users are configured or stored.
     pub fn has_users(&self) -> bool {
-        self.config.names_users() || !self.accounts().users.is_empty()
+        self.config.has_configured_logins() || !self.accounts().users.is_empty()
     }
 
-    /// With the edition of the accounts that they are from.
-    fn rights_of(&self, identity: Option<&Identity>) -> (i64, Arc<Privileges>) {
+    /// Returns the current generation of the accounts and the privileges of `identity`.
+    fn privileges_of(&self, identity: Option<&Identity>) -> (i64, Arc<Privileges>) {
         let accounts = self.accounts.read();
-        let rights = match identity {
-            _ if self.is_open() => self.everything.clone(),
-            Some(identity) => accounts.rights_of(identity).map_or_else(|| self.nothing.clone(), Arc::new),
-            None => self.nothing.clone(),
+        let privileges = match identity {
+            _ if self.is_auth_disabled() => self.all_privileges.clone(),
+            Some(identity) => {
+                accounts.privileges_of(identity).map_or_else(|| self.no_privileges.clone(), Arc::new)
+            }
+            None => self.no_privileges.clone(),
         };
-        (accounts.edition, rights)
+        (accounts.generation, privileges)
     }
 
-    /// Changes a user or a role, and records that in the same transaction.
+    /// Changes a user or a role, and writes the audit event in the same transaction.
     pub async fn administer(
         &self,
         caller: &Caller,
         change: Change,
         subject: String,
     ) -> Result<(), ChangeError> {
-        let turn = self.changing.lock().await;
+        let guard = self.change_lock.lock().await;
         caller.check_revoked()?;
         let parts = subject::split(&subject::redact(subject));
         let mut events = parts.into_iter().map(|part| caller.event(Kind::Change, part));
-        self.change_locked(turn, change, events.next()).await?;
+        self.change_locked(guard, change, events.next()).await?;
         if events.len() > 0 {
             events.for_each(|event| self.audit.record(event));
             self.audit.flush().await;
@@ -369,41 +381,43 @@ impl Security {
     }
 
     /// Records a write by a scheduled task.
-    pub fn note_task_write(&self, task: &TaskDef) {
-        if !self.is_open() {
+    pub fn audit_task_write(&self, task: &TaskDef) {
+        if !self.is_auth_disabled() {
             let subject = format!("{} through task {}", task.procedure, task.name);
-            self.audit.note(Kind::Write, task.user.as_deref().unwrap_or_default(), None, subject);
+            self.audit.record_or_count(Kind::Write, task.user.as_deref().unwrap_or_default(), None, subject);
         }
     }
 
     /// Records the changes that this node's schema and pack files have made to an existing catalog.
     pub fn record_file_changes(&self, before: &Catalog) {
         let after = self.router.registry().catalog().clone();
-        if !self.is_open() && !before.tables.is_empty() && *before != *after {
+        if !self.is_auth_disabled() && !before.tables.is_empty() && *before != *after {
             for change in subject::catalog_changes(before, &after) {
                 self.audit.record(self.audit.event(Kind::Change, "", None, format!("from files: {change}")));
             }
         }
     }
 
-    /// It is made even while writes are paused: somebody has to log in to resume them.
+    /// Applies an account change. This works even while writes are paused, because an operator must log in to
+    /// resume them.
     async fn change(&self, change: Change, event: Option<AuditEvent>) -> Result<(), ChangeError> {
-        self.change_locked(self.changing.lock().await, change, event).await
+        self.change_locked(self.change_lock.lock().await, change, event).await
     }
 
     async fn change_locked(
         &self,
-        _turn: tokio::sync::MutexGuard<'_, ()>,
+        _guard: tokio::sync::MutexGuard<'_, ()>,
         change: Change,
         event: Option<AuditEvent>,
     ) -> Result<(), ChangeError> {
         for _ in 0..CHANGE_TRIES {
             self.read_changes().await;
             let before = self.accounts();
-            let (put, remove) =
-                before.with(change.clone(), self.is_open(), clock::wall_us())?.changes_since(&before);
+            let (put, remove) = before
+                .apply(change.clone(), self.is_auth_disabled(), clock::wall_us())?
+                .changes_since(&before);
             let call = AccountsChange { version: before.version, put, remove, event: event.clone() };
-            if SystemCalls::in_need(&self.router).run_with(Some(0), call).await? {
+            if SystemCalls::essential(&self.router).run_with(Some(0), call).await? {
                 self.read_changes().await;
                 return Ok(());
             }
@@ -411,10 +425,15 @@ impl Security {
         Err(CallError::from(AdmissionError::Busy).into())
     }
 
-    /// Follows the rows and writes the audit trail, until the task is ended.
+    /// Keeps the accounts up to date and writes the audit log, until the task is aborted.
     pub async fn run(self: Arc<Self>, cluster: Option<Arc<Cluster>>) {
-        if !self.is_open() {
-            self.audit.note(Kind::Node, "", None, format!("version {} starts", env!("CARGO_PKG_VERSION")));
+        if !self.is_auth_disabled() {
+            self.audit.record_or_count(
+                Kind::Node,
+                "",
+                None,
+                format!("version {} started", env!("CARGO_PKG_VERSION")),
+            );
         }
         let follow = async {
             loop {
@@ -426,10 +445,10 @@ impl Security {
         tokio::join!(follow, self.audit.write_all(&self, cluster.as_deref()));
     }
 
-    /// Records that the node stops, and writes what waits.
+    /// Records the shutdown and flushes the audit log.
     pub async fn stop(&self) {
-        if !self.is_open() {
-            self.audit.note(Kind::Node, "", None, "it stops".to_string());
+        if !self.is_auth_disabled() {
+            self.audit.record_or_count(Kind::Node, "", None, "shutting down".to_string());
             self.audit.close().await;
         }
     }

@@ -1,6 +1,7 @@
-//! Single sign-on by OpenID Connect: the code flow with PKCE for browsers, and bearer tokens for programs.
-//! Between the two steps of a login nothing is kept here but in the browser's cookie, so any node can finish
-//! what another has begun. It never knows: users, sessions.
+//! OpenID Connect single sign-on: the authorization code flow with PKCE for browsers, and bearer tokens for
+//! API clients.
+//!
+//! The state of a login in progress is stored only in the browser's cookie, so any node can complete it.
 
 use super::{
     token::{self, ExpectedClaims, KeySet, TokenError},
@@ -25,7 +26,7 @@ use tollgate_sys::{
     password::Password,
 };
 
-/// Where the provider sends browsers back to.
+/// The path that the provider redirects browsers to after login.
 pub const CALLBACK: &str = "/api/v1/session/oidc/callback";
 /// Age at which the cached keys are refreshed.
 const KEYS_AGE_MAX: Duration = Duration::from_secs(600);
@@ -33,9 +34,10 @@ const KEYS_AGE_MAX: Duration = Duration::from_secs(600);
 const STALE_KEYS_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Time that a periodic refresh may delay requests before they fall back to the cached keys.
 const REFRESH_WAIT_MAX: Duration = Duration::from_secs(1);
-/// Whatever tokens strangers send, the provider is not asked more often.
-const ASKED_EVERY: Duration = Duration::from_secs(5);
+/// Minimum interval between refreshes, so that invalid tokens cannot be used to flood the provider.
+const REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(5);
 
+/// A client for the configured OpenID Connect provider.
 pub struct Provider {
     config: OidcConfig,
     secret: Option<Password>,
@@ -58,7 +60,7 @@ impl Cache {
         match (&self.discovery, &self.failure) {
             (Some((discovery, fetched)), _) if fetched.elapsed() < age_max => Ok(discovery.clone()),
             (_, Some((error, _))) => Err(SignOnError::Provider(anyhow!("{error}"))),
-            _ => Err(SignOnError::Provider(anyhow!("its keys have not been fetched yet; try again"))),
+            _ => Err(SignOnError::Provider(anyhow!("signing keys have not been fetched yet; try again"))),
         }
     }
 }
@@ -79,18 +81,18 @@ pub struct OidcUser {
     pub groups: Vec<String>,
 }
 
-/// Why the provider names nobody.
+/// The reason single sign-on failed.
 #[derive(Debug, thiserror::Error)]
 pub enum SignOnError {
-    /// The text is none of the client's.
+    /// The login was rejected. The message contains no client input.
     #[error("{0}")]
     Refused(String),
-    #[error("the provider of single sign-on: {0:#}")]
+    #[error("single sign-on provider error: {0:#}")]
     Provider(anyhow::Error),
 }
 
-/// What a login's secret, which only its browser has, stands for in one place: `state` or `nonce`; with no
-/// purpose, PKCE's challenge.
+/// Derives a login parameter from the secret in the browser's cookie. `purpose` is `state`, `nonce`, or empty
+/// for the PKCE challenge.
 fn derived(purpose: &str, secret: &str) -> String {
     URL_SAFE_NO_PAD.encode(Hash::Sha256.digest(format!("{purpose}{secret}").as_bytes()))
 }
@@ -100,9 +102,10 @@ fn form<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
 }
 
 impl Provider {
-    /// `None`: there is none. It is first asked when somebody logs in, so a node starts without it.
+    /// Creates the client, or returns `None` if OIDC is not configured. The provider is not contacted until
+    /// the first login, so a node can start while it is down.
     pub(super) fn new(config: &OidcConfig) -> Result<Option<Arc<Provider>>> {
-        if !config.is_on() {
+        if !config.is_enabled() {
             return Ok(None);
         }
         let client = Client::new(Some(&*config.ca).filter(|ca| !ca.as_os_str().is_empty()))?;
@@ -119,7 +122,7 @@ impl Provider {
         format!("{}{CALLBACK}", self.config.public_url.trim_end_matches('/'))
     }
 
-    /// Where a browser logs in whose cookie has that secret.
+    /// Returns the provider's login URL for the browser whose cookie holds `secret`.
     pub async fn login_url(self: &Arc<Self>, secret: &str) -> Result<String, SignOnError> {
         let endpoint = &self.discover().await?.authorization_endpoint;
         let query = form([
@@ -135,26 +138,27 @@ impl Provider {
         Ok(format!("{endpoint}{}{query}", if endpoint.contains('?') { '&' } else { '?' }))
     }
 
-    /// Ends the login of the browser that has come back with that code and state.
+    /// Completes a browser login, given the `state` and `code` of the callback.
     pub async fn finish_login(
         self: &Arc<Self>,
         secret: &str,
         state: &str,
         code: &str,
     ) -> Result<OidcUser, SignOnError> {
-        let refused = |reason: &str| SignOnError::Refused(format!("{reason}: begin the login again"));
+        let refused = |reason: &str| SignOnError::Refused(format!("{reason}; start the login again"));
         if state != derived("state", secret) {
-            return Err(refused("the login was begun in another browser"));
+            return Err(refused("the login was started in another browser"));
         }
         let discovery = self.discover().await?;
-        let answer = self.redeem(&discovery, secret, code).await.map_err(SignOnError::Provider)?;
-        let id_token =
-            answer["id_token"].as_str().ok_or_else(|| refused("the provider does not take the code"))?;
+        let response = self.redeem(&discovery, secret, code).await.map_err(SignOnError::Provider)?;
+        let id_token = response["id_token"]
+            .as_str()
+            .ok_or_else(|| refused("the provider rejected the authorization code"))?;
         let claims = self.verify(id_token).await?;
         if claims["nonce"] != derived("nonce", secret) {
-            return Err(refused("the token is of another login"));
+            return Err(refused("the token belongs to another login"));
         }
-        self.person(&claims)
+        self.user_from_claims(&claims)
     }
 
     async fn redeem(&self, discovery: &Discovery, secret: &str, code: &str) -> Result<Json> {
@@ -175,13 +179,13 @@ impl Provider {
             request =
                 request.header("authorization", &format!("Basic {}", STANDARD.encode(escaped.join(":"))));
         }
-        // A code that is used up is answered with 400 (RFC 6749, 5.2).
-        self.ask(request, &[200, 400]).await
+        // The provider responds with 400 if the code was already used (RFC 6749, section 5.2).
+        self.fetch_json(request, &[200, 400]).await
     }
 
-    /// Whom a program's token names.
+    /// Verifies a bearer token and returns its user.
     pub async fn bearer(self: &Arc<Self>, token: &str) -> Result<OidcUser, SignOnError> {
-        self.person(&self.verify(token).await?)
+        self.user_from_claims(&self.verify(token).await?)
     }
 
     async fn verify(self: &Arc<Self>, token: &str) -> Result<Json, SignOnError> {
@@ -195,17 +199,23 @@ impl Provider {
         claims.map_err(|error| SignOnError::Refused(error.to_string()))
     }
 
-    fn person(&self, claims: &Json) -> Result<OidcUser, SignOnError> {
+    fn user_from_claims(&self, claims: &Json) -> Result<OidcUser, SignOnError> {
         let OidcConfig { user_claim, groups_claim, .. } = &self.config;
         // Some providers omit the claim, and some send it as a string.
         let is_verified = claims.get("email_verified").is_none_or(|claim| *claim == true || *claim == "true");
         if user_claim == "email" && !is_verified {
             return Err(SignOnError::Refused("the provider has not verified the user's email".to_string()));
         }
-        let lacks =
-            || SignOnError::Refused(format!("the token has no {user_claim}: see security.oidc.user_claim"));
-        let name = claims[user_claim].as_str().ok_or_else(lacks)?.to_string();
-        Ok(OidcUser { name, groups: token::texts(&claims[groups_claim]).map(str::to_string).collect() })
+        let missing_claim = || {
+            SignOnError::Refused(format!(
+                "the token has no {user_claim} claim; check security.oidc.user_claim"
+            ))
+        };
+        let name = claims[user_claim].as_str().ok_or_else(missing_claim)?.to_string();
+        Ok(OidcUser {
+            name,
+            groups: token::claim_strings(&claims[groups_claim]).map(str::to_string).collect(),
+        })
     }
 
     /// Returns the provider's metadata and keys. Falls back to the cache if a refresh fails or hangs.
@@ -222,12 +232,13 @@ impl Provider {
         self.cache.borrow().get(STALE_KEYS_AGE_MAX)
     }
 
-    /// Refreshes the cache, at most once per [`ASKED_EVERY`]. The refresh continues if the caller gives up.
+    /// Refreshes the cache, at most once per `REFRESH_INTERVAL_MIN`. The refresh continues if the caller is
+    /// canceled.
     async fn rediscover(self: &Arc<Self>) -> Result<Arc<Discovery>, SignOnError> {
         self.cache.send_if_modified(|cache| {
             let is_due = cache.refreshing_since.is_none()
-                && cache.get(ASKED_EVERY).is_err()
-                && cache.failure.as_ref().is_none_or(|(_, failed)| failed.elapsed() >= ASKED_EVERY);
+                && cache.get(REFRESH_INTERVAL_MIN).is_err()
+                && cache.failure.as_ref().is_none_or(|(_, failed)| failed.elapsed() >= REFRESH_INTERVAL_MIN);
             if is_due {
                 cache.refreshing_since = Some(clock::now());
                 tokio::spawn(self.clone().refresh());
@@ -256,28 +267,28 @@ impl Provider {
     async fn fetch_discovery(&self) -> Result<Discovery> {
         let issuer = &self.config.issuer;
         let document = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
-        let discovery: Discovery = self.ask(request("GET", &document)?, &[200]).await?;
+        let discovery: Discovery = self.fetch_json(request("GET", &document)?, &[200]).await?;
         ensure!(
             discovery.issuer == *issuer,
-            "it calls itself {:?}: write security.oidc.issuer so",
+            "the provider's issuer is {:?}; set security.oidc.issuer to exactly this value",
             discovery.issuer
         );
-        let keys: KeySet = self.ask(request("GET", &discovery.jwks_uri)?, &[200]).await?;
+        let keys: KeySet = self.fetch_json(request("GET", &discovery.jwks_uri)?, &[200]).await?;
         ensure!(!keys.is_empty(), "{} returned no keys", discovery.jwks_uri);
         Ok(Discovery { keys, ..discovery })
     }
 
-    async fn ask<T: DeserializeOwned>(&self, request: Request, statuses: &[u16]) -> Result<T> {
+    async fn fetch_json<T: DeserializeOwned>(&self, request: Request, statuses: &[u16]) -> Result<T> {
         let url = request.url.to_string();
         let response = self.client.send(request).await.with_context(|| url.clone())?;
-        ensure!(statuses.contains(&response.status), "{url} answers with status {}", response.status);
-        serde_json::from_slice(&response.body).with_context(|| format!("the answer of {url}"))
+        ensure!(statuses.contains(&response.status), "{url} returned status {}", response.status);
+        serde_json::from_slice(&response.body).with_context(|| format!("invalid response from {url}"))
     }
 }
 
 fn request(method: &str, url: &str) -> Result<Request> {
-    let url: Url = url.parse().context("an address that it gives")?;
-    ensure!(url.is_private(), "{url} is not encrypted");
+    let url: Url = url.parse().context("invalid provider URL")?;
+    ensure!(url.is_secure(), "{url} is not encrypted");
     Ok(Request::new(method, url).header("accept", "application/json"))
 }
 
@@ -291,7 +302,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn cached_keys_survive_a_refresh_that_hangs_and_then_fails() {
+    async fn cached_keys_survive_hung_and_failed_refresh() {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let provider = provider(format!("http://{}", silent.local_addr().unwrap()));
         let document =
@@ -312,8 +323,9 @@ mod tests {
     #[test]
     fn email_verified_must_be_true_if_present() {
         let provider = provider("http://localhost".to_string());
-        let accepts =
-            |claim: Json| provider.person(&json!({ "email": "a@b", "email_verified": claim })).is_ok();
+        let accepts = |claim: Json| {
+            provider.user_from_claims(&json!({ "email": "a@b", "email_verified": claim })).is_ok()
+        };
         assert_eq!([json!(true), json!("true")].map(accepts), [true; 2]);
         assert_eq!(
             [json!(false), json!("false"), json!("False"), json!(0), Json::Null].map(accepts),

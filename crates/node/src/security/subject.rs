@@ -1,4 +1,4 @@
-//! The subject column of the audit trail: redaction of card numbers, splitting of long subjects, and
+//! The subject column of the audit log: redaction of card numbers, splitting of long subjects, and
 //! descriptions of catalog changes.
 
 use std::collections::BTreeMap;
@@ -58,7 +58,8 @@ fn percent_decode(text: &str) -> Vec<Unit> {
     units
 }
 
-/// Splits a subject into parts that each fit a row, so that padding cannot push anything out of the trail.
+/// Splits a subject into parts that each fit in a row. Truncating instead would let a client hide a change
+/// behind padding.
 pub(super) fn split(mut rest: &str) -> Vec<String> {
     let mut parts = Vec::new();
     while !rest.is_empty() {

@@ -1,5 +1,5 @@
-//! What is kept of a password: keys by which it can be checked, and from which it can't be had. They are
-//! SCRAM's (RFC 5802, section 3). Pure; it never knows messages or users.
+//! Password verifiers, stored as salted SCRAM keys (RFC 5802, section 3). They can check a password but do
+//! not reveal it.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use ring::{digest, hmac, pbkdf2};
@@ -8,8 +8,8 @@ use std::num::NonZeroU32;
 use subtle::ConstantTimeEq;
 pub use tollgate_protocol::volt::login::PasswordHash;
 
-/// RFC 7677's minimum and Kafka's default. Clients compute as many at each connection.
-const ITERATIONS: NonZeroU32 = NonZeroU32::new(4096).expect("it is not zero");
+/// PBKDF2 iterations: the RFC 7677 minimum and Kafka's default. Clients pay this cost on every connection.
+const ITERATIONS: NonZeroU32 = NonZeroU32::new(4096).expect("4096 is nonzero");
 const SALT_BYTES: usize = 16;
 
 /// The hash of a SCRAM mechanism.
@@ -27,6 +27,7 @@ impl Hash {
         }
     }
 
+    /// Returns the digest length in bytes.
     pub fn bytes(self) -> usize {
         self.algorithms().0.digest_algorithm().output_len()
     }
@@ -35,14 +36,14 @@ impl Hash {
         digest::digest(self.algorithms().0.digest_algorithm(), bytes).as_ref().to_vec()
     }
 
-    /// HMAC over the parts, one after the other.
+    /// Returns the HMAC of the concatenated `parts`.
     pub(crate) fn hmac(self, key: &[u8], parts: &[&[u8]]) -> Vec<u8> {
         let mut context = hmac::Context::with_key(&hmac::Key::new(self.algorithms().0, key));
         parts.iter().for_each(|part| context.update(part));
         context.sign().as_ref().to_vec()
     }
 
-    /// RFC 5802's `Hi`: PBKDF2 with as many bytes as the hash has.
+    /// Computes the `Hi` function of RFC 5802, which is PBKDF2 with the digest's output length.
     pub(crate) fn salted_password(self, password: &[u8], salt: &[u8], iterations: NonZeroU32) -> Vec<u8> {
         let mut salted = vec![0; self.bytes()];
         pbkdf2::derive(self.algorithms().1, iterations, salt, password, &mut salted);
@@ -50,8 +51,10 @@ impl Hash {
     }
 }
 
-/// They prove the server to a client and check a client's proof, but do not let their holder act as the
-/// client. As text they have the form of RFC 5803: `iterations:salt$stored key:server key`.
+/// The server's SCRAM credentials for one password. They authenticate the server and verify a client's proof,
+/// but cannot be used to impersonate the client.
+///
+/// The string form follows RFC 5803: `iterations:salt$stored_key:server_key`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ScramKeys {
@@ -62,7 +65,7 @@ pub struct ScramKeys {
 }
 
 impl ScramKeys {
-    /// It takes about a millisecond.
+    /// Derives the keys, which takes about a millisecond.
     pub fn new(hash: Hash, password: &[u8], salt: &[u8]) -> ScramKeys {
         ScramKeys::derive(hash, password, salt, ITERATIONS)
     }
@@ -78,7 +81,8 @@ impl ScramKeys {
         }
     }
 
-    /// For a name that has no password: a salt that is as stable as a user's, and keys that no password has.
+    /// Returns keys that match no password, for an unknown user. The salt is stable, like that of a real
+    /// user.
     pub fn decoy(hash: Hash, seed: &[u8]) -> ScramKeys {
         let key = hash.hmac(seed, &[b"decoy"]);
         ScramKeys {
@@ -89,14 +93,14 @@ impl ScramKeys {
         }
     }
 
-    /// Whether the proof is that of the password over this text.
-    pub(crate) fn proves(&self, hash: Hash, text: &[u8], proof: &[u8]) -> bool {
+    /// Returns whether `proof` is a valid client proof for the `AuthMessage` in `text`.
+    pub(crate) fn verify_proof(&self, hash: Hash, text: &[u8], proof: &[u8]) -> bool {
         let signature = hash.hmac(&self.stored_key, &[text]);
         let client_key: Vec<u8> = signature.iter().zip(proof).map(|(left, right)| left ^ right).collect();
         signature.len() == proof.len() && hash.digest(&client_key).ct_eq(&self.stored_key).into()
     }
 
-    fn is_of(&self, password: &[u8]) -> bool {
+    fn matches_password(&self, password: &[u8]) -> bool {
         let given = ScramKeys::derive(Hash::Sha256, password, &self.salt, self.iterations);
         given.stored_key.ct_eq(&self.stored_key).into()
     }
@@ -120,7 +124,7 @@ impl TryFrom<String> for ScramKeys {
             let mut bytes = || STANDARD.decode(parts.next()?).ok();
             Some(ScramKeys { iterations, salt: bytes()?, stored_key: bytes()?, server_key: bytes()? })
         };
-        read().ok_or("no keys of SCRAM")
+        read().ok_or("invalid SCRAM keys")
     }
 }
 
@@ -128,8 +132,8 @@ fn salt(hash: Hash, seed: &[u8], purpose: &str) -> Vec<u8> {
     hash.hmac(seed, &[b"salt of ", purpose.as_bytes()])[..SALT_BYTES].to_vec()
 }
 
-/// The keys of one password for every port. VoltDB's hashes are as good as the password, so they are kept no
-/// more than it is.
+/// The keys of one password for all protocols. VoltDB's login hashes are password-equivalent, so only keys
+/// derived from them are stored.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verifier {
     scram_sha_256: ScramKeys,
@@ -145,7 +149,7 @@ impl std::fmt::Debug for Verifier {
 }
 
 impl Verifier {
-    /// The salts come of the seed, which no other password may have.
+    /// Derives all keys. The salts are derived from `seed`, which must be unique to this password.
     pub fn new(password: &str, seed: &[u8]) -> Verifier {
         let keys =
             |hash, purpose, password: &[u8]| ScramKeys::new(hash, password, &salt(hash, seed, purpose));
@@ -165,11 +169,11 @@ impl Verifier {
         }
     }
 
-    /// It takes about a millisecond.
+    /// Returns whether `given` is the hash of the password. Takes about a millisecond.
     pub(crate) fn accepts(&self, given: &PasswordHash) -> bool {
         match given {
-            PasswordHash::Sha1(hash) => self.volt_sha_1.is_of(hash),
-            PasswordHash::Sha256(hash) => self.volt_sha_256.is_of(hash),
+            PasswordHash::Sha1(hash) => self.volt_sha_1.matches_password(hash),
+            PasswordHash::Sha256(hash) => self.volt_sha_256.matches_password(hash),
         }
     }
 }
@@ -179,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_verifier_knows_its_password_and_does_not_hold_it() {
+    fn verifier_checks_password_without_storing_it() {
         let text = serde_json::to_string(&Verifier::new("pencil", b"seed")).unwrap();
         let verifier: Verifier = serde_json::from_str(&text).unwrap();
         let old = |password: &str| PasswordHash::Sha1(<sha1::Sha1 as sha1::Digest>::digest(password).into());
@@ -190,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_decoy_looks_like_the_keys_of_a_user() {
+    fn decoy_is_indistinguishable_from_real_keys() {
         for hash in [Hash::Sha256, Hash::Sha512] {
             let (decoy, verifier) = (ScramKeys::decoy(hash, b"ann"), Verifier::new("pencil", b"ann"));
             assert_eq!(

@@ -1,4 +1,4 @@
-//! Exports spans of sampled calls to an OpenTelemetry collector ("Traces" in docs/operations/server.md). A front end
+//! Exports spans of sampled calls to an OpenTelemetry collector (docs/operations/monitoring.md). A front end
 //! checks whether a call is sampled and submits its span when the call completes. Submitting never blocks: if
 //! the queue is full, the span is dropped and counted.
 //!
@@ -30,15 +30,15 @@ use tollgate_sys::{
     process,
 };
 
-/// Spans are gathered so long, so that a call seldom has to wake the thread that sends.
-const GATHERING: Duration = Duration::from_millis(250);
-const SPANS_IN_A_REQUEST_MAX: usize = 1024;
+/// Time for which spans are batched, so that calls rarely have to wake the exporter thread.
+const BATCH_DELAY: Duration = Duration::from_millis(250);
+const BATCH_SPANS_MAX: usize = 1024;
 
 thread_local! {
-    static CHANCE: RefCell<SmallRng> = RefCell::new(SmallRng::seed_from_u64(clock::entropy()));
+    static RNG: RefCell<SmallRng> = RefCell::new(SmallRng::seed_from_u64(clock::entropy()));
 }
 
-/// Makes spans, and has them sent until it is dropped.
+/// The span sampler and exporter. Dropping it stops the exporter thread.
 pub struct Tracer {
     sample: f64,
     queue: Sender<Span>,
@@ -51,16 +51,16 @@ struct Counters {
     dropped: AtomicU64,
 }
 
-/// Spans since the start.
+/// Span counts since startup.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct TracesStatus {
     pub sent: u64,
-    /// The queue was full, or the collector did not take them.
+    /// Spans lost because the queue was full or the export failed.
     pub dropped: u64,
 }
 
 impl Tracer {
-    /// `None`: the configuration names no collector.
+    /// Starts the exporter thread. Returns `None` if no collector is configured.
     pub fn start(config: &Config) -> Result<Option<Tracer>> {
         let Some(url) = config.traces.url()? else { return Ok(None) };
         let authorities = Some(config.traces.ca.as_path()).filter(|file| !file.as_os_str().is_empty());
@@ -69,25 +69,25 @@ impl Tracer {
         for (name, value) in &config.traces.headers {
             request = request.header(name, value.reveal());
         }
-        let instance = if config.cluster.is_on() { config.cluster.name.clone() } else { process::hostname() };
+        let instance =
+            if config.cluster.is_enabled() { config.cluster.name.clone() } else { process::hostname() };
         let ((queue, spans), counters) = (bounded(limits::SPANS_WAITING_MAX), Arc::<Counters>::default());
         let shared = counters.clone();
         let thread = std::thread::Builder::new().name("traces".to_string());
         let thread = thread.spawn(move || send(&spans, &client, &request, &instance, &shared));
-        thread.context("the thread for traces could not be started")?;
+        thread.context("cannot spawn the trace exporter thread")?;
         Ok(Some(Tracer { sample: config.traces.sample, queue, counters }))
     }
 
-    /// The span of a call that begins now, if it is sampled. A caller's `traceparent` decides that, so that a
-    /// trace is whole or not there at all; one that is malformed counts as none.
+    /// Starts a span if the call is sampled. A valid `traceparent` overrides the sampling rate, so that
+    /// traces stay complete. A malformed one is ignored.
     pub fn begin(&self, kind: SpanKind, traceparent: Option<&[u8]>) -> Option<Span> {
         let parent = traceparent.and_then(Parent::parse);
-        CHANCE.with_borrow_mut(|chance| {
-            let is_sampled =
-                parent.map_or_else(|| chance.random_bool(self.sample), |parent| parent.is_sampled);
+        RNG.with_borrow_mut(|rng| {
+            let is_sampled = parent.map_or_else(|| rng.random_bool(self.sample), |parent| parent.is_sampled);
             is_sampled.then(|| Span {
-                trace_id: parent.map_or_else(|| chance.random::<u128>().max(1), |parent| parent.trace_id),
-                span_id: chance.random::<u64>().max(1),
+                trace_id: parent.map_or_else(|| rng.random::<u128>().max(1), |parent| parent.trace_id),
+                span_id: rng.random::<u64>().max(1),
                 parent_id: parent.map(|parent| parent.span_id),
                 kind,
                 name: String::new(),
@@ -99,7 +99,7 @@ impl Tracer {
         })
     }
 
-    /// The call is answered now.
+    /// Ends a span and queues it for export.
     pub fn end(&self, span: Span) {
         let end_us = clock::wall_us().max(span.start_us);
         if self.queue.try_send(Span { end_us, ..span }).is_err() {
@@ -113,23 +113,24 @@ impl Tracer {
     }
 }
 
-/// Posts what comes, once: spans that wait for a collector would only keep newer ones out.
+/// Exports spans in batches. Failed batches are not retried, because they would crowd out newer spans.
 fn send(spans: &Receiver<Span>, client: &Client, request: &Request, instance: &str, counters: &Counters) {
     let mut was_failing = false;
     while let Ok(first) = spans.recv() {
-        if was_failing || spans.len() < SPANS_IN_A_REQUEST_MAX {
-            std::thread::park_timeout(GATHERING);
+        if was_failing || spans.len() < BATCH_SPANS_MAX {
+            std::thread::park_timeout(BATCH_DELAY);
         }
-        let batch: Vec<Span> =
-            [first].into_iter().chain(spans.try_iter()).take(SPANS_IN_A_REQUEST_MAX).collect();
+        let batch: Vec<Span> = [first].into_iter().chain(spans.try_iter()).take(BATCH_SPANS_MAX).collect();
         let failure = match client.send_blocking(request.clone().body(span::request(instance, &batch))) {
             Ok(response) if (200..300).contains(&response.status) => None,
-            Ok(response) => Some(format!("it answers {}", response.status)),
+            Ok(response) => Some(format!("HTTP status {}", response.status)),
             Err(error) => Some(error.to_string()),
         };
         match &failure {
-            Some(reason) if !was_failing => tracing::warn!("spans are dropped: {}: {reason}", request.url),
-            None if was_failing => tracing::info!("{} takes spans again", request.url),
+            Some(reason) if !was_failing => {
+                tracing::warn!("dropping spans: cannot export to {}: {reason}", request.url)
+            }
+            None if was_failing => tracing::info!("resumed exporting spans to {}", request.url),
             _ => {}
         }
         was_failing = failure.is_some();
@@ -148,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn the_caller_decides_and_else_chance() {
+    fn traceparent_overrides_sampling_rate() {
         let sampled = |sample, flags: &str| {
             let (tracer, parent) = (tracer(sample).0, format!("00-{:032x}-{:016x}-{flags}", 1, 2));
             (0..10_000).filter_map(|_| tracer.begin(SpanKind::Server, Some(parent.as_bytes()))).count()
@@ -159,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn spans_that_nobody_takes_are_dropped_and_counted() {
+    fn full_queue_drops_and_counts_spans() {
         let (tracer, spans) = tracer(1.0);
         (0..5).for_each(|_| tracer.end(tracer.begin(SpanKind::Server, None).unwrap()));
         assert_eq!((spans.len(), tracer.status().dropped), (2, 3));

@@ -1,4 +1,4 @@
-//! W3C's `traceparent` in, OTLP's JSON out. Pure.
+//! Parsing of the W3C `traceparent` header, and OTLP JSON encoding of spans.
 
 use serde_json::{Value, json};
 
@@ -11,7 +11,7 @@ pub struct Parent {
 }
 
 impl Parent {
-    /// Reads `00-TRACE-SPAN-FLAGS`. A later version may have more behind that.
+    /// Parses `00-TRACE-SPAN-FLAGS`. Later versions of the header may have additional fields.
     pub fn parse(traceparent: &[u8]) -> Option<Parent> {
         let mut fields = std::str::from_utf8(traceparent).ok()?.split('-');
         let mut number = |digits: usize| {
@@ -20,25 +20,26 @@ impl Parent {
             u128::from_str_radix(field, 16).ok()
         };
         let (version, trace_id, span_id, flags) = (number(2)?, number(32)?, number(16)?, number(2)?);
-        let is_whole = version != 0xff && (version > 0 || fields.next().is_none());
+        let is_valid = version != 0xff && (version > 0 || fields.next().is_none());
         let parent = Parent { trace_id, span_id: span_id as u64, is_sampled: flags & 1 == 1 };
-        (is_whole && trace_id != 0 && span_id != 0).then_some(parent)
+        (is_valid && trace_id != 0 && span_id != 0).then_some(parent)
     }
 }
 
-/// With OTLP's numbers.
+/// The kind of a span. The discriminants are the OTLP values.
 #[derive(Clone, Copy, Debug)]
 pub enum SpanKind {
     Server = 2,
     Consumer = 5,
 }
 
+/// The value of a span attribute.
 pub enum Attribute {
     Text(String),
     Number(i64),
 }
 
-/// One call. Its name and attributes say what was called, never with what.
+/// The span of one call. Its name and attributes must not contain parameter values.
 pub struct Span {
     pub(super) trace_id: u128,
     pub(super) span_id: u64,
@@ -48,13 +49,13 @@ pub struct Span {
     pub(super) end_us: i64,
     pub name: String,
     pub attributes: Vec<(&'static str, Attribute)>,
-    /// The kind of failure, never its text: that may repeat a parameter.
+    /// The error kind. The error message is omitted, because it may contain parameter values.
     pub error: Option<String>,
 }
 
 const STATUS_ERROR: u8 = 2;
 
-/// The body of an `ExportTraceServiceRequest`. Ids are hexadecimal, and numbers of 64 bits are texts.
+/// Encodes an `ExportTraceServiceRequest`. In OTLP JSON, IDs are hexadecimal and 64-bit integers are strings.
 pub(super) fn request(instance: &str, spans: &[Span]) -> Vec<u8> {
     let resource = [
         text("service.name", "tollgate"),
@@ -95,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_traceparent_is_read_as_strictly_as_w3c_asks() {
+    fn traceparent_parsing_follows_w3c_spec() {
         let good = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
         let parse = |text: &str| Parent::parse(text.as_bytes());
         let parent = Parent {

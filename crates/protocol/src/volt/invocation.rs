@@ -1,19 +1,19 @@
-//! A call of a procedure: its name, the caller's handle, options, parameters. Versions 0 to 2.
+//! Encodes and decodes procedure invocations in wire versions 0 to 2.
 
 use tollgate_schema::codec::{CodecError, Cursor, ParamWriter, frame, value};
 
-/// The handle of topology that the server sends unasked.
+/// The reserved handle of topology updates pushed by the server.
 pub const HANDLE_PUSH_TOPOLOGY: i64 = i64::MAX - 1;
-/// The handle of the list of procedures that the server sends unasked.
+/// The reserved handle of procedure list updates pushed by the server.
 pub const HANDLE_PUSH_PROCEDURES: i64 = i64::MAX - 2;
-/// The handle of the notice that the server is about to stop: Java's clients send no more calls to it.
+/// The reserved handle of the shutdown notice, after which Java clients stop sending calls to the server.
 pub const HANDLE_STOP_NOTICE: i64 = i64::MAX - 3;
 
-/// The priority of a call that names none; 1 is served first, 8 last.
+/// The default call priority, on a scale from 1 (highest) to 8 (lowest).
 pub const PRIORITY_DEFAULT: u8 = 4;
 const PRIORITY_LAST: u8 = 8;
 
-/// More extensions than this are refused.
+/// The maximum number of extensions per call.
 const EXTENSIONS_MAX: u8 = 30;
 
 mod extension {
@@ -25,30 +25,30 @@ mod extension {
     pub(super) const REQUEST_TIMEOUT: u8 = 6;
 }
 
-/// A call, still in the bytes it came in.
+/// A procedure call that borrows from its frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Invocation<'a> {
-    /// As the caller wrote it.
+    /// The procedure name, exactly as sent.
     pub name: &'a str,
-    /// The caller's own number for the call, echoed in the response.
+    /// A client-chosen ID that is echoed in the response.
     pub handle: i64,
-    /// The parameter set, unread: give it to [`tollgate_schema::codec::ParamReader`].
+    /// The encoded parameter set. Decode it with [`tollgate_schema::codec::ParamReader`].
     pub params: &'a [u8],
-    /// The partition to run on, for a directed procedure or one of the calls of an all-partition call.
+    /// The target partition of a directed or all-partition call.
     pub destination: Option<i32>,
-    /// One of the calls that a client makes to every partition at once.
+    /// Whether the client is sending this call to every partition.
     pub all_partitions: bool,
-    /// The one parameter is a table, and each of its rows is a call.
+    /// Whether this is a batch call, whose only parameter is a table with one row per call.
     pub batch: bool,
-    /// From 1, served first, to 8.
+    /// The priority, from 1 (highest) to 8 (lowest).
     pub priority: u8,
-    /// How long the caller waits for the whole call.
+    /// The client's timeout for the whole call.
     pub request_timeout_us: Option<i32>,
-    /// How long reading may take.
+    /// The timeout for read-only queries.
     pub query_timeout_ms: Option<i32>,
 }
 
-/// A call that cannot be read. If its handle could, the caller is told; if not, nobody knows whom to tell.
+/// A malformed call. An error response can be sent only if `handle` was decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed call: {error}")]
 pub struct InvocationError {
@@ -57,7 +57,7 @@ pub struct InvocationError {
 }
 
 impl<'a> Invocation<'a> {
-    /// A call without options.
+    /// Creates a call with default options.
     pub fn new(name: &'a str, handle: i64, params: &'a [u8]) -> Invocation<'a> {
         Invocation {
             name,
@@ -72,12 +72,13 @@ impl<'a> Invocation<'a> {
         }
     }
 
-    /// `body`: the frame without its length. The parameters are left unread.
+    /// Decodes a call, leaving its parameters encoded. `body` is the frame without its length prefix.
     #[inline(always)]
     pub fn read(body: &'a [u8]) -> Result<Invocation<'a>, InvocationError> {
         let mut cursor = Cursor::new(body);
         let mut call = Invocation::new("", 0, &[]);
-        let version = call.read_head(&mut cursor).map_err(|error| InvocationError { handle: None, error })?;
+        let version =
+            call.read_header(&mut cursor).map_err(|error| InvocationError { handle: None, error })?;
         if version == 2 {
             call.read_extensions(&mut cursor)
                 .map_err(|error| InvocationError { handle: Some(call.handle), error })?;
@@ -86,9 +87,9 @@ impl<'a> Invocation<'a> {
         Ok(call)
     }
 
-    /// Everything up to the handle; the version.
+    /// Reads the fields up to and including the handle, and returns the version.
     #[inline(always)]
-    fn read_head(&mut self, cursor: &mut Cursor<'a>) -> Result<u8, CodecError> {
+    fn read_header(&mut self, cursor: &mut Cursor<'a>) -> Result<u8, CodecError> {
         let version = cursor.u8("version")?;
         match version {
             0 | 2 => {}
@@ -122,7 +123,7 @@ impl<'a> Invocation<'a> {
                 extension::ALL_PARTITIONS => self.all_partitions = true,
                 extension::DESTINATION => self.destination = Some(payload.i32("partition")?),
                 extension::BATCH => self.batch = true,
-                // 0 is the server's own: a client that claims it is served first of the clients.
+                // Priority 0 is reserved for the server, so it is treated as the highest client priority.
                 extension::PRIORITY => self.priority = payload.u8("priority")?.clamp(1, PRIORITY_LAST),
                 extension::REQUEST_TIMEOUT => {
                     self.request_timeout_us = Some(payload.i32("request timeout")?);
@@ -133,14 +134,15 @@ impl<'a> Invocation<'a> {
         Ok(())
     }
 
-    /// Appends the call as a frame: version 0, or 2 if an option is set. `self.params` goes out as it is.
+    /// Appends the call as a frame. Uses version 2 if any option is set, and version 0 otherwise.
     pub fn write(&self, out: &mut Vec<u8>) {
         let start = self.begin(out);
         out.extend_from_slice(self.params);
         frame::end(out, start);
     }
 
-    /// As [`Invocation::write`], with the parameters `fill` puts in place of `self.params`.
+    /// Appends the call like [`Invocation::write`], but with parameters written by `fill` instead of
+    /// `self.params`.
     pub fn write_with(&self, out: &mut Vec<u8>, fill: impl FnOnce(&mut ParamWriter<'_>)) {
         let start = self.begin(out);
         let mut params = ParamWriter::new(out);
@@ -197,7 +199,7 @@ mod tests {
 
     use super::{super::testing::*, *};
 
-    /// The published calls: (5) to (8), (12).
+    /// Reference encodings of calls, in hexadecimal.
     const VOTE: &str = "00 00000004 566f7465 0000000000000007 0002 06 000000014ae11e07 05 00000002";
     const DIRECTED: &str = "02 00000003 446972 0000000000000009 02 02 00 03 03 00000003 0001 05 00000004";
     const PING: &str = "00 00000005 4050696e67 7fffffffffffffff 0000";
@@ -207,15 +209,15 @@ mod tests {
         "02 0000000a 40537562736372696265 ffffffffffffffff 01 05 01 02 0001 09 00000008 544f504f4c4f4759";
     const CLIENT2_TOPO: &str =
         "02 0000000b 4053746174697374696373 fffffffffffffffe 01 05 01 02 0001 09 00000004 544f504f";
-    const CLIENT2_VOTE: &str = "02 00000004 566f7465 0000000000000001 03 01 03 000005dc 05 01 01 06 03 07270d2e \
-         0002 06 000000014ae11e07 05 00000002";
+    const CLIENT2_VOTE: &str = "02 00000004 566f7465 0000000000000001 03 01 03 000005dc 05 01 01 06 03 07270d2e 0002 06 \
+         000000014ae11e07 05 00000002";
 
     fn params(bytes: &[u8]) -> Vec<RawParam<'_>> {
         ParamReader::new(bytes).unwrap().collect::<Result<_, _>>().unwrap()
     }
 
     #[test]
-    fn published_calls() {
+    fn decodes_reference_calls() {
         let body = hex(VOTE);
         let call = Invocation::read(&body).unwrap();
         assert_eq!(call, Invocation::new("Vote", 7, &body[17..]));
@@ -249,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_what_was_read() {
+    fn calls_round_trip() {
         for text in [VOTE, DIRECTED, PING, SUBSCRIBE, CLIENT2_SUBSCRIBE, CLIENT2_TOPO, CLIENT2_VOTE] {
             let body = hex(text);
             let mut out = Vec::new();
@@ -280,33 +282,29 @@ mod tests {
     }
 
     #[test]
-    fn errors_know_the_handle_once_it_was_read() {
+    fn errors_include_handle_when_decoded() {
         let check = |bytes: &str, handle, message: &str| {
             let body = hex(bytes);
             let error = Invocation::read(&body).unwrap_err();
             assert_eq!((error.handle, error.to_string().as_str()), (handle, message));
         };
-        check("", None, "malformed call: version: 1 bytes are needed, 0 are left");
+        check("", None, "malformed call: version: expected 1 bytes, found 0");
         check("03", None, "malformed call: call: unknown version 3");
-        check("00 ffffffff", None, "malformed call: procedure name: -1 is not a possible length");
+        check("00 ffffffff", None, "malformed call: procedure name: invalid length -1");
         check("00 00000001 ff", None, "malformed call: procedure name: not valid UTF-8");
         let start = "02 00000001 50 0000000000000007";
-        let too_many = "malformed call: number of extensions: 31 is not a possible length";
+        let too_many = "malformed call: number of extensions: invalid length 31";
         check(&format!("{start} 1f"), Some(7), too_many);
-        check(
-            &format!("{start} 01 03 ff"),
-            Some(7),
-            "malformed call: extension size: 255 is not a possible length",
-        );
+        check(&format!("{start} 01 03 ff"), Some(7), "malformed call: extension size: invalid length 255");
         check(
             &format!("{start} 01 03 01 00"),
             Some(7),
-            "malformed call: partition: 4 bytes are needed, 1 are left",
+            "malformed call: partition: expected 4 bytes, found 1",
         );
     }
 
     #[test]
-    fn no_bytes_can_make_it_panic() {
+    fn malformed_input_does_not_panic() {
         let samples: Vec<_> = [VOTE, DIRECTED, CLIENT2_VOTE].map(hex).into();
         mutate(&samples, |bytes| {
             Invocation::read(bytes).is_ok_and(|call| {

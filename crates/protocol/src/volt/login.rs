@@ -1,11 +1,11 @@
-//! The first exchange on a connection: who calls, and which node answers.
+//! The login handshake, which authenticates the client and identifies the server node.
 
 use sha2::{Digest as _, Sha256};
 use tollgate_schema::codec::{CodecError, Cursor, frame, value};
 
-/// The service that ordinary clients ask for.
+/// The service name for password authentication.
 const SERVICE_DATABASE: &str = "database";
-/// What the Java client asks for when it means to speak Kerberos.
+/// The service name that the Java client sends for Kerberos authentication.
 const SERVICE_KERBEROS: &str = "kerberos";
 
 /// A password hash as sent by VoltDB clients. Plaintext passwords are also verified in this form.
@@ -22,15 +22,15 @@ impl PasswordHash {
     }
 }
 
-/// The first frame of a client.
+/// The first message that a client sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LoginRequest<'a> {
     pub user: &'a str,
-    /// Always sent, of the empty password if there is none.
+    /// The password hash. A client without a password sends the hash of the empty string.
     pub password: PasswordHash,
 }
 
-/// Why a login is refused: the code of the reply, after which the server closes the connection.
+/// The result code of a rejected login. The server closes the connection after sending it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[repr(i8)]
 pub enum LoginFailure {
@@ -42,9 +42,9 @@ pub enum LoginFailure {
     TimedOut = 2,
     #[error("malformed login message")]
     Malformed = 3,
-    #[error("the node is joining its cluster and takes no clients yet")]
+    #[error("the node is still joining the cluster and is not accepting connections")]
     Joining = 4,
-    #[error("the service asked for is not available")]
+    #[error("the requested service is not available")]
     ServiceUnavailable = 5,
     #[error("this port requires TLS")]
     TlsRequired = 6,
@@ -55,13 +55,14 @@ pub enum LoginFailure {
 }
 
 impl<'a> LoginRequest<'a> {
-    /// `body`: the frame without its length. The error is what to answer.
+    /// Decodes a login from a frame without its length prefix. On error, returns the failure to send.
     pub fn read(body: &'a [u8]) -> Result<LoginRequest<'a>, LoginFailure> {
         let mut cursor = Cursor::new(body);
         let malformed = |_| LoginFailure::Malformed;
         let scheme = match cursor.u8("version").map_err(malformed)? {
             0 => 0,
-            // 1, and 2 from Java 13 on, say the same. So may later ones: if not, the hash has not its length.
+            // Versions 1 and 2 (Java client 13 and later) share a layout. Assume that later versions do too;
+            // if they differ, the hash length check rejects them.
             _ => cursor.u8("scheme").map_err(malformed)?,
         };
         let service = cursor.str("service").map_err(malformed)?;
@@ -69,7 +70,7 @@ impl<'a> LoginRequest<'a> {
         if service != SERVICE_DATABASE && service != SERVICE_KERBEROS {
             return Err(LoginFailure::ServiceUnavailable);
         }
-        // Scheme 2 is Kerberos, which nobody here can check.
+        // Scheme 2 is Kerberos, which is not supported.
         let password = match scheme {
             0 => cursor.rest().try_into().map(PasswordHash::Sha1),
             1 => cursor.rest().try_into().map(PasswordHash::Sha256),
@@ -79,7 +80,7 @@ impl<'a> LoginRequest<'a> {
         Ok(LoginRequest { user, password })
     }
 
-    /// Appends the frame a client of ours sends: version 1, SHA-256.
+    /// Appends a version 1 login frame with a SHA-256 password hash.
     pub fn write(out: &mut Vec<u8>, user: &str, password: &str) {
         let start = frame::begin(out);
         out.extend_from_slice(&[1, 1]);
@@ -90,23 +91,24 @@ impl<'a> LoginRequest<'a> {
     }
 }
 
-/// The answer to a login that is let in.
+/// The response to a successful login.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoginReply<'a> {
-    /// The node that answers: the same number as in topology and overview.
+    /// The ID of the responding node, as listed by `@Statistics TOPO` and `@SystemInformation`.
     pub host_id: i32,
-    /// Unique on that node.
+    /// A connection ID that is unique within the node.
     pub connection_id: i64,
-    /// Equal on all nodes, and with [`LoginReply::leader_address`] the identity of the cluster.
+    /// The cluster start time. Together with [`LoginReply::leader_address`], it identifies the cluster, so it
+    /// must be the same on all nodes.
     pub cluster_start_ms: i64,
-    /// IPv4 address of the coordinator, equal on all nodes.
+    /// The IPv4 address of the coordinator, which must be the same on all nodes.
     pub leader_address: [u8; 4],
     pub build: &'a str,
 }
 
 impl<'a> LoginReply<'a> {
-    /// Appends the whole frame. It must reach the socket in one write: the Node and Go clients fail on a
-    /// split one.
+    /// Appends the reply frame. Send it in a single write, because the Node and Go clients fail if it is
+    /// split.
     pub fn write(&self, out: &mut Vec<u8>) {
         let start = frame::begin(out);
         out.extend_from_slice(&[0, 0]);
@@ -118,7 +120,7 @@ impl<'a> LoginReply<'a> {
         frame::end(out, start);
     }
 
-    /// `body`: the frame without its length, as a client of ours receives it.
+    /// Decodes a reply from a frame without its length prefix. A rejected login is returned as an error.
     pub fn read(body: &'a [u8]) -> Result<LoginReply<'a>, LoginFailure> {
         let mut cursor = Cursor::new(body);
         let malformed = |_| LoginFailure::Malformed;
@@ -162,7 +164,7 @@ impl LoginFailure {
         .find(|f| f.code() == code)
     }
 
-    /// Appends the whole frame of the refusal.
+    /// Appends the rejection frame.
     pub fn write(self, out: &mut Vec<u8>) {
         let start = frame::begin(out);
         out.extend_from_slice(&[0, self.code() as u8]);
@@ -179,7 +181,7 @@ mod tests {
     const SECRET_SHA1: &str = "e5e9fa1ba31ecd1ae84f75caaa474f3a663f05f4";
 
     #[test]
-    fn published_requests() {
+    fn decodes_reference_requests() {
         let body = hex(&format!("01 01 00000008 6461746162617365 00000000 {NO_PASSWORD}"));
         let hash: [u8; 32] = hex(NO_PASSWORD).try_into().unwrap();
         let expected = LoginRequest { user: "", password: PasswordHash::Sha256(hash) };
@@ -195,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn our_request_is_the_published_one() {
+    fn encoded_request_matches_reference() {
         let check = |user, password, expected: String| {
             let mut out = Vec::new();
             LoginRequest::write(&mut out, user, password);
@@ -206,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_say_why() {
+    fn invalid_requests_map_to_failure_codes() {
         let check = |body: &str, failure| assert_eq!(LoginRequest::read(&hex(body)), Err(failure), "{body}");
         check("", LoginFailure::Malformed);
         check("05", LoginFailure::Malformed);
@@ -218,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn the_published_reply() {
+    fn reply_matches_reference() {
         let reply = LoginReply {
             host_id: 0,
             connection_id: 1,
@@ -235,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_two_bytes_in_a_frame() {
+    fn failure_frames_round_trip() {
         let mut out = Vec::new();
         LoginFailure::Authentication.write(&mut out);
         assert_eq!(out, [0, 0, 0, 2, 0, 0xff]);
@@ -248,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn no_bytes_can_make_it_panic() {
+    fn malformed_input_does_not_panic() {
         let mut request = Vec::new();
         LoginRequest::write(&mut request, "bob", "secret");
         mutate(&[request[4..].to_vec()], |bytes| LoginRequest::read(bytes).is_ok());

@@ -1,21 +1,21 @@
-//! What the tests of this protocol share.
+//! Test helpers for the VoltDB protocol.
 
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 
-/// Bytes from hex digits and spaces.
+/// Decodes hexadecimal digits, ignoring whitespace.
 pub(super) fn hex(text: &str) -> Vec<u8> {
     let digits: Vec<u8> = text.bytes().filter(|b| !b.is_ascii_whitespace()).collect();
     digits.chunks(2).map(|pair| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap()).collect()
 }
 
-/// Gives `decode` every prefix of the samples, many mutations of them, and random bytes. `decode` answers
-/// whether it took them for valid; it must refuse some, and of course return.
+/// Calls `decode` with truncated samples, mutated samples and random bytes. `decode` returns whether it
+/// accepted the input, and must reject more than 1,000 inputs.
 pub(super) fn mutate(samples: &[Vec<u8>], decode: impl Fn(&[u8]) -> bool) {
     let mut rng = SmallRng::seed_from_u64(samples.len() as u64);
-    let mut refused = 0;
+    let mut rejected = 0;
     for sample in samples {
         for end in 0..sample.len() {
-            refused += usize::from(!decode(&sample[..end]));
+            rejected += usize::from(!decode(&sample[..end]));
         }
         for _ in 0..5_000 {
             let mut bytes = sample.clone();
@@ -24,12 +24,12 @@ pub(super) fn mutate(samples: &[Vec<u8>], decode: impl Fn(&[u8]) -> bool) {
                 bytes[at] =
                     if rng.random() { rng.random() } else { *[0, 0x7f, 0x80, 0xff].get(at % 4).unwrap() };
             }
-            refused += usize::from(!decode(&bytes));
+            rejected += usize::from(!decode(&bytes));
         }
     }
     for _ in 0..5_000 {
         let bytes: Vec<u8> = (0..rng.random_range(0..64)).map(|_| rng.random()).collect();
-        refused += usize::from(!decode(&bytes));
+        rejected += usize::from(!decode(&bytes));
     }
-    assert!(refused > 1_000, "only {refused} of the broken messages were refused");
+    assert!(rejected > 1_000, "only {rejected} malformed messages were rejected");
 }

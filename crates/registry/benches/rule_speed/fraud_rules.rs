@@ -1,16 +1,15 @@
-//! The metro's fraud rules written in Rust, over the same history: what the rules of the pack `transit` are
-//! compared with.
+//! The metro fraud rules implemented in Rust, as a baseline for the CEL rules of the `transit` pack.
 
 use tollgate_metro::{ENTRY, metro::CardEventsRef};
 
 pub(crate) const SECOND_US: i64 = 1_000_000;
 pub(crate) const HOUR_US: i64 = 3600 * SECOND_US;
-/// Entries at this many distinct stations in an hour are fraud.
+/// The number of distinct entry stations within an hour that indicates fraud.
 pub(crate) const DISTINCT_STATIONS_MAX: u32 = 5;
-/// This many entries in an hour are fraud.
+/// The number of entries within an hour that indicates fraud.
 pub(crate) const ENTRIES_MAX: u32 = 10;
 
-/// The first rule that hits, in this order.
+/// The fraud rules, in order of precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {
     /// Another entry less than a second away, before or after.
@@ -21,8 +20,11 @@ pub(crate) enum Rule {
     ManyEntries = 2,
 }
 
-/// Judges a tap at `at_us` against the card's history, newest first. One walk back over the last hour.
-pub(crate) fn judge<'a>(at_us: i64, newest_first: impl Iterator<Item = CardEventsRef<'a>>) -> Option<Rule> {
+/// Returns the first rule that matches a tap at `at_us`, scanning the last hour of the card's history once.
+pub(crate) fn evaluate<'a>(
+    at_us: i64,
+    newest_first: impl Iterator<Item = CardEventsRef<'a>>,
+) -> Option<Rule> {
     let mut entries = 0u32;
     let mut stations = DistinctStations::default();
     for event in newest_first {
@@ -30,7 +32,7 @@ pub(crate) fn judge<'a>(at_us: i64, newest_first: impl Iterator<Item = CardEvent
         if delta_us >= HOUR_US {
             break;
         }
-        // No double tap lies further back, so the second rule can answer at once.
+        // Older taps cannot be double taps, so the second rule can return early.
         if delta_us >= SECOND_US && stations.count >= DISTINCT_STATIONS_MAX {
             return Some(Rule::ManyStations);
         }
@@ -40,7 +42,7 @@ pub(crate) fn judge<'a>(at_us: i64, newest_first: impl Iterator<Item = CardEvent
         if delta_us.abs() < SECOND_US {
             return Some(Rule::DoubleTap);
         }
-        // A tap after this one (this one came late) is no part of its hour.
+        // If this tap arrived late, taps with later timestamps are outside its window.
         if delta_us >= 0 {
             entries += 1;
             stations.add(event.station_id());
@@ -52,7 +54,7 @@ pub(crate) fn judge<'a>(at_us: i64, newest_first: impl Iterator<Item = CardEvent
     (entries >= ENTRIES_MAX).then_some(Rule::ManyEntries)
 }
 
-/// Counts distinct stations up to the number that decides.
+/// A counter of distinct stations that saturates at `DISTINCT_STATIONS_MAX`.
 #[derive(Default)]
 struct DistinctStations {
     seen: [i16; DISTINCT_STATIONS_MAX as usize],

@@ -1,6 +1,7 @@
-//! What rules cost, without transactions, log and network: the metro's three against the same in Rust, a
-//! hundred and a thousand over payments, and how long compiling them takes.
-//! `cargo bench --profile dist -p tollgate-registry --bench rule_speed [-- PART OF A LINE]`.
+//! Benchmarks rule compilation and evaluation, excluding transactions, logging and networking.
+//!
+//! Compares the three metro rules with a Rust implementation, and measures up to 1,000 payment rules.
+//! Run with `cargo bench --profile dist -p tollgate-registry --bench rule_speed [-- FILTER]`.
 
 mod fraud_rules;
 
@@ -24,9 +25,9 @@ const HOUR: i64 = 3600 * SECOND;
 const DAY: i64 = 24 * HOUR;
 const NOW: i64 = 1_772_445_600 * SECOND;
 
-/// Nanoseconds of one call: those of the fastest of many short rounds, which nothing else disturbed.
-#[allow(clippy::disallowed_methods, reason = "a benchmark measures; the language never asks for the time")]
-fn each(mut call: impl FnMut(usize)) -> f64 {
+/// Returns the nanoseconds per call in the fastest of many short runs, which filters out scheduling noise.
+#[allow(clippy::disallowed_methods, reason = "benchmarks must read the clock")]
+fn measure_ns(mut call: impl FnMut(usize)) -> f64 {
     const ROUND_NS: f64 = 500_000.0;
     let mut next = 0..;
     let mut round = |calls: usize| {
@@ -40,7 +41,7 @@ fn each(mut call: impl FnMut(usize)) -> f64 {
 }
 
 fn names<'a>(catalog: &'a Catalog, event: &str, entities: Vec<Entity>, lists: &[&str]) -> Names<'a> {
-    let table = catalog.table(catalog.find(event).expect("it is declared"));
+    let table = catalog.table(catalog.find(event).expect("the table exists"));
     let variables = table.columns.iter().map(|column| Variable {
         name: column.name.to_ascii_lowercase(),
         column_type: column.column_type,
@@ -56,8 +57,8 @@ fn names<'a>(catalog: &'a Catalog, event: &str, entities: Vec<Entity>, lists: &[
 }
 
 fn entity(catalog: &Catalog, name: &str, history: &str, table: &str, time: &str) -> Entity {
-    let table = catalog.find(table).expect("it is declared");
-    let time = catalog.table(table).column(time).expect("it is declared");
+    let table = catalog.find(table).expect("the table exists");
+    let time = catalog.table(table).column(time).expect("the column exists");
     Entity {
         ledgers: Vec::new(),
         name: name.to_owned(),
@@ -66,15 +67,15 @@ fn entity(catalog: &Catalog, name: &str, history: &str, table: &str, time: &str)
     }
 }
 
-/// One entity with one history in a store.
-struct Stored<'s> {
+/// Rule inputs for a single entity with one history table.
+struct StoreInputs<'s> {
     store: &'s Store,
     table: TableId,
     time_offset: usize,
     key: i64,
 }
 
-impl RuleInputs for Stored<'_> {
+impl RuleInputs for StoreInputs<'_> {
     fn is_known(&self, _: usize) -> bool {
         true
     }
@@ -85,7 +86,7 @@ impl RuleInputs for Stored<'_> {
 
     fn visit_history<'a>(&'a self, _: usize, _: usize, until_us: i64, visit: impl FnMut(RowRef<'a>) -> bool) {
         let rows = self.store.history(self.table, self.key);
-        // Few events come late: to look at the newest row spares a search.
+        // Late events are rare, so checking the newest row usually avoids a search.
         let is_late = { rows }.next().is_some_and(|row| row.integer(self.time_offset, 8) > until_us);
         let _ = if is_late { rows.up_to(until_us) } else { rows }.all(visit);
     }
@@ -97,25 +98,25 @@ impl RuleInputs for Stored<'_> {
 
 fn offset(catalog: &Catalog, table: TableId, column: &str) -> usize {
     let table = catalog.table(table);
-    match table.layout.slots[table.column(column).expect("it is declared")] {
+    match table.layout.slots[table.column(column).expect("the column exists")] {
         Slot::Fixed { offset } => offset as usize,
-        Slot::Tail { .. } => panic!("a column of fixed width"),
+        Slot::Tail { .. } => panic!("expected a fixed-width column"),
     }
 }
 
 fn insert(store: &mut Store, table: TableId, values: &[Value]) {
     let mut row = RowBuf::default();
-    let described = store.catalog().clone();
-    record::encode_row(described.table(table), values, NOW, &mut row.fixed, &mut row.tail).expect("a row");
+    let catalog = store.catalog().clone();
+    record::encode_row(catalog.table(table), values, NOW, &mut row.fixed, &mut row.tail).expect("valid row");
     store.insert(table, row.as_ref()).expect("a row is inserted");
 }
 
 const CARDS: i32 = 1000;
 
-/// The metro's rules beside the same in Rust. `gap_us`: about how long a card pauses between two taps.
-fn taps(what: &str, gap_us: i64, stations: i16, exits: bool) {
-    let catalog = Arc::new(ddl::parse(metro::DDL).expect("the metro's schema"));
-    let table = catalog.find("card_events").expect("it is declared");
+/// Compares the metro rules in CEL and in Rust. `gap_us` is the mean time between a card's taps.
+fn taps(scenario: &str, gap_us: i64, stations: i16, exits: bool) {
+    let catalog = Arc::new(ddl::parse(metro::DDL).expect("valid schema"));
+    let table = catalog.find("card_events").expect("the table exists");
     let time_offset = offset(&catalog, table, "date_time");
     let mut store = Store::new(catalog.clone());
     let mut random = SmallRng::seed_from_u64(1);
@@ -141,25 +142,25 @@ fn taps(what: &str, gap_us: i64, stations: i16, exits: bool) {
     }
     let entities = vec![entity(&catalog, "card", "taps", "card_events", "date_time")];
     let mut compiler = Compiler::new(names(&catalog, "card_events", entities, &[]));
-    compiler.define("entries", "card.taps.filter(tap, tap.activity_code == 1)").expect("it is right");
+    compiler.define("entries", "card.taps.filter(tap, tap.activity_code == 1)").expect("valid expression");
     let rules = [
         "entries.around(\"1s\").size() >= 1",
         "entries.within(\"1h\").map(tap, tap.station_id).distinct().size() >= 5",
         "entries.within(\"1h\").size() >= 10",
     ];
-    let rules = rules.map(|rule| compiler.condition(rule).expect("it is right"));
+    let rules = rules.map(|rule| compiler.condition(rule).expect("valid rule"));
     let program = compiler.finish();
     let tables: Vec<TableId> = (0..catalog.tables.len() as TableId).collect();
     let events = metro::ReadTables::new(&store, &tables);
     let compiled =
-        |card: i32| fraud_rules::judge(NOW, events.card_events().history(card)).map(|rule| rule as usize);
+        |card: i32| fraud_rules::evaluate(NOW, events.card_events().history(card)).map(|rule| rule as usize);
     let event = vec![Value::Null; 7];
-    let mut seen = Observations::default();
+    let mut observations = Observations::default();
     let mut interpreted = |card: i32| {
-        let facts = Stored { store: &store, table, time_offset, key: i64::from(card) };
-        program.observe_into(&mut seen, &event, NOW, &facts);
+        let inputs = StoreInputs { store: &store, table, time_offset, key: i64::from(card) };
+        program.observe_into(&mut observations, &event, NOW, &inputs);
         program
-            .judge(&event, NOW, &seen)
+            .evaluate(&event, NOW, &observations)
             .hits()
             .next()
             .and_then(|hit| rules.iter().position(|rule| *rule == hit))
@@ -169,14 +170,14 @@ fn taps(what: &str, gap_us: i64, stations: i16, exits: bool) {
         assert_eq!(compiled(card), interpreted(card));
         hits += i32::from(compiled(card).is_some());
     }
-    let in_rust = each(|n| {
+    let rust_ns = measure_ns(|n| {
         black_box(compiled(n as i32 % CARDS));
     });
-    let as_text = each(|n| {
+    let cel_ns = measure_ns(|n| {
         black_box(interpreted(n as i32 % CARDS));
     });
     let share = hits * 100 / CARDS;
-    println!("{what:<44} {share:>3} % fraud: {in_rust:>7.1} ns in Rust, {as_text:>7.1} ns as rules");
+    println!("{scenario:<44} {share:>3} % fraud: {rust_ns:>7.1} ns in Rust, {cel_ns:>7.1} ns as rules");
 }
 
 const PAYMENTS: &str = "CREATE TABLE payments (
@@ -196,7 +197,7 @@ const WINDOWS: [&str; 8] = [
     "user.payments.within(\"7d\").filter(p, p.cents > 10000).size()",
 ];
 
-/// Rules of the usual shape: `amount > A && (risk >= R || country == C) && window >= N && window >= M`.
+/// Generates typical rules: `amount > A && (risk >= R || country == C) && window >= N && window >= M`.
 fn payment_rules(count: usize) -> Vec<String> {
     let mut random = SmallRng::seed_from_u64(2);
     let mut rules = Vec::new();
@@ -204,7 +205,8 @@ fn payment_rules(count: usize) -> Vec<String> {
         let mut rule = format!("amount > {}", random.random_range(1..50_000));
         let risk = random.random_range(0..10);
         let country = ["AT", "DE", "XX", "YY"][random.random_range(0..4)];
-        write!(rule, " && (risk >= {risk} || country == \"{country}\")").expect("a text takes all");
+        write!(rule, " && (risk >= {risk} || country == \"{country}\")")
+            .expect("writing to a String cannot fail");
         for _ in 0..2 {
             let window = WINDOWS[random.random_range(0..WINDOWS.len())];
             let limit = if window.contains("sum") {
@@ -212,7 +214,7 @@ fn payment_rules(count: usize) -> Vec<String> {
             } else {
                 random.random_range(1..15)
             };
-            write!(rule, " && {window} >= {limit}").expect("a text takes all");
+            write!(rule, " && {window} >= {limit}").expect("writing to a String cannot fail");
         }
         rules.push(rule);
     }
@@ -223,16 +225,16 @@ fn compile(catalog: &Catalog, rules: &[String]) -> Program {
     let entities = vec![entity(catalog, "user", "payments", "payments", "at")];
     let mut compiler = Compiler::new(names(catalog, "payments", entities, &["blocked"]));
     for rule in rules {
-        compiler.condition(rule).expect("it is right");
+        compiler.condition(rule).expect("valid rule");
     }
     compiler.finish()
 }
 
-/// Many rules over eight windows with about that many rows.
+/// Benchmarks `count` rules over eight windows, with `rows` history rows per user.
 fn payments(count: usize, rows: i64) {
     const USERS: i64 = 200;
-    let catalog = Arc::new(ddl::parse(PAYMENTS).expect("a schema"));
-    let table = catalog.find("payments").expect("it is declared");
+    let catalog = Arc::new(ddl::parse(PAYMENTS).expect("valid schema"));
+    let table = catalog.find("payments").expect("the table exists");
     let time_offset = offset(&catalog, table, "at");
     let mut store = Store::new(catalog.clone());
     let mut random = SmallRng::seed_from_u64(3);
@@ -261,49 +263,49 @@ fn payments(count: usize, rows: i64) {
         events.push(payment(user, NOW));
     }
     let rules = payment_rules(count);
-    let compiling = each(|_| {
+    let compile_ns = measure_ns(|_| {
         black_box(compile(&catalog, &rules));
     });
     let program = compile(&catalog, &rules);
-    let facts = |user: usize| Stored { store: &store, table, time_offset, key: user as i64 };
-    let mut seen = Observations::default();
-    let observing = each(|n| {
+    let inputs = |user: usize| StoreInputs { store: &store, table, time_offset, key: user as i64 };
+    let mut observations = Observations::default();
+    let observe_ns = measure_ns(|n| {
         let user = n % USERS as usize;
-        program.observe_into(&mut seen, &events[user], NOW, &facts(user));
-        black_box(&seen);
+        program.observe_into(&mut observations, &events[user], NOW, &inputs(user));
+        black_box(&observations);
     });
-    let (mut hits, mut judged) = (0, 0);
-    let all = each(|n| {
+    let (mut hits, mut evaluations) = (0, 0);
+    let total_ns = measure_ns(|n| {
         let user = n % USERS as usize;
-        program.observe_into(&mut seen, &events[user], NOW, &facts(user));
-        hits += program.judge(&events[user], NOW, &seen).hits().count();
-        judged += 1;
+        program.observe_into(&mut observations, &events[user], NOW, &inputs(user));
+        hits += program.evaluate(&events[user], NOW, &observations).hits().count();
+        evaluations += 1;
     });
-    let hits = hits as f64 / f64::from(judged);
+    let hits = hits as f64 / f64::from(evaluations);
     println!(
-        "{count:>5} rules, 8 windows of {rows:>4} rows: {all:>8.0} ns an event, {observing:>6.0} of them to \
-         observe; {hits:.1} hits; compiled in {:.2} ms",
-        compiling / 1e6
+        "{count:>5} rules, 8 windows of {rows:>4} rows: {total_ns:>8.0} ns per event ({observe_ns:>6.0} ns \
+         reading history); {hits:.1} matches; compiled in {:.2} ms",
+        compile_ns / 1e6
     );
 }
 
 fn main() {
-    // Cargo adds `--bench` to what it was told to pass on.
-    let wanted = std::env::args().skip(1).find(|argument| argument != "--bench").unwrap_or_default();
-    let scenes = [
+    // Cargo appends `--bench` to the arguments.
+    let name_filter = std::env::args().skip(1).find(|argument| argument != "--bench").unwrap_or_default();
+    let scenarios = [
         ("10 to 50 taps, two a day", 12 * HOUR, 17, true),
         ("10 to 50 taps, four an hour, with exits", 15 * 60 * SECOND, 17, true),
         ("10 to 50 taps in an hour at 3 stations", 60 * SECOND, 3, false),
         ("10 to 50 taps in an hour at 17 stations", 60 * SECOND, 17, false),
     ];
-    for (what, gap_us, stations, exits) in scenes {
-        if what.contains(&wanted) {
-            taps(what, gap_us, stations, exits);
+    for (scenario, gap_us, stations, exits) in scenarios {
+        if scenario.contains(&name_filter) {
+            taps(scenario, gap_us, stations, exits);
         }
     }
     for rows in [10, 100] {
         for count in [10, 100, 1000] {
-            if format!("{count} rules of {rows}").contains(&wanted) {
+            if format!("{count} rules of {rows}").contains(&name_filter) {
                 payments(count, rows);
             }
         }

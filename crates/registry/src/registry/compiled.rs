@@ -1,45 +1,47 @@
-//! Whether code that was compiled with a table can work on that table as it is stored.
+//! Checks that a stored table is compatible with the definition that procedures were compiled against.
 
 use tollgate_schema::{
     catalog::{TableDef, TableKind},
     types::Type,
 };
 
-/// Why it can't: the first thing that the code relies on and that is otherwise.
+/// Describes the first incompatibility between the two definitions, if any.
 pub(crate) fn difference(compiled: &TableDef, stored: Option<&TableDef>) -> Option<String> {
-    let Some(stored) = stored else { return Some("it would be gone".to_string()) };
-    let way = |table: &TableDef| match table.kind {
-        TableKind::Table(organisation) => (0, Some(organisation)),
+    let Some(stored) = stored else { return Some("the table would be dropped".to_string()) };
+    let storage_kind = |table: &TableDef| match table.kind {
+        TableKind::Table(organization) => (0, Some(organization)),
         TableKind::Stream { .. } => (1, None),
         TableKind::View(_) => (2, None),
     };
-    if way(compiled) != way(stored) {
-        return Some("its rows would be kept in another way".to_string());
+    if storage_kind(compiled) != storage_kind(stored) {
+        return Some("its storage organization would change".to_string());
     }
     let names = |table: &TableDef, columns: &[usize]| -> Vec<String> {
         columns.iter().map(|&column| table.columns[column].name.clone()).collect()
     };
     let key = |table: &TableDef| table.primary_key.as_ref().map(|key| names(table, &key.columns));
     if key(compiled) != key(stored) {
-        return Some("it would have another primary key".to_string());
+        return Some("its primary key would change".to_string());
     }
     let partitioned_by = |table: &TableDef| table.partition_column.map(|column| names(table, &[column]));
     if partitioned_by(compiled) != partitioned_by(stored) {
-        return Some("it would be partitioned by another column".to_string());
+        return Some("its partitioning column would change".to_string());
     }
     compiled.columns.iter().zip(&compiled.layout.slots).find_map(|(column, slot)| {
         let name = &column.name;
-        let Some(place) = stored.column(name) else { return Some(format!("column {name} would be gone")) };
-        let known = &stored.columns[place];
-        if !reads_as(known.column_type, column.column_type) || known.nullable != column.nullable {
+        let Some(index) = stored.column(name) else { return Some(format!("column {name} would be dropped")) };
+        let stored_column = &stored.columns[index];
+        if !reads_as(stored_column.column_type, column.column_type)
+            || stored_column.nullable != column.nullable
+        {
             let null = if column.nullable { "" } else { " NOT NULL" };
-            return Some(format!("column {name} would not be {}{null} any more", column.column_type));
+            return Some(format!("column {name} would no longer be {}{null}", column.column_type));
         }
-        (stored.layout.slots[place] != *slot).then(|| format!("column {name} would lie elsewhere in a row"))
+        (stored.layout.slots[index] != *slot).then(|| format!("column {name} would move within the row"))
     })
 }
 
-/// Whether code that knows a column as `compiled` reads what the column holds. Longer strings do no harm.
+/// Returns whether code that expects type `compiled` can read type `stored`. Length limits are ignored.
 fn reads_as(stored: Type, compiled: Type) -> bool {
     match (stored, compiled) {
         (Type::Varchar { .. }, Type::Varchar { .. }) | (Type::Varbinary { .. }, Type::Varbinary { .. }) => {

@@ -8,7 +8,7 @@ use tollgate_schema::{catalog::PackDef, ddl::DdlError};
 /// Returns the registry that deploying `pack` would produce, and the pack's warnings.
 ///
 /// # Errors
-/// Returns all findings if at least one of them is an error.
+/// Returns all diagnostics if at least one of them is an error.
 pub fn check_pack(
     registry: &Registry,
     pack: &PackDef,
@@ -17,17 +17,17 @@ pub fn check_pack(
         Ok((change, _)) => {
             let after = change.after();
             let compiled = after.packs().find(|(known, _)| known.name == pack.name);
-            let compiled = compiled.expect("the change brings the pack").1.as_ref().map_err(Vec::clone)?;
+            let compiled = compiled.expect("the change adds the pack").1.as_ref().map_err(Vec::clone)?;
             let mut found = compiled.warnings.clone();
             found.extend(lints::find(after, pack, &compiled.policies));
-            Ok((registry.over(after.clone()), found))
+            Ok((registry.bind(after.clone()), found))
         }
         Err(SchemaChangeError::Registry(RegistryError::Pack(PackError::Invalid { found, .. }))) => Err(found),
         Err(SchemaChangeError::Ddl(DdlError { message, .. }) | SchemaChangeError::Declaration(message)) => {
-            Err(vec![Diagnostic::of_file(SCHEMA_FILE, 1, 1, message)])
+            Err(vec![Diagnostic::error_at(SCHEMA_FILE, 1, 1, message)])
         }
         Err(SchemaChangeError::Registry(error)) => {
-            Err(vec![Diagnostic::of_file(SCHEMA_FILE, 1, 1, error.to_string())])
+            Err(vec![Diagnostic::error_at(SCHEMA_FILE, 1, 1, error.to_string())])
         }
     }
 }

@@ -1,8 +1,9 @@
-//! What a start makes of the schemas and packs that it is given as files. It does what they say anew, as a
-//! deployment would; what people have done to the running server stays unless they say something new of that
-//! very thing. Never knows: files.
+//! Reconciles the stored catalog with the configured schema and pack files at startup.
+//!
+//! Only declarations that changed since the last start are applied. Changes made to the running server are
+//! preserved unless the files also change the same object.
 
-use super::{SchemaChange, SchemaChangeError, Transfer, declared_last};
+use super::{SchemaChange, SchemaChangeError, TopicTransfer, stored_declarations};
 use crate::registry::Registry;
 use std::{cell::LazyCell, collections::BTreeSet, sync::Arc};
 use tollgate_rules::{
@@ -20,33 +21,36 @@ use tollgate_schema::{
 };
 use tollgate_storage::Store;
 
-/// A declaration has this name while the server leaves out the schemas that it was built with.
+/// The declaration key that is present while compiled-in schemas are disabled.
 const NO_COMPILED_SCHEMAS: &str = "no compiled schemas";
 
-/// With a pack's name behind it, a declaration of this name has the moment at which a start last found the
-/// pack's files changed, in microseconds since 1970.
+/// The prefix of a per-pack declaration key. Its value is the time of the last start that detected a change
+/// to the pack's files, in microseconds since the Unix epoch.
 const FILES_SINCE: &str = "files since ";
 
 impl SchemaChange {
     /// Returns whether the data was last served with compiled schemas. `store` is the first partition's.
     pub fn used_compiled_schemas(store: &Store) -> bool {
-        !declared_last(store).contains_key(NO_COMPILED_SCHEMAS)
+        !stored_declarations(store).contains_key(NO_COMPILED_SCHEMAS)
     }
 
-    /// What the registry's schemas declare and the data does not have yet; `None` if there is nothing.
-    /// `store`: the first partition's.
+    /// Plans the change that applies the registry's new declarations, or returns `None` if there are none.
+    /// `store` must belong to the first partition.
     ///
-    /// A member of a cluster brings its schemas in when it leads, which may be long after it was given them
-    /// at `given_us`. A pack that was deployed since then stays, and its tables only get what they lack. One
-    /// whose files somebody has tried since a start last found them changed, or that wait as a proposal,
-    /// stays altogether.
+    /// A cluster member applies its schemas when it becomes leader, which may be long after `configured_us`.
+    /// To avoid overriding newer changes:
+    ///
+    /// - A pack deployed after `configured_us` keeps its rules. Its tables only gain missing columns and
+    ///   indexes.
+    /// - A pack is left unchanged if the version in the files awaits approval, or has appeared in the
+    ///   deployment history since the last start that detected a file change.
     pub fn by_schemas(
         registry: &Registry,
         store: &Store,
-        given_us: i64,
+        configured_us: i64,
         now_us: i64,
     ) -> Result<Option<SchemaChange>, SchemaChangeError> {
-        let (mut declared, last) = (ddl::declarations(registry.declared()), declared_last(store));
+        let (mut declared, last) = (ddl::declarations(registry.declared()), stored_declarations(store));
         if registry.lacks_compiled_schemas() {
             declared.insert(NO_COMPILED_SCHEMAS.to_string(), String::new());
         } else if last.contains_key(NO_COMPILED_SCHEMAS) {
@@ -56,20 +60,20 @@ impl SchemaChange {
             return Ok(None);
         }
         let before = store.catalog().clone();
-        let mut start = Start::new(store, &declared, &last);
-        registry.declared().packs.iter().for_each(|pack| start.take(pack, given_us, now_us));
-        let Start { present, settled, later, record, kept_packs, .. } = start;
-        // A pack gets a topic only if it is as the files made it, or as they say now.
+        let mut start = StartupPlan::new(store, &declared, &last);
+        registry.declared().packs.iter().for_each(|pack| start.add_pack(pack, configured_us, now_us));
+        let StartupPlan { present, applied, additive_only, record, retained_packs, .. } = start;
+        // A pack may claim a topic only if the topic matches its previous or current declaration.
         let packs = registry.declared().packs.iter();
-        let of_packs = BTreeSet::from_iter(packs.flat_map(pack_schema::declaration_keys));
+        let pack_keys = BTreeSet::from_iter(packs.flat_map(pack_schema::declaration_keys));
         let is_free = |topic: &TopicDef| {
             let key = ddl::topic_key(&before, topic);
-            !of_packs.contains(&key) || [&last, &declared].iter().any(|it| it.get(&key) == present.get(&key))
+            !pack_keys.contains(&key) || [&last, &declared].iter().any(|it| it.get(&key) == present.get(&key))
         };
         let plan = || {
-            let mut after = ddl::declare_beside(&before, registry.declared(), &settled, &later)?;
-            keep_attachments(&before, &mut after, now_us);
-            let topics = Transfer::apply(&before, registry.declared(), &mut after, is_free);
+            let mut after = ddl::declare_except(&before, registry.declared(), &applied, &additive_only)?;
+            inherit_attachments(&before, &mut after, now_us);
+            let topics = TopicTransfer::apply(&before, registry.declared(), &mut after, is_free);
             let change = SchemaChange::new(registry, before.clone(), after, Some(record), now_us)?;
             let is_known = |pack: &PackDef| {
                 before
@@ -79,131 +83,131 @@ impl SchemaChange {
             };
             conflicts::check_mistakes(&change.after, |pack| !is_known(pack))?;
             topics.check(&change.after).map_err(|error| {
-                let hint = "To change what the server has, start it with its former files first";
+                let hint = "To alter the existing topic, first start the server with its previous files";
                 SchemaChangeError::Declaration(format!("{}\n{hint}", error.to_string().trim_end()))
             })?;
             Ok(change)
         };
-        let change = plan().map_err(|error: SchemaChangeError| match kept_packs.first() {
+        let change = plan().map_err(|error: SchemaChangeError| match retained_packs.first() {
             None => error,
             Some(pack) => SchemaChangeError::Declaration(format!(
-                "{error}. Pack {pack} stays as it is, for its files are older than its last change: any change of \
-                 them, even a comment, brings them in"
+                "{error}. Pack {pack} was not updated because its files are older than its last change; \
+                 to apply them, make any edit to them, even to a comment"
             )),
         })?;
-        Ok(Some(SchemaChange { kept_packs, ..change }))
+        Ok(Some(SchemaChange { retained_packs, ..change }))
     }
 }
 
-/// Which declarations of the files are to be done.
-struct Start<'a> {
+/// The selection of declarations to apply at startup.
+struct StartupPlan<'a> {
     store: &'a Store,
-    /// What the files say now, and what they said at the last start.
+    /// The current declarations in the files. `last` holds those of the previous start.
     declared: &'a Declarations,
     last: &'a Declarations,
-    /// What the data has.
+    /// The declarations of the stored catalog.
     present: Declarations,
-    /// What is not done again, if the files say the same.
-    settled: Declarations,
-    /// The keys of what is not done, except that tables get what they lack.
-    later: BTreeSet<String>,
-    /// What the next start finds as its `last`.
+    /// The declarations to skip if the files contain them unchanged.
+    applied: Declarations,
+    /// The keys of declarations that may only add missing columns and indexes.
+    additive_only: BTreeSet<String>,
+    /// The declarations to store, which become `last` at the next start.
     record: Declarations,
-    /// The packs that stay as they are, though their files say otherwise.
-    kept_packs: Vec<String>,
+    /// The packs that are left unchanged even though their files differ.
+    retained_packs: Vec<String>,
 }
 
-impl<'a> Start<'a> {
-    fn new(store: &'a Store, declared: &'a Declarations, last: &'a Declarations) -> Start<'a> {
-        let (data, mut settled) = (store.catalog(), last.clone());
-        // What a deployment has brought since the last start is not new.
-        let deployed =
-            data.packs.iter().flat_map(|pack| pack_schema::declarations_in_force(data, pack, pack));
-        settled.extend(deployed.filter(|(key, text)| declared.get(key) == Some(text)));
+impl<'a> StartupPlan<'a> {
+    fn new(store: &'a Store, declared: &'a Declarations, last: &'a Declarations) -> StartupPlan<'a> {
+        let (data, mut applied) = (store.catalog(), last.clone());
+        // Skip declarations that a deployment has applied since the last start.
+        let deployed = data.packs.iter().flat_map(|pack| pack_schema::applied_declarations(data, pack, pack));
+        applied.extend(deployed.filter(|(key, text)| declared.get(key) == Some(text)));
         let (present, record) = (ddl::declarations(data), declared.clone());
-        Start {
+        StartupPlan {
             store,
             declared,
             last,
             present,
-            settled,
-            later: BTreeSet::new(),
+            applied,
+            additive_only: BTreeSet::new(),
             record,
-            kept_packs: Vec::new(),
+            retained_packs: Vec::new(),
         }
     }
 
-    fn take(&mut self, pack: &PackDef, given_us: i64, now_us: i64) {
+    fn add_pack(&mut self, pack: &PackDef, configured_us: i64, now_us: i64) {
         let (key, since) = (format!("pack {}", pack.name), format!("{FILES_SINCE}{}", pack.name));
         if self.last.get(&key) == self.declared.get(&key) {
             return self.record.extend(self.last.get(&since).map(|text| (since, text.clone())));
         }
         let data = self.store.catalog();
-        let in_force = data.packs.iter().find(|known| known.name == pack.name);
-        let (ruleset, lines) = (tollgate_rules::ruleset(pack), deployments::history(self.store, &pack.name));
-        let differs = in_force.is_none_or(|known| tollgate_rules::ruleset(known) != ruleset);
+        let active = data.packs.iter().find(|known| known.name == pack.name);
+        let (ruleset, entries) =
+            (tollgate_rules::ruleset(pack), deployments::history(self.store, &pack.name));
+        let differs = active.is_none_or(|known| tollgate_rules::ruleset(known) != ruleset);
         let since_us = match self.last.get(&key) {
             Some(files) => self
                 .last
                 .get(&since)
                 .and_then(|text| text.parse().ok())
-                .or_else(|| deployed_us(files, &lines)),
-            // The configuration names a pack that was only deployed so far.
-            None => in_force.map(|_| i64::MIN),
+                .or_else(|| deployed_us(files, &entries)),
+            // The pack is new to the configuration but may have been deployed earlier.
+            None => active.map(|_| i64::MIN),
         };
-        let waiting = lines.iter().rev().take_while(|line| !line.puts_in_force());
-        let proposals = waiting.filter(|line| line.kind == DeploymentKind::Proposal);
-        let recent = lines.iter().filter(|line| since_us.is_some_and(|since_us| line.at_us > since_us));
-        let is_tried = recent.chain(proposals).any(|line| line.ruleset == ruleset.0);
+        let waiting = entries.iter().rev().take_while(|entry| !entry.activates_ruleset());
+        let proposals = waiting.filter(|entry| entry.kind == DeploymentKind::Proposal);
+        let recent = entries.iter().filter(|entry| since_us.is_some_and(|since_us| entry.at_us > since_us));
+        let is_in_history = recent.chain(proposals).any(|entry| entry.ruleset == ruleset.0);
         let keys = Vec::from_iter(pack_schema::declaration_keys(pack).chain([key]));
         self.record.insert(since, now_us.to_string());
-        if is_tried {
-            self.settled
+        if is_in_history {
+            self.applied
                 .extend(keys.iter().filter_map(|key| Some((key.clone(), self.declared.get(key)?.clone()))));
-            self.kept_packs.extend(differs.then(|| pack.name.clone()));
-        } else if in_force.is_some() && lines.iter().any(|line| line.at_us > given_us && line.puts_in_force())
+            self.retained_packs.extend(differs.then(|| pack.name.clone()));
+        } else if active.is_some()
+            && entries.iter().any(|entry| entry.at_us > configured_us && entry.activates_ruleset())
         {
-            self.later.extend(keys);
-            self.kept_packs.extend(differs.then(|| pack.name.clone()));
+            self.additive_only.extend(keys);
+            self.retained_packs.extend(differs.then(|| pack.name.clone()));
         } else {
-            // They are new beside the version in force. Their rules may also need what a deployment has
-            // taken out, or kept from being made.
-            let (present, lacking): (Vec<_>, _) =
+            // The files replace the active version. Recreate missing objects too, because the new rules may
+            // need something that a deployment dropped or prevented from being created.
+            let (present, missing): (Vec<_>, _) =
                 keys.into_iter().partition(|key| self.present.contains_key(key));
-            for key in lacking.into_iter().chain(pack_schema::keys_of_policy_topics(pack)) {
-                self.settled.remove(&key);
+            for key in missing.into_iter().chain(pack_schema::keys_of_policy_topics(pack)) {
+                self.applied.remove(&key);
             }
-            if in_force.is_none() {
-                present.into_iter().for_each(|key| self.complete(key));
+            if active.is_none() {
+                present.into_iter().for_each(|key| self.mark_additive_only(key));
             }
-            self.settled.extend(
-                in_force.iter().flat_map(|known| pack_schema::declarations_in_force(data, known, pack)),
-            );
+            self.applied
+                .extend(active.iter().flat_map(|known| pack_schema::applied_declarations(data, known, pack)));
         }
     }
 
-    /// Gives a table the columns and indexes that it lacks, if the files say nothing new of it: a start that
-    /// has held their pack back has recorded the table without changing it.
-    fn complete(&mut self, key: String) {
-        if key.starts_with("table ") && self.settled.get(&key) == self.declared.get(&key) {
-            self.settled.remove(&key);
-            self.later.insert(key);
+    /// Lets a table gain missing columns and indexes even though its declaration is unchanged. An earlier
+    /// start that skipped the pack may have recorded the declaration without applying it.
+    fn mark_additive_only(&mut self, key: String) {
+        if key.starts_with("table ") && self.applied.get(&key) == self.declared.get(&key) {
+            self.applied.remove(&key);
+            self.additive_only.insert(key);
         }
     }
 }
 
-/// When the pack that a declaration has was last deployed. An earlier release has not kept since when it had
-/// those files, but they were there then.
+/// Returns when the pack in `declaration` was last deployed. This is the fallback for data from releases that
+/// did not record `FILES_SINCE`.
 fn deployed_us(declaration: &str, history: &[Deployment]) -> Option<i64> {
     let ruleset = tollgate_rules::ruleset(ddl::parse(declaration).ok()?.packs.first()?);
-    let mut deployments = history.iter().filter(|line| line.kind == DeploymentKind::Deployment);
-    deployments.rfind(|line| line.ruleset == ruleset.0).map(|line| line.at_us)
+    let mut deployments = history.iter().filter(|entry| entry.kind == DeploymentKind::Deployment);
+    deployments.rfind(|entry| entry.ruleset == ruleset.0).map(|entry| entry.at_us)
 }
 
-/// Packs that files replace keep what a deployment would leave them: the guards of the rules that stay as
-/// they are, and what a rollback has left of their tables.
-fn keep_attachments(before: &Arc<Catalog>, after: &mut Catalog, now_us: i64) {
-    // Few packs have guards, and to compile takes long.
+/// Carries over to each replaced pack what a deployment would preserve: the guards of unchanged rules and the
+/// table definitions retained by a rollback.
+fn inherit_attachments(before: &Arc<Catalog>, after: &mut Catalog, now_us: i64) {
+    // Compile lazily, because compilation is slow and few packs have guards.
     let unguarded = Arc::new(after.clone());
     let policies =
         LazyCell::new(|| [before.clone(), unguarded].map(|it| CompiledCatalog::from(it).policies()));
@@ -211,7 +215,7 @@ fn keep_attachments(before: &Arc<Catalog>, after: &mut Catalog, now_us: i64) {
         let replaced = before.packs.iter().find(|known| known.name == pack.name && *known != pack);
         let Some(replaced) = replaced else { continue };
         if pack_schema::has_same_schema(pack, replaced) {
-            *pack = pack_schema::over_tables_of(pack, Some(replaced));
+            *pack = pack_schema::with_tables_of(pack, Some(replaced));
         }
         if !guards::of(replaced).is_empty() {
             *pack = guards::with(pack.clone(), &guards::inherited(&pack.name, policies.each_ref(), now_us));
@@ -219,8 +223,8 @@ fn keep_attachments(before: &Arc<Catalog>, after: &mut Catalog, now_us: i64) {
     }
 }
 
-/// A compiled table must not be taken for a new version of a user's own, which would be given its columns.
-/// One that has only got more columns is the same.
+/// Rejects a compiled-in table whose name belongs to an incompatible user table, which would otherwise be
+/// altered to match. Additional stored columns are compatible.
 fn check_compiled_tables(declared: &Catalog, data: &Catalog) -> Result<(), SchemaChangeError> {
     let differs = |table: &&TableDef| {
         let stored = data.find(&table.name).map(|id| data.table(id));
@@ -230,7 +234,8 @@ fn check_compiled_tables(declared: &Catalog, data: &Catalog) -> Result<(), Schem
     };
     declared.tables.iter().find(differs).map_or(Ok(()), |table| {
         Err(SchemaChangeError::Declaration(format!(
-            "the data was last served with `compiled_schemas = false`, and has another {} than is declared now: set that again",
+            "table {} differs from its declaration, and the database last ran with `compiled_schemas = \
+             false`; restore that setting",
             table.name
         )))
     })

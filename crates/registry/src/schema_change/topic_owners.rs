@@ -1,7 +1,9 @@
-//! Whose a topic is: a pack owns those that it has made, and all others are the administrator's, whose schema
-//! files at a start speak for him. Files change no topic of somebody else's, for its records would be
-//! acknowledged and never do what their producers mean. They may declare one as it is, which does not make it
-//! theirs. Never knows: records, or what rules say.
+//! Topic ownership.
+//!
+//! A pack owns the topics that it created. All other topics belong to the administrator, who can change them
+//! through schema files. Only the owner may change a topic; otherwise its records could be acknowledged
+//! without having the effect that producers expect. Declaring a topic unchanged is allowed and does not
+//! transfer ownership.
 
 use super::SchemaChangeError;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,24 +14,24 @@ use tollgate_rules::{
 };
 use tollgate_schema::catalog::{Catalog, PackDef, TableKind, TopicDef, TopicSource};
 
-/// The names of packs, by the names of their topics in upper case.
+/// A map from uppercase topic name to pack name.
 type PackNames = BTreeMap<String, String>;
 
-/// Some topics of each pack, with the name of that. Of several packs, the last one has a topic.
+/// Maps each topic to its pack, given one set of topics per pack. The last pack wins a conflict.
 fn by_topic<'a>(packs: &[PackDef], topics: impl Iterator<Item = &'a BTreeSet<String>>) -> PackNames {
     let packs = packs.iter().zip(topics);
     packs.flat_map(|(pack, topics)| topics.iter().map(|topic| (topic.clone(), pack.name.clone()))).collect()
 }
 
-/// For each catalogue, in the order of its packs. A pack that several of them have is read once.
+/// Returns the topics of each pack in each catalog. A pack shared by several catalogs is parsed only once.
 fn topics_of_packs<const N: usize>(catalogs: [&Catalog; N]) -> [Vec<PackTopics>; N] {
-    let mut known: Vec<(&PackDef, PackTopics)> = Vec::new();
+    let mut cache: Vec<(&PackDef, PackTopics)> = Vec::new();
     let mut topics_of = |pack| {
-        let place = known.iter().position(|(other, _)| *other == pack).unwrap_or_else(|| {
-            known.push((pack, PackTopics::new(pack)));
-            known.len() - 1
+        let index = cache.iter().position(|(other, _)| *other == pack).unwrap_or_else(|| {
+            cache.push((pack, PackTopics::new(pack)));
+            cache.len() - 1
         });
-        known[place].1.clone()
+        cache[index].1.clone()
     };
     catalogs.map(|catalog| catalog.packs.iter().map(&mut topics_of).collect())
 }
@@ -38,7 +40,7 @@ fn upper_name(topic: &TopicDef) -> String {
     topic.name.to_ascii_uppercase()
 }
 
-/// All that is said of a topic. The columns of its key are kept with its stream.
+/// Returns a topic's definition and its key columns, which are stored with its stream.
 fn definition<'a>(catalog: &'a Catalog, name: &str) -> Option<(&'a TopicDef, Vec<&'a str>)> {
     let topic = catalog.topic(name)?;
     let mut key_columns = Vec::new();
@@ -51,55 +53,57 @@ fn definition<'a>(catalog: &'a Catalog, name: &str) -> Option<(&'a TopicDef, Vec
     Some((topic, key_columns))
 }
 
-/// Takes from their packs the topics that DDL has dropped, also if it has made them again. That of a policy
-/// stays its pack's. `dropped`: their names, in upper case.
+/// Ends pack ownership of the `dropped` topics (uppercase names), even if the DDL recreated them. A topic
+/// that a policy consumes keeps its owner.
 pub(super) fn release(after: &mut Catalog, dropped: &[String]) {
     for pack in after.packs.iter_mut().filter(|_| !dropped.is_empty()) {
         let topics = PackTopics::new(pack);
-        let stays = |topic: &&String| !dropped.contains(topic) || topics.of_policies.contains(*topic);
-        topics.record(pack, topics.own().iter().filter(stays).cloned().collect());
+        let stays = |topic: &&String| !dropped.contains(topic) || topics.policy_topics.contains(*topic);
+        topics.record(pack, topics.owned().iter().filter(stays).cloned().collect());
     }
 }
 
-/// What the files of a deployment or a start do to the topics that are there.
-pub(super) struct Transfer<'a> {
+/// The effect of a deployment or of the startup files on topic ownership.
+pub(super) struct TopicTransfer<'a> {
     before: &'a Catalog,
-    /// What the files say.
+    /// The catalog that the files declare.
     declared: &'a Catalog,
     owners: PackNames,
     declarers: PackNames,
-    /// The topics that the files may not change, in upper case.
+    /// The uppercase names of the topics that the files may not change.
     foreign: BTreeSet<String>,
-    /// Those that the policies of new packs and versions name.
-    of_new_policies: BTreeSet<String>,
+    /// The topics consumed by the policies of new or changed packs.
+    new_policy_topics: BTreeSet<String>,
 }
 
-impl<'a> Transfer<'a> {
-    /// Takes the topics of former policies out of `after`, and records there whose the others are.
-    /// `is_free`: whether the files may have a topic that no pack declares.
+impl<'a> TopicTransfer<'a> {
+    /// Removes the topics of deleted policies from `after` and records the owners of the remaining topics.
+    /// `is_free` returns whether the files may claim a topic that no pack declares.
     pub(super) fn apply(
         before: &'a Catalog,
         declared: &'a Catalog,
         after: &mut Catalog,
         is_free: impl Fn(&TopicDef) -> bool,
-    ) -> Transfer<'a> {
-        pack_schema::drop_former_topics(before, after);
-        let [earlier, of_files, next] = topics_of_packs([before, declared, after]);
-        let mut owners = by_topic(&before.packs, earlier.iter().map(PackTopics::own));
-        // Packs of an earlier release may both claim a topic. It is the one's whose policy needs it.
-        owners.extend(by_topic(&before.packs, earlier.iter().map(|topics| &topics.of_policies)));
-        let declarers = by_topic(&declared.packs, of_files.iter().map(|it| &it.declared));
+    ) -> TopicTransfer<'a> {
+        pack_schema::drop_unused_topics(before, after);
+        let [earlier, from_files, next] = topics_of_packs([before, declared, after]);
+        let mut owners = by_topic(&before.packs, earlier.iter().map(PackTopics::owned));
+        // In data from older releases, two packs may claim a topic. The pack whose policy uses it wins.
+        owners.extend(by_topic(&before.packs, earlier.iter().map(|topics| &topics.policy_topics)));
+        let declarers = by_topic(&declared.packs, from_files.iter().map(|it| &it.declared));
         let next_versions = after.packs.iter().zip(&next);
         let next_versions =
             BTreeMap::from_iter(next_versions.map(|(pack, it)| (&pack.name, (!has_pack(before, pack), it))));
         let new_versions = next_versions.values().filter(|(is_new, _)| *is_new);
-        let of_new_policies = new_versions.flat_map(|(_, topics)| topics.of_policies.clone()).collect();
+        let new_policy_topics = new_versions.flat_map(|(_, topics)| topics.policy_topics.clone()).collect();
         let may_change = |topic: &&TopicDef| {
             let (name, is_free) = (upper_name(topic), is_free(topic));
             let owner = owners.get(&name);
-            let Some((is_new, kept)) = owner.and_then(|it| next_versions.get(it)) else { return is_free };
-            // A start may bring new files for two packs, of which one gives its topic to the other.
-            declarers.get(&name) == owner || (is_free || *is_new) && !kept.declared.contains(&name)
+            let Some((is_new, next_topics)) = owner.and_then(|it| next_versions.get(it)) else {
+                return is_free;
+            };
+            // At startup, two packs can change together and move a topic from one to the other.
+            declarers.get(&name) == owner || (is_free || *is_new) && !next_topics.declared.contains(&name)
         };
         let foreign: BTreeSet<_> =
             before.topics.iter().filter(|it| !may_change(it)).map(upper_name).collect();
@@ -110,40 +114,49 @@ impl<'a> Transfer<'a> {
             let own = own.collect();
             topics.record(pack, own);
         }
-        Transfer { before, declared, owners, declarers, foreign, of_new_policies }
+        TopicTransfer { before, declared, owners, declarers, foreign, new_policy_topics }
     }
 
-    /// Refuses to change a topic for anybody but its owner. Nor does a new policy get it, for that says how
-    /// its records are read, and takes it along when it goes.
+    /// Rejects changes to a topic by anyone but its owner. Attaching a new policy counts as a change, because
+    /// the policy defines the record format and removing it drops the topic.
     pub(super) fn check(&self, after: &CompiledCatalog) -> Result<(), SchemaChangeError> {
         let is_taken = |topic: &&TopicDef| {
             self.foreign.contains(&upper_name(topic))
-                && (self.of_new_policies.contains(&upper_name(topic))
+                && (self.new_policy_topics.contains(&upper_name(topic))
                     || definition(self.before, &topic.name) != definition(after, &topic.name))
         };
-        self.before.topics.iter().find(is_taken).map_or(Ok(()), |topic| Err(self.refusal(topic, after)))
+        self.before
+            .topics
+            .iter()
+            .find(is_taken)
+            .map_or(Ok(()), |topic| Err(self.ownership_error(topic, after)))
     }
 
-    fn refusal(&self, topic: &TopicDef, after: &CompiledCatalog) -> SchemaChangeError {
+    fn ownership_error(&self, topic: &TopicDef, after: &CompiledCatalog) -> SchemaChangeError {
         let (name, upper) = (&topic.name, upper_name(topic));
         let pack = pack_named(self.declared, self.declarers.get(&upper));
         let remedy = match pack_named(self.before, self.owners.get(&upper)) {
-            None => "DROP TOPIC it with its records".to_string(),
-            // One of its schema stays behind a deployment, and is then free for a schema file only.
-            Some(owner) if pack.is_none() || PackTopics::new(owner).of_policies.contains(&upper) => {
-                format!("deploy pack {0} without it, or DROP PACK {0}", owner.name)
+            None => "delete the topic and its records with DROP TOPIC".to_string(),
+            // Redeploying does not drop a topic declared in the pack's schema, and afterward only a schema
+            // file can claim that topic.
+            Some(owner) if pack.is_none() || PackTopics::new(owner).policy_topics.contains(&upper) => {
+                format!("deploy pack {0} without the topic, or run DROP PACK {0}", owner.name)
             }
             Some(owner) => {
-                format!("take it from pack {} by DROP TOPIC, which deletes its records", owner.name)
+                format!(
+                    "remove the topic from pack {} with DROP TOPIC, which deletes its records",
+                    owner.name
+                )
             }
         };
         let Some(pack) = pack else {
-            let message = format!("these files would change the topic {name}, which is not theirs");
-            return SchemaChangeError::Declaration(format!("{message}: name another, or {remedy}"));
+            let message = format!("the schema files cannot change topic {name} because they do not own it");
+            return SchemaChangeError::Declaration(format!("{message}; use a different name, or {remedy}"));
         };
-        let message =
-            format!("the topic {name} is there already, and is not this pack's: name another, or {remedy}");
-        conflicts::about_topic(pack, name, message, after).into()
+        let message = format!(
+            "topic {name} already exists and is not owned by this pack; use a different name, or {remedy}"
+        );
+        conflicts::topic_error(pack, name, message, after).into()
     }
 }
 

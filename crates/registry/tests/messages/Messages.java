@@ -1,4 +1,4 @@
-// Writes messages with jPOS and Prowide (`write`), and reads Tollgate's answers with them (`read`).
+// Generates messages with jPOS and Prowide (`write`), and parses Tollgate's responses with them (`read`).
 
 import com.google.gson.*;
 import com.prowidesoftware.swift.model.mx.*;
@@ -76,23 +76,24 @@ public class Messages {
         for (var name : PACKAGERS.keySet()) {
             var lines = Files.readAllLines(Path.of("jpos." + name + ".answer.hex")).iterator();
             for (var request : sent) {
-                var answer = new ISOMsg();
-                answer.setPackager(PACKAGERS.get(name));
+                var response = new ISOMsg();
+                response.setPackager(PACKAGERS.get(name));
                 var bytes = HEX.parseHex(lines.next());
-                same(answer.unpack(bytes), bytes.length);
-                same(Integer.parseInt(answer.getMTI()), Integer.parseInt(request.getMTI()) + 10);
-                same(answer.getString(39), request.getMTI().equals("0100") ? "43" : "00");
+                equal(response.unpack(bytes), bytes.length);
+                equal(Integer.parseInt(response.getMTI()), Integer.parseInt(request.getMTI()) + 10);
+                equal(response.getString(39), request.getMTI().equals("0100") ? "43" : "00");
                 for (int number : new int[] {2, 3, 4, 7, 11, 32, 37, 41, 49, 90}) {
-                    same(answer.getString(number), request.getString(number));
+                    equal(response.getString(number), request.getString(number));
                 }
-                System.out.println(name + " " + answer.getMTI() + " " + answer.getString(39));
+                System.out.println(name + " " + response.getMTI() + " " + response.getString(39));
             }
         }
         for (var name : List.of("pain.001.001.03", "pain.001.001.09", "pacs.008.001.08")) {
             var ours = Files.readString(Path.of(name + ".answer.xml"));
             var report = AbstractMX.parse(ours);
-            // Its model drops what the schema does not have, and writes the rest in the schema's order.
-            same(elements(report.message()), elements(ours));
+            // Prowide drops unknown elements and writes the rest in schema order, so a round trip validates
+            // both.
+            equal(elements(report.message()), elements(ours));
             System.out.println(report.getMxId().id() + " " + elements(report.message()));
         }
     }
@@ -102,7 +103,7 @@ public class Messages {
             .map(tag -> tag.group(1) + (tag.group(1).equals("CreDtTm") ? "" : " " + tag.group(2).strip())).toList();
     }
 
-    static void same(Object got, Object expected) {
-        if (!Objects.equals(got, expected)) throw new AssertionError(got + " is not " + expected);
+    static void equal(Object got, Object expected) {
+        if (!Objects.equals(got, expected)) throw new AssertionError("expected " + expected + ", got " + got);
     }
 }

@@ -1,4 +1,4 @@
-"""Writes messages with pyiso8583 and sepaxml (`write`), and reads Tollgate's answers to them (`read`)."""
+"""Writes messages with pyiso8583 and sepaxml (`write`), and checks Tollgate's responses (`read`)."""
 
 import datetime
 import json
@@ -30,13 +30,13 @@ def write():
 
 def read():
     for name, spec in SPECS.items():
-        answers = Path(f"pyiso8583.{name}.answer.hex").read_text().split()
-        for line, (mti, sent), code in zip(answers, FIELDS.items(), ["43", "00", "00"], strict=True):
-            answer, _ = iso8583.decode(bytes.fromhex(line), spec)
-            assert (int(answer["t"]), answer["39"]) == (int(mti) + 10, code), answer
-            assert all(answer.get(n) == sent.get(n) for n in "2 3 4 7 11 32 37 41 49 90".split()), answer
-            assert not {"14", "35", "52"} & answer.keys(), answer
-            print(name, answer["t"], code)
+        responses = Path(f"pyiso8583.{name}.answer.hex").read_text().split()
+        for line, (mti, sent), code in zip(responses, FIELDS.items(), ["43", "00", "00"], strict=True):
+            response, _ = iso8583.decode(bytes.fromhex(line), spec)
+            assert (int(response["t"]), response["39"]) == (int(mti) + 10, code), response
+            assert all(response.get(n) == sent.get(n) for n in "2 3 4 7 11 32 37 41 49 90".split()), response
+            assert not {"14", "35", "52"} & response.keys(), response
+            print(name, response["t"], code)
 
 
 {"write": write, "read": read}[sys.argv[1]]()

@@ -2,7 +2,7 @@
 
 use super::{
     edge_cases::{explained, running},
-    operations::Nobody,
+    operations::NoProgress,
     *,
 };
 use tollgate_rules::analysis::{HistorySnapshot, backtest::Backtest};
@@ -50,7 +50,7 @@ fn distinct_counts_a_long_history_within_the_budget() {
         let condition = format!("owner.things.map(t, {element}).distinct().size() == 10000");
         let mut database = running(&pack_of(&[&condition]));
         load(&mut database, 20_000);
-        assert_eq!(explained(&mut database, 1).0.judgement.action, "STOP", "{element}");
+        assert_eq!(explained(&mut database, 1).0.evaluation.action, "STOP", "{element}");
     }
 }
 
@@ -61,14 +61,14 @@ fn an_entity_too_large_to_scan_gets_running_totals() {
     let mut database = running(&pack_of(&[&format!("owner.things.filter(t, {heavy}).size() == 20000")]));
     load(&mut database, 20_000);
     assert!(database.call("things", (1, Value::Null, 1, 1, "kind")).is_err());
-    assert_eq!(explained(&mut database, 1).0.judgement.action, "STOP");
+    assert_eq!(explained(&mut database, 1).0.evaluation.action, "STOP");
 }
 
 #[test]
 fn expensive_shadow_rules_do_not_fail_the_decision() {
     let mut database = running(&shadow::with(&pack_of(&["size > 5"]), &amplifying(SLOW_PATTERN).files));
     let (decision, explanation) = explained(&mut database, 9);
-    assert_eq!(decision.judgement.action, "STOP");
+    assert_eq!(decision.evaluation.action, "STOP");
     assert_eq!(explanation["shadow"]["action"], "OVER_BUDGET");
 }
 
@@ -76,7 +76,7 @@ fn expensive_shadow_rules_do_not_fail_the_decision() {
 fn explaining_a_short_circuited_operand_is_bounded() {
     let mut database = running(&amplifying(&format!("size * size > size || {SLOW_PATTERN}")));
     let (decision, explanation) = explained(&mut database, 9);
-    assert_eq!(decision.judgement.action, "STOP");
+    assert_eq!(decision.evaluation.action, "STOP");
     assert!(explanation["unexplained"].as_str().unwrap().contains("exceeded its budget"));
 }
 
@@ -84,15 +84,15 @@ fn explaining_a_short_circuited_operand_is_bounded() {
 fn a_backtest_of_expensive_rules_fails() {
     let mut database = running(&pack_of(&["size > 5"]));
     explained(&mut database, 1);
-    let views = database.freeze();
+    let snapshots = database.read_snapshots();
     let (change, _) = SchemaChange::by_pack(database.registry(), &amplifying(SLOW_PATTERN), 0).unwrap();
     let backtest = Backtest {
         pack: "things",
-        in_force: database.registry().policies(),
+        active: database.registry().policies(),
         candidate: Some(change.after()),
         reinstates: false,
         period: i64::MIN..i64::MAX,
     };
-    let error = backtest.run(&HistorySnapshot::new(&views), &mut Nobody).unwrap_err().to_string();
+    let error = backtest.run(&HistorySnapshot::new(&snapshots), &mut NoProgress).unwrap_err().to_string();
     assert!(error.contains("exceeded its budget"), "{error}");
 }

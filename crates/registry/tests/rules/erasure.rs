@@ -1,6 +1,6 @@
-//! An erasure takes all that is about one entity, and nothing of others.
+//! Tests that erasure deletes all data of one entity and leaves other entities untouched.
 
-use super::operations::{Nobody, World, wallet_with};
+use super::operations::{Harness, NoProgress, wallet_with};
 use std::collections::BTreeSet;
 use tollgate_rules::{
     analysis::{HistorySnapshot, erasure},
@@ -8,24 +8,25 @@ use tollgate_rules::{
 };
 use tollgate_schema::{catalog::PackDef, value::Value};
 
-impl World {
-    /// The tables in which something was found.
-    fn erase(&mut self, pack: &PackDef, whom: (&str, &str)) -> Vec<String> {
-        let (views, policies) = (self.0.freeze(), self.0.registry().policies());
+impl Harness {
+    /// Erases the `(entity, key)` in `subject`, and returns the tables that had matching rows.
+    fn erase(&mut self, pack: &PackDef, subject: (&str, &str)) -> Vec<String> {
+        let (snapshots, policies) = (self.0.read_snapshots(), self.0.registry().policies());
         let found =
-            erasure::search(&HistorySnapshot::new(&views), policies, pack, whom, &mut Nobody).unwrap();
-        self.0.call_own(&erasure::Erase { fingerprint: found.fingerprint, traces: found.rows }).unwrap();
+            erasure::search(&HistorySnapshot::new(&snapshots), policies, pack, subject, &mut NoProgress)
+                .unwrap();
+        self.0.call_system(&erasure::Erase { fingerprint: found.fingerprint, matches: found.rows }).unwrap();
         found.in_tables.into_keys().collect()
     }
 }
 
 #[test]
-fn an_erasure_leaves_the_key_in_no_table_and_others_as_they_were() {
+fn erasure_removes_only_the_given_entity() {
     erase_after(|_| ());
 }
 
 #[test]
-fn an_erasure_finds_what_was_kept_under_other_names() {
+fn erasure_finds_data_of_renamed_policies_and_ledgers() {
     erase_after(|pack| {
         for (_, text) in &mut pack.files {
             *text = text.replace("heat", "warmth").replace("policy = \"spends\"", "policy = \"pays\"");
@@ -33,42 +34,42 @@ fn an_erasure_finds_what_was_kept_under_other_names() {
     });
 }
 
-/// Erases a wallet after the pack was changed so.
+/// Applies `change` to the pack, erases a wallet, and checks that the tables return to their earlier state.
 fn erase_after(change: impl FnOnce(&mut PackDef)) {
-    const OF_DEPLOYMENTS: [&str; 2] = ["TOLLGATE_DEPLOYMENTS", "TOLLGATE_RULESETS"];
+    const DEPLOYMENT_TABLES: [&str; 2] = ["TOLLGATE_DEPLOYMENTS", "TOLLGATE_RULESETS"];
     let end = "  reasons         VARCHAR(1024)      NOT NULL\n);";
     let view =
         "CREATE VIEW alerted (who, n) AS SELECT wallet_id, COUNT(*) FROM wallet_alerts GROUP BY wallet_id;";
     let mut pack = wallet_with(&[(end, &format!("{end} {view}"))]);
-    let mut world = World::new(&pack);
-    world.live(1, 0..100, true);
-    let tables = |world: &World| -> Vec<_> {
-        world
+    let mut harness = Harness::new(&pack);
+    harness.simulate(1, 0..100, true);
+    let tables = |harness: &Harness| -> Vec<_> {
+        harness
             .0
             .catalog()
             .tables
             .iter()
-            .filter(|table| !table.is_stream() && !OF_DEPLOYMENTS.contains(&&*table.name))
-            .map(|table| world.0.table(&table.name))
+            .filter(|table| !table.is_stream() && !DEPLOYMENT_TABLES.contains(&&*table.name))
+            .map(|table| harness.0.table(&table.name))
             .collect()
     };
-    let before = tables(&world);
-    world.0.call("WALLETS.upsert", ("janet", 2)).unwrap();
+    let before = tables(&harness);
+    harness.0.call("WALLETS.upsert", ("janet", 2)).unwrap();
     for (id, cents) in [("a", 90_000), ("b", 90_000), ("c", 90_000), ("d", 1)] {
-        world.spend("janet", id, cents, "d");
-        world.label("challenge", id.to_string(), "failed");
+        harness.spend("janet", id, cents, "d");
+        harness.label("challenge", id.to_string(), "failed");
     }
-    world.suppress("janet", &[]).unwrap();
-    world.0.call("WALLET_ALERTS.insert", ("janet", "a", "rule", "reason")).unwrap();
+    harness.suppress("janet", &[]).unwrap();
+    harness.0.call("WALLET_ALERTS.insert", ("janet", "a", "rule", "reason")).unwrap();
     change(&mut pack);
-    world.deploy(&pack);
-    let tables_erased = world.erase(&pack, ("wallet", "janet"));
+    harness.deploy(&pack);
+    let tables_erased = harness.erase(&pack, ("wallet", "janet"));
     assert_eq!(tables_erased.len(), 8, "{tables_erased:?}");
-    assert!(tables(&world) == before);
+    assert!(tables(&harness) == before);
 }
 
 #[test]
-fn an_account_that_one_policy_knows_as_the_payee_takes_no_payment_of_its_payer_along() {
+fn erasing_a_payee_keeps_the_payer_rows() {
     let (mut schema, mut files) = (String::new(), Vec::new());
     for (table, key) in [("notes", "payer"), ("receipts", "payee"), ("transfers", "payer")] {
         schema += &format!(
@@ -83,16 +84,16 @@ fn an_account_that_one_policy_knows_as_the_payee_takes_no_payment_of_its_payer_a
     }
     files.insert(1, ("schema.sql".to_string(), schema));
     let pack = PackDef { name: "bank".to_string(), files };
-    let mut world = World::new(&pack);
+    let mut harness = Harness::new(&pack);
     for procedure in ["NOTES.insert", "receipts", "transfers"] {
-        world.0.call(procedure, (1, 7, Value::Timestamp(world.0.now_us))).unwrap();
+        harness.0.call(procedure, (1, 7, Value::Timestamp(harness.0.now_us))).unwrap();
     }
-    assert_eq!(world.erase(&pack, ("account", "7")), ["RECEIPTS", "TOLLGATE_DECISIONS"]);
-    assert_eq!(world.erase(&pack, ("account", "1")), ["NOTES", "TOLLGATE_DECISIONS", "TRANSFERS"]);
+    assert_eq!(harness.erase(&pack, ("account", "7")), ["RECEIPTS", "TOLLGATE_DECISIONS"]);
+    assert_eq!(harness.erase(&pack, ("account", "1")), ["NOTES", "TOLLGATE_DECISIONS", "TRANSFERS"]);
 }
 
 #[test]
-fn what_others_got_goes_only_if_its_reason_surely_names_the_key() {
+fn entries_of_others_are_erased_only_if_their_reason_clearly_names_the_key() {
     let pack = wallet_with(&[
         ("watched = { of = \"wallet\"", "watched = { of = 'device'"),
         ("wallet.watched", "false"),
@@ -103,14 +104,14 @@ fn what_others_got_goes_only_if_its_reason_surely_names_the_key() {
             "tag = ['watched']\nlist = { crowded_devices = '1d' }\nreason = '{wallet_id} paid 10000'",
         ),
     ]);
-    let mut world = World::new(&pack);
+    let mut harness = Harness::new(&pack);
     for (wallet, device) in [("10000", "10.0.0.1"), ("jane", "10.0.0.2"), ("other", "10.0.0.3")] {
-        world.spend(wallet, wallet, 1000, device);
+        harness.spend(wallet, wallet, 1000, device);
     }
-    for whom in [("wallet", "10000"), ("wallet", "jane"), ("device", "10.0.0.3")] {
-        world.erase(&pack, whom);
+    for subject in [("wallet", "10000"), ("wallet", "jane"), ("device", "10.0.0.3")] {
+        harness.erase(&pack, subject);
     }
-    assert_eq!(world.0.table("TOLLGATE_LEDGERS").column::<String>("holder"), ["10.0.0.1"]);
-    let entries = BTreeSet::from_iter(world.0.table("TOLLGATE_LISTS").column::<String>("entry"));
-    assert_eq!(Vec::from_iter(entries), [model::MADE, "10.0.0.1/32"]);
+    assert_eq!(harness.0.table("TOLLGATE_LEDGERS").column::<String>("holder"), ["10.0.0.1"]);
+    let entries = BTreeSet::from_iter(harness.0.table("TOLLGATE_LISTS").column::<String>("entry"));
+    assert_eq!(Vec::from_iter(entries), [model::LIST_MARKER, "10.0.0.1/32"]);
 }

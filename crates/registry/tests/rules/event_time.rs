@@ -1,4 +1,4 @@
-//! Bounds on event timestamps, and the shipped limits under backdating.
+//! Tests of the bounds on event timestamps, and that backdating cannot evade the limits in bundled packs.
 
 use super::{
     edge_cases::{edited, running},
@@ -73,7 +73,7 @@ fn contradictory_settings_are_rejected() {
 #[test]
 fn callers_cannot_move_the_windows_of_shipped_limits() {
     for name in ["bank", "bonus", "catalogue", "payments", "wallet"] {
-        for policy in database(name).registry().policies().iter().filter(|policy| policy.keeps_decisions()) {
+        for policy in database(name).registry().policies().iter().filter(|policy| policy.stores_decisions()) {
             let has_windows = policy.logic.program.windows().next().is_some();
             assert!(!has_windows || !policy.event.uses_caller_time(), "{}", policy.id.full_name);
         }
@@ -94,7 +94,7 @@ fn check_warns_when_callers_control_windows_by_default() {
 fn a_late_event_alerts_for_the_decision_it_would_have_changed() {
     let case = r#"
 [[case]]
-name = "a late event tells of the one decision that it would have changed"
+name = "a late event raises an alert for the decision that it would have changed"
 [[case.event]]
 at = "2026-03-02 10:01:00"
 body = { wallet_id = "w", spend_id = "s1", cents = 1, at = "2026-03-02 10:00:10" }

@@ -1,4 +1,5 @@
-//! A decision, its label and its review stay as long as the event's row, by the TTL that its table has now.
+//! Tests that a decision, its label and its review expire with the event's row, according to the table's
+//! current TTL.
 
 use super::*;
 use tollgate_registry::schema_change::SchemaChange;
@@ -8,7 +9,7 @@ use tollgate_storage::typed::Access;
 const HOUR_US: i64 = 3_600_000_000;
 const DAY_US: i64 = 24 * HOUR_US;
 
-/// One event in a table with a TTL of 30 days. It was so old when it came, and got a label.
+/// Returns a database with a 30-day TTL and one labeled event that was `age_us` old on arrival.
 fn with_event(action: &str, age_us: i64) -> Database {
     let mut pack = pack_of(&["size > 5"]);
     pack.files[0].1 = pack.files[0].1.replace(
@@ -21,13 +22,13 @@ fn with_event(action: &str, age_us: i64) -> Database {
     );
     pack.files[1].1 = pack.files[1].1.replace("STOP", action) + "[review]\na_day = 1";
     let registry = Registry::new().pack(&pack).unwrap_or_else(|error| panic!("{error}"));
-    let mut database = Database::new(registry.over(registry.catalog().clone()));
+    let mut database = Database::new(registry.bind(registry.catalog().clone()));
     let at = Value::Timestamp(database.now_us - age_us);
     let due = Value::Timestamp(database.now_us + 50 * DAY_US);
-    database.call("things", (1, at, 6, 1, "first", due)).expect("a decision");
+    database.call("things", (1, at, 6, 1, "first", due)).unwrap();
     let policy = PolicyName { pack: "things".to_string(), policy: "things".to_string() };
     let labels = vec![EventLabel { id: "first".to_string(), label: Some("fraud".to_string()) }];
-    assert!(database.call_own(&Label { policy, column: None, labels }).expect("a label").unknown.is_empty());
+    assert!(database.call_system(&Label { policy, column: None, labels }).unwrap().unknown.is_empty());
     database
 }
 
@@ -36,32 +37,31 @@ fn alter(database: &mut Database, ddl: &str) {
     database.change(change.unwrap_or_else(|error| panic!("{error}")).0);
 }
 
-/// Whether each row of those tables has expired after so much time.
+/// Returns whether each decision, label and review row will have expired `time_us` from now.
 fn expired_after(database: &mut Database, time_us: i64) -> Vec<bool> {
-    let (registry, cutoff_us) = (database.registry().over(database.catalog()), database.now_us + time_us);
+    let (registry, cutoff_us) = (database.registry().bind(database.catalog()), database.now_us + time_us);
     let tx = database.partition_of(1);
     let store = tx.store();
-    let of_table = |name: &str| {
-        let table = store.catalog().find(name).expect("it is the server's own");
-        let lifetimes = DecisionRetention::of(table, store, registry.policies(), registry.catalog())
-            .expect("it is about decisions");
-        store.scan(table).map(move |row| lifetimes.has_expired(row.row(), cutoff_us))
+    let expired_in = |name: &str| {
+        let table = store.catalog().find(name).unwrap();
+        let retention = DecisionRetention::of(table, store, registry.policies(), registry.catalog()).unwrap();
+        store.scan(table).map(move |row| retention.has_expired(row.row(), cutoff_us))
     };
-    ["TOLLGATE_DECISIONS", "TOLLGATE_LABELS", "TOLLGATE_REVIEWS"].into_iter().flat_map(of_table).collect()
+    ["TOLLGATE_DECISIONS", "TOLLGATE_LABELS", "TOLLGATE_REVIEWS"].into_iter().flat_map(expired_in).collect()
 }
 
 #[test]
-fn they_follow_each_change_of_the_ttl() {
+fn retention_follows_ttl_changes() {
     for (ddl, days) in [
         ("ALTER TABLE things ADD COLUMN other INTEGER", Some(30)),
         ("ALTER TABLE things ALTER USING TTL 400 DAYS ON COLUMN at", Some(400)),
         ("ALTER TABLE things ALTER USING TTL 2 DAYS ON COLUMN at", Some(2)),
         ("ALTER TABLE things DROP TTL", None),
         ("ALTER TABLE things ALTER USING TTL 2 DAYS ON COLUMN due", Some(52)),
-        // The row has no such time, and so it stays.
+        // The TTL column is NULL, so the row never expires.
         ("ALTER TABLE things ALTER USING TTL 2 DAYS ON COLUMN closed", None),
         ("ALTER TABLE things ALTER USING TTL 2 DAYS ON COLUMN settled", None),
-        // Without a policy they go by the TTL of their time.
+        // Once the policy is dropped, the TTL at decision time applies.
         ("ALTER TABLE things DROP TTL; DROP PACK things", Some(30)),
     ] {
         let mut database = with_event("REVIEW", 0);
@@ -73,7 +73,7 @@ fn they_follow_each_change_of_the_ttl() {
 }
 
 #[test]
-fn they_follow_their_table_to_a_policy_and_a_pack_of_other_names() {
+fn retention_follows_the_table_across_renames() {
     for (ttl, days) in [("400 DAYS", 400), ("2 DAYS", 2)] {
         let mut database = with_event("REVIEW", 0);
         let mut pack = database.catalog().packs[0].clone();
@@ -83,14 +83,14 @@ fn they_follow_their_table_to_a_policy_and_a_pack_of_other_names() {
         }
         alter(&mut database, "DROP PACK things");
         let change = SchemaChange::by_pack(database.registry(), &pack, database.now_us);
-        database.change(change.expect("a sound pack").0);
+        database.change(change.unwrap().0);
         assert_eq!(expired_after(&mut database, days * DAY_US - HOUR_US), [false; 3], "{ttl}");
         assert_eq!(expired_after(&mut database, days * DAY_US + HOUR_US), [true; 3], "{ttl}");
     }
 }
 
 #[test]
-fn an_event_that_is_older_than_the_ttl_is_known_to_whoever_tries_again() {
+fn decision_for_an_expired_event_is_retained_briefly_for_retries() {
     let mut database = with_event("STOP", 100 * DAY_US);
     assert_eq!(expired_after(&mut database, HOUR_US / 2), [false; 2]);
     assert_eq!(expired_after(&mut database, 2 * HOUR_US), [true; 2]);

@@ -1,4 +1,5 @@
-//! The packs that come with the server, as their users have them.
+//! In-process tests of rule packs: the bundled packs, diagnostics, the pack test runner and deployment
+//! checks.
 
 mod budget;
 mod edge_cases;
@@ -36,15 +37,16 @@ use tollgate_schema::{
     value::{Decimal, Value},
 };
 
-/// The files of a pack below `procedures/packs`.
+/// Reads a pack from `procedures/packs`.
 fn pack(name: &str) -> PackDef {
-    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../procedures/packs").join(name);
-    let entries = std::fs::read_dir(folder).expect("the pack is there").map(Result::unwrap);
-    // `rules deploy` leaves a hidden file in the folder.
+    let directory =
+        std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../procedures/packs").join(name);
+    let entries = std::fs::read_dir(directory).unwrap().map(Result::unwrap);
+    // `rules deploy` leaves a hidden file in the directory.
     let files = entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.')).map(|entry| {
         let path = entry.path();
-        let name = path.file_name().expect("a name").to_string_lossy().into_owned();
-        (name, std::fs::read_to_string(path).expect("a text"))
+        let name = path.file_name().unwrap().to_string_lossy().into_owned();
+        (name, std::fs::read_to_string(path).unwrap())
     });
     let mut files: Vec<_> = files.collect();
     files.sort();
@@ -56,11 +58,11 @@ fn database(name: &str) -> Database {
 }
 
 #[test]
-fn the_test_cases_of_the_packs_pass() {
+fn bundled_pack_test_cases_pass() {
     for name in ["wallet", "payments", "bonus", "cards", "cards_tuned", "catalogue"] {
         let outcomes = {
             let (pack, registry) = (pack(name), Registry::new());
-            let (registry, found) = check_pack(&registry, &pack).expect("the pack is sound");
+            let (registry, found) = check_pack(&registry, &pack).unwrap();
             assert_eq!(found, []);
             pack_tests::run(&registry, &pack).unwrap_or_else(|error| panic!("{error}"))
         };
@@ -72,45 +74,46 @@ fn the_test_cases_of_the_packs_pass() {
 }
 
 #[test]
-fn an_answer_belongs_to_the_version_that_gave_it() {
+fn response_fields_identify_the_policy_version() {
     let policy = |more: &str| {
-        let pack = changed("assess.toml", "reasons = \"decision.reasons\"\n", more);
+        let pack = payments_with("assess.toml", "reasons = \"decision.reasons\"\n", more);
         let registry = Registry::new().pack(&pack).unwrap_or_else(|error| panic!("{error}"));
-        registry.get(registry.find("AssessPayment").expect("a policy")).policy.clone().expect("its own")
+        registry.get(registry.find("AssessPayment").unwrap()).policy.clone().unwrap()
     };
     let names = |policy: &Policy| {
-        let told = policy.outputs.answer.iter().filter(|(_, told)| *told != model::OutputField::ReplyMillis);
-        told.map(|(name, _)| name.clone()).collect::<Vec<_>>()
+        let outputs =
+            policy.outputs.response.iter().filter(|(_, field)| *field != model::OutputField::ReplyMillis);
+        outputs.map(|(name, _)| name.clone()).collect::<Vec<_>>()
     };
     let versions =
         [policy("reasons = \"decision.reasons\"\n"), policy(""), policy("why = \"decision.reasons\"\n")];
     for (a, first) in versions.iter().enumerate() {
         for (b, second) in versions.iter().enumerate() {
-            assert_eq!(first.outputs.answers_with(names(second).iter().map(String::as_str)), a == b);
+            assert_eq!(first.outputs.has_response_columns(names(second).iter().map(String::as_str)), a == b);
         }
     }
 }
 
 #[test]
-fn a_repetition_gets_the_answer_of_the_first_time() {
+fn retry_returns_the_original_response() {
     let mut database = database("payments");
     let tap = |amount: i64| {
         vec![Value::from("tx1001"), Value::from("account123"), Value::from(amount), Value::Null]
     };
-    database.call("RISK_TAGS.insert", ("account123", 2i8)).expect("a tag");
-    let first = database.call("DecideTransaction", tap(12_000)).expect("a decision");
+    database.call("RISK_TAGS.insert", ("account123", 2i8)).unwrap();
+    let first = database.call("DecideTransaction", tap(12_000)).unwrap();
     assert_eq!(first.get::<String>("action"), "BLOCK");
     assert_eq!(first.get::<String>("severity"), "high");
     database.now_us += 5_000_000;
-    assert_eq!(database.call("DecideTransaction", tap(12_000)).expect("the same"), first);
+    assert_eq!(database.call("DecideTransaction", tap(12_000)).unwrap(), first);
     assert_eq!(database.table("transactions").rows.len(), 1);
     assert_eq!(database.table("decisions").rows.len(), 1);
-    let other = database.call("DecideTransaction", tap(1)).expect_err("it is another payment").to_string();
-    assert!(other.contains("another amount"), "{other}");
+    let other = database.call("DecideTransaction", tap(1)).unwrap_err().to_string();
+    assert!(other.contains("a different amount"), "{other}");
 }
 
 #[test]
-fn a_decision_has_nothing_of_the_one_before() {
+fn reused_buffers_do_not_leak_between_decisions() {
     let assessment = |user: &str, amount: i64, device: Option<&str>, is_rooted: i8| {
         let texts = [user, "m1", "card"].map(Value::from);
         let device = device.map_or(Value::Null, Value::from);
@@ -129,39 +132,39 @@ fn a_decision_has_nothing_of_the_one_before() {
     ];
     let decide = |has_new_buffers: bool| {
         let mut database = database("payments");
-        let answers = calls.each_ref().map(|(procedure, values)| {
+        let results = calls.each_ref().map(|(procedure, values)| {
             if has_new_buffers {
                 buffers::Buffers::with(std::mem::take);
             }
             database.call(procedure, values.clone()).map_err(|error| error.to_string())
         });
-        (answers, database.table("TOLLGATE_DECISIONS").rows)
+        (results, database.table("TOLLGATE_DECISIONS").rows)
     };
-    let (answers, kept) = decide(false);
-    assert_eq!(answers.each_ref().map(Result::is_ok), [true, true, true, false, true]);
-    assert_eq!((answers, kept), decide(true));
+    let (results, stored) = decide(false);
+    assert_eq!(results.each_ref().map(Result::is_ok), [true, true, true, false, true]);
+    assert_eq!((results, stored), decide(true));
 }
 
-/// The payments pack with one text of a file in the place of another.
-fn changed(file: &str, from: &str, to: &str) -> PackDef {
+/// Returns the `payments` pack with `from` replaced by `to` in `file`.
+fn payments_with(file: &str, from: &str, to: &str) -> PackDef {
     let mut pack = pack("payments");
-    let (_, text) = pack.files.iter_mut().find(|(name, _)| name == file).expect("the file is there");
+    let (_, text) = pack.files.iter_mut().find(|(name, _)| name == file).unwrap();
     assert!(text.contains(from), "{from} is not in {file}");
     *text = text.replace(from, to);
     pack
 }
 
 #[test]
-fn a_kept_decision_outlives_the_order_of_its_columns() {
-    let registry = Registry::new().pack(&pack("payments")).expect("a sound pack");
+fn stored_decision_survives_column_reordering() {
+    let registry = Registry::new().pack(&pack("payments")).unwrap();
     let event = |pack: &PackDef| {
-        let policies = compile(registry.catalog(), pack).expect("a sound pack").policies;
-        policies.into_iter().find(|policy| policy.id.name == "transactions").expect("the policy").event
+        let policies = compile(registry.catalog(), pack).unwrap().policies;
+        policies.into_iter().find(|policy| policy.id.name == "transactions").unwrap().event
     };
     let before = event(&pack("payments"));
     assert_eq!(before.names, ["transaction_id", "account_id", "amount", "at"]);
     let inputs = "{ transaction_id = \"transaction_id\", account_id";
-    let now = event(&changed(
+    let now = event(&payments_with(
         "transactions.toml",
         inputs,
         "{ severity = \"severity\", transaction_id = \"transaction_id\", account_id",
@@ -177,9 +180,9 @@ fn a_kept_decision_outlives_the_order_of_its_columns() {
         ruleset: model::Ruleset(-7),
         decided_us: 2,
         at_us: 1,
-        seen: vec![1, 2, 3].into(),
-        circumstances: stored_decision::DecisionExtras::default(),
-        judgement: model::Evaluation {
+        observations: vec![1, 2, 3].into(),
+        extras: stored_decision::DecisionExtras::default(),
+        evaluation: model::Evaluation {
             outcome: tollgate_procedures::transaction::Outcome::Block,
             action: "REJECT".into(),
             score: None,
@@ -194,12 +197,12 @@ fn a_kept_decision_outlives_the_order_of_its_columns() {
     };
     assert_eq!(decision.event_for(&before), event);
     assert_eq!(decision.event_for(&now), [vec![Value::Null], event].concat());
-    // The quick ways say the same, also of values that are not of their columns' types any more.
+    // The fast paths must agree with `event_for`, even for values that no longer fit their column type.
     let mut retyped = decision.clone();
     (retyped.event[0], retyped.event[2]) = (Value::from("x".repeat(5_000).as_str()), Value::from(5_i32));
     for (table, decision) in [(&before, &decision), (&now, &decision), (&before, &retyped)] {
         let mut fitted = decision.clone();
-        fitted.fit(table);
+        fitted.adapt_to(table);
         assert_eq!(fitted.event, decision.event_for(table));
     }
     let mut bytes = Vec::new();
@@ -208,39 +211,39 @@ fn a_kept_decision_outlives_the_order_of_its_columns() {
     let values: Vec<_> =
         (0..now.names.len()).map(|position| head.value_at(&now, position).unwrap()).collect();
     assert_eq!(values, decision.event_for(&now));
-    assert!(!decision.had(&now, 0) && decision.had(&now, 1));
+    assert!(!decision.has_column(&now, 0) && decision.has_column(&now, 1));
 }
 
 #[test]
-fn a_topic_goes_with_the_rules_that_it_is_for() {
-    let registry = Registry::new().pack(&pack("payments")).expect("a sound pack");
+fn policy_topic_follows_deployment_and_drop() {
+    let registry = Registry::new().pack(&pack("payments")).unwrap();
     let topics = |change: Result<(SchemaChange, Vec<_>), SchemaChangeError>| {
-        let catalog = change.expect("a sound change").0.after().clone();
+        let catalog = change.unwrap().0.after().clone();
         catalog.topics.iter().map(|topic| topic.name.clone()).collect::<Vec<_>>()
     };
     assert_eq!(topics(SchemaChange::by_ddl(&registry, "DROP PACK payments", 0)), ["DECISIONS"]);
-    let other = changed("transactions.toml", "\"transaction_topic\"", "\"payments_topic\"");
+    let other = payments_with("transactions.toml", "\"transaction_topic\"", "\"payments_topic\"");
     assert_eq!(topics(SchemaChange::by_pack(&registry, &other, 0)), ["DECISIONS", "payments_topic"]);
     let same = topics(SchemaChange::by_pack(&registry, &pack("payments"), 0));
     assert_eq!(same, ["DECISIONS", "transaction_topic"]);
 }
 
 #[test]
-fn events_that_were_read_without_tokens_do_not_reach_rules_that_have_them() {
+fn enabling_tokenization_retires_the_old_procedure() {
     let version = |tokens: &str| {
         let mut pack = edge_cases::edited("time = 'at'", &format!("time = 'at', tokens = [{tokens}]"), "");
         pack.files[0].1 = pack.files[0].1.replace("kind VARCHAR(8)", "kind VARCHAR(36)");
         pack
     };
-    let before = Registry::new().pack(&version("")).expect("a sound pack");
+    let before = Registry::new().pack(&version("")).unwrap();
     let is_replaced = |pack: PackDef| {
-        let (after, _) = check_pack(&before, &pack).expect("a sound pack");
-        after.get(before.find("things").expect("its procedure")).is_former()
+        let (after, _) = check_pack(&before, &pack).unwrap();
+        after.get(before.find("things").unwrap()).is_retired()
     };
     assert_eq!([version(" "), version("'kind'")].map(is_replaced), [false, true]);
 }
 
-/// A pack of one policy with a rule for each condition.
+/// Returns the test pack `things`, which has one policy with a rule for each condition.
 fn pack_of(conditions: &[&str]) -> PackDef {
     let schema = "CREATE TABLE things (owner_id BIGINT NOT NULL, at TIMESTAMP NOT NULL, size BIGINT,
             price DECIMAL, kind VARCHAR(8), action VARCHAR(8) NOT NULL) USING TTL 30 DAYS ON COLUMN at;
@@ -263,22 +266,25 @@ fn pack_of(conditions: &[&str]) -> PackDef {
 fn warnings_of(conditions: &[&str]) -> Vec<String> {
     let pack = pack_of(conditions);
     let (_, found) = check_pack(&Registry::new(), &pack).unwrap_or_else(|found| panic!("{found:?}"));
-    found.into_iter().map(|finding| finding.message).collect()
+    found.into_iter().map(|diagnostic| diagnostic.message).collect()
 }
 
 #[test]
-fn rules_that_are_probably_not_meant_are_told() {
+fn contradictions_duplicates_and_gaps_warn() {
     let cases: [(&[&str], &str); 11] = [
-        (&["size > 5 && size < 3"], "r0 never hits: `size` can't be all that it asks"),
-        (&["kind == 'a' && kind == 'b'"], "r0 never hits: `kind` can't be all that it asks"),
-        (&["1 > 2"], "r0 never hits: its condition is false"),
-        (&["size > 5", "!(size <= 5)"], "r1 hits whenever r0 does: they ask the same"),
-        (&["size < 10", "size > 10"], "between r0 and r1 is a gap: no rule hits when size = 10"),
+        (&["size > 5 && size < 3"], "r0 never matches: the constraints on `size` contradict each other"),
+        (
+            &["kind == 'a' && kind == 'b'"],
+            "r0 never matches: the constraints on `kind` contradict each other",
+        ),
+        (&["1 > 2"], "r0 never matches: its condition is always false"),
+        (&["size > 5", "!(size <= 5)"], "r1 has the same condition as r0"),
+        (&["size < 10", "size > 10"], "gap between r0 and r1: no rule matches when size = 10"),
         (
             &["price > 5000 && price <= 10000 && size >= 2", "price > 10000 && size >= 3"],
-            "between r0 and r1 is a gap: no rule hits when price = 10000.01, size = 2",
+            "gap between r0 and r1: no rule matches when price = 10000.01, size = 2",
         ),
-        // What is no fault.
+        // These rules must not produce a warning.
         (&["price > 5000 && price <= 10000 && size >= 2", "price > 10000 && size >= 2"], ""),
         (&["price > 5000 && price <= 10000", "price > 10000 && size > 2", "price > 10000 && size <= 2"], ""),
         (&["size < 10", "size > 90"], ""),
@@ -292,89 +298,98 @@ fn rules_that_are_probably_not_meant_are_told() {
 }
 
 #[test]
-fn a_text_that_reads_like_several_codes_is_told() {
-    let is_told = |text| warnings_of(&[&format!("kind == '{text}'")]).concat().contains("that very text");
-    assert_eq!(["DE,AT", "DE | AT", "DE or AT", "not DE", "except DE", "D%"].map(is_told), [true; 6]);
-    assert_eq!(["DE", "Doe, Jo", "not yet", "10%"].map(is_told), [false; 4]);
+fn string_that_looks_like_a_list_or_pattern_warns() {
+    let warns =
+        |text| warnings_of(&[&format!("kind == '{text}'")]).concat().contains("compared as a literal string");
+    assert_eq!(["DE,AT", "DE | AT", "DE or AT", "not DE", "except DE", "D%"].map(warns), [true; 6]);
+    assert_eq!(["DE", "Doe, Jo", "not yet", "10%"].map(warns), [false; 4]);
 }
 
 #[test]
-fn milliseconds_without_their_seconds_and_braces_in_an_advice_are_told() {
+fn bare_get_milliseconds_and_braces_in_advice_warn() {
     let gap = "(now - owner.things.last().at)";
-    assert!(warnings_of(&[&format!("{gap}.getMilliseconds() < 500")])[0].contains("part below a second"));
+    assert!(
+        warnings_of(&[&format!("{gap}.getMilliseconds() < 500")])[0].contains("only the sub-second part")
+    );
     assert!(warnings_of(&[&format!("{gap}.getSeconds() * 1000 + {gap}.getMilliseconds() < 500")]).is_empty());
     let mut pack = pack_of(&["size > 5"]);
     pack.files[1].1 += "advise = 'Ask about {size}'";
-    let (_, found) = check_pack(&Registry::new(), &pack).expect("it may run");
-    assert!(found[0].message.contains("told with its braces"), "{found:?}");
+    let (_, found) = check_pack(&Registry::new(), &pack).unwrap();
+    assert!(found[0].message.contains("braces in the advice of r0 are output literally"), "{found:?}");
 }
 
 #[test]
-fn a_set_that_seems_to_copy_a_value_is_told() {
-    let is_told = |value: &str| {
+fn set_value_that_looks_like_a_column_warns() {
+    let warns = |value: &str| {
         let mut pack = pack_of(&["size > 5"]);
         pack.files[0].1 += "CREATE TABLE owners (owner_id BIGINT NOT NULL PRIMARY KEY, note VARCHAR(8));
             PARTITION TABLE owners ON COLUMN owner_id;";
         pack.files[1].1 = pack.files[1].1.replace("'owner_id'", "{ column = 'owner_id', row = 'owners' }");
         pack.files[1].1 += &format!("set = {{ 'owner.note' = '{value}' }}");
         let (_, found) = check_pack(&Registry::new(), &pack).unwrap_or_else(|found| panic!("{found:?}"));
-        found.iter().any(|finding| finding.message.contains("constants only"))
+        found.iter().any(|diagnostic| diagnostic.message.contains("only constants"))
     };
-    assert_eq!(["kind", "{size}", "large"].map(is_told), [true, true, false]);
+    assert_eq!(["kind", "{size}", "large"].map(warns), [true, true, false]);
 }
 
 #[test]
-fn an_action_that_is_nearly_a_usual_word_is_told() {
+fn misspelled_action_warns() {
     let warnings = |action: &str, more: &str| {
         let mut pack = pack_of(&["size > 5"]);
         pack.files[1].1 = pack.files[1].1.replace("STOP", action) + more;
         let (_, found) = check_pack(&Registry::new(), &pack).unwrap_or_else(|found| panic!("{found:?}"));
-        Vec::from_iter(found.into_iter().map(|finding| finding.message))
+        Vec::from_iter(found.into_iter().map(|diagnostic| diagnostic.message))
     };
-    let told = "callers will be told REFUES; did you mean REFUSE? If not, say in [actions] what it means";
-    assert_eq!(warnings("REFUES", ""), [told]);
+    let expected = "action REFUES looks misspelled; did you mean REFUSE? If not, declare it in [actions]";
+    assert_eq!(warnings("REFUES", ""), [expected]);
     for (action, more) in [("REFUSED", ""), ("PARK", ""), ("LOCK", "[actions]\nLOCK = 'block'")] {
         assert_eq!(warnings(action, more), Vec::<String>::new(), "{action}");
     }
 }
 
 #[test]
-fn a_number_beyond_its_bounds_is_refused_and_not_kept() {
-    let pack = changed("assess.toml", "above = 0", "above = 0, below = 1000");
-    let mut database = Database::new(Registry::new().pack(&pack).expect("a sound pack"));
-    for (amount, told) in
+fn out_of_bounds_value_is_rejected_and_not_stored() {
+    let pack = payments_with("assess.toml", "above = 0", "above = 0, below = 1000");
+    let mut database = Database::new(Registry::new().pack(&pack).unwrap());
+    for (amount, expected) in
         [(0, Some("greater than 0")), (1, None), (999, None), (1000, Some("less than 1000"))]
     {
         let error = database.call("AssessPayment", ("u1", "m1", "card", amount)).err();
         let error = error.map(|error| error.to_string());
-        assert_eq!(error.as_ref().and_then(|error| Some(error.split_once("must be ")?.1)), told, "{error:?}");
+        assert_eq!(
+            error.as_ref().and_then(|error| Some(error.split_once("must be ")?.1)),
+            expected,
+            "{error:?}"
+        );
     }
     assert_eq!(database.table("risk_assessments").rows.len(), 2);
-    let found = check_pack(&Registry::new(), &changed("assess.toml", "above = 0", "above = 5, below = 5"));
-    assert!(found.map(drop).expect_err("nothing passes")[0].message.starts_with("no amount can pass"));
+    let found =
+        check_pack(&Registry::new(), &payments_with("assess.toml", "above = 0", "above = 5, below = 5"));
+    assert!(found.map(drop).unwrap_err()[0].message.starts_with("invalid bounds for amount"));
 }
 
 #[test]
-fn a_typing_error_in_a_test_case_fails_it() {
-    let failure = |members: &str, expected: &str| {
+fn misspelled_field_fails_a_test_case() {
+    let failure = |fields: &str, expected: &str| {
         let mut pack = pack("payments");
         pack.files.retain(|(name, _)| !name.ends_with(".test.toml"));
         let case = format!(
             "[[case]]\nname = 'it'\n[[case.event]]\nat = '2026-03-02 10:00:00'\nexpect = {{ {expected} }}
-            body = {{ user_id = 'u', merchant_id = 'm', payment_method = 'c', transaction_amount = 1, {members} }}"
+            body = {{ user_id = 'u', merchant_id = 'm', payment_method = 'c', transaction_amount = 1, {fields} }}"
         );
         pack.files.push(("assess.test.toml".to_string(), case));
-        let registry = Registry::new().pack(&pack).expect("a sound pack");
-        pack_tests::run(&registry, &pack).expect("a sound file").remove(0).failure.unwrap_or_default()
+        let registry = Registry::new().pack(&pack).unwrap();
+        pack_tests::run(&registry, &pack).unwrap().remove(0).failure.unwrap_or_default()
     };
     assert_eq!(failure("currency = 'EUR', user_ip = 1", "decision = 'APPROVE'"), "");
-    let told = "event 1: the policy reads no member is_rootet of a body; did you mean is_rooted?";
-    assert_eq!(failure("device_info = { is_rootet = true }", ""), told);
-    let told = "event 1: the answer has no member decison; did you mean decision?";
-    assert_eq!(failure("currency = 'EUR'", "decison = 'APPROVE'"), told);
+    let expected = "event 1: the policy does not read body field is_rootet; did you mean is_rooted?";
+    assert_eq!(failure("device_info = { is_rootet = true }", ""), expected);
+    let expected = "event 1: the response has no field decison; did you mean decision?";
+    assert_eq!(failure("currency = 'EUR'", "decison = 'APPROVE'"), expected);
 }
 
-/// Why a case of these events fails, by a policy that stops whoever came within the hour before.
+/// Runs `events` as a pack test case and returns the failure message, which is empty if the case passes. The
+/// policy stops any owner that has an event in the previous hour.
 fn failure_of(body: &str, events: &[(&str, &str, &str)]) -> String {
     let mut pack = pack_of(&["owner.things.within('1h').size() > 0"]);
     pack.files[0].1 = pack.files[0].1.replace("at TIMESTAMP", "at TIMESTAMP DEFAULT NOW");
@@ -382,29 +397,29 @@ fn failure_of(body: &str, events: &[(&str, &str, &str)]) -> String {
         "[http]\npath = '/things'\nbody = {{ owner_id = 'owner', size = 'size', price = 'price'{body} }}
          answer = {{ action = 'decision.action', size = 'size', price = 'price' }}"
     );
-    let events = events.iter().map(|(time, members, expected)| {
-        format!("[[case.event]]\nat = '2026-03-02 {time}:00'\nbody = {{ owner = 1{members} }}\nexpect = {{ {expected} }}\n")
+    let events = events.iter().map(|(time, fields, expected)| {
+        format!("[[case.event]]\nat = '2026-03-02 {time}:00'\nbody = {{ owner = 1{fields} }}\nexpect = {{ {expected} }}\n")
     });
     pack.files.push((
         "things.test.toml".to_string(),
         format!("[[case]]\nname = 'it'\n{}", String::from_iter(events)),
     ));
     let registry = Registry::new().pack(&pack).unwrap_or_else(|error| panic!("{error}"));
-    pack_tests::run(&registry, &pack).expect("a sound file").remove(0).failure.unwrap_or_default()
+    pack_tests::run(&registry, &pack).unwrap().remove(0).failure.unwrap_or_default()
 }
 
 #[test]
-fn an_event_of_a_test_case_has_its_time_though_it_comes_late_or_with_another() {
+fn test_case_supports_late_and_simultaneous_events() {
     let (pass, stop) = ("action = 'PASS'", "action = 'STOP'");
     let events = [("10:00", "", pass), ("10:00", "", stop), ("11:00", "", pass), ("08:00", "", pass)];
     assert_eq!(failure_of(", at = 'at'", &events), "");
-    assert!(failure_of("", &[events[0], events[3]]).starts_with("event 2: it cannot come late"));
+    assert!(failure_of("", &[events[0], events[3]]).starts_with("event 2: events must be in time order"));
 }
 
 #[test]
-fn a_test_case_compares_numbers_to_their_last_digit() {
-    let members = ", size = 9007199254740993, price = '100000000.000000000001'";
-    let passes = |expected| failure_of("", &[("10:00", members, expected)]).is_empty();
+fn test_case_compares_numbers_exactly() {
+    let fields = ", size = 9007199254740993, price = '100000000.000000000001'";
+    let passes = |expected| failure_of("", &[("10:00", fields, expected)]).is_empty();
     assert_eq!(["size = 9007199254740993", "price = '100000000.000000000001'"].map(passes), [true; 2]);
     let others = ["size = 9007199254740992", "price = 100000000", "price = '100000000'"];
     assert_eq!(others.map(passes), [false; 3]);
@@ -412,38 +427,39 @@ fn a_test_case_compares_numbers_to_their_last_digit() {
 }
 
 #[test]
-fn a_test_case_cannot_pass_by_sending_its_event_no_time() {
+fn test_case_rejects_zero_repetitions() {
     let mut pack = pack_of(&["size > 5"]);
     let case = "[[case]]\nname = 'it'\n[[case.event]]\nat = '2026-03-02 10:00:00'\nbody = {}\ntimes = 0";
     pack.files.push(("things.test.toml".to_string(), case.to_string()));
-    let registry = Registry::new().pack(&pack).expect("a sound pack");
-    let refusal = pack_tests::run(&registry, &pack).expect_err("it would try nothing").to_string();
-    assert!(refusal.contains("times = 0") && refusal.contains("nonzero"), "{refusal}");
+    let registry = Registry::new().pack(&pack).unwrap();
+    let error = pack_tests::run(&registry, &pack).unwrap_err().to_string();
+    assert!(error.contains("times = 0") && error.contains("nonzero"), "{error}");
 }
 
 #[test]
-fn a_test_case_puts_integers_on_a_list() {
+fn test_case_accepts_integer_list_entries() {
     let mut pack = pack_of(&["size in lists.bad"]);
     pack.files[1].1 += "[lists]\nbad = 'size'\n[http]\npath = '/t'";
     let event = |size, action| {
         format!(
-            "{{ at = '2026-03-02 10:00:00', body = {{ owner_id = 1, size = {size} }}, expect.action = '{action}' }}"
+            "{{ at = '2026-03-02 10:00:00', body = {{ owner_id = 1, size = {size} }}, expect.action = \
+             '{action}' }}"
         )
     };
     let events = [event(9, "STOP"), event(-3, "STOP"), event(8, "STOP"), event(7, "PASS")].join(", ");
     let case = format!("[[case]]\nname = 'it'\nlists = {{ bad = [9, -3, '8'] }}\nevent = [{events}]");
     pack.files.push(("things.test.toml".to_string(), case));
-    let registry = Registry::new().pack(&pack).expect("a sound pack");
-    let results = pack_tests::run(&registry, &pack).expect("a sound case");
+    let registry = Registry::new().pack(&pack).unwrap();
+    let results = pack_tests::run(&registry, &pack).unwrap();
     assert_eq!(Vec::from_iter(results.into_iter().map(|result| result.failure)), [None]);
 }
 
 #[test]
-fn windows_that_are_longer_than_events_are_kept_are_told() {
+fn window_longer_than_the_ttl_warns() {
     let window = |window: &str| warnings_of(&[&format!("owner.things.{window}.size() > 5")]);
-    let told = "looks further back than rows of THINGS are kept, which is 30d (USING TTL)";
-    assert_eq!(window("within('90d')"), [format!("`owner.things.within('90d').size()` {told}")]);
-    assert_eq!(window("this('month')"), [format!("`owner.things.this('month').size()` {told}")]);
+    let expected = "looks back further than the 30d retention period of THINGS (USING TTL)";
+    assert_eq!(window("within('90d')"), [format!("`owner.things.within('90d').size()` {expected}")]);
+    assert_eq!(window("this('month')"), [format!("`owner.things.this('month').size()` {expected}")]);
     assert_eq!(window("within('30d')"), Vec::<String>::new());
     assert_eq!(window("recent(5)"), Vec::<String>::new());
     let mut wallet = pack("wallet");
@@ -454,33 +470,34 @@ fn windows_that_are_longer_than_events_are_kept_are_told() {
         );
         *text = text.replace(r#"device.spends.within("1h")"#, r#"device.spends.within("900d")"#);
     }
-    let (_, found) = check_pack(&Registry::new(), &wallet).expect("the pack is sound");
-    let is_of_later_rule = |message: &str| message.contains("900d") && message.contains("looks further back");
-    assert!(found.iter().any(|finding| is_of_later_rule(&finding.message)), "{found:?}");
+    let (_, found) = check_pack(&Registry::new(), &wallet).unwrap();
+    let is_about_delayed_rule =
+        |message: &str| message.contains("900d") && message.contains("looks back further");
+    assert!(found.iter().any(|diagnostic| is_about_delayed_rule(&diagnostic.message)), "{found:?}");
 }
 
 #[test]
-fn rows_that_never_count_are_told_at_their_place() {
-    let pack = changed("amount.csv", "> 50000,", "> 1000,");
-    let (_, found) = check_pack(&Registry::new(), &pack).expect("the pack is sound");
-    let told = "amount.csv:3:1: warning: amount_2 never counts: amount_1 hits before it";
-    assert!(found.iter().any(|finding| finding.to_string() == told), "{found:?}");
+fn unreachable_table_row_warns_with_its_location() {
+    let pack = payments_with("amount.csv", "> 50000,", "> 1000,");
+    let (_, found) = check_pack(&Registry::new(), &pack).unwrap();
+    let expected = "amount.csv:3:1: warning: amount_2 is unreachable: amount_1 always matches first";
+    assert!(found.iter().any(|diagnostic| diagnostic.to_string() == expected), "{found:?}");
 }
 
 #[test]
-fn a_policy_has_no_path_of_the_server() {
-    let answer = |path: &str| {
-        let pack = changed("assess.toml", "/api/v1/risk/assess", path);
+fn reserved_http_path_is_rejected() {
+    let check = |path: &str| {
+        let pack = payments_with("assess.toml", "/api/v1/risk/assess", path);
         check_pack(&Registry::new(), &pack).map(|_| ()).map_err(|found| found[0].message.clone())
     };
-    let refused = |path: &str| Err(format!("the server itself answers at {path}; choose another path"));
-    assert_eq!(answer("/api/v1/packs/mine"), refused("/api/v1/packs/mine"));
-    assert_eq!(answer("/metrics"), refused("/metrics"));
-    assert_eq!(answer("/api/v1/packsaddle"), Ok(()));
+    let reserved = |path: &str| Err(format!("path {path} is reserved by the server; choose another path"));
+    assert_eq!(check("/api/v1/packs/mine"), reserved("/api/v1/packs/mine"));
+    assert_eq!(check("/metrics"), reserved("/metrics"));
+    assert_eq!(check("/api/v1/packsaddle"), Ok(()));
 }
 
 #[test]
-fn each_rule_is_told_what_it_costs() {
+fn cost_is_reported_for_each_rule() {
     let pack = pack_of(&[
         "size > 5",
         "owner.things.within('1h').size() > 5",
@@ -489,92 +506,94 @@ fn each_rule_is_told_what_it_costs() {
         "owner.things.exists(t, owner.things.within('1d').exists(u, u.size > t.size))",
         "owner.things.within('1h').exists(t, t.kind == kind)",
     ]);
-    let registry = Registry::new().pack(&pack).expect("a sound pack");
-    let policy = &compile(registry.catalog(), &pack).expect("a sound pack").policies[0];
+    let registry = Registry::new().pack(&pack).unwrap();
+    let policy = &compile(registry.catalog(), &pack).unwrap().policies[0];
     let costs = costs::rule_costs(policy)
         .into_iter()
         .map(|cost| format!("{}: {}\n", cost.rules.join(" "), cost.text));
     expect_test::expect![[r#"
-        r0 r2: the event alone
+        r0 r2: the event only
         r1: running totals over 1h of owner.things
-        r3: a walk over the newest 3 of owner.things, row by row
-        r4: a walk over up to all of owner.things, row by row; a walk over 1d of owner.things, anew for each row of another walk
-        r5: a walk over 1h of owner.things
+        r3: a scan of the newest 3 of owner.things, row by row
+        r4: a scan of the full history of owner.things, row by row; a scan of 1d of owner.things, repeated for each row of an outer scan
+        r5: a scan of 1h of owner.things
     "#]]
     .assert_eq(&costs.collect::<String>());
 }
 
 #[test]
-fn a_decision_without_a_score_says_what_was_missing() {
-    let pack = changed("assess.toml", "[score]\n", "[score]\ncoverage = 100\n");
-    let mut database = Database::new(Registry::new().pack(&pack).expect("a sound pack"));
-    let located_nowhere = ("u1", "m1", "card", 5, "t1", "d1", 0i8, 0i8, 1i8);
-    let answer = database.call("AssessPayment", located_nowhere).expect("a decision");
-    assert_eq!(answer.get::<i16>("risk_score"), -1);
-    assert_eq!(answer.get::<String>("reasons"), r#"["Missing: country"]"#);
-    assert_eq!(answer.get::<String>("decision"), "REVIEW");
+fn unscored_decision_lists_missing_inputs() {
+    let pack = payments_with("assess.toml", "[score]\n", "[score]\ncoverage = 100\n");
+    let mut database = Database::new(Registry::new().pack(&pack).unwrap());
+    let without_location = ("u1", "m1", "card", 5, "t1", "d1", 0i8, 0i8, 1i8);
+    let response = database.call("AssessPayment", without_location).unwrap();
+    assert_eq!(response.get::<i16>("risk_score"), -1);
+    assert_eq!(response.get::<String>("reasons"), r#"["Missing: country"]"#);
+    assert_eq!(response.get::<String>("decision"), "REVIEW");
 
-    database.put_on_list("blocked_users", &["u2".to_string()]).expect("a list");
-    let answer = database.call("AssessPayment", ("u2", "m1", "card", 5, "t2", "d1", 0i8, 0i8, 1i8));
-    assert_eq!(answer.expect("a decision").get::<String>("decision"), "REJECT", "what is known is enough");
+    database.add_to_list("blocked_users", &["u2".to_string()]).unwrap();
+    let response = database.call("AssessPayment", ("u2", "m1", "card", 5, "t2", "d1", 0i8, 0i8, 1i8));
+    assert_eq!(response.unwrap().get::<String>("decision"), "REJECT", "the blocklist alone is decisive");
 }
 
 #[test]
-fn a_deployment_changes_only_what_its_schema_says_anew() {
-    let registry = Registry::new().pack(&pack("payments")).expect("a sound pack");
-    let by_hand = "ALTER TABLE transactions ALTER USING TTL 900 DAYS ON COLUMN at;
+fn deployment_applies_only_the_schema_difference() {
+    let registry = Registry::new().pack(&pack("payments")).unwrap();
+    let manual_ddl = "ALTER TABLE transactions ALTER USING TTL 900 DAYS ON COLUMN at;
         ALTER TABLE transactions ALTER COLUMN label VARCHAR(99 BYTES)";
-    let registry =
-        registry.over(SchemaChange::by_ddl(&registry, by_hand, 0).expect("sound").0.after().clone());
+    let registry = registry.bind(SchemaChange::by_ddl(&registry, manual_ddl, 0).unwrap().0.after().clone());
     let after = |from: &str, to: &str| {
-        let (registry, _) = check_pack(&registry, &changed("schema.sql", from, to)).expect("a sound pack");
-        let table = registry.catalog().table(registry.catalog().find("transactions").expect("its table"));
-        let label = table.columns[table.column("label").expect("its column")].column_type;
-        let kept = tollgate_cel::span_text(table.ttl.as_ref().expect("its TTL").period_us);
-        format!("{} columns, {label}, {kept}", table.columns.len())
+        let (registry, _) = check_pack(&registry, &payments_with("schema.sql", from, to)).unwrap();
+        let table = registry.catalog().table(registry.catalog().find("transactions").unwrap());
+        let label = table.columns[table.column("label").unwrap()].column_type;
+        let ttl = tollgate_cel::format_duration(table.ttl.as_ref().unwrap().period_us);
+        format!("{} columns, {label}, {ttl}", table.columns.len())
     };
-    assert_eq!(after("-- Payments", "-- All payments"), "7 columns, VARCHAR(99 BYTES), 900d");
+    assert_eq!(after("CREATE TABLE", "-- A comment.\nCREATE TABLE"), "7 columns, VARCHAR(99 BYTES), 900d");
     assert_eq!(after("  label  ", "  note INTEGER, label "), "8 columns, VARCHAR(99 BYTES), 900d");
     assert_eq!(after("400 DAYS", "500 DAYS"), "7 columns, VARCHAR(99 BYTES), 500d");
     assert_eq!(after("VARCHAR(16 BYTES)", "VARCHAR(120 BYTES)"), "7 columns, VARCHAR(120 BYTES), 900d");
 }
 
 #[test]
-fn what_would_keep_a_policy_from_its_work_is_refused() {
-    let registry = tollgate_metro::registry().pack(&pack("payments")).expect("a sound pack");
-    for (ddl, told) in [
-        ("DROP TOPIC transaction_topic", "needs the topic transaction_topic"),
+fn change_that_would_break_a_policy_is_rejected() {
+    let registry = tollgate_metro::registry().pack(&pack("payments")).unwrap();
+    for (ddl, expected) in [
+        ("DROP TOPIC transaction_topic", "requires topic transaction_topic"),
         (
             "ALTER TABLE transactions ALTER COLUMN decision VARCHAR(4 BYTES)",
-            "BLOCK does not fit TRANSACTIONS.DECISION",
+            "BLOCK does not fit in TRANSACTIONS.DECISION",
         ),
     ] {
         let error = SchemaChange::by_ddl(&registry, ddl, 0).map(drop).expect_err(ddl).to_string();
-        assert!(error.contains(told), "{error}");
+        assert!(error.contains(expected), "{error}");
     }
-    let rival = PackDef { name: "metro".to_string(), ..pack("transit") };
-    let found = check_pack(&registry, &rival).map(drop).expect_err("only one is asked");
-    assert!(found[0].message.starts_with("ValidateEntry asks the rules of pack transit"), "{found:?}");
+    let conflicting = PackDef { name: "metro".to_string(), ..pack("transit") };
+    let found = check_pack(&registry, &conflicting).map(drop).unwrap_err();
+    assert!(
+        found[0].message.starts_with("ValidateEntry already uses the rules of pack transit"),
+        "{found:?}"
+    );
     assert!(check_pack(&registry, &pack("transit")).is_ok());
 }
 
 #[test]
-fn reasons_are_cut_to_their_column() {
-    let pack = changed("schema.sql", "VARCHAR(1024)", "VARCHAR(5)");
-    let mut database = Database::new(Registry::new().pack(&pack).expect("a sound pack"));
-    database.call("RISK_TAGS.insert", ("a", 2i8)).expect("a tag");
-    let answer = database.call("DecideTransaction", ("tx1", "a", 12_000)).expect("a decision");
-    let reasons: Vec<String> = serde_json::from_str(&answer.get::<String>("reasons")).expect("a list");
+fn reasons_are_truncated_to_the_column_width() {
+    let pack = payments_with("schema.sql", "VARCHAR(1024)", "VARCHAR(5)");
+    let mut database = Database::new(Registry::new().pack(&pack).unwrap());
+    database.call("RISK_TAGS.insert", ("a", 2i8)).unwrap();
+    let response = database.call("DecideTransaction", ("tx1", "a", 12_000)).unwrap();
+    let reasons: Vec<String> = serde_json::from_str(&response.get::<String>("reasons")).unwrap();
     assert_eq!(database.table("decisions").rows[0][4], Value::from(&reasons[0][..5]));
 }
 
 #[test]
-fn no_file_of_a_pack_is_forgotten() {
+fn bundled_packs_include_every_file() {
     for (name, files) in
         [("payments", tollgate_rules::bundled::PAYMENTS), ("transit", tollgate_rules::bundled::TRANSIT)]
     {
-        let brought: Vec<(String, String)> =
+        let bundled: Vec<(String, String)> =
             files.iter().map(|(name, text)| (name.to_string(), text.to_string())).collect();
-        assert_eq!(brought, pack(name).files);
+        assert_eq!(bundled, pack(name).files);
     }
 }

@@ -1,4 +1,4 @@
-//! Models in packs: from the policy's text to the decision and its explanation.
+//! Tests of machine learning models in packs: compilation, scoring and explanations.
 
 use expect_test::expect;
 use serde::Deserialize;
@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, path::Path};
 use tollgate_cel::models::model_text;
 use tollgate_registry::{Registry, registry::check_pack, testing::Database};
 use tollgate_rules::{
-    casework::{decisions::KeptRuleset, explanation, masking},
+    casework::{decisions::StoredRuleset, explanation, masking},
     compile::{costs, pack_schema},
     runtime::stored_decision::StoredDecision,
 };
@@ -43,7 +43,7 @@ fn text(file: &str) -> String {
 #[derive(Deserialize)]
 struct Reference {
     inputs: Vec<[Option<f32>; 4]>,
-    /// By file, one for each row of inputs.
+    /// The expected scores by model file, one for each row of `inputs`.
     scores: BTreeMap<String, Vec<Option<f64>>>,
 }
 
@@ -74,20 +74,20 @@ fn pay(database: &mut Database, customer: i64, [cents, _, drift, abroad]: [Optio
     database.call("Pay", event).unwrap().get("action")
 }
 
-/// Every decision, the oldest first, explained by that version of the pack.
+/// Explains every stored decision, oldest first, using the given version of the pack.
 fn explanations(database: &Database, pack: &PackDef) -> Vec<Json> {
     let ddl = ddl::render(&pack_schema::declare(pack).unwrap().0);
     let rows = database.table("TOLLGATE_DECISIONS").column::<Vec<u8>>("DECISION");
     let mut decisions: Vec<_> = rows.iter().map(|bytes| StoredDecision::read(bytes).unwrap()).collect();
     decisions.sort_by_key(|decision| decision.decided_us);
-    let pack =
-        tollgate_rules::HistoricalPack::compile(&KeptRuleset { at_us: 0, ddl }, &decisions[0].pack).unwrap();
+    let pack = tollgate_rules::HistoricalPack::compile(&StoredRuleset { at_us: 0, ddl }, &decisions[0].pack)
+        .unwrap();
     let policy = &pack.into_policy_of(&decisions[0], &database.catalog()).unwrap().into();
     decisions.iter().map(|decision| explanation::explain(&[0; 16], decision, policy).into()).collect()
 }
 
 #[test]
-fn rules_decide_by_the_score_of_the_event_and_its_history() {
+fn model_scores_use_the_event_and_its_history() {
     let Reference { inputs, scores } = reference();
     for file in ["xgboost_classifier.json", "lightgbm_classifier.onnx", "network_classifier.onnx"] {
         let pack = pack(file, POLICY);
@@ -115,22 +115,22 @@ fn rules_decide_by_the_score_of_the_event_and_its_history() {
 }
 
 #[test]
-fn an_explanation_has_the_scores_that_were_kept() {
+fn explanation_shows_the_stored_scores() {
     let policy = format!("{POLICY}[models.second]\nfile = 'FILE'\ninputs = ['1', '2', 'fraud', 'true']");
     let (first, other) = (pack("xgboost_classifier.onnx", &policy), pack("forest_classifier.onnx", &policy));
     let mut database = Database::new(Registry::new().pack(&first).unwrap());
     let row = [Some(18_000.0), None, None, Some(1.0)];
     pay(&mut database, 1, row);
-    let then = explanations(&database, &first).remove(0);
+    let original = explanations(&database, &first).remove(0);
     expect![[r#"
         [{"text":"fraud > 0.4","holds":true,"seen":[["fraud","0.759096"]]}]
         {"name":"fraud","score":"0.759096","inputs":[["cents","18000"],["past.size()","0"],["drift","?"],["country != 'DE'","true"]]}
         {"name":"second","score":"0.457586","inputs":[["1","1"],["2","2"],["fraud","0.759096"],["true","true"]]}"#]]
-        .assert_eq(&format!("{}\n{}\n{}", then["rules"][0]["parts"], then["models"][0], then["models"][1]));
-    // Neither later history nor a model that computes otherwise changes it.
+        .assert_eq(&format!("{}\n{}\n{}", original["rules"][0]["parts"], original["models"][0], original["models"][1]));
+    // Neither later events nor a different model may change the explanation.
     pay(&mut database, 1, row);
     let later = explanations(&database, &other).remove(0);
-    assert_eq!(later.to_string(), then.to_string());
+    assert_eq!(later.to_string(), original.to_string());
 }
 
 #[test]
@@ -140,8 +140,8 @@ fn a_personal_input_is_masked() {
     let mut database = Database::new(Registry::new().pack(&pack).unwrap());
     pay(&mut database, 1, [Some(777.0); 4]);
     let registry = database.registry();
-    // Without the rules at hand, nothing says which input is harmless.
-    for (registry, size) in [(registry.over(registry.catalog().clone()), "0"), (Registry::new(), "****")] {
+    // Without the rules, the server cannot determine which inputs are personal, so it masks all of them.
+    for (registry, size) in [(registry.bind(registry.catalog().clone()), "0"), (Registry::new(), "****")] {
         let mut explained = explanations(&database, &pack).remove(0);
         assert!(masking::mask(registry.mask_context(), &[], &mut explained));
         let inputs = &explained["models"][0]["inputs"];
@@ -150,18 +150,18 @@ fn a_personal_input_is_masked() {
 }
 
 #[test]
-fn a_model_is_part_of_the_ruleset_and_of_the_cost() {
+fn model_affects_the_ruleset_hash_and_cost() {
     let mut pack = pack("forest_classifier.onnx", POLICY);
     assert_eq!(tollgate_rules::model_files(&pack), ["forest_classifier.onnx"]);
     let compiled = tollgate_rules::compile(Registry::new().pack(&pack).unwrap().catalog(), &pack).unwrap();
-    expect!["running totals over 30d of customer.payments; up to 29 operations of the model fraud"]
+    expect!["running totals over 30d of customer.payments; up to 29 operations of model fraud"]
         .assert_eq(&costs::rule_costs(&compiled.policies[0])[0].text);
     pack.files[0].1 = text("logistic.onnx");
     assert_ne!(tollgate_rules::ruleset(&pack), compiled.ruleset);
 }
 
 #[test]
-fn mistakes_are_told_with_their_place() {
+fn model_errors_include_their_location() {
     let model = |number| format!("[models.m{number}]\nfile = 'FILE'\ninputs = ['1', '2', '3', '4']\n");
     let many = (0..16).map(model).collect::<String>() + "[[rule]]";
     let changes = [
@@ -175,21 +175,21 @@ fn mistakes_are_told_with_their_place() {
         ("\"cents\", \"past.size()\"", "'past.size()', 'cents'"),
         ("[[rule]]", &many),
     ];
-    let told = changes.map(|(from, to)| {
+    let diagnostics = changes.map(|(from, to)| {
         let pack = pack("xgboost_named.json", &POLICY.replace(from, to));
         let (Ok((_, found)) | Err(found)) = check_pack(&Registry::new(), &pack);
         format!("{}\n", found[0])
     });
     expect![[r#"
         pay.toml:7:8: error: the pack has no file xgboost_named.jsno; did you mean xgboost_named.json?
-        pay.toml:7:8: error: schema.sql: the file of a model is an .onnx, or a .json of XGBoost
-        pay.toml:7:8: error: xgboost_named.json was trained with 4 inputs, and `inputs` has 3
-        pay.toml:8:25: error: `pasts` is not known; did you mean past?
-        pay.toml:8:45: error: `country` is a text; for a model, compare it or make a number of it
-        pay.toml:8:36: error: `fraud` is not known
-        pay.toml:7:8: error: `cents` is a value of the event already; choose another name
-        pay.toml:8:26: warning: `cents` is input 2 here, and was input 1 in training
-        pay.toml:55:8: error: a policy has at most 16 models
+        pay.toml:7:8: error: schema.sql: model must be an .onnx file or an XGBoost .json file
+        pay.toml:7:8: error: xgboost_named.json was trained with 4 inputs, but `inputs` has 3
+        pay.toml:8:25: error: unknown name `pasts`; did you mean past?
+        pay.toml:8:45: error: `country` is a string, but a model input must be a number or a boolean; convert or compare it
+        pay.toml:8:36: error: unknown name `fraud`
+        pay.toml:7:8: error: `cents` is already an event field; choose another name
+        pay.toml:8:26: warning: `cents` is input 2 here, but was input 1 in training
+        pay.toml:55:8: error: too many models; a policy can have at most 16 models
     "#]]
-    .assert_eq(&told.concat());
+    .assert_eq(&diagnostics.concat());
 }

@@ -29,9 +29,10 @@ use tollgate_storage::typed::Access as _;
 pub(super) const MINUTE_US: i64 = 60_000_000;
 pub(super) const DAY_US: i64 = 1440 * MINUTE_US;
 
-pub(super) struct Nobody;
+/// A `Progress` implementation that ignores all updates.
+pub(super) struct NoProgress;
 
-impl Progress for Nobody {
+impl Progress for NoProgress {
     fn begin(&mut self, _: &'static str, _: Option<u64>) {}
 
     fn advance(&mut self, _: u64) -> Result<(), Abort> {
@@ -60,13 +61,14 @@ fn heat(holder: &str) -> Holding {
     Holding { pack: "wallet".to_string(), ledger: "heat".to_string(), holder: holder.to_string() }
 }
 
-pub(super) struct World(pub(super) Database);
+/// An in-process database with helpers for the `wallet` pack.
+pub(super) struct Harness(pub(super) Database);
 
-impl World {
-    pub(super) fn new(pack: &PackDef) -> World {
-        let mut world = World(Database::new(Registry::new()));
-        world.deploy(pack);
-        world
+impl Harness {
+    pub(super) fn new(pack: &PackDef) -> Harness {
+        let mut harness = Harness(Database::new(Registry::new()));
+        harness.deploy(pack);
+        harness
     }
 
     pub(super) fn deploy(&mut self, pack: &PackDef) {
@@ -80,11 +82,11 @@ impl World {
 
     pub(super) fn label(&mut self, column: &str, id: String, label: &str) {
         let labels = vec![EventLabel { id, label: Some(label.to_string()) }];
-        self.0.call_own(&Label { policy: spends(), column: Some(column.to_string()), labels }).unwrap();
+        self.0.call_system(&Label { policy: spends(), column: Some(column.to_string()), labels }).unwrap();
     }
 
     fn dispute(&mut self, holder: &str, state: EntryState) -> Result<Json, Abort> {
-        self.0.call_own(&LedgerDispute {
+        self.0.call_system(&LedgerDispute {
             holding: heat(holder),
             entry: None,
             state,
@@ -95,7 +97,7 @@ impl World {
 
     pub(super) fn suppress(&mut self, holder: &str, rules: &[&str]) -> Result<Json, Abort> {
         let (holder, rules) = (holder.to_string(), rules.iter().map(|rule| rule.to_string()).collect());
-        self.0.call_own(&Suppress {
+        self.0.call_system(&Suppress {
             policy: spends(),
             holder,
             rules,
@@ -105,9 +107,9 @@ impl World {
         })
     }
 
-    /// Events, and all that people do. Timers and pardons depend on what was decided, so they come only where
-    /// two worlds need not go the same way.
-    pub(super) fn live(&mut self, seed: u64, steps: std::ops::Range<u32>, reacts: bool) {
+    /// Runs a random mix of events and operator actions. Timers, fraud labels and ledger edits depend on
+    /// earlier decisions, so disable `with_feedback` when comparing runs with different rules.
+    pub(super) fn simulate(&mut self, seed: u64, steps: std::ops::Range<u32>, with_feedback: bool) {
         let random = &mut StdRng::seed_from_u64(seed);
         for step in steps {
             self.0.now_us += [1_000, MINUTE_US / 10, MINUTE_US, 120 * MINUTE_US][random.random_range(0..4)];
@@ -117,7 +119,7 @@ impl World {
                 ["w", "w", "d"].map(|kind| format!("{kind}{}", random.random_range(0..8)));
             match random.random_range(0..30) {
                 0 => self.label("challenge", earlier, "failed"),
-                1 | 2 if reacts => self.label("label", earlier, "fraud"),
+                1 | 2 if with_feedback => self.label("label", earlier, "fraud"),
                 3 => _ = self.0.call("WALLETS.upsert", (wallet, random.random_range(0..3_i8))).unwrap(),
                 4 => _ = self.0.call("WALLETS.delete", (wallet,)).unwrap(),
                 5 => _ = self.suppress(&wallet, &[]).unwrap(),
@@ -130,16 +132,16 @@ impl World {
                         at_us: 0,
                     };
                     self.0
-                        .call_own(&ListChange {
+                        .call_system(&ListChange {
                             list: "sanctioned_payees".to_string(),
                             put: vec![entry],
                             remove: vec![wallet],
                         })
                         .unwrap();
                 }
-                8 | 9 if reacts => _ = self.dispute(&wallet, EntryState::Revoked),
-                10 if reacts => {
-                    _ = self.0.call_own(&LedgerGive {
+                8 | 9 if with_feedback => _ = self.dispute(&wallet, EntryState::Revoked),
+                10 if with_feedback => {
+                    _ = self.0.call_system(&LedgerGive {
                         holding: heat(&wallet),
                         points: 5,
                         lasts_us: Some(DAY_US),
@@ -148,8 +150,8 @@ impl World {
                         idempotency_key: None,
                     })
                 }
-                11..14 if reacts => {
-                    assert_eq!(self.0.call_own(&TimersFire::default()).unwrap().failures, [""; 0])
+                11..14 if with_feedback => {
+                    assert_eq!(self.0.call_system(&TimersFire::default()).unwrap().failures, [""; 0])
                 }
                 _ => {
                     let at = Value::Timestamp(now_us - random.random_range(0..3) * MINUTE_US);
@@ -166,33 +168,34 @@ impl World {
 
     pub(super) fn backtest(&self, candidate: Option<&PackDef>, since_us: i64) -> Json {
         let change = candidate.map(|pack| SchemaChange::by_pack(self.0.registry(), pack, 0).unwrap().0);
-        let (in_force, candidate) = (self.0.registry().policies(), change.as_ref().map(SchemaChange::after));
+        let (active, candidate) = (self.0.registry().policies(), change.as_ref().map(SchemaChange::after));
         let backtest =
-            Backtest { pack: "wallet", in_force, candidate, reinstates: false, period: since_us..i64::MAX };
-        backtest.run(&HistorySnapshot::new(&self.0.freeze()), &mut Nobody).unwrap()["policies"][0].take()
+            Backtest { pack: "wallet", active, candidate, reinstates: false, period: since_us..i64::MAX };
+        backtest.run(&HistorySnapshot::new(&self.0.read_snapshots()), &mut NoProgress).unwrap()["policies"][0]
+            .take()
     }
 
     pub(super) fn report(&self) -> Json {
-        let (views, policies) = (self.0.freeze(), self.0.registry().policies());
-        report::run(&HistorySnapshot::new(&views), policies, "wallet", &(0..i64::MAX), &mut Nobody).unwrap()["policies"]
-            [0]
-        .take()
+        let (snapshots, policies) = (self.0.read_snapshots(), self.0.registry().policies());
+        report::run(&HistorySnapshot::new(&snapshots), policies, "wallet", &(0..i64::MAX), &mut NoProgress)
+            .unwrap()["policies"][0]
+            .take()
     }
 }
 
 #[test]
-fn the_past_is_judged_again_as_it_was() {
+fn backtest_reproduces_past_decisions() {
     let versions = [
         wallet_with(&[]),
         wallet_with(&[("50000", "30000"), ("after = \"0s\"\n", ""), ("size() >= 3", "size() >= 1")]),
     ];
     for seed in 0..4 {
-        let mut world = World::new(&versions[0]);
-        let began_us = world.0.now_us;
-        // Rows that were loaded are history, too.
+        let mut harness = Harness::new(&versions[0]);
+        let start_us = harness.0.now_us;
+        // Directly inserted rows are also part of the history.
         for id in ["a", "b"] {
             let none = || Value::Null;
-            world
+            harness
                 .0
                 .call(
                     "SPENDS.insert",
@@ -202,7 +205,7 @@ fn the_past_is_judged_again_as_it_was() {
                         1,
                         none(),
                         "d1",
-                        Value::Timestamp(began_us - 9 * MINUTE_US),
+                        Value::Timestamp(start_us - 9 * MINUTE_US),
                         none(),
                         "BLOCK",
                         none(),
@@ -211,49 +214,49 @@ fn the_past_is_judged_again_as_it_was() {
                 )
                 .unwrap();
         }
-        // Nothing but their order tells them from the row of a decision with their key and time.
-        world
+        // This event has the same key and time as those rows, so only insertion order distinguishes it.
+        harness
             .0
-            .call("Spend", ("w1", "c", 1, "w2", "d1", Value::Timestamp(began_us - 9 * MINUTE_US)))
+            .call("Spend", ("w1", "c", 1, "w2", "d1", Value::Timestamp(start_us - 9 * MINUTE_US)))
             .unwrap();
         for part in 0..4 {
-            world.deploy(&versions[part as usize % 2]);
-            world.live(seed * 4 + u64::from(part), part * 200..(part + 1) * 200, true);
+            harness.deploy(&versions[part as usize % 2]);
+            harness.simulate(seed * 4 + u64::from(part), part * 200..(part + 1) * 200, true);
         }
-        for since_us in [0, began_us.midpoint(world.0.now_us)] {
-            let result = world.backtest(None, since_us);
+        for since_us in [0, start_us.midpoint(harness.0.now_us)] {
+            let result = harness.backtest(None, since_us);
             assert!(result["before"]["decisions"].as_u64() > Some(150), "{result}");
             assert_eq!(result["differing"], 0, "seed {seed}: {result}");
         }
-        assert_ne!(world.backtest(Some(&versions[0]), 0)["differing"], 0);
+        assert_ne!(harness.backtest(Some(&versions[0]), 0)["differing"], 0);
     }
 }
 
 #[test]
-fn a_back_test_says_what_a_world_with_those_rules_has_decided() {
+fn backtest_matches_a_live_run_of_the_candidate() {
     let candidate = wallet_with(&[("50000", "20000"), ("heat = 70", "heat = 5"), ("\"1m\"", "\"5h\"")]);
     for seed in 0..3 {
-        let [mut old, mut new] = [&wallet_with(&[]), &candidate].map(World::new);
-        old.live(seed, 0..500, false);
-        new.live(seed, 0..500, false);
+        let [mut old, mut new] = [&wallet_with(&[]), &candidate].map(Harness::new);
+        old.simulate(seed, 0..500, false);
+        new.simulate(seed, 0..500, false);
         let result = old.backtest(Some(&candidate), 0);
         assert_eq!(result["after"], new.report()["all"]);
-        let [before, after] = [old, new].map(|world| world.0.table("spends").column::<String>("action"));
+        let [before, after] = [old, new].map(|harness| harness.0.table("spends").column::<String>("action"));
         let changed = before.iter().zip(&after).filter(|(before, after)| before != after).count();
-        let told: u64 = result["changes"]
+        let reported: u64 = result["changes"]
             .as_array()
             .unwrap()
             .iter()
             .map(|change| change["decisions"].as_u64().unwrap())
             .sum();
-        assert!(changed > 20 && told == changed as u64, "{changed} {told}");
+        assert!(changed > 20 && reported == changed as u64, "{changed} {reported}");
     }
 }
 
 #[test]
-fn partitions_apart_give_what_they_give_together() {
-    // The rules in force write to a list, and to the ledger of a payee in another partition.
-    let in_force = wallet_with(&[
+fn single_and_multi_partition_backtests_agree() {
+    // The active rules write to a list, and to the ledger of a payee in another partition.
+    let active = wallet_with(&[
         ("after = \"0s\"\n", ""),
         ("\ndevice = ", "\npayee = 'payee_id'\ndevice = "),
         ("heat = { of = \"wallet\"", "heat = { of = \"payee\""),
@@ -262,26 +265,27 @@ fn partitions_apart_give_what_they_give_together() {
     let always = "cents >= 1000 && device.spends.within(\"1h\").size() >= 0'";
     let [local, wide] =
         ["cents >= 1000'", always].map(|when| wallet_with(&[("50000", "20000"), ("cents >= 1000'", when)]));
-    let is_local = |pack| World::new(pack).0.registry().policies().find(&spends()).unwrap().trigger.is_local;
-    assert_eq!([&in_force, &local, &wide].map(is_local), [false, true, false]);
+    let is_local =
+        |pack| Harness::new(pack).0.registry().policies().find(&spends()).unwrap().trigger.is_local;
+    assert_eq!([&active, &local, &wide].map(is_local), [false, true, false]);
     for seed in 0..3 {
-        let mut world = World::new(&in_force);
-        let began_us = world.0.now_us;
-        world.live(seed, 0..600, true);
-        for since_us in [0, began_us.midpoint(world.0.now_us)] {
-            let apart = world.backtest(Some(&local), since_us);
-            assert!(apart["changes"][1].is_object(), "{apart}");
-            assert_eq!(apart, world.backtest(Some(&wide), since_us), "seed {seed}");
+        let mut harness = Harness::new(&active);
+        let start_us = harness.0.now_us;
+        harness.simulate(seed, 0..600, true);
+        for since_us in [0, start_us.midpoint(harness.0.now_us)] {
+            let per_partition = harness.backtest(Some(&local), since_us);
+            assert!(per_partition["changes"][1].is_object(), "{per_partition}");
+            assert_eq!(per_partition, harness.backtest(Some(&wide), since_us), "seed {seed}");
         }
     }
 }
 
 #[test]
-fn a_shadow_changes_nothing_and_a_report_is_a_count() {
+fn shadow_has_no_side_effects_and_report_matches_row_counts() {
     let (pack, strict) = (wallet_with(&[]), wallet_with(&[("50000", "100")]));
-    let [mut plain, mut shadowed] = [&pack, &shadow::with(&pack, &strict.files)].map(World::new);
-    plain.live(1, 0..600, true);
-    shadowed.live(1, 0..600, true);
+    let [mut plain, mut shadowed] = [&pack, &shadow::with(&pack, &strict.files)].map(Harness::new);
+    plain.simulate(1, 0..600, true);
+    shadowed.simulate(1, 0..600, true);
     for table in ["spends", "wallet_alerts", "tollgate_ledgers", "tollgate_lists", "tollgate_reviews"] {
         assert_eq!(plain.0.table(table), shadowed.0.table(table));
     }
@@ -298,70 +302,73 @@ fn a_shadow_changes_nothing_and_a_report_is_a_count() {
 
 #[test]
 fn a_penalty_counts_once_is_capped_decays_and_can_be_appealed() {
-    let mut world = World::new(&wallet_with(&[]));
-    let balance = |world: &mut World| {
-        world.0.call_own(&LedgerStatement { holding: heat("w") }).unwrap()["balance"].take()
+    let mut harness = Harness::new(&wallet_with(&[]));
+    let balance = |harness: &mut Harness| {
+        harness.0.call_system(&LedgerStatement { holding: heat("w") }).unwrap()["balance"].take()
     };
     for (id, expected) in [("1", 0), ("2", 0), ("3", 70), ("3", 70), ("4", 100)] {
-        assert_eq!(world.spend("w", id, 90_000, "d"), "BLOCK");
-        assert_eq!(balance(&mut world), expected);
+        assert_eq!(harness.spend("w", id, 90_000, "d"), "BLOCK");
+        assert_eq!(balance(&mut harness), expected);
     }
-    world.0.now_us += 7 * DAY_US / 2;
-    assert!(world.dispute("w", EntryState::Upheld).is_err(), "nobody has appealed");
-    assert_eq!(world.dispute("w", EntryState::Appealed).unwrap()["balance"], 50);
+    harness.0.now_us += 7 * DAY_US / 2;
+    assert!(harness.dispute("w", EntryState::Upheld).is_err(), "no appeal is pending");
+    assert_eq!(harness.dispute("w", EntryState::Appealed).unwrap()["balance"], 50);
     let appeals = LedgerAppeals { pack: "wallet".to_string(), ledger: "heat".to_string() };
-    assert_eq!(world.0.call_own(&appeals).unwrap()["entries"][1]["reason"], "Three blocks in a day");
-    assert_eq!(world.dispute("w", EntryState::Revoked).unwrap()["balance"], 0);
-    assert_eq!(world.0.call_own(&appeals).unwrap()["entries"], json!([]));
-    assert_eq!(world.spend("w", "5", 20_000, "d"), "PASS");
+    assert_eq!(harness.0.call_system(&appeals).unwrap()["entries"][1]["reason"], "Three blocks in a day");
+    assert_eq!(harness.dispute("w", EntryState::Revoked).unwrap()["balance"], 0);
+    assert_eq!(harness.0.call_system(&appeals).unwrap()["entries"], json!([]));
+    assert_eq!(harness.spend("w", "5", 20_000, "d"), "PASS");
     let renamed = wallet_with(&[("third_block", "thrice")]);
-    assert_eq!(world.backtest(Some(&renamed), 0)["changes"], json!([]), "the pardon holds under any name");
+    assert_eq!(harness.backtest(Some(&renamed), 0)["changes"], json!([]), "a revocation survives a rename");
 }
 
 #[test]
-fn a_suppression_is_for_one_customer_for_a_while_and_not_for_what_is_final() {
-    let mut world = World::new(&wallet_with(&[]));
-    assert!(world.suppress("w", &["forbidden"]).is_err() && world.suppress("w", &["over_limt"]).is_err());
-    world.suppress("w", &["burst"]).unwrap();
-    assert_eq!(world.spend("w", "0", 90_000, "d"), "BLOCK");
-    world.suppress("w", &["over_limit"]).unwrap();
-    assert_eq!([world.spend("w", "1", 90_000, "d"), world.spend("x", "2", 90_000, "d")], ["PASS", "BLOCK"]);
-    world.0.now_us += 90 * MINUTE_US;
-    assert_eq!(world.spend("w", "3", 90_000, "d"), "BLOCK");
-    world.suppress("w", &[]).unwrap();
-    world.0.call("WALLETS.upsert", ("w", 0)).unwrap();
-    assert_eq!(world.spend("w", "4", 1, "d"), "BLOCK");
+fn suppression_is_per_customer_expires_and_excludes_final_rules() {
+    let mut harness = Harness::new(&wallet_with(&[]));
+    assert!(harness.suppress("w", &["forbidden"]).is_err() && harness.suppress("w", &["over_limt"]).is_err());
+    harness.suppress("w", &["burst"]).unwrap();
+    assert_eq!(harness.spend("w", "0", 90_000, "d"), "BLOCK");
+    harness.suppress("w", &["over_limit"]).unwrap();
+    assert_eq!(
+        [harness.spend("w", "1", 90_000, "d"), harness.spend("x", "2", 90_000, "d")],
+        ["PASS", "BLOCK"]
+    );
+    harness.0.now_us += 90 * MINUTE_US;
+    assert_eq!(harness.spend("w", "3", 90_000, "d"), "BLOCK");
+    harness.suppress("w", &[]).unwrap();
+    harness.0.call("WALLETS.upsert", ("w", 0)).unwrap();
+    assert_eq!(harness.spend("w", "4", 1, "d"), "BLOCK");
 }
 
 #[test]
-fn a_rule_that_would_stay_demoted_counts_neither_in_a_back_test_nor_in_the_shadow() {
+fn unchanged_demoted_rule_is_ignored_in_backtest_and_shadow() {
     let guard = Guard { per_million: 0, until_us: 0, is_demoted: true };
     let guards = [("spends".to_string(), [("over_limit".to_string(), guard)].into())].into();
     for (change, changed) in
         [(("a_day = 200", "a_day = 100"), json!(null)), (("50000", "40000"), json!("BLOCK"))]
     {
-        let (in_force, candidate) = (guards::with(wallet_with(&[]), &guards), wallet_with(&[change]));
-        let mut world = World::new(&shadow::with(&in_force, &candidate.files));
-        assert_eq!(world.spend("w", "1", 90_000, "d"), "PASS");
-        assert_eq!(world.report()["shadows"][0]["changes"][0]["to"], changed);
-        assert_eq!(world.backtest(Some(&candidate), 0)["changes"][0]["to"], changed);
+        let (active, candidate) = (guards::with(wallet_with(&[]), &guards), wallet_with(&[change]));
+        let mut harness = Harness::new(&shadow::with(&active, &candidate.files));
+        assert_eq!(harness.spend("w", "1", 90_000, "d"), "PASS");
+        assert_eq!(harness.report()["shadows"][0]["changes"][0]["to"], changed);
+        assert_eq!(harness.backtest(Some(&candidate), 0)["changes"][0]["to"], changed);
     }
 }
 
 #[test]
-fn a_label_stays_with_its_event_when_other_customers_come_with_that_id() {
-    let mut world = World::new(&wallet_with(&[("s.challenge == \"failed\"", "s.label == \"fraud\"")]));
-    world.spend("crook", "x", 1, "d");
-    world.label("label", "x".to_string(), "fraud");
-    let spend = |wallet: &i32| world.0.call("Spend", (wallet.to_string(), "x", 1)).is_ok();
+fn label_stays_with_its_event_when_others_reuse_the_id() {
+    let mut harness = Harness::new(&wallet_with(&[("s.challenge == \"failed\"", "s.label == \"fraud\"")]));
+    harness.spend("crook", "x", 1, "d");
+    harness.label("label", "x".to_string(), "fraud");
+    let spend = |wallet: &i32| harness.0.call("Spend", (wallet.to_string(), "x", 1)).is_ok();
     assert!((0..20).filter(spend).count() > 0);
-    assert_eq!(world.spend("crook", "y", 1, "d"), "REVIEW");
-    assert_eq!([&world.report()["all"]["frauds"], &world.backtest(None, 0)["differing"]], [1, 0]);
+    assert_eq!(harness.spend("crook", "y", 1, "d"), "REVIEW");
+    assert_eq!([&harness.report()["all"]["frauds"], &harness.backtest(None, 0)["differing"]], [1, 0]);
 }
 
 #[test]
-fn a_back_test_goes_on_where_a_key_was_deleted_and_came_again() {
-    let mut world = World::new(&wallet_with(&[
+fn backtest_handles_a_deleted_and_reinserted_key() {
+    let mut harness = Harness::new(&wallet_with(&[
         (
             "payee_id        VARCHAR(64 BYTES),",
             "payee_id VARCHAR(64) NOT NULL, PRIMARY KEY (wallet_id, payee_id),",
@@ -369,173 +376,177 @@ fn a_back_test_goes_on_where_a_key_was_deleted_and_came_again() {
         ("alert_if_late = true", ""),
     ]));
     for id in ["1", "2"] {
-        world.0.call("SPENDS.delete", ("w", "shop")).unwrap();
-        world.0.call("Spend", ("w", id, 1, "shop")).unwrap();
+        harness.0.call("SPENDS.delete", ("w", "shop")).unwrap();
+        harness.0.call("Spend", ("w", id, 1, "shop")).unwrap();
     }
-    assert_eq!(world.backtest(None, 0)["after"]["decisions"], 2);
+    assert_eq!(harness.backtest(None, 0)["after"]["decisions"], 2);
 }
 
 #[test]
-fn an_entry_that_the_pack_comes_to_name_counts_from_when_it_was_listed() {
-    let mut world = World::new(&wallet_with(&[]));
-    assert_eq!(world.spend("w", "1", 1, "d"), "PASS");
-    world.0.put_on_list("crowded_devices", &["d".to_string()]).unwrap();
+fn backtest_does_not_backdate_initial_entries_of_an_existing_list() {
+    let mut harness = Harness::new(&wallet_with(&[]));
+    assert_eq!(harness.spend("w", "1", 1, "d"), "PASS");
+    harness.0.add_to_list("crowded_devices", &["d".to_string()]).unwrap();
     let first = ("crowded_devices = \"device_id\"", "crowded_devices = { of = 'device_id', first = ['d'] }");
-    assert_eq!(world.backtest(Some(&wallet_with(&[first])), 0)["changes"], json!([]));
+    assert_eq!(harness.backtest(Some(&wallet_with(&[first])), 0)["changes"], json!([]));
 }
 
 #[test]
-fn a_few_customers_can_not_have_a_rule_demoted() {
+fn few_customers_cannot_trigger_a_demotion() {
     let guard = Guard { per_million: 0, until_us: i64::MAX, is_demoted: false };
     let guards = [("spends".to_string(), [("over_limit".to_string(), guard)].into())].into();
-    let mut world = World::new(&guards::with(wallet_with(&[]), &guards));
-    let policy = world.0.registry().policies().iter().find(|policy| policy.id.name == "spends");
-    let mut watch = GuardMonitor::new(policy.unwrap().clone());
+    let mut harness = Harness::new(&guards::with(wallet_with(&[]), &guards));
+    let policy = harness.0.registry().policies().iter().find(|policy| policy.id.name == "spends");
+    let mut monitor = GuardMonitor::new(policy.unwrap().clone());
     let mut demoted_after = |customers: u32| {
         for number in 0..200 {
-            world.spend(&format!("w{}", number % customers), &format!("{customers} {number}"), 90_000, "d");
+            harness.spend(&format!("w{}", number % customers), &format!("{customers} {number}"), 90_000, "d");
         }
-        watch.look(world.0.now_us).map(|breach| breach.rule)
+        monitor.check(harness.0.now_us).map(|breach| breach.rule)
     };
     assert_eq!([1, 10, 20].map(&mut demoted_after), [None, None, Some("over_limit".to_string())]);
 }
 
 #[test]
-fn no_shadow_makes_a_guard_begin_again() {
+fn shadow_does_not_reset_a_guard() {
     let guard = Guard { per_million: 0, until_us: i64::MAX, is_demoted: false };
     let pack =
         guards::with(wallet_with(&[]), &[("spends".into(), [("over_limit".into(), guard)].into())].into());
-    let mut world = World::new(&pack);
-    let policy = |world: &World| world.0.registry().policies().get("wallet", "spends").unwrap().clone();
-    let mut watch = GuardMonitor::new(policy(&world));
+    let mut harness = Harness::new(&pack);
+    let policy = |harness: &Harness| harness.0.registry().policies().get("wallet", "spends").unwrap().clone();
+    let mut monitor = GuardMonitor::new(policy(&harness));
     let is_demoted = |round: u32| {
         (0..10).for_each(|number| {
-            drop(world.spend(&format!("w{round}{number}"), &format!("{round}{number}"), 90_000, "d"))
+            drop(harness.spend(&format!("w{round}{number}"), &format!("{round}{number}"), 90_000, "d"))
         });
-        world.0.change(SchemaChange::by_shadow(world.0.registry(), &pack, &pack.files, 0).unwrap());
-        watch.follow(policy(&world));
-        watch.look(world.0.now_us).is_some()
+        harness.0.change(SchemaChange::by_shadow(harness.0.registry(), &pack, &pack.files, 0).unwrap());
+        monitor.update_policy(policy(&harness));
+        monitor.check(harness.0.now_us).is_some()
     };
     assert!((0..6).any(is_demoted));
 }
 
 #[test]
-fn events_of_two_customers_with_one_id_have_their_own_reviews_labels_and_penalties() {
-    let of_device = "heat = { of = \"wallet\", lasts = \"7d\", decays = true }\ncrowd = { of = \"device\", lasts = \"7d\" }";
-    let mut world = World::new(&wallet_with(&[
-        ("heat = { of = \"wallet\", lasts = \"7d\", decays = true }", of_device),
+fn events_sharing_an_id_have_separate_reviews_labels_and_penalties() {
+    let with_device_ledger = "heat = { of = \"wallet\", lasts = \"7d\", decays = true }\ncrowd = { of = \"device\", lasts = \"7d\" }";
+    let mut harness = Harness::new(&wallet_with(&[
+        ("heat = { of = \"wallet\", lasts = \"7d\", decays = true }", with_device_ledger),
         (
             "action = \"REVIEW\"\n\n[[rule]]\nname = \"burst\"",
             "action = \"REVIEW\"\ngive = { crowd = 1 }\n[[rule]]\nname = \"burst\"",
         ),
     ]));
-    world.0.put_on_list("crowded_devices", &["d".to_string()]).unwrap();
-    // Only those of other partitions can have an id that is taken.
+    harness.0.add_to_list("crowded_devices", &["d".to_string()]).unwrap();
+    // An ID can be reused only by wallets in other partitions.
     let wallets = (0..20).map(|wallet| wallet.to_string());
-    let spend = |wallet: &String| world.0.call("Spend", (&**wallet, "x", 1, Value::Null, "d")).is_ok();
+    let spend = |wallet: &String| harness.0.call("Spend", (&**wallet, "x", 1, Value::Null, "d")).is_ok();
     let wallets: Vec<String> = wallets.filter(spend).collect();
     let statement =
-        world.0.call_own(&LedgerStatement { holding: Holding { ledger: "crowd".into(), ..heat("d") } });
+        harness.0.call_system(&LedgerStatement { holding: Holding { ledger: "crowd".into(), ..heat("d") } });
     assert!(wallets.len() > 1 && statement.unwrap()["balance"] == wallets.len());
-    // The id alone does not say whose fraud it was, so these label nothing.
+    // The ID is ambiguous, so these calls must not label any event.
     let labels = vec![EventLabel { id: "x".to_string(), label: Some("fraud".to_string()) }];
-    assert_eq!(world.0.call_own(&Label { policy: spends(), column: None, labels }).unwrap().ambiguous, ["x"]);
-    assert!(world.0.call("Spend.label", ("x", "fraud")).is_err());
+    assert_eq!(
+        harness.0.call_system(&Label { policy: spends(), column: None, labels }).unwrap().ambiguous,
+        ["x"]
+    );
+    assert!(harness.0.call("Spend.label", ("x", "fraud")).is_err());
     for (closed, wallet) in wallets.iter().enumerate() {
         let mut work = |id: Option<&str>, state, verdict: Option<&str>| {
             let (id, verdict) = (id.map(str::to_string), verdict.map(str::to_string));
             let work =
                 ReviewWork { policy: spends(), id, state, reviewer: "ann".into(), verdict, note: None };
-            let answer = world.0.call_own(&work);
-            answer.map_or(json!("refused"), |it| it["reviews"][0]["decision"]["about"]["wallet"].clone())
+            let result = harness.0.call_system(&work);
+            result.map_or(json!("refused"), |it| it["reviews"][0]["decision"]["about"]["wallet"].clone())
         };
         assert_eq!(work(None, ReviewState::Claimed, None), **wallet);
         assert_eq!(work(Some("x"), ReviewState::Closed, Some("fraud")), **wallet);
         assert_eq!(work(Some("x"), ReviewState::Closed, Some("fraud")), "refused");
-        let labels = world.0.table("spends").column::<Option<String>>("label");
+        let labels = harness.0.table("spends").column::<Option<String>>("label");
         assert_eq!(labels.iter().filter(|label| label.as_deref() == Some("fraud")).count(), closed + 1);
     }
-    world.0.call("Spend.label", ("x", Value::Null)).unwrap();
-    assert!(world.0.table("spends").column::<Option<String>>("label").iter().all(Option::is_none));
+    harness.0.call("Spend.label", ("x", Value::Null)).unwrap();
+    assert!(harness.0.table("spends").column::<Option<String>>("label").iter().all(Option::is_none));
 }
 
 #[test]
-fn a_value_that_is_left_out_is_its_default_in_a_repetition_too() {
+fn omitted_value_uses_its_default_on_retry() {
     let column = "payee_id        VARCHAR(64 BYTES)";
     let with_default = (column, &*format!("{column} DEFAULT 'a'"));
-    let mut world = World::new(&wallet_with(&[with_default]));
-    let first = world.spend("w", "1", 1, "d");
-    world.0.call("Spend", ("w", "2", 1, "b", "d")).unwrap();
-    world.deploy(&wallet_with(&[with_default, ("50000", "40000")]));
-    assert_eq!(world.spend("w", "1", 1, "d"), first);
-    assert!(world.0.call("Spend", ("w", "2", 1, Value::Null, "d")).is_err(), "it is for another payee");
-    assert!(world.0.call("Spend", ("w", "1", 1, "b", "d")).is_err(), "it names another payee");
+    let mut harness = Harness::new(&wallet_with(&[with_default]));
+    let first = harness.spend("w", "1", 1, "d");
+    harness.0.call("Spend", ("w", "2", 1, "b", "d")).unwrap();
+    harness.deploy(&wallet_with(&[with_default, ("50000", "40000")]));
+    assert_eq!(harness.spend("w", "1", 1, "d"), first);
+    assert!(harness.0.call("Spend", ("w", "2", 1, Value::Null, "d")).is_err(), "the default payee differs");
+    assert!(harness.0.call("Spend", ("w", "1", 1, "b", "d")).is_err(), "the payee differs");
     let without_device = ("w", "1", 1, Value::Null, Value::Null);
-    assert!(world.0.call("Spend", without_device).is_err(), "no default stands for the device");
-    assert_eq!(world.0.table("spends").rows.len(), 2);
+    assert!(harness.0.call("Spend", without_device).is_err(), "the device has no default");
+    assert_eq!(harness.0.table("spends").rows.len(), 2);
 }
 
 #[test]
-fn points_that_were_forgiven_leave_room_in_the_day() {
-    let mut world = World::new(&wallet_with(&[("decays = true", "most_a_day = 40")]));
-    let give = |world: &mut World| {
+fn revoked_points_do_not_count_toward_the_daily_limit() {
+    let mut harness = Harness::new(&wallet_with(&[("decays = true", "most_a_day = 40")]));
+    let give = |harness: &mut Harness| {
         let (holding, points) = (heat("w"), 40);
         let call =
             LedgerGive { holding, points, lasts_us: None, reason: None, author: None, idempotency_key: None };
-        world.0.call_own(&call).map(drop).map_err(|refusal| refusal.to_string())
+        harness.0.call_system(&call).map(drop).map_err(|error| error.to_string())
     };
-    assert_eq!(give(&mut world), Ok(()));
-    assert!(give(&mut world).unwrap_err().contains("most_a_day"));
-    world.dispute("w", EntryState::Revoked).unwrap();
-    assert_eq!(give(&mut world), Ok(()));
+    assert_eq!(give(&mut harness), Ok(()));
+    assert!(give(&mut harness).unwrap_err().contains("most_a_day"));
+    harness.dispute("w", EntryState::Revoked).unwrap();
+    assert_eq!(give(&mut harness), Ok(()));
 }
 
 #[test]
-fn a_back_test_takes_a_new_column_for_the_time_of_arrival() {
-    let mut world = World::new(&wallet_with(&[]));
-    world.spend("w", "1", 1, "d");
+fn backtest_supports_a_new_default_now_column() {
+    let mut harness = Harness::new(&wallet_with(&[]));
+    harness.spend("w", "1", 1, "d");
     let last = "challenge       VARCHAR(8 BYTES)";
     let wider = wallet_with(&[(last, &format!("{last}, arrived TIMESTAMP DEFAULT NOW NOT NULL"))]);
-    assert_eq!(world.backtest(Some(&wider), 0)["differing"], 0);
+    assert_eq!(harness.backtest(Some(&wider), 0)["differing"], 0);
 }
 
 #[test]
-fn a_suppressed_rule_hides_no_overflow() {
+fn suppressed_rule_does_not_hide_an_overflow() {
     let last =
         "[[rule]]\nname = 'huge'\nwhen = 'cents * cents > 99000 * 99000'\naction = 'REVIEW'\n[otherwise]";
-    let mut world =
-        World::new(&wallet_with(&[("[otherwise]\naction = \"PASS", &format!("{last}\naction = \"PASS"))]));
-    world.suppress("w", &["over_limit"]).unwrap();
+    let mut harness =
+        Harness::new(&wallet_with(&[("[otherwise]\naction = \"PASS", &format!("{last}\naction = \"PASS"))]));
+    harness.suppress("w", &["over_limit"]).unwrap();
     assert_eq!(
-        [("1", 99_000), ("2", 4_000_000_000)].map(|(id, cents)| world.spend("w", id, cents, "d")),
+        [("1", 99_000), ("2", 4_000_000_000)].map(|(id, cents)| harness.spend("w", id, cents, "d")),
         ["PASS", "REVIEW"]
     );
 }
 
 #[test]
-fn an_explanation_says_what_the_rules_wrote() {
-    let mut world =
-        World::new(&wallet_with(&[("give = { heat = 70 }", "give = { heat = 70 }\ntag = ['watched']")]));
+fn explanation_lists_side_effects() {
+    let mut harness =
+        Harness::new(&wallet_with(&[("give = { heat = 70 }", "give = { heat = 70 }\ntag = ['watched']")]));
     let mut remarks = |id: &str, cents: i64| {
-        world.spend("w", id, cents, "d");
-        let policy = world.0.registry().policies().get("wallet", "spends").unwrap().clone();
-        let (id, partition) = (policy.event.decision_id(id), world.0.partition_of("w"));
-        let kept = system_tables::decision_in(&policy.event, &policy.sources, partition.store(), &id)
+        harness.spend("w", id, cents, "d");
+        let policy = harness.0.registry().policies().get("wallet", "spends").unwrap().clone();
+        let (id, partition) = (policy.event.decision_id(id), harness.0.partition_of("w"));
+        let stored = system_tables::decision_in(&policy.event, &policy.sources, partition.store(), &id)
             .unwrap()
             .unwrap();
-        explanation::explain(&id, &kept.decision, &policy).remove("remarks").unwrap_or_default()
+        explanation::explain(&id, &stored.decision, &policy).remove("remarks").unwrap_or_default()
     };
     let later = "Rules that run after the decision are not shown here: crowded_device, gave_up.";
     assert_eq!(
         remarks("1", 1000),
-        json!(["regular gives this wallet 1 trust for 90d, as far as its limits allow.", later])
+        json!(["regular gives this wallet 1 trust for 90d, subject to the ledger's limits.", later])
     );
-    // A refused event earns no reward, though `regular` hits.
-    let limit = "is_over_limit stands for cents > (wallet.heat > 0 ? 10000 : 50000 + 10000 * wallet.trust).";
+    // A declined event earns no reward, even though `regular` matches.
+    let limit =
+        "is_over_limit is defined as cents > (wallet.heat > 0 ? 10000 : 50000 + 10000 * wallet.trust).";
     assert_eq!(["2", "3"].map(|id| remarks(id, 99_000)), [json!([limit, later]), json!([limit, later])]);
     let written = [
         limit,
-        "third_block gives this wallet 70 heat for 7d, as far as its limits allow.",
+        "third_block gives this wallet 70 heat for 7d, subject to the ledger's limits.",
         "third_block tags this wallet as watched for 1d.",
         later,
     ];
@@ -544,82 +555,85 @@ fn an_explanation_says_what_the_rules_wrote() {
 
 #[test]
 fn a_review_has_one_reviewer_and_its_verdict_is_a_label() {
-    let mut world = World::new(&wallet_with(&[]));
-    world.0.put_on_list("crowded_devices", &["d".to_string()]).unwrap();
-    assert_eq!(["1", "2"].map(|id| world.spend(id, id, 1, "d")), ["REVIEW"; 2]);
-    world.label("label", "2".to_string(), "chargeback");
+    let mut harness = Harness::new(&wallet_with(&[]));
+    harness.0.add_to_list("crowded_devices", &["d".to_string()]).unwrap();
+    assert_eq!(["1", "2"].map(|id| harness.spend(id, id, 1, "d")), ["REVIEW"; 2]);
+    harness.label("label", "2".to_string(), "chargeback");
     let mut work = |reviewer: &str, id: Option<&str>| {
         let state = if id.is_some() { ReviewState::Closed } else { ReviewState::Claimed };
         let (id, verdict, reviewer) =
             (id.map(str::to_string), id.map(|_| "genuine".to_string()), reviewer.to_string());
-        let answer =
-            world.0.call_own(&ReviewWork { policy: spends(), id, state, reviewer, verdict, note: None });
-        answer.map_or(json!("refused"), |answer| answer["reviews"][0]["decision"]["event"].clone())
+        let result =
+            harness.0.call_system(&ReviewWork { policy: spends(), id, state, reviewer, verdict, note: None });
+        result.map_or(json!("refused"), |result| result["reviews"][0]["decision"]["event"].clone())
     };
-    assert_eq!(json!(["ann", "ann", "bob", "eve"].map(|who| work(who, None))), json!(["1", "1", "2", null]));
+    assert_eq!(
+        json!(["ann", "ann", "bob", "eve"].map(|reviewer| work(reviewer, None))),
+        json!(["1", "1", "2", null])
+    );
     let closings = [("bob", "1"), ("ann", "1"), ("ann", "1"), ("bob", "2")];
-    assert_eq!(closings.map(|(who, id)| work(who, Some(id))), ["refused", "1", "refused", "2"]);
-    assert_eq!(world.0.table("spends").column::<String>("label"), ["genuine", "chargeback"]);
-    let report = world.report();
-    assert_eq!([0, 1].map(|who| report["reviews"]["reviewers"][who]["overturned"].clone()), [0, 1]);
+    assert_eq!(closings.map(|(reviewer, id)| work(reviewer, Some(id))), ["refused", "1", "refused", "2"]);
+    assert_eq!(harness.0.table("spends").column::<String>("label"), ["genuine", "chargeback"]);
+    let report = harness.report();
+    assert_eq!([0, 1].map(|reviewer| report["reviews"]["reviewers"][reviewer]["overturned"].clone()), [0, 1]);
     assert_eq!(report["idle_rules"], json!(["over_limit", "burst"]));
     assert_eq!(report["later_rules"], json!(["crowded_device", "gave_up"]));
 }
 
 #[test]
 fn links_are_followed_to_a_depth_of_two() {
-    let mut world = World::new(&wallet_with(&[]));
+    let mut harness = Harness::new(&wallet_with(&[]));
     for pair in ["a1", "b1", "b2", "c2", "c3", "d3", "e4"] {
-        world.spend(&pair[..1], pair, 1, &pair[1..]);
+        harness.spend(&pair[..1], pair, 1, &pair[1..]);
     }
     let [entity, key, via] = ["wallet", "a", "device"].map(str::to_string);
     let links = json!([{ "key": "b", "shares": "1", "with": "a", "depth": 1 }, { "key": "c", "shares": "2", "with": "b", "depth": 2 }]);
     assert_eq!(
-        world.0.call_own(&LinksFind { policy: spends(), entity, key, via, depth: 2 }),
+        harness.0.call_system(&LinksFind { policy: spends(), entity, key, via, depth: 2 }),
         Ok(json!({ "links": links, "complete": true }))
     );
 }
 
 #[test]
-fn a_deployment_that_leaves_timers_or_entries_behind_is_warned_of() {
+fn deployment_that_orphans_timers_or_ledger_entries_warns() {
     let policies =
-        |changes: &[(&str, &str)]| World::new(&wallet_with(changes)).0.registry().policies().clone();
-    for (change, told) in [
-        (("\"10m\"", "\"9m\""), "no rule of wallet.spends runs after 10m any more"),
-        (("heat", "warmth"), "the ledger wallet.heat is gone"),
+        |changes: &[(&str, &str)]| Harness::new(&wallet_with(changes)).0.registry().policies().clone();
+    for (change, expected) in [
+        (("\"10m\"", "\"9m\""), "wallet.spends no longer has a rule with delay 10m"),
+        (("heat", "warmth"), "ledger wallet.heat was removed"),
         (("heat = 70", "heat = 60"), ""),
     ] {
         let warnings = change_warnings::find(&policies(&[]), &policies(&[change]));
         assert!(
-            warnings.len() == usize::from(!told.is_empty()) && warnings.concat().starts_with(told),
+            warnings.len() == usize::from(!expected.is_empty()) && warnings.concat().starts_with(expected),
             "{warnings:?}"
         );
     }
 }
 
 #[test]
-fn what_could_not_work_is_refused() {
+fn invalid_side_effects_and_timing_are_rejected() {
     let mistakes = [
         ("heat = 70", "haet = 70", "did you mean heat"),
-        ("heat = 70", "heat = 0", "from 1 to"),
+        ("heat = 70", "heat = 0", "requires 1 to"),
         ("heat = 70", "watched = 1", "has no points"),
-        (", counterpart = \"payee_id\"", "", "who pays himself"),
-        ("\"10m\"", "\"soon\"", "no length of time"),
-        ("\"10m\"", "\"10m\"\npoints = 5", "decides nothing"),
+        (", counterpart = \"payee_id\"", "", "by paying themselves"),
+        ("\"10m\"", "\"soon\"", "invalid duration"),
+        ("\"10m\"", "\"10m\"\npoints = 5", "cannot have points or precedence"),
         ("\"wallet.tier\" = 0", "\"wallet.tier\" = 300", "wallet.tier"),
-        ("\"wallet.tier\"", "\"wallet.wallet_id\"", "can't be set"),
-        ("03:00", "25:00", "no time of day"),
-        ("wallet_alerts PARTITION ON COLUMN wallet_id", "wallet_alerts", "needs PARTITION"),
-        ("match = \"network\"", "match = \"network\", first = [\"10.0.0.0/33\"]", "no network"),
+        ("\"wallet.tier\"", "\"wallet.wallet_id\"", "cannot set"),
+        ("03:00", "25:00", "expected a time of day"),
+        ("wallet_alerts PARTITION ON COLUMN wallet_id", "wallet_alerts", "use PARTITION ON COLUMN"),
+        ("match = \"network\"", "match = \"network\", first = [\"10.0.0.0/33\"]", "invalid network"),
     ];
     for (from, to, expected) in mistakes {
         let found = check_pack(&Registry::new(), &wallet_with(&[(from, to)])).err().unwrap_or_default();
-        assert!(found.iter().any(|finding| finding.message.contains(expected)), "{to}: {found:?}");
+        assert!(found.iter().any(|diagnostic| diagnostic.message.contains(expected)), "{to}: {found:?}");
     }
 }
 
 #[test]
-fn a_shadow_makes_no_list() {
+fn shadow_does_not_create_lists() {
     let with_first = |device: &str| {
         wallet_with(&[
             (
@@ -629,20 +643,20 @@ fn a_shadow_makes_no_list() {
             ("crowded_devices", "bad"),
         ])
     };
-    let mut world = World::new(&shadow::with(&wallet_with(&[]), &with_first("oops").files));
-    assert_eq!(world.spend("w", "1", 1, "oops"), "PASS");
-    assert_eq!(world.report()["shadows"][0]["changes"][0]["to"], "REVIEW");
-    world.deploy(&with_first("crook"));
-    assert_eq!(["oops", "crook"].map(|device| world.spend("w", device, 1, device)), ["PASS", "REVIEW"]);
+    let mut harness = Harness::new(&shadow::with(&wallet_with(&[]), &with_first("oops").files));
+    assert_eq!(harness.spend("w", "1", 1, "oops"), "PASS");
+    assert_eq!(harness.report()["shadows"][0]["changes"][0]["to"], "REVIEW");
+    harness.deploy(&with_first("crook"));
+    assert_eq!(["oops", "crook"].map(|device| harness.spend("w", device, 1, device)), ["PASS", "REVIEW"]);
 }
 
 #[test]
-fn a_short_penalty_at_the_cap_swallows_no_long_one() {
-    let mut world = World::new(&wallet_with(&[]));
+fn short_penalty_at_the_cap_does_not_displace_a_long_one() {
+    let mut harness = Harness::new(&wallet_with(&[]));
     for (points, lasts_us) in [(100, Some(MINUTE_US)), (70, None)] {
-        world
+        harness
             .0
-            .call_own(&LedgerGive {
+            .call_system(&LedgerGive {
                 holding: heat("w"),
                 points,
                 lasts_us,
@@ -652,52 +666,56 @@ fn a_short_penalty_at_the_cap_swallows_no_long_one() {
             })
             .unwrap();
     }
-    world.0.now_us += 2 * MINUTE_US;
-    assert_eq!(world.0.call_own(&LedgerStatement { holding: heat("w") }).unwrap()["balance"], 70);
+    harness.0.now_us += 2 * MINUTE_US;
+    assert_eq!(harness.0.call_system(&LedgerStatement { holding: heat("w") }).unwrap()["balance"], 70);
 }
 
 #[test]
-fn neither_a_wrong_clock_nor_a_reward_spoils_a_report() {
-    let mut world = World::new(&wallet_with(&[]));
-    world.spend("w", "1", 90_000, "d");
-    world.label("label", "1".to_string(), "Chargeback");
-    world.0.call("Spend", ("x", "2", 1, "p", "d", Value::Timestamp(world.0.now_us + 9999 * DAY_US))).unwrap();
-    let report = world.report();
+fn report_is_unaffected_by_future_timestamps_and_rewards() {
+    let mut harness = Harness::new(&wallet_with(&[]));
+    harness.spend("w", "1", 90_000, "d");
+    harness.label("label", "1".to_string(), "Chargeback");
+    harness
+        .0
+        .call("Spend", ("x", "2", 1, "p", "d", Value::Timestamp(harness.0.now_us + 9999 * DAY_US)))
+        .unwrap();
+    let report = harness.report();
     assert_eq!(report["idle_rules"], json!(["suspect", "burst"]));
     let alone = report["all"]["rules"].as_array().unwrap().iter().filter(|rule| rule["frauds_alone"] == 1);
     assert_eq!(alone.map(|rule| &rule["rule"]).collect::<Vec<_>>(), ["over_limit"]);
 }
 
 #[test]
-fn a_rule_that_has_met_no_fraud_is_not_said_to_earn_nothing() {
-    let mut world = World::new(&wallet_with(&[]));
-    let fraud = |world: &mut World, id: &str| {
-        world.spend(id, id, 90_000, id);
-        world.label("label", id.to_string(), "fraud");
+fn rule_is_not_idle_until_it_has_missed_a_fraud() {
+    let mut harness = Harness::new(&wallet_with(&[]));
+    let fraud = |harness: &mut Harness, id: &str| {
+        harness.spend(id, id, 90_000, id);
+        harness.label("label", id.to_string(), "fraud");
     };
-    fraud(&mut world, "1");
-    world.deploy(&wallet_with(&[("name = \"burst\"", "name = \"flood\"")]));
-    world.spend("x", "2", 1, "e");
-    assert_eq!(world.report()["idle_rules"], json!(["suspect"]));
-    fraud(&mut world, "3");
-    assert_eq!(world.report()["idle_rules"], json!(["suspect", "flood"]));
+    fraud(&mut harness, "1");
+    harness.deploy(&wallet_with(&[("name = \"burst\"", "name = \"flood\"")]));
+    harness.spend("x", "2", 1, "e");
+    assert_eq!(harness.report()["idle_rules"], json!(["suspect"]));
+    fraud(&mut harness, "3");
+    assert_eq!(harness.report()["idle_rules"], json!(["suspect", "flood"]));
 }
 
 #[test]
-fn a_mistyped_verdict_of_fraud_is_refused() {
-    let mut world = World::new(&wallet_with(&[]));
-    world.0.put_on_list("crowded_devices", &["d".to_string()]).unwrap();
-    for (word, is_taken) in [("fruad", false), ("chargebak", false), ("Fraud", true), ("nochargeback", true)]
+fn misspelled_fraud_verdict_is_rejected() {
+    let mut harness = Harness::new(&wallet_with(&[]));
+    harness.0.add_to_list("crowded_devices", &["d".to_string()]).unwrap();
+    for (word, is_accepted) in
+        [("fruad", false), ("chargebak", false), ("Fraud", true), ("nochargeback", true)]
     {
-        world.spend(word, word, 1, "d");
+        harness.spend(word, word, 1, "d");
         let (id, verdict, state) = (Some(word.to_string()), Some(word.to_string()), ReviewState::Closed);
         let work = ReviewWork { policy: spends(), id, state, reviewer: "ann".into(), verdict, note: None };
-        assert_eq!(world.0.call_own(&work).is_ok(), is_taken, "{word}");
+        assert_eq!(harness.0.call_system(&work).is_ok(), is_accepted, "{word}");
     }
 }
 
 #[test]
-fn the_difference_of_two_models_is_short() {
+fn model_diff_is_summarized() {
     let [before, after] = ["A", "B"]
         .map(|letter| PackDef { name: "p".into(), files: vec![("m.onnx".into(), letter.repeat(9_000))] });
     assert_eq!(diff::between(&before, &before), []);

@@ -10,7 +10,7 @@ use tollgate_registry::{
 use tollgate_schema::ddl;
 
 fn registry(ddl: &str) -> Registry {
-    Registry::new().schema("test", ddl, []).expect("a schema")
+    Registry::new().schema("test", ddl, []).unwrap()
 }
 
 #[test]
@@ -20,23 +20,23 @@ fn procedures_follow_their_tables() {
     let mut catalog = (**registry.catalog()).clone();
     let change =
         "DROP TABLE b; CREATE TABLE c (x FLOAT); ALTER TABLE a ADD COLUMN n INTEGER DEFAULT 1 NOT NULL";
-    ddl::change(&mut catalog, change).expect("a change");
-    let next = registry.over(Arc::new(catalog));
+    ddl::change(&mut catalog, change).unwrap();
+    let next = registry.bind(Arc::new(catalog));
     let id = |registry: &Registry, name: &str| registry.find(name).unwrap_or_else(|| panic!("no {name}"));
-    assert_eq!(id(&next, "A.delete"), id(&registry, "a.DELETE"), "nothing about it changed");
-    assert_eq!(id(&next, "A.insert"), id(&registry, "A.insert"), "what it takes more may be left out");
-    assert_ne!(id(&next, "A.update"), id(&registry, "A.update"), "it takes other parameters");
+    assert_eq!(id(&next, "A.delete"), id(&registry, "a.DELETE"), "the procedure is unchanged");
+    assert_eq!(id(&next, "A.insert"), id(&registry, "A.insert"), "the new parameter is optional");
+    assert_ne!(id(&next, "A.update"), id(&registry, "A.update"), "the parameters changed");
     assert!(next.find("B.insert").is_none() && next.find("C.insert").is_some());
-    // Who still has the old number of a procedure names the same one.
+    // A stale procedure ID must still refer to the same procedure.
     for old in registry.procedures() {
         assert_eq!(next.get(old.id).procedure.name, old.procedure.name);
     }
-    let back = next.over(registry.catalog().clone());
+    let back = next.bind(registry.catalog().clone());
     assert_eq!(back.get(id(&back, "B.insert")).procedure.parameters.len(), 1);
 }
 
 #[test]
-fn what_compiled_procedures_need_stays() {
+fn ddl_that_breaks_compiled_procedures_is_rejected() {
     let registry = tollgate_metro::registry();
     let check = |change: &str, expected: Expect| {
         let mut catalog = (**registry.catalog()).clone();
@@ -51,71 +51,76 @@ fn what_compiled_procedures_need_stays() {
     check(
         "DROP VIEW card_export_stats; CREATE TABLE more (a INTEGER)",
         expect![
-            "ValidateEntry, ProcessExit, RechargeCard needs CARD_EXPORT_STATS as it was compiled with it: it would be gone"
+            "table CARD_EXPORT_STATS must match the definition compiled into ValidateEntry, ProcessExit, \
+             RechargeCard: the table would be dropped"
         ],
     );
     check(
         "ALTER TABLE cards DROP COLUMN balance",
         expect![
-            "ValidateEntry, ProcessExit, RechargeCard needs CARDS as it was compiled with it: column BALANCE would be gone"
+            "table CARDS must match the definition compiled into ValidateEntry, ProcessExit, RechargeCard: \
+             column BALANCE would be dropped"
         ],
     );
     check(
         "ALTER TABLE cards ALTER COLUMN balance BIGINT DEFAULT 0 NOT NULL",
         expect![
-            "ValidateEntry, ProcessExit, RechargeCard needs CARDS as it was compiled with it: column BALANCE would not be INTEGER NOT NULL any more"
+            "table CARDS must match the definition compiled into ValidateEntry, ProcessExit, RechargeCard: \
+             column BALANCE would no longer be INTEGER NOT NULL"
         ],
     );
     check(
         "DROP TABLE stations",
         expect![
-            "ValidateEntry, ProcessExit, RechargeCard needs STATIONS as it was compiled with it: it would be gone"
+            "table STATIONS must match the definition compiled into ValidateEntry, ProcessExit, \
+             RechargeCard: the table would be dropped"
         ],
     );
     check(
         "DROP INDEX card_events_by_card",
         expect![
-            "ValidateEntry, ProcessExit, RechargeCard needs CARD_EVENTS as it was compiled with it: its rows would be kept in another way"
+            "table CARD_EVENTS must match the definition compiled into ValidateEntry, ProcessExit, \
+             RechargeCard: its storage organization would change"
         ],
     );
 }
 
 #[test]
-fn what_the_schema_says_and_the_server_does_not_do_is_told() {
+fn unsupported_declarations_warn() {
     let registry = tollgate_metro::registry();
     assert_eq!(registry.warnings(), Vec::<String>::new());
     let ddl = "CREATE TABLE t (a VARCHAR(300000)); CREATE PROCEDURE Count AS SELECT COUNT(b) FROM t;
-        CREATE PROCEDURE FROM CLASS com.example.Judge; CREATE PROCEDURE Named;";
+        CREATE PROCEDURE FROM CLASS com.example.Score; CREATE PROCEDURE Named;";
     let registry = registry.schema("test", ddl, []).unwrap();
     expect![[r#"
         schema test, line 1, column 27: VARCHAR(300000) holds 300000 bytes, not characters: write VARCHAR(300000 BYTES), or at most 262144 characters
-        the SQL of procedure Count can't run: line 1, column 14: T has no column b
-        procedure Judge is declared from class com.example.Judge, and the server was built without a procedure Judge: write it in Rust, and register it with its schema
-        procedure Named is declared, and the server was built without it: write it in Rust, and register it with its schema"#]].assert_eq(&registry.warnings().join("\n"));
-    assert_eq!(registry.missing("COUNT").as_ref(), registry.warnings().get(1));
-    assert_eq!(registry.missing("Unknown"), None);
+        procedure Count has invalid SQL: line 1, column 14: T has no column b
+        procedure Score is declared from class com.example.Score but is not compiled into this server; implement it in Rust and register it with its schema
+        procedure Named is declared but is not compiled into this server; implement it in Rust and register it with its schema"#]].assert_eq(&registry.warnings().join("\n"));
+    assert_eq!(registry.unavailable_reason("COUNT").as_ref(), registry.warnings().get(1));
+    assert_eq!(registry.unavailable_reason("Unknown"), None);
 }
 
 #[test]
-fn what_was_allowed_allows_no_other_procedure_and_ends_with_its_allow() {
+fn authorization_cache_is_per_procedure_and_follows_schema_changes() {
     let first = tollgate_metro::registry();
     let mut catalog = (**first.catalog()).clone();
     let declared = catalog.procedures.iter_mut().find(|declared| declared.name == "ProcessExit");
     declared.unwrap().allow = vec!["gates".to_string()];
-    let with_allow = first.over(Arc::new(catalog));
-    let without = with_allow.over(first.catalog().clone());
+    let with_allow = first.bind(Arc::new(catalog));
+    let without = with_allow.bind(first.catalog().clone());
     let rights = Privileges::new(vec!["gates".to_string()], [Grant::Call("validateentry".to_string())]);
     let both = ["ValidateEntry", "ProcessExit"];
     for (registry, expected) in [(&with_allow, &both[..]), (&with_allow, &both), (&without, &both[..1])] {
-        assert!(registry.procedures().len() > CALL_CACHE_SLOTS, "some share a place");
+        assert!(registry.procedures().len() > CALL_CACHE_SLOTS, "some procedures must share a cache slot");
         let allowed = registry.named().filter(|known| rights.may_call(registry.catalog(), known));
         assert_eq!(Vec::from_iter(allowed.map(|known| known.procedure.name.as_str())), expected);
     }
 }
 
 #[test]
-fn its_tables_are_the_server_s_own() {
-    let registry = Registry::new().schema("test", "CREATE TABLE t (a INTEGER);", []).expect("a schema");
+fn system_tables_have_no_default_procedures() {
+    let registry = Registry::new().schema("test", "CREATE TABLE t (a INTEGER);", []).unwrap();
     assert_eq!(registry.catalog().table(SESSIONS).name, "TOLLGATE_SESSIONS");
     assert!(registry.find("TOLLGATE_SESSIONS.insert").is_none());
     assert!(registry.find("T.insert").is_some());

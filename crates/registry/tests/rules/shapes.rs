@@ -1,4 +1,4 @@
-//! Tables that engineers bring, in shapes that the examples do not have.
+//! Tests of policies over table layouts that the bundled packs do not use.
 
 use super::*;
 use tollgate_registry::schema_change::SchemaChange;
@@ -15,7 +15,7 @@ use tollgate_storage::{
     typed::Access as _,
 };
 
-/// A pack with those tables, whose policy has these lines for its event, its entity and its one rule.
+/// Returns a pack with `schema` and one policy, given extra event and entity settings and a rule condition.
 fn pack_over(schema: &str, event: &str, entity: &str, when: &str) -> PackDef {
     let policy = format!(
         "policy = 'p'\nevent = {{ table = 'e', time = 'at', {event} }}\nentities = {{ u = {{ column = 'k', {entity} }} }}
@@ -33,72 +33,75 @@ fn running(pack: &PackDef) -> Database {
     Database::new(registry)
 }
 
-fn refusal(pack: &PackDef) -> String {
-    check_pack(&Registry::new(), pack).map(drop).expect_err("it is refused").remove(0).message
+fn first_error(pack: &PackDef) -> String {
+    check_pack(&Registry::new(), pack).map(drop).unwrap_err().remove(0).message
 }
 
 #[test]
-fn a_history_that_is_partitioned_by_somebody_else_is_read_in_all_partitions() {
+fn history_partitioned_by_another_key_is_read_from_all_partitions() {
     let transfers = "CREATE TABLE t (payer BIGINT NOT NULL, k BIGINT NOT NULL, at TIMESTAMP NOT NULL);
         PARTITION TABLE t ON COLUMN payer; CREATE INDEX t_from ON t (payer, at); CREATE INDEX t_to ON t (k, at);";
     for when in ["u.t.within('1d').size() == 20", "u.t.recent(30).map(t, t.payer).distinct().size() == 20"] {
         let mut database = running(&pack_over(&[EVENTS, transfers].concat(), "", "", when));
         for payer in 0..20 {
-            database.call("T.insert", (payer, 1, Value::Timestamp(database.now_us))).expect("a row");
+            database.call("T.insert", (payer, 1, Value::Timestamp(database.now_us))).unwrap();
         }
-        let answer = database.call("p", (1, Value::Null)).expect("a decision");
-        assert_eq!(answer.get::<String>("action"), "STOP", "{when}");
+        let result = database.call("p", (1, Value::Null)).unwrap();
+        assert_eq!(result.get::<String>("action"), "STOP", "{when}");
     }
-    let mut asked = pack_over(&[EVENTS, transfers].concat(), "", "", "u.t.size() > 5");
-    asked.files[0].1.insert_str(0, "asked_by = 'Compiled'\n");
-    assert!(refusal(&asked).contains("what is known of u lies in all"), "{}", refusal(&asked));
+    let mut custom = pack_over(&[EVENTS, transfers].concat(), "", "", "u.t.size() > 5");
+    custom.files[0].1.insert_str(0, "asked_by = 'Compiled'\n");
+    assert!(first_error(&custom).contains("the data of u spans all partitions"), "{}", first_error(&custom));
 }
 
 #[test]
-fn a_compiled_procedure_would_not_refuse_what_no_rule_hits() {
-    let mut asked = pack_over(EVENTS, "", "", "k > 5");
-    asked.files[0].1 = format!("asked_by = 'Compiled'\n{}", asked.files[0].1.replace("PASS", "FRAUD"));
-    assert!(refusal(&asked).contains("accepts what no rule hits"), "{}", refusal(&asked));
+fn custom_procedure_policy_cannot_decline_by_default() {
+    let mut custom = pack_over(EVENTS, "", "", "k > 5");
+    custom.files[0].1 = format!("asked_by = 'Compiled'\n{}", custom.files[0].1.replace("PASS", "FRAUD"));
+    assert!(first_error(&custom).contains("accepts events that match no rule"), "{}", first_error(&custom));
 }
 
 #[test]
-fn a_key_that_is_the_null_of_a_narrower_column_finds_no_row() {
+fn key_equal_to_a_narrower_null_sentinel_matches_no_row() {
     let transfers = "CREATE TABLE t (payer BIGINT NOT NULL, k INTEGER, at TIMESTAMP NOT NULL);
         PARTITION TABLE t ON COLUMN payer; CREATE INDEX t_from ON t (payer, at); CREATE INDEX t_to ON t (k, at);";
     let mut database = running(&pack_over(&[EVENTS, transfers].concat(), "", "", "u.t.size() > 0"));
     for payee in [Value::Null, Value::from(7)] {
-        database.call("T.insert", (1, payee, Value::Timestamp(database.now_us))).expect("a row");
+        database.call("T.insert", (1, payee, Value::Timestamp(database.now_us))).unwrap();
     }
-    let mut decide = |key: i64| database.call("p", (key, Value::Null)).expect("a decision");
+    let mut decide = |key: i64| database.call("p", (key, Value::Null)).unwrap();
     assert_eq!([7, i32::MIN.into()].map(|key| decide(key).get::<String>("action")), ["STOP", "PASS"]);
 }
 
 #[test]
-fn an_entity_is_known_by_its_token_in_the_whole_pack() {
+fn entity_key_must_be_tokenized_in_all_policies() {
     let events = EVENTS.replace("k BIGINT", "k VARCHAR(40)");
     let other_events = events.replace("TABLE e", "TABLE f").replace("e_of_k ON e", "f_of_k ON f");
     let schema = format!(
-        "{events} {other_events} CREATE TABLE r (k VARCHAR(40) NOT NULL, tier TINYINT, PRIMARY KEY (k)); PARTITION TABLE r ON COLUMN k;"
+        "{events} {other_events} CREATE TABLE r (k VARCHAR(40) NOT NULL, tier TINYINT, PRIMARY KEY (k)); \
+         PARTITION TABLE r ON COLUMN k;"
     );
     let with = |policy: &str| {
         let mut pack = pack_over(&schema, "tokens = ['k']", "", "u.e.size() > 5");
         pack.files.insert(0, ("a.toml".to_string(), policy.to_string()));
         pack
     };
-    let in_clear = pack_over(&schema, "", "", "u.e.size() > 5");
+    let plaintext = pack_over(&schema, "", "", "u.e.size() > 5");
     let second =
-        in_clear.files[0].1.replace("policy = 'p'", "policy = 'a'").replace("table = 'e'", "table = 'f'");
-    assert_eq!(refusal(&with(&second)), "the policy p knows a u by its token: add k to [event] tokens");
+        plaintext.files[0].1.replace("policy = 'p'", "policy = 'a'").replace("table = 'e'", "table = 'f'");
+    assert_eq!(first_error(&with(&second)), "policy p tokenizes the key of u; add k to tokens in [event]");
     let nightly = "policy = 'a'\nevery = '1d'\nentities = { u = { column = 'k', row = 'r' } }
         rule = [{ name = 'r', when = 'u.e.size() > 5', set = { 'u.tier' = 1 } }]";
-    let [tokens, in_clear] =
-        [with(nightly), in_clear].map(|pack| running(&pack).registry().policies().clone());
+    let [tokens, plaintext] =
+        [with(nightly), plaintext].map(|pack| running(&pack).registry().policies().clone());
     assert!(tokens.iter().all(|policy| policy.sources.entities[0].check_token("4111111111111111").is_err()));
-    assert!(change_warnings::find(&tokens, &in_clear).concat().contains("E.k changes between a token and"));
+    assert!(
+        change_warnings::find(&tokens, &plaintext).concat().contains("E.k switches between tokenized and")
+    );
 }
 
 #[test]
-fn a_key_of_another_kind_is_refused_in_a_pack_and_in_later_ddl() {
+fn key_type_mismatch_is_rejected_in_packs_and_ddl() {
     let row =
         |key: &str| format!("{EVENTS} CREATE TABLE r (k {key} NOT NULL, tier TINYINT, PRIMARY KEY (k));");
     let history = |key: &str| {
@@ -108,11 +111,11 @@ fn a_key_of_another_kind_is_refused_in_a_pack_and_in_later_ddl() {
         )
     };
     for key in ["VARCHAR(8)", "DECIMAL"] {
-        let told = refusal(&pack_over(&row(key), "", "row = 'r'", "u.tier > 1"));
-        assert!(told.starts_with("no row of R would be found"), "{told}");
+        let message = first_error(&pack_over(&row(key), "", "row = 'r'", "u.tier > 1"));
+        assert!(message.starts_with("no row of R would match"), "{message}");
     }
-    let told = refusal(&pack_over(&history("VARCHAR(8)"), "", "", "u.h.size() > 1"));
-    assert!(told.starts_with("no row of H would be found"), "{told}");
+    let message = first_error(&pack_over(&history("VARCHAR(8)"), "", "", "u.h.size() > 1"));
+    assert!(message.starts_with("no row of H would match"), "{message}");
     running(&pack_over(&history("VARCHAR(8)"), "", "", "k > 1"));
 
     let database = running(&pack_over(&row("INTEGER"), "", "row = 'r'", "u.tier > 1"));
@@ -121,68 +124,69 @@ fn a_key_of_another_kind_is_refused_in_a_pack_and_in_later_ddl() {
         SchemaChange::by_ddl(database.registry(), &ddl, 0).map(drop).map_err(|error| error.to_string())
     };
     assert_eq!(alter("BIGINT"), Ok(()));
-    assert!(alter("VARCHAR(8)").expect_err("no row would be found").contains("no row of R"));
+    assert!(alter("VARCHAR(8)").unwrap_err().contains("no row of R"));
 }
 
-/// Gives the events of the key 1 another time, as an UPDATE would.
+/// Sets the timestamp of the events with key 1, as an `UPDATE` would.
 fn move_events(database: &mut Database, at_us: i64) {
     let (catalog, mut tx) = (database.catalog(), database.partition_of(1));
-    let id = catalog.find("e").expect("the table");
+    let id = catalog.find("e").unwrap();
     let changes = Vec::from_iter(tx.store().scan(id).map(|row| {
         let (mut values, mut new) = (record::decode_row(catalog.table(id), row.row()), RowBuf::default());
         values[1] = Value::Timestamp(at_us);
-        record::encode_row(catalog.table(id), &values, 0, &mut new.fixed, &mut new.tail).expect("a row");
+        record::encode_row(catalog.table(id), &values, 0, &mut new.fixed, &mut new.tail).unwrap();
         RowChange { old: row.row().to_buf(), new: Some(new) }
     }));
-    dynamic::change_rows(tx.store_mut(), id, &changes).expect("they move");
+    dynamic::change_rows(tx.store_mut(), id, &changes).unwrap();
 }
 
 #[test]
-fn a_label_finds_its_event_by_any_key_or_index_and_its_id_in_any_spelling() {
+fn label_finds_its_event_with_any_index_and_id_type() {
     let schema = |id: &str, rest: &str| {
         format!(
             "CREATE TABLE e (k BIGINT NOT NULL, at TIMESTAMP NOT NULL, id {id} NOT NULL,
             seen TIMESTAMP DEFAULT NOW NOT NULL, label VARCHAR(8), action VARCHAR(8) NOT NULL{rest}"
         )
     };
-    let (home, in_order) = ("); PARTITION TABLE e ON COLUMN k;", "CREATE INDEX in_order ON e (k, at);");
-    let by_seen = format!("{home} CREATE INDEX by_seen ON e (k, seen);");
+    let (partitioning, in_order) =
+        ("); PARTITION TABLE e ON COLUMN k;", "CREATE INDEX in_order ON e (k, at);");
+    let by_seen = format!("{partitioning} CREATE INDEX by_seen ON e (k, seen);");
     let event = "id = 'id', label = 'label'";
     for (id_type, id, rest) in [
-        ("VARBINARY(4)", "00ff", format!("{home} {in_order}")),
+        ("VARBINARY(4)", "00ff", format!("{partitioning} {in_order}")),
         ("DECIMAL", "123456", format!("{by_seen} {in_order}")),
         ("BIGINT", "8", by_seen.clone()),
-        ("BIGINT", "007", format!(", PRIMARY KEY (k, id, action){home} {in_order}")),
-        ("VARCHAR(8)", "007", format!(", PRIMARY KEY (k, id){home} {in_order}")),
+        ("BIGINT", "007", format!(", PRIMARY KEY (k, id, action){partitioning} {in_order}")),
+        ("VARCHAR(8)", "007", format!(", PRIMARY KEY (k, id){partitioning} {in_order}")),
     ] {
         let when = if rest == by_seen { "id == 22" } else { "u.e.exists(e, e.label == 'fraud')" };
         let mut database = running(&pack_over(&schema(id_type, &rest), event, "", when));
         let at_us = database.now_us - 10;
-        let mut decide = |id: &str| database.call("p", (1, Value::Timestamp(at_us), id)).expect("a decision");
+        let mut decide = |id: &str| database.call("p", (1, Value::Timestamp(at_us), id)).unwrap();
         assert_eq!([id, "11"].map(|id| decide(id).get::<String>("action")), ["PASS"; 2]);
         if id_type != "VARBINARY(4)" {
             move_events(&mut database, at_us - 1);
         }
         let policy = PolicyName { pack: "p".to_string(), policy: "p".to_string() };
         let labels = vec![EventLabel { id: id.to_string(), label: Some("fraud".to_string()) }];
-        let report = database.call_own(&Label { policy, column: None, labels });
+        let report = database.call_system(&Label { policy, column: None, labels });
         assert_eq!(report.map(|report| report.unknown), Ok(Vec::new()), "{rest}");
-        let answer = database.call("p", (1, Value::Timestamp(at_us + 1), "22")).expect("a decision");
-        assert_eq!(answer.get::<String>("action"), "STOP", "{rest}");
+        let result = database.call("p", (1, Value::Timestamp(at_us + 1), "22")).unwrap();
+        assert_eq!(result.get::<String>("action"), "STOP", "{rest}");
         assert_eq!(database.table("e").column::<Option<String>>("label").iter().flatten().count(), 1);
     }
-    let told = refusal(&pack_over(&schema("BIGINT", home), event, "", "k > 1"));
-    assert!(told.starts_with("no label would find its event: CREATE INDEX"), "{told}");
+    let message = first_error(&pack_over(&schema("BIGINT", partitioning), event, "", "k > 1"));
+    assert!(message.starts_with("labels need an index to find their events; add CREATE INDEX"), "{message}");
 }
 
-/// [`pack_over`] with more lines of its policy.
+/// Appends `lines` to the policy of a pack built by `pack_over`.
 fn with_lines(mut pack: PackDef, lines: &str) -> PackDef {
     pack.files[0].1 += &format!("\n{lines}");
     pack
 }
 
 #[test]
-fn what_would_fail_an_event_or_miss_a_row_is_refused() {
+fn layouts_that_would_fail_events_or_miss_rows_are_rejected() {
     let with_columns =
         |columns: &str| EVENTS.replace("action VARCHAR(8)", &format!("action VARCHAR(8), {columns}"));
     let plain = |schema: &str| pack_over(schema, "", "", "k > 1");
@@ -205,60 +209,67 @@ fn what_would_fail_an_event_or_miss_a_row_is_refused() {
     };
     let (publish, alerts) = ("publish = { stream = 's' }", "alerts = { stream = 's' }");
     let narrow_row = format!(
-        "{EVENTS} CREATE TABLE r (k INTEGER NOT NULL, tier TINYINT, PRIMARY KEY (k)); PARTITION TABLE r ON COLUMN k;"
+        "{EVENTS} CREATE TABLE r (k INTEGER NOT NULL, tier TINYINT, PRIMARY KEY (k)); PARTITION TABLE r ON \
+         COLUMN k;"
     );
     let mut setting = pack_over(&narrow_row, "", "row = 'r'", "k > 1");
     setting.files[0].1 =
         setting.files[0].1.replace("action = 'STOP'", "action = 'STOP', set = { 'u.tier' = 1 }");
-    let texts = EVENTS.replace("BIGINT", "VARCHAR(8)").replace(" e ", " f ").replace("e_of", "f_of");
-    let holders = pack_over(&format!("{EVENTS} {texts}"), "", "", "u.heat > 1");
+    let string_keyed = EVENTS.replace("BIGINT", "VARCHAR(8)").replace(" e ", " f ").replace("e_of", "f_of");
+    let holders = pack_over(&format!("{EVENTS} {string_keyed}"), "", "", "u.heat > 1");
     let ledger = "penalties = { heat = { of = 'u', lasts = '1d' } }";
     let by_seen = with_columns("id BIGINT NOT NULL, seen TIMESTAMP NOT NULL")
         .replace("CREATE INDEX", "CREATE INDEX by_seen ON e (k, seen); CREATE INDEX")
         + "CREATE STREAM s PARTITION ON COLUMN k (k BIGINT NOT NULL);";
-    for (pack, told) in [
+    for (pack, message) in [
         (stream("m BIGINT NOT NULL", "m", publish), "partition it on k BIGINT"),
         (stream("k VARCHAR(20) NOT NULL", "k", publish), "partition it on k BIGINT"),
-        (later(stream("k BIGINT NOT NULL, m INTEGER", "k", alerts)), "S.M does not take every event"),
-        (later(stream("k BIGINT NOT NULL, action VARCHAR(3)", "k", alerts)), "ALERT does not fit S.ACTION"),
+        (
+            later(stream("k BIGINT NOT NULL, m INTEGER", "k", alerts)),
+            "S.M cannot hold the value of every event",
+        ),
+        (
+            later(stream("k BIGINT NOT NULL, action VARCHAR(3)", "k", alerts)),
+            "ALERT does not fit in S.ACTION",
+        ),
         (plain(&with_columns("score INTEGER DEFAULT 0 NOT NULL")), "E.SCORE is NOT NULL"),
         (plain(&with_columns("severity TINYINT NOT NULL")), "E.SEVERITY is NOT NULL"),
-        (plain(&with_columns("advice INTEGER")), "E.ADVICE does not take every event"),
+        (plain(&with_columns("advice INTEGER")), "E.ADVICE cannot hold the value of every event"),
         (
             pack_over(&with_columns("label VARCHAR(8) NOT NULL"), "label = 'label'", "", "k > 1"),
             "E.LABEL is NOT NULL",
         ),
-        (setting, "`set` could not make a row of R"),
+        (setting, "R.k is too narrow for the keys that `set` may insert"),
         (
             second(plain(&with_columns("booked TIMESTAMP NOT NULL")), &[("'at'", "'booked'")]),
-            "the rows of E by their AT",
+            "the rows of E ordered by AT",
         ),
         (
             second(with_lines(holders, ledger), &[("'e'", "'f'"), (ledger, "")]),
-            "its ledgers would not be found",
+            "its ledger entries would not be found",
         ),
         (
             with_lines(pack_over(&by_seen, "id = 'id', alert_if_late = true", "", "k > 1"), alerts),
             "late events would be missed",
         ),
     ] {
-        let found = check_pack(&Registry::new(), &pack).map(drop).expect_err(told);
-        assert!(matches!(&found[..], [only] if only.message.contains(told)), "{told}: {found:?}");
-        // One that is in force goes on, and keeps no other change from being made.
-        let in_force = Registry::new().pack(&pack).unwrap_or_else(|error| panic!("{error}"));
-        assert!(SchemaChange::by_ddl(&in_force, "CREATE TABLE other (a INTEGER)", 0).is_ok(), "{told}");
+        let found = check_pack(&Registry::new(), &pack).map(drop).expect_err(message);
+        assert!(matches!(&found[..], [only] if only.message.contains(message)), "{message}: {found:?}");
+        // If the pack is already active, it keeps running and does not block unrelated DDL.
+        let active = Registry::new().pack(&pack).unwrap_or_else(|error| panic!("{error}"));
+        assert!(SchemaChange::by_ddl(&active, "CREATE TABLE other (a INTEGER)", 0).is_ok(), "{message}");
     }
 }
 
 #[test]
-fn an_index_that_says_by_which_time_windows_go_is_not_dropped() {
+fn index_that_determines_the_window_time_cannot_be_dropped() {
     let bets = "CREATE TABLE b (k BIGINT NOT NULL, placed TIMESTAMP NOT NULL, settled TIMESTAMP NOT NULL);
         PARTITION TABLE b ON COLUMN k; CREATE INDEX first ON b (k, placed); CREATE INDEX second ON b (k, settled);";
     let database = running(&pack_over(&[EVENTS, bets].concat(), "", "", "u.b.within('1h').size() > 1"));
     let change =
         |ddl| SchemaChange::by_ddl(database.registry(), ddl, 0).map(drop).map_err(|it| it.to_string());
     assert_eq!(change("DROP INDEX second"), Ok(()));
-    assert!(change("DROP INDEX first").expect_err("it is refused").contains("would go by SETTLED"));
+    assert!(change("DROP INDEX first").unwrap_err().contains("would use SETTLED"));
 }
 
 #[test]
@@ -266,7 +277,7 @@ fn a_policy_without_entities_runs_in_the_partition_of_its_event() {
     let mut pack = pack_over(&EVENTS.replace("(k BIGINT", "(price DECIMAL, k BIGINT"), "", "", "k > 1");
     pack.files[0].1 = pack.files[0].1.replace("entities = ", "# ");
     let mut database = running(&pack);
-    (0..20).for_each(|key| drop(database.call("p", (1, key, Value::Null)).expect("a decision")));
+    (0..20).for_each(|key| drop(database.call("p", (1, key, Value::Null)).unwrap()));
 }
 
 #[test]
@@ -278,8 +289,11 @@ fn a_schedule_takes_its_keys_from_the_table_that_its_rules_name() {
     let files =
         vec![("night.toml".to_string(), policy.to_string()), ("schema.sql".to_string(), other + EVENTS)];
     let mut database = running(&PackDef { name: "p".to_string(), files });
-    database.call("A.insert", ("other", Value::Timestamp(1), "")).expect("a row");
-    database.call("E.insert", (7, Value::Timestamp(1), "")).expect("a row");
-    let policy = database.registry().policies().get("p", "night").expect("it runs").clone();
-    assert_eq!(schedules::entity_keys(&policy, &database.freeze(), &mut || ()), Ok(vec!["7".to_string()]));
+    database.call("A.insert", ("other", Value::Timestamp(1), "")).unwrap();
+    database.call("E.insert", (7, Value::Timestamp(1), "")).unwrap();
+    let policy = database.registry().policies().get("p", "night").unwrap().clone();
+    assert_eq!(
+        schedules::entity_keys(&policy, &database.read_snapshots(), &mut || ()),
+        Ok(vec!["7".to_string()])
+    );
 }

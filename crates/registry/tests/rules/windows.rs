@@ -1,5 +1,5 @@
-//! Running totals give what a walk over a plain list of the rows gives, whatever happens to those, and their
-//! work and memory are bounded.
+//! Tests that running totals match a plain scan of the rows under random changes, and that they use bounded
+//! work and memory.
 
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 use std::{
@@ -24,11 +24,11 @@ use tollgate_schema::{
 use tollgate_storage::{Measure, Store, Summands, Timeline, dynamic};
 
 const MINUTE_US: i64 = 60_000_000;
-/// Where rows have their time: behind the user.
+/// The byte offset of the timestamp in a row, after `user_id`.
 const TIME_OFFSET: usize = 8;
 const HISTORY: &str = "shop INTEGER";
 
-/// Conditions about the history `H`. The first two programs need no walk.
+/// Conditions in which `H` is a placeholder for the history. The first two programs need no scan.
 const PROGRAMS: [&[&str]; 4] = [
     &[
         "H.within('9h').size() > 1",
@@ -36,7 +36,7 @@ const PROGRAMS: [&[&str]; 4] = [
         "H.this('hour').exists(p, p.label == 'fraud')",
         "H.within('9h').filter(p, p.label == 'fraud').size() > 1",
     ],
-    // It differs in a constant alone, and must not be taken for the first.
+    // This program differs from the first only in a constant, and must not share its totals.
     &[
         "H.within('9h').size() > 1",
         "H.within('10m').map(p, p.cents).avg() > 1",
@@ -81,14 +81,14 @@ fn time_of(row: RowRef<'_>) -> i64 {
     row.integer(TIME_OFFSET, 8)
 }
 
-/// Walks plain lists and counts the walks. With `stored` it has the store's totals, too.
-struct ListFacts<'a> {
+/// Rule inputs that scan plain lists and count the scans. If `stored` is set, it provides running totals.
+struct ListInputs<'a> {
     rows: &'a [Vec<RowRef<'a>>; 2],
     stored: Option<&'a StoreInputs<'a>>,
-    walks: Cell<usize>,
+    scans: Cell<usize>,
 }
 
-impl RuleInputs for ListFacts<'_> {
+impl RuleInputs for ListInputs<'_> {
     fn is_known(&self, _: usize) -> bool {
         true
     }
@@ -104,7 +104,7 @@ impl RuleInputs for ListFacts<'_> {
         until_us: i64,
         visit: impl FnMut(RowRef<'a>) -> bool,
     ) {
-        self.walks.set(self.walks.get() + 1);
+        self.scans.set(self.scans.get() + 1);
         self.rows[entity].iter().rev().copied().skip_while(|row| time_of(*row) > until_us).all(visit);
     }
 
@@ -117,7 +117,7 @@ impl RuleInputs for ListFacts<'_> {
     }
 }
 
-/// Two partitions, a follower of each, and the list of their rows by time.
+/// Two partitions with one follower each, and a reference list of all rows in time order.
 struct Model {
     shop: &'static str,
     table: TableId,
@@ -144,7 +144,8 @@ impl Model {
         compile(self.leaders[0].catalog(), &pack(self.shop, conditions)).unwrap().policies.remove(0)
     }
 
-    /// Times are whole minutes or next to one, so that many are equal, and many on the edge of a window.
+    /// Returns a random event. Timestamps cluster around whole minutes to produce ties and window boundary
+    /// cases.
     fn event(&mut self) -> Vec<Value> {
         let random = &mut self.random;
         let late = [0, 0, 0, 1, 3, -20, random.random_range(0..600)][random.random_range(0..7)];
@@ -165,21 +166,21 @@ impl Model {
         vec![Value::BigInt(user as i64), Value::Timestamp(at_us), number, cents, price, label, shop]
     }
 
-    fn list(&mut self, values: Vec<Value>) -> RowBuf {
+    fn add_to_reference(&mut self, values: Vec<Value>) -> RowBuf {
         let (mut row, table) = (RowBuf::default(), self.leaders[0].catalog().table(self.table));
         record::encode_row(table, &values, 0, &mut row.fixed, &mut row.tail).unwrap();
-        let place = self.rows.partition_point(|other| time_of(other.1.as_ref()) <= time_of(row.as_ref()));
-        self.rows.insert(place, Arc::new((values, row.clone())));
+        let position = self.rows.partition_point(|other| time_of(other.1.as_ref()) <= time_of(row.as_ref()));
+        self.rows.insert(position, Arc::new((values, row.clone())));
         row
     }
 
     fn insert(&mut self, values: Vec<Value>) {
-        let (partition, row) = (partition_of(&values), self.list(values));
+        let (partition, row) = (partition_of(&values), self.add_to_reference(values));
         self.leaders[partition].insert(self.table, row.as_ref()).unwrap();
     }
 
-    fn delete(&mut self, place: usize) -> Vec<Value> {
-        let (values, row) = &*self.rows.remove(place);
+    fn delete(&mut self, position: usize) -> Vec<Value> {
+        let (values, row) = &*self.rows.remove(position);
         assert!(
             dynamic::delete_row(&mut self.leaders[partition_of(values)], self.table, row.as_ref()).unwrap()
         );
@@ -201,7 +202,7 @@ impl Model {
                 values[3] = event[3].clone();
                 let key =
                     [0, 2].map(|column| (values[column].as_integer().unwrap() ^ i64::MIN).to_be_bytes());
-                let (partition, row) = (partition_of(&values), self.list(values));
+                let (partition, row) = (partition_of(&values), self.add_to_reference(values));
                 let id = self.leaders[partition].find(self.table, &key.concat()).unwrap();
                 self.leaders[partition].update_fixed(self.table, id, &row.fixed).unwrap();
             }
@@ -214,7 +215,7 @@ impl Model {
         ddl::change(&mut catalog, statement).unwrap();
         let catalog = Arc::new(catalog);
         self.leaders.iter_mut().for_each(|store| store.change_catalog(&catalog, 0).unwrap());
-        std::mem::take(&mut self.rows).iter().for_each(|row| drop(self.list(row.0.clone())));
+        std::mem::take(&mut self.rows).iter().for_each(|row| drop(self.add_to_reference(row.0.clone())));
     }
 
     fn commit(&mut self) {
@@ -224,7 +225,8 @@ impl Model {
         }
     }
 
-    /// Compares what a policy sees of an event with the list. Answers how many walks it still took.
+    /// Asserts that the policy observes the same values in `stores` as in the reference list. Returns the
+    /// number of scans that running totals could not replace.
     fn compare(&self, stores: &[Store; 2], policy: &Policy, event: &[Value]) -> usize {
         let Value::Timestamp(at_us) = event[1] else { unreachable!() };
         let rows = [0, 6].map(|key| {
@@ -235,14 +237,17 @@ impl Model {
                 .collect::<Vec<_>>()
         });
         let all = stores.each_ref();
-        let stored =
-            StoreInputs::new(&policy.sources, Stores::unwatched(all[partition_of(event)], &all, 0), event);
+        let stored = StoreInputs::new(
+            &policy.sources,
+            Stores::without_transaction(all[partition_of(event)], &all, 0),
+            event,
+        );
         let [list, totals] =
-            [None, Some(&stored)].map(|stored| ListFacts { rows: &rows, stored, walks: Cell::new(0) });
+            [None, Some(&stored)].map(|stored| ListInputs { rows: &rows, stored, scans: Cell::new(0) });
         let expected = policy.logic.program.observe(event, at_us, &list);
         assert_eq!(policy.logic.program.observe(event, at_us, &totals), expected, "{event:?}");
         assert_eq!(policy.logic.program.observe(event, at_us, &stored), expected, "{event:?}");
-        totals.walks.get()
+        totals.scans.get()
     }
 }
 
@@ -250,29 +255,29 @@ fn totals_follow_the_rows(shop: &'static str, seed: u64) {
     const ROUNDS: usize = 600;
     let mut model = Model::new(shop, seed);
     let policies = PROGRAMS.map(|conditions| model.policy(conditions));
-    let mut without_walk = 0;
+    let mut without_scan = 0;
     for round in 0..ROUNDS {
         model.minute += model.random.random_range(0..5);
         let (marks, rows) = (model.leaders.each_ref().map(Store::mark), model.rows.clone());
-        let mut is_undone = model.random.random_bool(0.2);
+        let mut rolls_back = model.random.random_bool(0.2);
         (0..12).for_each(|_| model.change());
         match round {
             200 => model.alter("CREATE INDEX by_time ON sales (at)"),
             250 | 350 => {
                 model.alter("ALTER TABLE sales ADD COLUMN note INTEGER");
                 (0..12).for_each(|_| model.change());
-                is_undone = round == 250;
+                rolls_back = round == 250;
             }
             _ => {}
         }
-        // Rows expire, and once nearly all of them do.
-        let kept_minutes = if round == 480 { 10 } else { 700 };
-        while time_of(model.rows[0].1.as_ref()) < (model.minute - kept_minutes) * MINUTE_US {
+        // Expire old rows. One round expires almost all of them.
+        let retention_minutes = if round == 480 { 10 } else { 700 };
+        while time_of(model.rows[0].1.as_ref()) < (model.minute - retention_minutes) * MINUTE_US {
             model.delete(0);
         }
         let (event, policy) = (model.event(), &policies[round % policies.len()]);
-        without_walk += usize::from(model.compare(&model.leaders, policy, &event) == 0);
-        if is_undone && round != 480 {
+        without_scan += usize::from(model.compare(&model.leaders, policy, &event) == 0);
+        if rolls_back && round != 480 {
             model.leaders.iter_mut().zip(marks).for_each(|(store, mark)| store.rollback_to(mark));
             model.rows = rows;
             model.compare(&model.leaders, policy, &event);
@@ -282,7 +287,7 @@ fn totals_follow_the_rows(shop: &'static str, seed: u64) {
             model.compare(&model.followers, policy, &event);
         }
     }
-    assert!(without_walk > ROUNDS / 6, "totals answered only {without_walk} times");
+    assert!(without_scan > ROUNDS / 6, "totals were used only {without_scan} times");
 }
 
 #[test]
@@ -291,7 +296,7 @@ fn totals_follow_the_rows_of_a_history() {
 }
 
 #[test]
-fn totals_follow_the_rows_of_a_key_that_is_a_text() {
+fn totals_follow_the_rows_of_a_string_key() {
     totals_follow_the_rows("shop VARCHAR(8)", 2);
 }
 
@@ -306,7 +311,7 @@ fn sale(at_us: i64, price: i128) -> Vec<Value> {
 }
 
 #[test]
-fn rules_that_ask_the_same_share_totals_across_a_deployment() {
+fn identical_aggregates_share_totals_across_deployments() {
     let mut model = Model::new(HISTORY, 0);
     (0..500).for_each(|at_us| model.insert(sale(at_us, 1)));
     assert_eq!(model.compare(&model.leaders, &model.policy(PROGRAMS[0]), &sale(500, 1)), 2);
@@ -319,13 +324,13 @@ fn rules_that_ask_the_same_share_totals_across_a_deployment() {
 }
 
 #[test]
-fn a_sum_that_wraps_around_is_not_taken_for_a_small_one() {
+fn wrapped_sum_is_detected_as_overflow() {
     let mut model = Model::new(HISTORY, 0);
     (0..400).for_each(|at_us| model.insert(sale(at_us, 1 << 126)));
     model.compare(&model.leaders, &model.policy(PROGRAMS[3]), &sale(400, 1));
 }
 
-/// Counts rows, and how often it was shown one.
+/// A row count aggregate that also records how many rows it has visited.
 #[derive(Debug, Default)]
 struct Counter(AtomicUsize);
 
@@ -352,17 +357,21 @@ fn work_and_memory_are_bounded() {
         // The follower has the same rows and no totals.
         let bytes = |model: &mut Model| {
             model.commit();
-            let of = |store: &Store| store.memory()[usize::from(model.table)].index_bytes as i64;
-            of(&model.leaders[0]) - of(&model.followers[0])
+            let index_bytes = |store: &Store| store.memory()[usize::from(model.table)].index_bytes as i64;
+            index_bytes(&model.leaders[0]) - index_bytes(&model.followers[0])
         };
         (1..=ROWS).for_each(|at_us| model.insert(sale(at_us, 1)));
         assert_eq!(work(&model, 0, 10), 10);
-        assert_eq!(bytes(&mut model) > 0, index.is_some(), "few rows get totals only if they are scattered");
+        assert_eq!(
+            bytes(&mut model) > 0,
+            index.is_some(),
+            "small histories get totals only on a secondary index"
+        );
         assert!(work(&model, 0, ROWS) < ROWS as usize + 30);
         let mut steps = 0;
         for step in 1..500 {
             model.insert(sale(ROWS + step, 1));
-            // Events overtake each other.
+            // Simulate out-of-order events.
             let edge_us = step + step % 2 * 2;
             let rows = work(&model, edge_us, ROWS + edge_us - 2);
             assert!(rows < 30, "{rows} rows for one event");
@@ -383,20 +392,20 @@ fn work_and_memory_are_bounded() {
         work(&model, 0, 500);
         assert!(bytes(&mut model) > 0);
         (501..ROWS).for_each(|at_us| model.insert(sale(at_us, 1)));
-        assert_eq!(bytes(&mut model), 0, "totals that nobody asks for are dropped");
+        assert_eq!(bytes(&mut model), 0, "unused totals are dropped");
     }
 }
 
 #[test]
-fn small_keys_have_totals_as_far_as_the_table_has_rows_and_for_a_while() {
+fn totals_for_small_keys_are_limited_by_table_size_and_evicted() {
     const SHOPS: i64 = 100;
     let (mut model, counter) = (Model::new(HISTORY, 0), Arc::new(Counter::default()));
     let measure = Measure { signature: 0, width: 1, edges: 2, summands: counter };
     let sell = |model: &mut Model, at_us: i64| {
         model.insert([&sale(at_us, 1)[..6], &[Value::Integer((at_us % SHOPS) as i32)]].concat());
     };
-    // Whether the shop has totals after it was asked for.
-    let ask = |model: &Model, shop: i64| {
+    // Queries a shop and returns whether it has running totals afterward.
+    let query = |model: &Model, shop: i64| {
         let (stores, key) = (&[&model.leaders[0]], &Value::BigInt(shop));
         let timeline = Timeline { stores, table: model.table, index: Some(1), key };
         let totals = timeline.totals(&measure, &[-1, 20 * SHOPS - 1]);
@@ -404,18 +413,19 @@ fn small_keys_have_totals_as_far_as_the_table_has_rows_and_for_a_while() {
         timeline.has_totals(&measure)
     };
     (0..20 * SHOPS).for_each(|at_us| sell(&mut model, at_us));
-    let with_totals = (0..SHOPS).filter(|shop| ask(&model, *shop)).count();
+    let with_totals = (0..SHOPS).filter(|shop| query(&model, *shop)).count();
     assert!((5..20).contains(&with_totals), "{with_totals} shops have totals");
 
-    // The first shops are not asked for any more, so the last one gets its turn, in a table of the same size.
-    let gets_its_turn = (0..50_000).any(|_| {
+    // The first shops are no longer queried, so the last one must get totals even though the table does not
+    // grow.
+    let gets_totals = (0..50_000).any(|_| {
         let row = model.delete(model.rows.len() - 1);
         model.insert(row);
-        ask(&model, SHOPS - 1)
+        query(&model, SHOPS - 1)
     });
-    assert!(gets_its_turn);
+    assert!(gets_totals);
 
-    (0..SHOPS).for_each(|shop| _ = ask(&model, shop));
+    (0..SHOPS).for_each(|shop| _ = query(&model, shop));
     while model.rows.len() > 100 {
         model.delete(0);
     }

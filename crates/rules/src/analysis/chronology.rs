@@ -1,5 +1,6 @@
-//! All that a pack's rules could see, in the order in which it happened: decisions, labels, and changes of
-//! lists and ledgers. A transaction is later than all before it in its partitions, so its time is that order.
+//! The input of a backtest: decisions, labels, and list and ledger changes in chronological order.
+//! Transaction timestamps increase strictly within a partition, so sorting by them restores the execution
+//! order.
 
 use super::{HistorySnapshot, Period, Progress, rows_of};
 use crate::{
@@ -24,16 +25,16 @@ use tollgate_procedures::{
 use tollgate_schema::{catalog::TableId, row::RowRef, types::VARCHAR_DEFAULT, value::Value};
 use tollgate_storage::{KeyTag, prefetch_bytes};
 
-/// A decision of one of the policies. It is small, for calls feel it while a process gets new memory.
+/// A reference to a stored decision. It is small because large allocations add latency to live calls.
 pub(super) struct PastDecision<'v> {
     pub(super) decided_us: i64,
-    /// Of its row: the id and the stored decision.
+    /// The variable-length part of the row: the ID and the encoded decision.
     pub(super) strings: &'v [u8],
-    /// Its position among the policies.
+    /// The index of the policy.
     pub(super) policy: u16,
-    /// Of its first entity.
+    /// The key tag of the first entity, for prefetching.
     pub(super) key: KeyTag,
-    /// It is judged again; others are only history.
+    /// Whether to reevaluate the decision. Other decisions only contribute their event rows.
     pub(super) is_in_period: bool,
 }
 
@@ -46,13 +47,13 @@ impl<'v> PastDecision<'v> {
         self.row().decision()
     }
 
-    /// Its two times are zero: only the strings are kept.
+    /// Reconstructs the row, with both timestamp columns set to zero.
     fn row(&self) -> TollgateDecisionsRef<'v> {
         RowRef { fixed: &[0; 2 * size_of::<i64>()], tail: self.strings }.into()
     }
 }
 
-/// Anything else. At the same time they happen in this order.
+/// A change to a list, label or ledger. At equal timestamps, changes apply in variant order.
 #[derive(Clone, Copy)]
 pub(super) enum Change<'v> {
     Unlist {
@@ -64,7 +65,7 @@ pub(super) enum Change<'v> {
         entry: &'v str,
         until: Option<i64>,
     },
-    /// With the position of its event's decision.
+    /// A label and the index of its decision.
     Label(TollgateLabelsRef<'v>, usize),
     LedgerEntry(RowRef<'v>),
     Revocation(TollgateLedgersRef<'v>),
@@ -74,29 +75,30 @@ pub(super) enum Change<'v> {
 pub(super) struct Chronology<'v> {
     pub(super) decisions: Vec<PastDecision<'v>>,
     pub(super) changes: Vec<(i64, Change<'v>)>,
-    /// Those that decided in the period.
+    /// The rulesets that made decisions in the period.
     pub(super) rulesets: FxHashSet<Ruleset>,
-    /// Of the events of each table for which decisions are kept.
-    pub(super) digests: FxHashMap<TableId, MarksDigest>,
+    /// A digest of the events that have stored decisions, per table.
+    pub(super) digests: FxHashMap<TableId, EventDigest>,
 }
 
-/// Equal for the same marks in any order, so that two lists are compared without sorting them.
+/// An order-independent digest of event fingerprints, for comparing two lists without sorting.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct MarksDigest {
+pub(super) struct EventDigest {
     pub(super) count: usize,
     sum: u64,
 }
 
-impl MarksDigest {
-    pub(super) fn add(&mut self, mark: (i64, u64)) {
+impl EventDigest {
+    pub(super) fn add(&mut self, fingerprint: (i64, u64)) {
         // A sum of Fx hashes would stay the same when two events swap their times.
-        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(mark);
+        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(fingerprint);
         (self.count, self.sum) = (self.count + 1, self.sum.wrapping_add(hash));
     }
 }
 
-/// Tells the row of an event that was decided from one that was loaded, by its time and its first entity.
-pub(super) fn event_mark(policy: &Policy, at_us: i64, key: &Value) -> (i64, u64) {
+/// Returns a fingerprint of an event's timestamp and first entity, which is used to match rows with
+/// decisions.
+pub(super) fn event_fingerprint(policy: &Policy, at_us: i64, key: &Value) -> (i64, u64) {
     let key = match key.as_integer() {
         Some(number) => number as u64,
         None => FxBuildHasher.hash_one(text_of(key)),
@@ -104,7 +106,8 @@ pub(super) fn event_mark(policy: &Policy, at_us: i64, key: &Value) -> (i64, u64)
     (at_us, FxBuildHasher.hash_one((policy.event.table, key)))
 }
 
-/// Compares by a key. A sort of millions takes a second, in which decisions must get their turns too.
+/// Returns a comparator by `key` that yields periodically. Sorting millions of items takes about a second and
+/// must not starve live decisions.
 pub(super) fn paced<T, K: Ord>(
     progress: &mut dyn Progress,
     key: impl Fn(&T) -> K,
@@ -121,23 +124,23 @@ pub(super) fn paced<T, K: Ord>(
 
 impl<'v> Chronology<'v> {
     pub(super) fn new(
-        past: &HistorySnapshot<'v>,
-        common: &SharedHistory<'v>,
+        snapshot: &HistorySnapshot<'v>,
+        shared: &SharedHistory<'v>,
         policies: &[&Policy],
         period: &Period,
         progress: &mut dyn Progress,
     ) -> Result<Chronology<'v>, Abort> {
-        let mut chronology = Chronology { changes: common.lists.clone(), ..Chronology::default() };
-        // What is never written takes no memory; a list that grows is copied again and again.
-        chronology.decisions.reserve_exact(past.decisions());
-        past.visit_decisions(progress, |row| {
+        let mut chronology = Chronology { changes: shared.lists.clone(), ..Chronology::default() };
+        // Reserve the maximum up front. Untouched pages use no memory, and growing would copy repeatedly.
+        chronology.decisions.reserve_exact(snapshot.decisions());
+        snapshot.visit_decisions(progress, |row| {
             let (strings, row) = (row.tail, TollgateDecisionsRef::from(row));
             let decision = DecisionHeader::read(row.decision())?;
             let Some(position) = policy_position(policies, &decision) else { return Ok(()) };
             let (policy, is_in_period) = (policies[position], period.contains(&decision.at_us));
             let key = &decision.value_at(&policy.event, policy.home())?;
-            let mark = event_mark(policy, decision.at_us, key);
-            chronology.digests.entry(policy.event.table).or_default().add(mark);
+            let fingerprint = event_fingerprint(policy, decision.at_us, key);
+            chronology.digests.entry(policy.event.table).or_default().add(fingerprint);
             let key = key
                 .as_integer()
                 .map_or_else(|| KeyTag::of_encoded(&encoded(key, VARCHAR_DEFAULT)), KeyTag::of_integer);
@@ -146,34 +149,38 @@ impl<'v> Chronology<'v> {
             chronology.decisions.push(PastDecision { decided_us, strings, policy, key, is_in_period });
             Ok(())
         })?;
-        // Decisions of the same time are of different partitions, and have no order.
+        // Decisions with equal timestamps are in different partitions, so their order does not matter.
         chronology
             .decisions
             .sort_unstable_by(paced(progress, |decision: &PastDecision<'_>| decision.decided_us));
-        chronology.add_labels(past, progress);
-        chronology.add_ledgers(past, common, &policies[0].id.pack);
+        chronology.add_labels(snapshot, progress);
+        chronology.add_ledgers(snapshot, shared, &policies[0].id.pack);
         let order = |(at_us, change): &(i64, Change<'_>)| (*at_us, !matches!(change, Change::Unlist { .. }));
         chronology.changes.sort_by(paced(progress, order));
         Ok(chronology)
     }
 
-    /// The [`event_mark`] of each decision.
-    pub(super) fn marks(
+    /// Returns the event fingerprint of each decision.
+    pub(super) fn fingerprints(
         &self,
         policies: &[&Policy],
         progress: &mut dyn Progress,
     ) -> Result<Vec<(i64, u64)>, Abort> {
-        let mut marks = Vec::with_capacity(self.decisions.len());
+        let mut fingerprints = Vec::with_capacity(self.decisions.len());
         for (_, decision) in self.with_prefetch() {
             progress.step()?;
-            let (policy, head) =
+            let (policy, header) =
                 (policies[usize::from(decision.policy)], DecisionHeader::read(decision.bytes())?);
-            marks.push(event_mark(policy, head.at_us, &head.value_at(&policy.event, policy.home())?));
+            fingerprints.push(event_fingerprint(
+                policy,
+                header.at_us,
+                &header.value_at(&policy.event, policy.home())?,
+            ));
         }
-        Ok(marks)
+        Ok(fingerprints)
     }
 
-    /// The decisions and their positions, for who reads the strings of each.
+    /// Enumerates the decisions while prefetching the row data of upcoming ones.
     fn with_prefetch(&self) -> impl Iterator<Item = (usize, &PastDecision<'v>)> {
         const AHEAD: usize = 8;
         self.decisions.iter().enumerate().inspect(|(position, _)| {
@@ -181,10 +188,10 @@ impl<'v> Chronology<'v> {
         })
     }
 
-    fn add_labels(&mut self, past: &HistorySnapshot<'v>, progress: &mut dyn Progress) {
+    fn add_labels(&mut self, snapshot: &HistorySnapshot<'v>, progress: &mut dyn Progress) {
         let [labels, decisions] =
-            [TollgateLabels::ID, TollgateDecisions::ID].map(|id| past.tables.number(id));
-        let ids = past.rows(labels).map(|row| id_of(TollgateLabelsRef::from(row).id()));
+            [TollgateLabels::ID, TollgateDecisions::ID].map(|id| snapshot.tables.table_id(id));
+        let ids = snapshot.rows(labels).map(|row| id_of(TollgateLabelsRef::from(row).id()));
         let mut positions: FxHashMap<_, SmallVec<[usize; 2]>> = ids.map(|id| (id, SmallVec::new())).collect();
         if positions.is_empty() {
             return;
@@ -193,26 +200,28 @@ impl<'v> Chronology<'v> {
             progress.pace();
             positions.get_mut(&decision.id()).into_iter().for_each(|known| known.push(position));
         }
-        // Customers of several partitions may have one id. A label lies beside its own decision.
+        // An ID can occur in several partitions. A label belongs to the decision in its own partition.
         let is_shared = |row: &RowRef<'_>| {
             positions.get(TollgateDecisionsRef::from(*row).id()).is_some_and(|all| all.len() > 1)
         };
         let has_shared_ids = positions.values().any(|all| all.len() > 1);
-        for view in past.views {
-            let own = rows_of(view, decisions).take_while(|_| has_shared_ids).inspect(|_| progress.pace());
-            let own: FxHashSet<&[u8]> = own.filter(is_shared).map(|row| row.tail).collect();
-            for label in rows_of(view, labels).map(TollgateLabelsRef::from) {
+        for partition in snapshot.snapshots {
+            let local =
+                rows_of(partition, decisions).take_while(|_| has_shared_ids).inspect(|_| progress.pace());
+            let local: FxHashSet<&[u8]> = local.filter(is_shared).map(|row| row.tail).collect();
+            for label in rows_of(partition, labels).map(TollgateLabelsRef::from) {
                 let all = &positions[label.id()];
-                let its = all.iter().find(|at| all.len() == 1 || own.contains(self.decisions[**at].strings));
-                self.changes.extend(its.map(|position| (label.at(), Change::Label(label, *position))));
+                let matching =
+                    all.iter().find(|at| all.len() == 1 || local.contains(self.decisions[**at].strings));
+                self.changes.extend(matching.map(|position| (label.at(), Change::Label(label, *position))));
             }
         }
     }
 
-    fn add_ledgers(&mut self, past: &HistorySnapshot<'v>, common: &SharedHistory<'_>, pack: &str) {
-        for row in past.own_rows(TollgateLedgers::ID) {
+    fn add_ledgers(&mut self, snapshot: &HistorySnapshot<'v>, shared: &SharedHistory<'_>, pack: &str) {
+        for row in snapshot.system_rows(TollgateLedgers::ID) {
             let entry = TollgateLedgersRef::from(row);
-            if common.is_done_again(entry.at(), entry.decision().map(id_of)) {
+            if shared.is_replayed(entry.at(), entry.decision().map(id_of)) {
                 self.changes.extend(entry.revoked_at().map(|at_us| (at_us, Change::Revocation(entry))));
             } else if entry.ledger().split('.').next() == Some(pack) {
                 self.changes.push((entry.at(), Change::LedgerEntry(row)));
@@ -225,72 +234,73 @@ fn policy_position(policies: &[&Policy], decision: &DecisionHeader<'_>) -> Optio
     policies.iter().position(|policy| policy.id.name == decision.policy && policy.id.pack == decision.pack)
 }
 
-/// History that no single partition has, because earlier rules may have written to other partitions.
+/// The history that all partition replays share, because earlier rules may have written across partitions.
 #[derive(Default)]
 pub(super) struct SharedHistory<'v> {
     /// List changes, excluding those that the replay makes again.
     pub(super) lists: Vec<(i64, Change<'v>)>,
-    /// The timestamps and IDs of the re-evaluated decisions that lists or ledgers may reference.
+    /// The timestamps and IDs of the reevaluated decisions that lists or ledgers may reference.
     writers: FxHashSet<(i64, DecisionId)>,
 }
 
 impl<'v> SharedHistory<'v> {
-    /// `past`: all partitions.
+    /// Reads the shared history. `snapshot` must cover all partitions.
     pub(super) fn new(
-        past: &HistorySnapshot<'v>,
+        snapshot: &HistorySnapshot<'v>,
         policies: &[&Policy],
         period: &Period,
         progress: &mut dyn Progress,
     ) -> Result<SharedHistory<'v>, Abort> {
         progress.begin("reading lists and ledgers", None);
-        let ledgers = past.own_rows(TollgateLedgers::ID).map(TollgateLedgersRef::from);
+        let ledgers = snapshot.system_rows(TollgateLedgers::ID).map(TollgateLedgersRef::from);
         let writes = ledgers
             .map(|entry| entry.decision().map(|_| entry.at()))
-            .chain(listings(past).map(|listing| listing.decision.map(|_| listing.at_us)));
+            .chain(listings(snapshot).map(|listing| listing.decision.map(|_| listing.at_us)));
         let times_us: FxHashSet<i64> = writes.inspect(|_| progress.pace()).flatten().collect();
-        let mut common = SharedHistory::default();
+        let mut shared = SharedHistory::default();
         if !times_us.is_empty() {
-            past.visit(past.tables.number(TollgateDecisions::ID), false, progress, |row| {
+            snapshot.visit(snapshot.tables.table_id(TollgateDecisions::ID), false, progress, |row| {
                 let row = TollgateDecisionsRef::from(row);
                 if times_us.contains(&row.at()) {
-                    let head = DecisionHeader::read(row.decision())?;
-                    if period.contains(&head.at_us) && policy_position(policies, &head).is_some() {
-                        common.writers.insert((row.at(), id_of(row.id())));
+                    let header = DecisionHeader::read(row.decision())?;
+                    if period.contains(&header.at_us) && policy_position(policies, &header).is_some() {
+                        shared.writers.insert((row.at(), id_of(row.id())));
                     }
                 }
                 Ok(())
             })?;
         }
-        for Listing { list, entry, at_us, until, decision, removed_us } in listings(past) {
+        for Listing { list, entry, at_us, until, decision, removed_us } in listings(snapshot) {
             progress.step()?;
-            if !common.is_done_again(at_us, decision) {
-                common.lists.push((at_us, Change::List { list, entry, until }));
+            if !shared.is_replayed(at_us, decision) {
+                shared.lists.push((at_us, Change::List { list, entry, until }));
             }
-            common.lists.extend(removed_us.map(|at_us| (at_us, Change::Unlist { list, entry })));
+            shared.lists.extend(removed_us.map(|at_us| (at_us, Change::Unlist { list, entry })));
         }
-        Ok(common)
+        Ok(shared)
     }
 
-    /// Whether a decision wrote something at that time that is judged again, and so writes it again or not.
-    fn is_done_again(&self, at_us: i64, decision: Option<DecisionId>) -> bool {
+    /// Returns whether a write came from a decision that is reevaluated. If so, the replay determines whether
+    /// it happens.
+    fn is_replayed(&self, at_us: i64, decision: Option<DecisionId>) -> bool {
         decision.is_some_and(|id| self.writers.contains(&(at_us, id)))
     }
 }
 
-/// An entry that a list has or had.
+/// A current or archived list entry.
 struct Listing<'v> {
     list: &'v str,
     entry: &'v str,
     at_us: i64,
     until: Option<i64>,
-    /// `None`: a person made it.
+    /// The decision that added the entry, or `None` if a user did.
     decision: Option<DecisionId>,
     removed_us: Option<i64>,
 }
 
-fn listings<'v>(past: &HistorySnapshot<'v>) -> impl Iterator<Item = Listing<'v>> {
-    let present = rows_of(&past.views[0], past.tables.number(TollgateLists::ID));
-    let present = present.map(TollgateListsRef::from).map(|row| Listing {
+fn listings<'v>(snapshot: &HistorySnapshot<'v>) -> impl Iterator<Item = Listing<'v>> {
+    let current = rows_of(&snapshot.snapshots[0], snapshot.tables.table_id(TollgateLists::ID));
+    let current = current.map(TollgateListsRef::from).map(|row| Listing {
         list: row.list(),
         entry: row.entry(),
         at_us: row.at(),
@@ -298,8 +308,8 @@ fn listings<'v>(past: &HistorySnapshot<'v>) -> impl Iterator<Item = Listing<'v>>
         decision: lists::decision_of(row.author()),
         removed_us: None,
     });
-    let former = past.own_rows(TollgateFormerEntries::ID).map(TollgateFormerEntriesRef::from);
-    present.chain(former.map(|row| Listing {
+    let archived = snapshot.system_rows(TollgateFormerEntries::ID).map(TollgateFormerEntriesRef::from);
+    current.chain(archived.map(|row| Listing {
         list: row.list(),
         entry: row.entry(),
         at_us: row.at(),
@@ -313,14 +323,14 @@ fn listings<'v>(past: &HistorySnapshot<'v>) -> impl Iterator<Item = Listing<'v>>
 mod tests {
     use super::*;
 
-    fn digest(marks: &[(i64, u64)]) -> MarksDigest {
-        let mut digest = MarksDigest::default();
-        marks.iter().for_each(|mark| digest.add(*mark));
+    fn digest(fingerprints: &[(i64, u64)]) -> EventDigest {
+        let mut digest = EventDigest::default();
+        fingerprints.iter().for_each(|fingerprint| digest.add(*fingerprint));
         digest
     }
 
     #[test]
-    fn a_digest_tells_other_marks_from_another_order() {
+    fn digest_depends_on_contents_but_not_order() {
         let known = digest(&[(1, 7), (2, 8), (2, 8)]);
         assert_eq!(known, digest(&[(2, 8), (1, 7), (2, 8)]));
         for other in [&[(1, 7), (2, 8)][..], &[(1, 7), (1, 7), (2, 8)], &[(2, 7), (1, 8), (2, 8)], &[(1, 7)]]

@@ -20,7 +20,7 @@ use tollgate_schema::{
 
 const EXAMPLES_MAX: usize = 5;
 
-/// An event, and what became of it.
+/// A decided event with its label and amount.
 pub(super) struct Sample<'a> {
     policy: &'a Policy,
     id: &'a DecisionId,
@@ -31,7 +31,7 @@ pub(super) struct Sample<'a> {
 }
 
 impl<'a> Sample<'a> {
-    /// The decision's event has the policy's columns.
+    /// Creates a sample. The decision's event must already have the policy's column layout.
     pub(super) fn new(
         policy: &'a Policy,
         id: &'a DecisionId,
@@ -46,27 +46,27 @@ impl<'a> Sample<'a> {
         Sample { policy, id, decision, label, is_fraud: policy.event.is_fraud(label), money }
     }
 
-    fn whom(&self) -> String {
+    fn entity_key(&self) -> String {
         self.decision.event[self.policy.home()].to_string()
     }
 }
 
-/// The first few of some events, by when they were decided and in whatever order they are added.
+/// The earliest few events by decision time, regardless of insertion order.
 #[derive(Default)]
 struct Examples(BTreeMap<(i64, DecisionId), Json>);
 
 impl Examples {
     fn add(&mut self, sample: &Sample<'_>) {
         let Sample { policy, id, decision, label, .. } = *sample;
-        let place = (decision.decided_us, *id);
+        let sort_key = (decision.decided_us, *id);
         if self.0.len() == EXAMPLES_MAX {
-            let Some(last) = self.0.last_entry().filter(|last| *last.key() > place) else { return };
+            let Some(last) = self.0.last_entry().filter(|last| *last.key() > sort_key) else { return };
             last.remove();
         }
-        let own_id = policy.event.id.and_then(|id| text_of(&decision.event[id]));
-        let id = own_id.map_or_else(|| hex(id), String::from);
+        let event_id = policy.event.id.and_then(|id| text_of(&decision.event[id]));
+        let id = event_id.map_or_else(|| hex(id), String::from);
         let at = iso(decision.at_us);
-        self.0.insert(place, json!({ "id": id, "about": sample.whom(), "at": at, "label": label }));
+        self.0.insert(sort_key, json!({ "id": id, "about": sample.entity_key(), "at": at, "label": label }));
     }
 
     fn to_json(&self) -> Json {
@@ -74,7 +74,7 @@ impl Examples {
     }
 }
 
-/// Some events, and their money.
+/// An event count and total amount.
 #[derive(Clone, Copy, Default)]
 struct Total {
     events: u64,
@@ -107,17 +107,17 @@ impl FraudTotals {
         }
     }
 
-    fn to_json(self, of: FraudTotals) -> Json {
-        let share =
+    fn to_json(self, overall: FraudTotals) -> Json {
+        let ratio =
             |whole: u64| (whole > 0).then(|| (self.frauds.events as f64 / whole as f64 * 1e4).round() / 1e4);
         json!({
             "hits": self.all.events,
             "money": self.all.money(),
             "frauds": self.frauds.events,
             "fraud_money": self.frauds.money(),
-            "frauds_missed": of.frauds.events - self.frauds.events,
-            "precision": share(self.all.events),
-            "recall": share(of.frauds.events),
+            "frauds_missed": overall.frauds.events - self.frauds.events,
+            "precision": ratio(self.all.events),
+            "recall": ratio(overall.frauds.events),
         })
     }
 }
@@ -125,22 +125,22 @@ impl FraudTotals {
 #[derive(Clone, Copy, Default)]
 pub(super) struct RuleMetrics {
     hits: FraudTotals,
-    /// Hits in events that were not accepted.
+    /// The number of matched events that were not accepted.
     pub(super) declines: u64,
     /// The number of fraudulent events that no other rule caught.
-    alone: u64,
+    unique_catches: u64,
     pub(super) last_fraud_us: Option<i64>,
 }
 
-/// How good one version of a policy was.
+/// The performance metrics of one policy version.
 #[derive(Default)]
 pub(super) struct Scorecard {
     all: FraudTotals,
     declined: FraudTotals,
     reviews: u64,
-    /// Those that had events.
+    /// The days that had events.
     days: FxHashSet<i64>,
-    /// The times of the first event and of the last.
+    /// The timestamps of the first and last events.
     pub(super) times_us: Option<(i64, i64)>,
     pub(super) rules: FxHashMap<String, RuleMetrics>,
     missed: Examples,
@@ -148,7 +148,7 @@ pub(super) struct Scorecard {
 
 impl Scorecard {
     pub(super) fn add(&mut self, sample: &Sample<'_>, outcome: Outcome, rules: &[Cow<'_, str>]) {
-        // One event from a wrong clock must not stretch the period.
+        // A future-dated event must not extend the period.
         let at_us = sample.decision.at_us.min(sample.decision.decided_us);
         let day = at_us.div_euclid(MICROS_PER_DAY);
         if self.times_us.is_none_or(|(_, last_us)| last_us.div_euclid(MICROS_PER_DAY) != day) {
@@ -163,17 +163,17 @@ impl Scorecard {
         } else if sample.is_fraud {
             self.missed.add(sample);
         }
-        let is_against = |name: &&Cow<'_, str>| {
+        let is_adverse = |name: &&Cow<'_, str>| {
             let known = sample.policy.logic.rules.iter().find(|rule| rule.name == **name);
-            known.is_none_or(|rule| sample.policy.logic.is_against(rule))
+            known.is_none_or(|rule| sample.policy.logic.is_adverse(rule))
         };
-        let catchers: Vec<_> = rules.iter().filter(|name| sample.is_fraud && is_against(name)).collect();
+        let catchers: Vec<_> = rules.iter().filter(|name| sample.is_fraud && is_adverse(name)).collect();
         for name in rules {
             let rule = self.rules.entry(name.to_string()).or_default();
             rule.hits.add(sample);
             rule.declines += u64::from(outcome != Outcome::Accept);
             if sample.is_fraud {
-                rule.alone += u64::from(catchers == [name]);
+                rule.unique_catches += u64::from(catchers == [name]);
                 rule.last_fraud_us = rule.last_fraud_us.max(Some(at_us));
             }
         }
@@ -191,7 +191,7 @@ impl Scorecard {
         self.rules.get(name).copied().unwrap_or_default()
     }
 
-    /// Has a policy's rules shown even if they have never hit.
+    /// Adds all rules of a policy, so that those that never matched are reported too.
     pub(super) fn include(&mut self, policy: &Policy) {
         for rule in &policy.logic.rules {
             self.rules.entry(rule.name.clone()).or_default();
@@ -202,12 +202,12 @@ impl Scorecard {
         let rules = self.rules.iter().collect::<BTreeMap<_, _>>().into_iter().map(|(name, rule)| {
             let mut shown = rule.hits.to_json(self.all);
             shown["rule"] = json!(name);
-            shown["frauds_alone"] = json!(rule.alone);
+            shown["frauds_alone"] = json!(rule.unique_catches);
             shown
         });
         let (first_us, last_us) = self.times_us.unzip();
         let span_us = self.times_us.map_or(0, |(first_us, last_us)| last_us.saturating_sub(first_us));
-        // Less than a day says little of a whole one, so it is not scaled up.
+        // Do not extrapolate from less than one day of data.
         let days = (span_us as f64 / MICROS_PER_DAY as f64).min(self.days.len() as f64).max(1.0);
         json!({
             "from": first_us.map(iso),
@@ -223,7 +223,7 @@ impl Scorecard {
     }
 }
 
-/// The events that got one action and would have got another.
+/// The events whose action would change from one value to another.
 #[derive(Default)]
 struct Change {
     total: Total,
@@ -232,7 +232,7 @@ struct Change {
     examples: Examples,
 }
 
-/// What was decided, beside what other rules say of the same events.
+/// A comparison of the actual decisions with the results of other rules on the same events.
 #[derive(Default)]
 pub(super) struct Comparison {
     pub(super) before: Scorecard,
@@ -248,14 +248,14 @@ impl Comparison {
         action: &str,
         rules: &[Cow<'_, str>],
     ) {
-        let was = &sample.decision.judgement;
-        self.before.add(sample, was.outcome, &was.rules);
+        let original = &sample.decision.evaluation;
+        self.before.add(sample, original.outcome, &original.rules);
         self.after.add(sample, outcome, rules);
-        if was.action != action {
-            let change = self.changes.entry((was.action.to_string(), action.to_string())).or_default();
+        if original.action != action {
+            let change = self.changes.entry((original.action.to_string(), action.to_string())).or_default();
             change.total.add(sample);
             change.by_label.entry(sample.label.map(str::to_string)).or_default().add(sample);
-            change.entities.insert(sample.whom());
+            change.entities.insert(sample.entity_key());
             change.examples.add(sample);
         }
     }

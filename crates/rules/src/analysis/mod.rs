@@ -1,9 +1,8 @@
-//! Questions to the whole past of a pack, answered from frozen views while decisions go on:
-//! - [`backtest`]: what other rules would have decided, by replaying the [`chronology`];
-//! - [`report`]: what the rules have caught and missed; both count with [`metrics`];
-//! - [`erasure`]: where somebody is named.
+//! Analyses of a pack's full history. They run on read snapshots and do not block decisions.
 //!
-//! Never knows: threads, clocks, who asks.
+//! - [`backtest`] replays past events with different rules.
+//! - [`report`] measures the fraud that the rules caught and missed.
+//! - [`erasure`] finds and deletes the data about one entity.
 
 pub mod backtest;
 mod chronology;
@@ -13,7 +12,7 @@ pub mod report;
 
 use crate::{
     Policy,
-    casework::decisions::KeptRuleset,
+    casework::decisions::StoredRuleset,
     model::{DecisionId, Ruleset, SystemTables, text_of},
 };
 use rustc_hash::{FxBuildHasher, FxHashMap};
@@ -31,17 +30,17 @@ use tollgate_schema::{
 };
 use tollgate_storage::{ReadSnapshot, RowCow, prefetch_bytes};
 
-/// Whoever waits for long work.
+/// Progress reporting, throttling and cancellation for long-running work.
 pub trait Progress {
-    /// A part of the work begins, of so many steps if that is known.
-    fn begin(&mut self, what: &'static str, steps: Option<u64>);
-    /// Work of about a microsecond is done, which counts as so many steps. An error ends the work.
+    /// Starts a new phase. `steps` is its total step count, if known.
+    fn begin(&mut self, phase: &'static str, steps: Option<u64>);
+    /// Records completed steps. Call this after about every microsecond of work. An error cancels the work.
     fn advance(&mut self, steps: u64) -> Result<(), Abort>;
-    /// The same for one step.
+    /// Records one completed step.
     fn step(&mut self) -> Result<(), Abort> {
         self.advance(1)
     }
-    /// A step is done that is not counted and can't end the work, such as some comparisons of a sort.
+    /// Allows throttling during work that cannot be counted or canceled, such as a sort.
     fn pace(&mut self) {}
 }
 
@@ -61,11 +60,11 @@ impl Progress for NestedProgress<'_> {
     }
 }
 
-/// Which decisions count, by their events' own times: from the first moment on, and before the second.
+/// A half-open range of event timestamps, in microseconds since the Unix epoch.
 pub type Period = std::ops::Range<i64>;
 
-/// The label that each event has now. Events of several customers may have one id, so each comes with a hash
-/// of its customer's key.
+/// The current label of each event. Events of several customers can share an ID, so each label is stored with
+/// a hash of the customer key.
 #[derive(Default)]
 struct Labels(FxHashMap<DecisionId, SmallVec<[(u64, String); 1]>>);
 
@@ -76,48 +75,48 @@ impl Labels {
 
     fn get(&self, id: &DecisionId, customer: &Value) -> Option<&str> {
         let (all, customer) = (self.0.get(id)?, FxBuildHasher.hash_one(text_of(customer)));
-        all.iter().find(|(its, _)| *its == customer).map(|(_, label)| label.as_str())
+        all.iter().find(|(hash, _)| *hash == customer).map(|(_, label)| label.as_str())
     }
 
-    /// Of whatever customer.
+    /// Returns the labels for an ID across all customers.
     fn all(&self, id: &[u8]) -> impl Iterator<Item = &str> + use<'_> {
         self.0.get(id).into_iter().flatten().map(|(_, label)| label.as_str())
     }
 }
 
-/// A point-in-time snapshot of all partitions, or of a single one from [`HistorySnapshot::partitions`].
+/// A point-in-time snapshot of all partitions, or of a single one.
 pub struct HistorySnapshot<'v> {
-    views: &'v [ReadSnapshot],
+    snapshots: &'v [ReadSnapshot],
     tables: SystemTables,
 }
 
 impl<'v> HistorySnapshot<'v> {
-    pub fn new(views: &'v [ReadSnapshot]) -> HistorySnapshot<'v> {
-        HistorySnapshot { views, tables: SystemTables::new(views[0].catalog()) }
+    pub fn new(snapshots: &'v [ReadSnapshot]) -> HistorySnapshot<'v> {
+        HistorySnapshot { snapshots, tables: SystemTables::new(snapshots[0].catalog()) }
     }
 
-    /// Each partition by itself, with the replicated tables.
+    /// Returns a separate snapshot for each partition, including the replicated tables.
     fn partitions(&self) -> impl Iterator<Item = HistorySnapshot<'v>> {
-        self.views.chunks(1).map(HistorySnapshot::new)
+        self.snapshots.chunks(1).map(HistorySnapshot::new)
     }
 
     fn catalog(&self) -> &'v Arc<Catalog> {
-        self.views[0].catalog()
+        self.snapshots[0].catalog()
     }
 
-    /// Those that have each row of a table once.
-    fn views_of(&self, table: TableId) -> &'v [ReadSnapshot] {
-        if self.catalog().is_replicated(table) { &self.views[..1] } else { self.views }
+    /// Returns the partition snapshots that together contain each row of a table exactly once.
+    fn snapshots_for(&self, table: TableId) -> &'v [ReadSnapshot] {
+        if self.catalog().is_replicated(table) { &self.snapshots[..1] } else { self.snapshots }
     }
 
-    /// Those of a history come key by key, newest first.
+    /// Returns the rows of a table. History tables are grouped by key, newest first.
     fn rows(&self, table: TableId) -> impl Iterator<Item = RowRef<'v>> + use<'v> {
-        self.views_of(table).iter().flat_map(move |view| rows_of(view, table))
+        self.snapshots_for(table).iter().flat_map(move |snapshot| rows_of(snapshot, table))
     }
 
-    /// Shows the rows of a table in no order, which is several times quicker than [`HistorySnapshot::rows`].
-    /// Each is a step. Strings lie apart from their rows, so those of a page are asked for ahead if they are
-    /// wanted.
+    /// Visits the rows of a table in arbitrary order, which is several times faster than
+    /// [`HistorySnapshot::rows`]. Each row is one progress step. If `with_strings` is set, the out-of-line
+    /// strings of each page are prefetched.
     fn visit(
         &self,
         table: TableId,
@@ -125,11 +124,11 @@ impl<'v> HistorySnapshot<'v> {
         progress: &mut dyn Progress,
         mut visit: impl FnMut(RowRef<'v>) -> Result<(), Abort>,
     ) -> Result<(), Abort> {
-        const ROWS_AT_ONCE: usize = 8;
-        self.views_of(table).iter().try_for_each(|view| {
-            view.pages(table).visit(&mut |rows| {
+        const BATCH_ROWS: usize = 8;
+        self.snapshots_for(table).iter().try_for_each(|snapshot| {
+            snapshot.pages(table).visit(&mut |rows| {
                 rows.iter().filter(|_| with_strings).for_each(|row| prefetch_bytes(row.tail));
-                rows.chunks(ROWS_AT_ONCE).try_for_each(|rows| {
+                rows.chunks(BATCH_ROWS).try_for_each(|rows| {
                     progress.advance(rows.len() as u64)?;
                     rows.iter().try_for_each(|row| visit(*row))
                 })
@@ -137,45 +136,45 @@ impl<'v> HistorySnapshot<'v> {
         })
     }
 
-    /// Shows the kept decisions of all packs, in no order.
+    /// Visits the stored decisions of all packs in arbitrary order.
     fn visit_decisions(
         &self,
         progress: &mut dyn Progress,
         visit: impl FnMut(RowRef<'v>) -> Result<(), Abort>,
     ) -> Result<(), Abort> {
         progress.begin("reading decisions", Some(self.decisions() as u64));
-        self.visit(self.tables.number(TollgateDecisions::ID), true, progress, visit)
+        self.visit(self.tables.table_id(TollgateDecisions::ID), true, progress, visit)
     }
 
-    /// How many decisions are kept.
+    /// Returns the number of stored decisions.
     fn decisions(&self) -> usize {
-        self.count(self.tables.number(TollgateDecisions::ID))
+        self.count(self.tables.table_id(TollgateDecisions::ID))
     }
 
     fn count(&self, table: TableId) -> usize {
-        self.views_of(table).iter().map(|view| view.pages(table).count()).sum()
+        self.snapshots_for(table).iter().map(|snapshot| snapshot.pages(table).count()).sum()
     }
 
-    /// `table`: the `ID` of the generated type of one of the server's own.
-    fn own_rows(&self, table: TableId) -> impl Iterator<Item = RowRef<'v>> + use<'v> {
-        self.rows(self.tables.number(table))
+    /// Returns the rows of a system table, given the `ID` of its generated row type.
+    fn system_rows(&self, table: TableId) -> impl Iterator<Item = RowRef<'v>> + use<'v> {
+        self.rows(self.tables.table_id(table))
     }
 
-    /// Those of a ruleset that was in force, if it fits today's tables.
+    /// Compiles a stored ruleset. Returns `None` if it is unknown or incompatible with the current tables.
     fn policies(&self, name: &str, ruleset: Ruleset) -> Option<Vec<Policy>> {
-        let mut kept = self.own_rows(TollgateRulesets::ID).map(TollgateRulesetsRef::from);
-        let kept = kept.find(|kept| kept.pack() == name && kept.ruleset() == ruleset.0)?;
-        let pack = KeptRuleset { at_us: kept.at(), ddl: kept.ddl().to_string() }.pack(name)?;
+        let mut stored = self.system_rows(TollgateRulesets::ID).map(TollgateRulesetsRef::from);
+        let stored = stored.find(|stored| stored.pack() == name && stored.ruleset() == ruleset.0)?;
+        let pack = StoredRuleset { at_us: stored.at(), ddl: stored.ddl().to_string() }.pack(name)?;
         Some(crate::compile(self.catalog(), &pack).ok()?.policies)
     }
 
-    /// They are read from the events' rows, so that they count however they came there.
+    /// Reads labels from the event rows, so that labels set by SQL or a bulk load are included.
     fn labels(&self, policy: &Policy, progress: &mut dyn Progress) -> Result<Labels, Abort> {
         let (event, mut labels) = (&policy.event, Labels::default());
         let found = event.label.and(self.catalog().find(&event.table_name)).and_then(|number| {
             let table = self.catalog().table(number);
             let [id, home] = [event.id?, policy.home()].map(|value| table.column(&event.names[value]));
-            Some((number, table, id?, home?, table.column(&event.later[0].0)?))
+            Some((number, table, id?, home?, table.column(&event.label_columns[0].0)?))
         });
         let Some((number, table, id, home, label)) = found else { return Ok(labels) };
         progress.begin("reading labels", None);
@@ -191,24 +190,25 @@ impl<'v> HistorySnapshot<'v> {
     }
 }
 
-/// Only views make their rows as they are read.
-fn rows_of(view: &ReadSnapshot, table: TableId) -> impl Iterator<Item = RowRef<'_>> {
-    view.scan(table).filter_map(|row| match row {
+/// Returns the stored rows of a table. Skips rows that are computed on read, which only views have.
+fn rows_of(snapshot: &ReadSnapshot, table: TableId) -> impl Iterator<Item = RowRef<'_>> {
+    snapshot.scan(table).filter_map(|row| match row {
         RowCow::Stored(row) => Some(row),
-        RowCow::Made(_) => None,
+        RowCow::Computed(_) => None,
     })
 }
 
-/// The policies of a pack that have a past.
-fn deciding<'p>(policies: &'p crate::Policies, pack: &str) -> Result<Vec<&'p Policy>, Abort> {
+/// Returns the policies of a pack that store decisions, or an error if there are none.
+fn policies_with_decisions<'p>(policies: &'p crate::Policies, pack: &str) -> Result<Vec<&'p Policy>, Abort> {
     let found: Vec<&Policy> = policies
         .iter()
-        .filter(|policy| policy.id.pack == pack && policy.keeps_decisions())
+        .filter(|policy| policy.id.pack == pack && policy.stores_decisions())
         .map(|policy| &**policy)
         .collect();
     if found.is_empty() {
         return Err(Abort::user(format!(
-            "pack {pack} has no policy whose decisions are kept: compiled procedures keep none"
+            "pack {pack} has no policy that stores decisions; policies called by custom procedures do not \
+             store them"
         )));
     }
     Ok(found)

@@ -1,9 +1,10 @@
-//! What each rule of each version has caught and missed, what the rules in the shadow would have done, and
-//! how the reviewers are doing. Nothing is judged again: it is a count of kept decisions and of labels.
+//! Performance reports for rules, shadow rules and reviewers. A report aggregates stored decisions and labels
+//! without reevaluating any event.
 
 use super::{
-    HistorySnapshot, Labels, Period, Progress, deciding,
+    HistorySnapshot, Labels, Period, Progress,
     metrics::{Comparison, Sample, Scorecard},
+    policies_with_decisions,
 };
 use crate::{
     Policies, Policy,
@@ -20,32 +21,32 @@ use tollgate_procedures::{
 };
 use tollgate_schema::timestamp::MICROS_PER_DAY;
 
-/// A rule earns nothing that has hit no fraud in so long before the last event.
+/// The time without a fraud match, measured back from the last event, after which a rule is reported as idle.
 const IDLE_US: i64 = 90 * MICROS_PER_DAY;
 
-/// The report on a pack, as docs/guides/rule-lifecycle.md describes it.
+/// Builds the report for a pack. docs/guides/investigations.md describes the result.
 pub fn run(
-    past: &HistorySnapshot<'_>,
+    snapshot: &HistorySnapshot<'_>,
     policies: &Policies,
     pack: &str,
     period: &Period,
     progress: &mut dyn Progress,
 ) -> Result<Json, Abort> {
     let mut reports = Vec::new();
-    for policy in deciding(policies, pack)? {
-        reports.push((policy, Report { labels: past.labels(policy, progress)?, ..Report::default() }));
+    for policy in policies_with_decisions(policies, pack)? {
+        reports.push((policy, Report { labels: snapshot.labels(policy, progress)?, ..Report::default() }));
     }
-    past.visit_decisions(progress, |row| {
+    snapshot.visit_decisions(progress, |row| {
         let row = TollgateDecisionsRef::from(row);
         let decision = StoredDecision::read(row.decision())?;
-        let of_policy =
+        let entry =
             reports.iter_mut().find(|(policy, _)| policy.id.name == decision.policy && pack == decision.pack);
-        if let Some((policy, report)) = of_policy.filter(|_| period.contains(&decision.at_us)) {
+        if let Some((policy, report)) = entry.filter(|_| period.contains(&decision.at_us)) {
             report.add(policy, &id_of(row.id()), decision);
         }
         Ok(())
     })?;
-    let shown = reports.into_iter().map(|(policy, report)| report.into_json(past, policy));
+    let shown = reports.into_iter().map(|(policy, report)| report.into_json(snapshot, policy));
     Ok(json!({ "pack": pack, "policies": shown.collect::<Json>() }))
 }
 
@@ -59,12 +60,12 @@ struct Report {
 
 impl Report {
     fn add(&mut self, policy: &Policy, id: &DecisionId, mut decision: StoredDecision<'_>) {
-        decision.fit(&policy.event);
+        decision.adapt_to(&policy.event);
         let sample = Sample::new(policy, id, &decision, &self.labels);
         for scorecard in [&mut self.all, self.versions.entry(decision.ruleset).or_default()] {
-            scorecard.add(&sample, decision.judgement.outcome, &decision.judgement.rules);
+            scorecard.add(&sample, decision.evaluation.outcome, &decision.evaluation.rules);
         }
-        if let Some(shadow) = &decision.circumstances.shadow {
+        if let Some(shadow) = &decision.extras.shadow {
             self.shadows.entry(shadow.ruleset).or_default().add(
                 &sample,
                 shadow.outcome,
@@ -74,10 +75,10 @@ impl Report {
         }
     }
 
-    /// Those of the rules that were in force for no fraud: nobody can tell what they earn.
-    fn untried_rules<'r>(
+    /// Returns the rules in `names` that were never active when fraud occurred, so their value is unknown.
+    fn untested_rules<'r>(
         &self,
-        past: &HistorySnapshot<'_>,
+        snapshot: &HistorySnapshot<'_>,
         policy: &Policy,
         mut names: Vec<&'r str>,
     ) -> Vec<&'r str> {
@@ -85,41 +86,42 @@ impl Report {
         while !names.is_empty()
             && let Some((ruleset, _)) = rulesets.next()
         {
-            // A version that no longer compiles is taken to have had today's rules.
-            let former = past.policies(&policy.id.pack, *ruleset).unwrap_or_default();
-            let former = former.iter().find(|former| former.id.name == policy.id.name).unwrap_or(policy);
-            names.retain(|name| former.logic.rules.iter().all(|rule| rule.name != *name));
+            // If a version no longer compiles, assume that it had the current rules.
+            let historical = snapshot.policies(&policy.id.pack, *ruleset).unwrap_or_default();
+            let historical =
+                historical.iter().find(|historical| historical.id.name == policy.id.name).unwrap_or(policy);
+            names.retain(|name| historical.logic.rules.iter().all(|rule| rule.name != *name));
         }
         names
     }
 
-    fn into_json(mut self, past: &HistorySnapshot<'_>, policy: &Policy) -> Json {
+    fn into_json(mut self, snapshot: &HistorySnapshot<'_>, policy: &Policy) -> Json {
         self.all.include(policy);
-        self.versions.entry(policy.id.ruleset).and_modify(|in_force| in_force.include(policy));
+        self.versions.entry(policy.id.ruleset).and_modify(|active| active.include(policy));
         let since_us = self.all.times_us.map(|(_, last_us)| last_us.saturating_sub(IDLE_US));
         let declining = policy
             .logic
             .rules
             .iter()
-            .filter(|rule| policy.logic.may_mute(rule) && policy.logic.is_against(rule));
+            .filter(|rule| policy.logic.may_mute(rule) && policy.logic.is_adverse(rule));
         let mut idle: Vec<_> = declining.map(|rule| rule.name.as_str()).collect();
         idle.retain(|rule| self.all.rule(rule).last_fraud_us < since_us);
-        let untried = self.untried_rules(past, policy, idle.clone());
-        idle.retain(|rule| !untried.contains(rule));
+        let untested = self.untested_rules(snapshot, policy, idle.clone());
+        idle.retain(|rule| !untested.contains(rule));
         json!({
             "policy": policy.id.name,
             "all": self.all.to_json(),
-            "versions": in_order(self.versions.iter().map(|(ruleset, one)| (one.times_us, *ruleset, one.to_json()))),
-            "shadows": in_order(self.shadows.iter().map(|(ruleset, one)| (one.before.times_us, *ruleset, one.to_json()))),
+            "versions": sorted_by_time(self.versions.iter().map(|(ruleset, one)| (one.times_us, *ruleset, one.to_json()))),
+            "shadows": sorted_by_time(self.shadows.iter().map(|(ruleset, one)| (one.before.times_us, *ruleset, one.to_json()))),
             "idle_rules": idle,
-            "later_rules": policy.later_rules(),
-            "review_capacity": policy.outputs.reviews_a_day,
-            "reviews": policy.outputs.reviews_a_day.map(|_| queue(past, policy, &self.labels)),
+            "later_rules": policy.delayed_rule_names(),
+            "review_capacity": policy.outputs.reviews_per_day,
+            "reviews": policy.outputs.reviews_per_day.map(|_| review_stats(snapshot, policy, &self.labels)),
         })
     }
 }
 
-fn in_order(versions: impl Iterator<Item = (Option<(i64, i64)>, Ruleset, Json)>) -> Json {
+fn sorted_by_time(versions: impl Iterator<Item = (Option<(i64, i64)>, Ruleset, Json)>) -> Json {
     let mut versions: Vec<_> = versions.collect();
     versions.sort_by_key(|(times_us, ..)| *times_us);
     let named = versions.into_iter().map(|(_, ruleset, mut shown)| {
@@ -135,14 +137,14 @@ struct Reviewer {
     frauds: u64,
     /// Verdicts that a later label has contradicted.
     overturned: u64,
-    /// From claim to verdict.
-    took_us: Vec<i64>,
+    /// The time from claim to verdict for each review.
+    durations_us: Vec<i64>,
 }
 
-fn queue(past: &HistorySnapshot<'_>, policy: &Policy, labels: &Labels) -> Json {
+fn review_stats(snapshot: &HistorySnapshot<'_>, policy: &Policy, labels: &Labels) -> Json {
     let (mut states, mut oldest_us) = ([0_u64; reviews::STATES.len()], i64::MAX);
     let mut reviewers: BTreeMap<&str, Reviewer> = BTreeMap::new();
-    let reviews = past.own_rows(TollgateReviews::ID).map(TollgateReviewsRef::from);
+    let reviews = snapshot.system_rows(TollgateReviews::ID).map(TollgateReviewsRef::from);
     for review in reviews.filter(|review| review.policy() == policy.id.full_name) {
         states[review.state() as usize] += 1;
         let Some((name, closed_us)) = review.reviewer().zip(review.closed_at()) else {
@@ -155,12 +157,12 @@ fn queue(past: &HistorySnapshot<'_>, policy: &Policy, labels: &Labels) -> Json {
         reviewer.frauds += u64::from(is_fraud);
         let agreements = labels.all(review.id()).map(|label| policy.event.is_fraud(Some(label)) == is_fraud);
         reviewer.overturned += u64::from(agreements.max() == Some(false));
-        reviewer.took_us.extend(review.claimed_at().map(|claimed_us| closed_us - claimed_us));
+        reviewer.durations_us.extend(review.claimed_at().map(|claimed_us| closed_us - claimed_us));
     }
-    let reviewers = reviewers.into_iter().map(|(name, Reviewer { closed, frauds, overturned, mut took_us })| {
-        took_us.sort_unstable();
-        let upper = took_us.get(took_us.len() / 2);
-        let median = upper.map(|upper| upper.midpoint(took_us[(took_us.len() - 1) / 2]) / 1_000_000);
+    let reviewers = reviewers.into_iter().map(|(name, Reviewer { closed, frauds, overturned, mut durations_us })| {
+        durations_us.sort_unstable();
+        let upper = durations_us.get(durations_us.len() / 2);
+        let median = upper.map(|upper| upper.midpoint(durations_us[(durations_us.len() - 1) / 2]) / 1_000_000);
         json!({ "reviewer": name, "closed": closed, "frauds": frauds, "overturned": overturned, "median_seconds": median })
     });
     let [open, claimed, closed] = states;

@@ -1,4 +1,4 @@
-//! Decisions that were made, for whoever looks at them: by id, or the latest ones.
+//! System procedures that look up stored decisions and rulesets.
 
 use crate::model::DecisionId;
 use bytes::Bytes;
@@ -14,14 +14,14 @@ use tollgate_schema::{catalog::TableId, row::RowRef, types::Type};
 use tollgate_storage::{Store, key, typed::Access};
 
 system_call! {
-    /// The decision of that id, if the partition has it.
-    DecisionFind("@Decision") -> Option<KeptDecision> {
+    /// Returns the decision with this ID, if it is in the partition.
+    DecisionFind("@Decision") -> Option<EncodedDecision> {
         id: DecisionId,
     }
 }
 
 system_call! {
-    /// The latest decisions of a partition before a moment, the newest first.
+    /// Returns a partition's latest decisions before `before_us`, newest first.
     DecisionsLatest("@Decisions") -> DecisionsPage {
         before_us: i64,
         limit: i64,
@@ -29,31 +29,33 @@ system_call! {
 }
 
 system_call! {
-    /// The catalogue, as DDL, that a pack's rules were deployed with; in partition 0.
-    RulesetFind("@Ruleset") -> Option<KeptRuleset> {
+    /// Returns the catalog DDL that a ruleset was deployed with. Must run in partition 0.
+    RulesetFind("@Ruleset") -> Option<StoredRuleset> {
         pack: String,
         ruleset: i64,
     }
 }
 
 message! {
-    /// A row as it is stored.
-    struct KeptRow {
+    /// A row in storage format.
+    struct EncodedRow {
         fixed: Bytes,
         tail: Bytes,
     }
 }
 
 message! {
+    /// A page of decisions from one partition.
     struct DecisionsPage {
-        decisions: Vec<KeptDecision>,
-        /// When it was read, by the partition's own time: whatever is decided there next is later.
+        decisions: Vec<EncodedDecision>,
+        /// The partition's time at the read. All future decisions in the partition have later timestamps.
         read_us: i64,
     }
 }
 
 message! {
-    struct KeptDecision {
+    /// A decision in storage format, with its ID.
+    struct EncodedDecision {
         id: DecisionId,
         /// See [`StoredDecision::read`](crate::runtime::stored_decision::StoredDecision::read).
         decision: Bytes,
@@ -61,60 +63,65 @@ message! {
 }
 
 message! {
-    struct KeptRuleset {
-        /// When it was first deployed, in microseconds since 1970.
+    /// A deployed ruleset, stored as the DDL of its catalog.
+    struct StoredRuleset {
+        /// The time of the first deployment, in microseconds since the Unix epoch.
         at_us: i64,
         ddl: String,
     }
 }
 
 /// The index by time.
-const IN_ORDER: usize = 0;
+const BY_TIME: usize = 0;
 
-/// Decisions of one answer.
+/// The maximum number of decisions in a response.
 pub const DECISIONS_MAX: usize = 1000;
 
-/// The procedures that read decisions.
+/// Returns the system procedures that read decisions.
 pub(crate) fn procedures() -> Vec<Procedure> {
     vec![
-        Procedure::own(find).read_only(),
-        Procedure::own(latest).read_only(),
-        Procedure::own(ruleset).read_only(),
+        Procedure::system(find).read_only(),
+        Procedure::system(latest).read_only(),
+        Procedure::system(ruleset).read_only(),
     ]
 }
 
-fn kept(row: &TollgateDecisionsRef<'_>) -> KeptDecision {
-    let id = row.id().try_into().expect("an id has sixteen bytes");
-    KeptDecision { id, decision: Bytes::copy_from_slice(row.decision()) }
+fn copy_decision(row: &TollgateDecisionsRef<'_>) -> EncodedDecision {
+    let id = row.id().try_into().expect("an ID is 16 bytes long");
+    EncodedDecision { id, decision: Bytes::copy_from_slice(row.decision()) }
 }
 
-fn find(tx: &mut Tx<'_>, DecisionFind { id }: DecisionFind) -> Result<Option<KeptDecision>, Abort> {
-    Ok(tx.read().tollgate_decisions().get(&id).map(|row| kept(&row)))
+fn find(tx: &mut Tx<'_>, DecisionFind { id }: DecisionFind) -> Result<Option<EncodedDecision>, Abort> {
+    Ok(tx.read().tollgate_decisions().get(&id).map(|row| copy_decision(&row)))
 }
 
-/// The decisions of a partition that were made at those times, the oldest first. `table`: that of decisions.
-pub(crate) fn made_in(store: &Store, table: TableId, times_us: Range<i64>) -> Vec<TollgateDecisionsRef<'_>> {
+/// Returns a partition's decisions in a time range, oldest first. `table` is the decision table.
+pub(crate) fn decisions_in_range(
+    store: &Store,
+    table: TableId,
+    times_us: Range<i64>,
+) -> Vec<TollgateDecisionsRef<'_>> {
     let [from, to] = [times_us.start, times_us.end].map(|time_us| {
         let mut bound = Vec::new();
         key::push_integer(time_us, Type::Timestamp, &mut bound);
         bound
     });
-    let rows = store.index_range(table, IN_ORDER, Bound::Included(&from), Bound::Excluded(&to));
+    let rows = store.index_range(table, BY_TIME, Bound::Included(&from), Bound::Excluded(&to));
     rows.map(TollgateDecisionsRef::from).collect()
 }
 
 fn latest(tx: &mut Tx<'_>, call: DecisionsLatest) -> Result<DecisionsPage, Abort> {
-    // An index is read forwards, so it is read in pieces that reach back further and further.
-    const FIRST_PIECE_US: i64 = 10_000;
+    // Indexes only scan forward, so step backward in growing time windows.
+    const INITIAL_WINDOW_US: i64 = 10_000;
     let limit = usize::try_from(call.limit).unwrap_or(0).min(DECISIONS_MAX);
     let table = tx.tables()[usize::from(TollgateDecisions::ID)];
     let (mut found, mut width_us, mut before_us) =
-        (Vec::new(), FIRST_PIECE_US, call.before_us.min(tx.now_us() + 1));
+        (Vec::new(), INITIAL_WINDOW_US, call.before_us.min(tx.now_us() + 1));
     while found.len() < limit && before_us > 0 {
         let from_us = before_us.saturating_sub(width_us).max(0);
-        let rows = made_in(tx.store(), table, from_us..before_us);
+        let rows = decisions_in_range(tx.store(), table, from_us..before_us);
         let newest = rows.into_iter().rev().take(limit - found.len());
-        found.extend(newest.map(|row| kept(&row)));
+        found.extend(newest.map(|row| copy_decision(&row)));
         (before_us, width_us) = (from_us, width_us.saturating_mul(4));
     }
     Ok(DecisionsPage { decisions: found, read_us: tx.now_us() })
@@ -123,14 +130,14 @@ fn latest(tx: &mut Tx<'_>, call: DecisionsLatest) -> Result<DecisionsPage, Abort
 fn ruleset(
     tx: &mut Tx<'_>,
     RulesetFind { pack, ruleset }: RulesetFind,
-) -> Result<Option<KeptRuleset>, Abort> {
+) -> Result<Option<StoredRuleset>, Abort> {
     let read = tx.read();
     let found = read.tollgate_rulesets().get(&pack, ruleset);
-    Ok(found.map(|row| KeptRuleset { at_us: row.at(), ddl: row.ddl().to_string() }))
+    Ok(found.map(|row| StoredRuleset { at_us: row.at(), ddl: row.ddl().to_string() }))
 }
 
-impl From<RowRef<'_>> for KeptRow {
-    fn from(row: RowRef<'_>) -> KeptRow {
-        KeptRow { fixed: Bytes::copy_from_slice(row.fixed), tail: Bytes::copy_from_slice(row.tail) }
+impl From<RowRef<'_>> for EncodedRow {
+    fn from(row: RowRef<'_>) -> EncodedRow {
+        EncodedRow { fixed: Bytes::copy_from_slice(row.fixed), tail: Bytes::copy_from_slice(row.tail) }
     }
 }

@@ -1,19 +1,21 @@
-//! Why a decision was made, for people: the stored event and observations, judged again by the rules of that
-//! time. So it says the same whatever rules, lists and histories have become; only a release that mends the
-//! meaning of a function changes it. Both the HTTP port and `tollgate explain` show what is written here.
+//! Explains decisions for the HTTP API and `tollgate explain`.
+//!
+//! An explanation reevaluates the stored event and observations with the ruleset that made the decision.
+//! Later changes to rules, lists and histories therefore do not affect it. Only a release that changes the
+//! behavior of a function can.
 
 use super::{
-    decisions::KeptRow,
+    decisions::EncodedRow,
     histories::{EntityHistory, PastEvent},
 };
 use crate::{
     formats::json_response::write_value,
     model::{
-        Case, ColumnSource, DecisionId, Evaluation, Level, NO_SCORE, OutputField, Policy, Rule, Texts, hex,
-        iso, outcome_word,
+        ColumnSource, DecisionId, Evaluation, Level, NO_SCORE, ObservedEvent, OutputField, Policy, Rule,
+        Texts, hex, iso, outcome_name,
     },
     runtime::{
-        precedence::{self, Ruling},
+        precedence::{self, Resolution},
         side_effects,
         stored_decision::{DecisionExtras, StoredDecision},
     },
@@ -32,10 +34,10 @@ use tollgate_schema::{
     value::{Value, timestamp},
 };
 
-/// Whether it has the rules of a decision, and reads what they observed.
+/// Returns whether `policy` has the decision's ruleset and can decode its observations.
 pub fn can_explain(policy: &Policy, decision: &StoredDecision<'_>) -> bool {
     policy.id.ruleset == decision.ruleset
-        && Observations::decode(&policy.logic.program, &decision.seen).is_ok()
+        && Observations::decode(&policy.logic.program, &decision.observations).is_ok()
 }
 
 /// Budget steps for one explanation, which scans no history but returns every string that it computes.
@@ -44,15 +46,15 @@ const EXPLANATION_STEPS: u64 = budget::EVENT_STEPS / 10;
 /// Budget steps for one entry of a list. Beyond this, the entry shows only its stored reasons.
 const LIST_ENTRY_STEPS: u64 = EXPLANATION_STEPS / super::decisions::DECISIONS_MAX as u64;
 
-/// What a list of decisions says of each. Without the policy, the names of its values are not known.
+/// Returns the summary of a decision for list views. Without `policy`, it omits the event ID and entity keys.
 pub fn summary(
     id: &DecisionId,
     decision: &StoredDecision<'_>,
     policy: Option<&Arc<Policy>>,
 ) -> Map<String, Json> {
-    let judgement = &decision.judgement;
+    let evaluation = &decision.evaluation;
     let values = policy.map_or_else(Vec::new, |policy| decision.event_for(&policy.event));
-    let about = policy.map(|policy| {
+    let entity_keys = policy.map(|policy| {
         let entities = policy.sources.entities.iter();
         let keys = entities.map(|entity| (entity.name.clone(), json_of(&values[entity.value])));
         keys.collect::<Map<String, Json>>()
@@ -63,22 +65,22 @@ pub fn summary(
         "event": event.filter(|event| !event.is_null()).map(text_of),
         "policy": decision.policy,
         "pack": decision.pack,
-        "about": about.unwrap_or_default(),
+        "about": entity_keys.unwrap_or_default(),
         "at": iso(decision.decided_us),
         "event_at": iso(decision.at_us),
-        "action": judgement.action,
-        "outcome": outcome_word(judgement.outcome),
-        "level": judgement.level,
-        "score": judgement.score,
-        "severity": judgement.severity,
-        "coverage": judgement.coverage,
-        "reasons": judgement.reasons,
-        "advice": judgement.advice,
-        "rules": judgement.rules,
+        "action": evaluation.action,
+        "outcome": outcome_name(evaluation.outcome),
+        "level": evaluation.level,
+        "score": evaluation.score,
+        "severity": evaluation.severity,
+        "coverage": evaluation.coverage,
+        "reasons": evaluation.reasons,
+        "advice": evaluation.advice,
+        "rules": evaluation.rules,
         "ruleset": decision.ruleset.to_string(),
     });
-    let Json::Object(mut summary) = summary else { unreachable!("it is written as an object") };
-    let DecisionExtras { muted, shadow, .. } = &decision.circumstances;
+    let Json::Object(mut summary) = summary else { unreachable!("the summary is a JSON object") };
+    let DecisionExtras { muted, shadow, .. } = &decision.extras;
     if !muted.is_empty() {
         summary.insert("muted".to_string(), json!(muted));
     }
@@ -110,31 +112,40 @@ fn explain_in_full(
     let mut explained = summary(id, decision, Some(policy));
     let event = decision.event_for(&policy.event);
     let values = policy.event.names.iter().zip(&event).enumerate();
-    // A column that the table got since says nothing of the event.
-    let values = values.filter(|(position, _)| decision.had(&policy.event, *position));
+    // Omit columns that were added after the decision.
+    let values = values.filter(|(position, _)| decision.has_column(&policy.event, *position));
     let values: Map<String, Json> = values.map(|(_, (name, value))| (name.clone(), json_of(value))).collect();
     explained.insert("values".to_string(), values.into());
-    let seen = Observations::decode(&policy.logic.program, &decision.seen);
-    let case = seen.as_ref().map(|seen| Case { event: &event, at_us: decision.at_us, seen });
-    let judgement = &decision.judgement;
-    let (hits, ruling) = hits_of(policy, judgement);
-    let grounds = case.as_ref().ok().and_then(|case| grounds(policy, case, judgement, &hits, ruling));
-    explained.extend(grounds.as_ref().map(|grounds| ("grounds".to_string(), json!(grounds))));
-    explained.insert("sentence".to_string(), sentence(decision, grounds).into());
-    match case {
-        Ok(case) => {
+    let observations = Observations::decode(&policy.logic.program, &decision.observations);
+    let observed = observations.as_ref().map(|observations| ObservedEvent {
+        event: &event,
+        at_us: decision.at_us,
+        observations,
+    });
+    let evaluation = &decision.evaluation;
+    let (hits, resolution) = hits_of(policy, evaluation);
+    let effective_reasons = observed
+        .as_ref()
+        .ok()
+        .and_then(|observed| effective_reasons(policy, observed, evaluation, &hits, resolution));
+    explained.extend(
+        effective_reasons.as_ref().map(|effective_reasons| ("grounds".to_string(), json!(effective_reasons))),
+    );
+    explained.insert("sentence".to_string(), sentence(decision, effective_reasons).into());
+    match observed {
+        Ok(observed) => {
             let rules: Vec<Json> = policy
                 .logic
                 .rules
                 .iter()
-                .map(|rule| explain_rule(policy, rule, &case, judgement, ruling))
+                .map(|rule| explain_rule(policy, rule, &observed, evaluation, resolution))
                 .collect();
             explained.insert("rules".to_string(), rules.into());
-            let remarks = remarks(policy, &case, decision, &hits);
+            let remarks = remarks(policy, &observed, decision, &hits);
             if !remarks.is_empty() {
                 explained.insert("remarks".to_string(), remarks.into());
             }
-            let scores = policy.logic.program.scores(&event, decision.at_us, case.seen);
+            let scores = policy.logic.program.scores(&event, decision.at_us, observed.observations);
             if !scores.is_empty() {
                 explained.insert("models".to_string(), json!(scores));
             }
@@ -146,127 +157,138 @@ fn explain_in_full(
     explained
 }
 
-/// What the rules alone do not show of how the action came about, and what they wrote, in sentences.
-fn remarks(policy: &Policy, case: &Case<'_>, decision: &StoredDecision<'_>, hits: &[&Rule]) -> Vec<String> {
-    let (&Case { event, at_us, seen }, judgement) = (case, &decision.judgement);
-    let is_hit = |rule: &Rule| has_hit(rule, judgement);
+/// Returns notes on how the action was chosen and on the decision's side effects.
+fn remarks(
+    policy: &Policy,
+    observed: &ObservedEvent<'_>,
+    decision: &StoredDecision<'_>,
+    hits: &[&Rule],
+) -> Vec<String> {
+    let (&ObservedEvent { event, at_us, observations }, evaluation) = (observed, &decision.evaluation);
+    let is_hit = |rule: &Rule| has_hit(rule, evaluation);
     let deciding = hits.iter().copied().fold(None, Rule::deciding);
-    let deciding = deciding.filter(|rule| rule.action.as_deref() == Some(&judgement.action));
-    let is_muted = |rule: &Rule| decision.circumstances.muted.iter().any(|muted| *muted == rule.name);
+    let deciding = deciding.filter(|rule| rule.action.as_deref() == Some(&evaluation.action));
+    let is_muted = |rule: &Rule| decision.extras.muted.iter().any(|muted| *muted == rule.name);
     let rows = policy.logic.rules.iter().filter(|rule| is_hit(rule) || is_muted(rule));
-    let first_rows: BTreeMap<usize, &Rule> = rows.filter_map(|row| Some((row.first_of?, row))).collect();
+    let first_rows: BTreeMap<usize, &Rule> =
+        rows.filter_map(|row| Some((row.first_hit_table?, row))).collect();
     let remark = |rule: &Rule| {
         let name = &rule.name;
         if !is_hit(rule) {
-            let first = *first_rows.get(&rule.first_of?).filter(|first| first.name != *name)?;
-            let holds = policy.logic.program.holds(rule.condition, event, at_us, seen) == Truth::Yes;
-            return holds
-                .then(|| format!("{name} holds, too, but only the first row counts: {}.", first.name));
+            let first = *first_rows.get(&rule.first_hit_table?).filter(|first| first.name != *name)?;
+            let holds = policy.logic.program.holds(rule.condition, event, at_us, observations) == Truth::Yes;
+            return holds.then(|| {
+                format!("{name} also matched, but only the first matching row applies: {}.", first.name)
+            });
         }
-        if policy.logic.program.overflows(rule.condition, event, at_us, seen) {
-            return Some(format!("{name} counts as hit, for a number in it is too large to be computed."));
+        if policy.logic.program.overflows(rule.condition, event, at_us, observations) {
+            return Some(format!("{name} is treated as a match because its arithmetic overflowed."));
         }
         let (action, deciding) =
-            rule.action.as_ref().filter(|action| **action != judgement.action).zip(deciding)?;
-        let why = if deciding.precedence == rule.precedence { "stands before it" } else { "has precedence" };
-        Some(format!("{name} says {action}, but {} {why}.", deciding.name))
+            rule.action.as_ref().filter(|action| **action != evaluation.action).zip(deciding)?;
+        let why = if deciding.precedence == rule.precedence { "comes first" } else { "takes precedence" };
+        Some(format!("{name} has action {action}, but {} {why}.", deciding.name))
     };
     let positions =
         (0..).zip(&policy.logic.rules).filter(|(_, rule)| is_hit(rule)).map(|(position, _)| position);
-    let written =
-        side_effects::tell_consequences(policy, &Vec::from_iter(positions), judgement.outcome, event);
-    let of_rules = meanings_of_names(policy, case, hits).chain(policy.logic.rules.iter().filter_map(remark));
-    of_rules
-        .chain(score_remarks(policy, judgement, hits, deciding))
-        .chain(missing_keys(policy, event).filter(|_| judgement.coverage < 100))
+    let written = side_effects::describe(policy, &Vec::from_iter(positions), evaluation.outcome, event);
+    let rule_remarks =
+        definition_remarks(policy, observed, hits).chain(policy.logic.rules.iter().filter_map(remark));
+    rule_remarks
+        .chain(score_remarks(policy, evaluation, hits, deciding))
+        .chain(missing_keys(policy, event).filter(|_| evaluation.coverage < 100))
         .chain(written)
         .chain(follow_up_remark(policy))
         .collect()
 }
 
-/// How points became the score, and the score the action or not. `deciding`: the rule that gave the action.
+/// Returns notes on how the points led to the score and action. `deciding` is the rule that set the action,
+/// if any.
 fn score_remarks(
     policy: &Policy,
-    judgement: &Evaluation<'_>,
+    evaluation: &Evaluation<'_>,
     hits: &[&Rule],
     deciding: Option<&Rule>,
 ) -> Vec<String> {
-    let scored = policy.logic.scoring.as_ref().zip(judgement.score.filter(|score| *score != NO_SCORE));
-    let level =
-        scored.map(|(scoring, score)| scoring.level(score.into())).filter(|it| it.action != judgement.action);
-    let of_score = level
-        .zip(deciding)
-        .map(|(level, rule)| format!("The score says {}, but {} has precedence.", level.action, rule.name));
-    let without_score = policy.logic.scoring.as_ref().filter(|_| judgement.score == Some(NO_SCORE));
-    let of_known = without_score.filter(|_| judgement.action != policy.logic.otherwise).and_then(|scoring| {
-        let score = scoring.score(hits.iter().copied());
-        let Level { level, action, .. } = scoring.level(score.into());
-        (*action == judgement.action && deciding.is_none()).then(|| {
-            format!("The rules that hit have a score of {score} by themselves, which is {level}: {action}.")
-        })
+    let scored = policy.logic.scoring.as_ref().zip(evaluation.score.filter(|score| *score != NO_SCORE));
+    let level = scored
+        .map(|(scoring, score)| scoring.level(score.into()))
+        .filter(|it| it.action != evaluation.action);
+    let override_remark = level.zip(deciding).map(|(level, rule)| {
+        format!("The score maps to {}, but {} takes precedence.", level.action, rule.name)
     });
+    let without_score = policy.logic.scoring.as_ref().filter(|_| evaluation.score == Some(NO_SCORE));
+    let partial_score_remark =
+        without_score.filter(|_| evaluation.action != policy.logic.otherwise).and_then(|scoring| {
+            let score = scoring.score(hits.iter().copied());
+            let Level { level, action, .. } = scoring.level(score.into());
+            (*action == evaluation.action && deciding.is_none()).then(|| {
+                format!("The matched rules alone score {score}, which is level {level} with action {action}.")
+            })
+        });
     let groups = policy.logic.scoring.iter().flat_map(|scoring| scoring.groups.iter().enumerate());
-    let of_groups = groups.filter_map(|(group, (name, most))| {
+    let group_remarks = groups.filter_map(|(group, (name, cap))| {
         let points: i64 = hits.iter().filter(|rule| rule.group == Some(group)).map(|rule| rule.points).sum();
-        (points > *most)
-            .then(|| format!("The rules of the group {name} have {points} points, of which {most} count."))
+        (points > *cap).then(|| format!("Group {name} has {points} points, capped at {cap}."))
     });
-    let of_points = scored.and_then(|(scoring, score)| {
+    let points_remark = scored.and_then(|(scoring, score)| {
         let points = scoring.points(hits.iter().copied());
-        (points != i64::from(score))
-            .then(|| format!("The rules that hit have {points} points, which [score] makes {score}."))
+        (points != i64::from(score)).then(|| format!("Score {score} ({points} raw points)."))
     });
-    of_groups.chain(of_points).chain(of_score).chain(of_known).collect()
+    group_remarks.chain(points_remark).chain(override_remark).chain(partial_score_remark).collect()
 }
 
-/// A rule that asks an entity does not show that entity's key, which may be why it could not be judged.
+/// Returns a note for each missing entity key. Conditions do not mention the key, so the reason that they
+/// could not be evaluated would otherwise be hidden.
 fn missing_keys(policy: &Policy, event: &[Value]) -> impl Iterator<Item = String> {
     policy.sources.entities.iter().filter(|entity| event[entity.value].is_null()).map(|entity| {
-        format!(
-            "{} is missing, so nothing is known of the {}.",
-            policy.event.names[entity.value], entity.name
-        )
+        format!("{} is missing, so no {} data is available.", policy.event.names[entity.value], entity.name)
     })
 }
 
-/// A ledger's entry may name this decision, although no rule of the decision has given it.
+/// Returns a note about delayed rules, which can create ledger entries that refer to this decision.
 fn follow_up_remark(policy: &Policy) -> Option<String> {
-    let names = policy.later_rules().join(", ");
+    let names = policy.delayed_rule_names().join(", ");
     policy.has_follow_ups().then(|| format!("Rules that run after the decision are not shown here: {names}."))
 }
 
-/// A part of a condition that is only the name of a `[let]` does not show its limit.
-fn meanings_of_names(policy: &Policy, case: &Case<'_>, hits: &[&Rule]) -> impl Iterator<Item = String> {
-    let parts = hits
-        .iter()
-        .flat_map(|rule| policy.logic.program.explain(rule.condition, case.event, case.at_us, case.seen));
+/// Returns the definitions of the `[let]` names in matched conditions, because a name alone hides its
+/// threshold.
+fn definition_remarks(
+    policy: &Policy,
+    observed: &ObservedEvent<'_>,
+    hits: &[&Rule],
+) -> impl Iterator<Item = String> {
+    let parts = hits.iter().flat_map(|rule| {
+        policy.logic.program.explain(rule.condition, observed.event, observed.at_us, observed.observations)
+    });
     let names: BTreeSet<String> = parts
         .filter(|part| part.holds == Truth::Yes)
         .map(|part| part.text.trim_matches(['!', '(', ')', ' ']).to_string())
         .collect();
     let named = policy.logic.lets.iter().filter(move |(name, _)| names.contains(name));
-    named.map(|(name, text)| format!("{name} stands for {}.", text.trim()))
+    named.map(|(name, text)| format!("{name} is defined as {}.", text.trim()))
 }
 
 fn explain_rule(
     policy: &Policy,
     rule: &Rule,
-    case: &Case<'_>,
-    judgement: &Evaluation<'_>,
-    ruling: Ruling<'_>,
+    observed: &ObservedEvent<'_>,
+    evaluation: &Evaluation<'_>,
+    resolution: Resolution<'_>,
 ) -> Json {
     let program = &policy.logic.program;
-    let holds = program.holds(rule.condition, case.event, case.at_us, case.seen);
-    let is_hit = has_hit(rule, judgement);
-    let parts = program.explain(rule.condition, case.event, case.at_us, case.seen);
+    let holds = program.holds(rule.condition, observed.event, observed.at_us, observed.observations);
+    let is_hit = has_hit(rule, evaluation);
+    let parts = program.explain(rule.condition, observed.event, observed.at_us, observed.observations);
     let parts: Vec<Json> = parts
         .into_iter()
-        .map(|Part { text, holds, seen }| json!({ "text": text, "holds": truth(holds), "seen": seen }))
+        .map(|Part { text, holds, inputs: observations }| json!({ "text": text, "holds": truth(holds), "seen": observations }))
         .collect();
-    let text = |id| program.text(id, case.event, case.at_us, case.seen);
+    let text = |id| program.text(id, observed.event, observed.at_us, observed.observations);
     let mut explained = json!({
         "name": rule.name,
-        // A row of a table that another row was before did not hit, though its condition holds.
+        // In a first-hit table, a later row is not a hit even if its condition is true.
         "hit": if is_hit { Some(true) } else { truth(holds).map(|_| false) },
         "points": rule.points,
         "action": rule.action,
@@ -276,16 +298,16 @@ fn explain_rule(
         "when": rule.when,
         "parts": parts,
     });
-    if is_hit && ruling.has_lost(rule) {
+    if is_hit && resolution.is_overridden(rule) {
         explained["overruled"] = true.into();
     }
-    if is_hit && program.overflows(rule.condition, case.event, case.at_us, case.seen) {
+    if is_hit && program.overflows(rule.condition, observed.event, observed.at_us, observed.observations) {
         explained["overflows"] = true.into();
     }
     explained
 }
 
-/// `null`: something that decides it was missing.
+/// Converts a truth value. `None` (JSON `null`) means that a required value was missing.
 fn truth(truth: Truth) -> Option<bool> {
     match truth {
         Truth::Yes => Some(true),
@@ -294,119 +316,125 @@ fn truth(truth: Truth) -> Option<bool> {
     }
 }
 
-fn has_hit(rule: &Rule, judgement: &Evaluation<'_>) -> bool {
-    judgement.rules.iter().any(|hit| *hit == rule.name)
+fn has_hit(rule: &Rule, evaluation: &Evaluation<'_>) -> bool {
+    evaluation.rules.iter().any(|hit| *hit == rule.name)
 }
 
-/// The rules that hit, and who of them has lost.
-fn hits_of<'p>(policy: &'p Policy, judgement: &Evaluation<'_>) -> (Vec<&'p Rule>, Ruling<'p>) {
-    let hits = Vec::from_iter(policy.logic.rules.iter().filter(|rule| has_hit(rule, judgement)));
-    let ruling = precedence::ruling(&policy.logic, hits.iter().copied(), judgement.outcome);
-    (hits, ruling)
+/// Returns the matched rules and their conflict resolution.
+fn hits_of<'p>(policy: &'p Policy, evaluation: &Evaluation<'_>) -> (Vec<&'p Rule>, Resolution<'p>) {
+    let hits = Vec::from_iter(policy.logic.rules.iter().filter(|rule| has_hit(rule, evaluation)));
+    let resolution = precedence::resolve(&policy.logic, hits.iter().copied(), evaluation.outcome);
+    (hits, resolution)
 }
 
-/// The grounds of a decision that has some, if that very policy has made it.
-pub fn grounds_by(policy: &Policy, decision: &StoredDecision<'_>) -> Option<Texts> {
-    let judgement = &decision.judgement;
+/// Returns the reasons that support a decision's outcome. Returns `None` if the stored reasons suffice, or if
+/// this version of the policy did not make the decision.
+pub fn effective_reasons_for(policy: &Policy, decision: &StoredDecision<'_>) -> Option<Texts> {
+    let evaluation = &decision.evaluation;
     if (policy.id.ruleset, &*policy.id.name) != (decision.ruleset, &*decision.policy)
-        || judgement.rules.is_empty()
+        || evaluation.rules.is_empty()
     {
         return None;
     }
-    let (event, seen) = (
+    let (event, observations) = (
         decision.event_for(&policy.event),
-        Observations::decode(&policy.logic.program, &decision.seen).ok()?,
+        Observations::decode(&policy.logic.program, &decision.observations).ok()?,
     );
-    let (hits, ruling) = hits_of(policy, judgement);
-    let case = Case { event: &event, at_us: decision.at_us, seen: &seen };
-    budget::limit(LIST_ENTRY_STEPS, || grounds(policy, &case, judgement, &hits, ruling)).ok()?
+    let (hits, resolution) = hits_of(policy, evaluation);
+    let observed = ObservedEvent { event: &event, at_us: decision.at_us, observations: &observations };
+    budget::limit(LIST_ENTRY_STEPS, || effective_reasons(policy, &observed, evaluation, &hits, resolution))
+        .ok()?
 }
 
-/// What speaks for a decision, where its reasons would mislead: some are of rules that do not, or a rule with
-/// an action has none. A rule without a reason is named.
-fn grounds(
+/// Returns the reasons that support the outcome, if the stored reasons would be misleading. That happens if a
+/// matched rule does not support the outcome, or if a rule with an action has no reason. A rule without a
+/// reason is listed by name.
+fn effective_reasons(
     policy: &Policy,
-    case: &Case<'_>,
-    judgement: &Evaluation<'_>,
+    observed: &ObservedEvent<'_>,
+    evaluation: &Evaluation<'_>,
     hits: &[&Rule],
-    ruling: Ruling<'_>,
+    resolution: Resolution<'_>,
 ) -> Option<Texts> {
-    let (standing, others): (Vec<&Rule>, _) = hits.iter().partition(|rule| ruling.speaks_for_it(rule));
-    let lacks_one = standing.iter().any(|rule| rule.action.is_some() && rule.reason.is_none());
-    if others.is_empty() && (!lacks_one || judgement.reasons.is_empty()) {
+    let (supporting, others): (Vec<&Rule>, _) =
+        hits.iter().partition(|rule| resolution.explains_outcome(rule));
+    let lacks_reason = supporting.iter().any(|rule| rule.action.is_some() && rule.reason.is_none());
+    if others.is_empty() && (!lacks_reason || evaluation.reasons.is_empty()) {
         return None;
     }
-    let (mut grounds, mut write) =
-        (Texts::default(), policy.logic.program.text_writer(case.event, case.at_us, case.seen));
-    grounds.fill(standing.into_iter(), |rule, out| match rule.reason {
+    let (mut effective_reasons, mut write) = (
+        Texts::default(),
+        policy.logic.program.text_writer(observed.event, observed.at_us, observed.observations),
+    );
+    effective_reasons.fill(supporting.into_iter(), |rule, out| match rule.reason {
         Some(reason) => write(reason, out),
         None => out.push_str(&rule.name),
     });
-    // The last reason of a decision without a score says what was missing.
-    if let Some(missing) = judgement.reasons.iter().last().filter(|_| judgement.score == Some(NO_SCORE)) {
-        grounds.push(missing);
+    // If there is no score, the last reason lists the missing values.
+    if let Some(missing) = evaluation.reasons.iter().last().filter(|_| evaluation.score == Some(NO_SCORE)) {
+        effective_reasons.push(missing);
     }
-    if grounds.is_empty() {
-        grounds.push("no rule that hit asks for it");
+    if effective_reasons.is_empty() {
+        effective_reasons.push("no matched rule requires this action");
     }
-    Some(grounds)
+    Some(effective_reasons)
 }
 
-/// The answer in a sentence: `REJECT, score 72: High-risk country; The device is an emulator.` It gives those
-/// grounds, or else the decision's reasons.
-fn sentence(decision: &StoredDecision<'_>, grounds: Option<Texts>) -> String {
-    let judgement = &decision.judgement;
-    let mut sentence = judgement.action.to_string();
-    match judgement.score {
+/// Summarizes a decision in a sentence, such as `REJECT, score 72: High-risk country; The device is an
+/// emulator.` Uses `effective_reasons` if present, and otherwise the stored reasons.
+fn sentence(decision: &StoredDecision<'_>, effective_reasons: Option<Texts>) -> String {
+    let evaluation = &decision.evaluation;
+    let mut sentence = evaluation.action.to_string();
+    match evaluation.score {
         None => {}
         Some(NO_SCORE) => {
-            let judged = judgement.coverage;
-            sentence.push_str(&format!(", without a score: only {judged} % of the rules could be judged"));
+            let coverage = evaluation.coverage;
+            sentence.push_str(&format!(", no score: only {coverage}% of the rules could be evaluated"));
         }
         Some(score) => sentence.push_str(&format!(", score {score}")),
     }
-    if let Some(grounds) = grounds {
-        sentence.push_str(&format!(": {}.", grounds.joined()));
-    } else if judgement.reasons.is_empty() && judgement.rules.is_empty() {
-        sentence.push_str(": no rule hit.");
-    } else if judgement.reasons.is_empty() {
-        sentence.push_str(&format!(": {}.", judgement.rules.join(", ")));
+    if let Some(effective_reasons) = effective_reasons {
+        sentence.push_str(&format!(": {}.", effective_reasons.joined()));
+    } else if evaluation.reasons.is_empty() && evaluation.rules.is_empty() {
+        sentence.push_str(": no rule matched.");
+    } else if evaluation.reasons.is_empty() {
+        sentence.push_str(&format!(": {}.", evaluation.rules.join(", ")));
     } else {
-        sentence.push_str(&format!(": {}.", judgement.reasons.joined()));
+        sentence.push_str(&format!(": {}.", evaluation.reasons.joined()));
     }
-    if !decision.circumstances.muted.is_empty() {
-        let muted = decision.circumstances.muted.join(", ");
-        sentence.push_str(&format!(" Suppressed or demoted, and so not counted: {muted}."));
+    if !decision.extras.muted.is_empty() {
+        let muted = decision.extras.muted.join(", ");
+        sentence.push_str(&format!(" Ignored (suppressed or demoted): {muted}."));
     }
     sentence
 }
 
-/// An event's own row, as the history of whom it is about shows it. `None`: it is no row of that table.
-fn event(policy: &Policy, catalog: &Catalog, row: &KeptRow) -> Option<Json> {
+/// Formats an event row for an entity history. Returns `None` if the row does not match the table's layout.
+fn event(policy: &Policy, catalog: &Catalog, row: &EncodedRow) -> Option<Json> {
     let table = catalog.table(catalog.find(&policy.event.table_name)?);
     let values = values_of(table, row)?;
-    let of = |wanted: ColumnSource| {
-        let column = policy.event.fills.iter().position(|fill| *fill == wanted)?;
+    let value_of = |wanted: ColumnSource| {
+        let column = policy.event.column_sources.iter().position(|source| *source == wanted)?;
         Some(values[column].clone()).filter(|value| *value != Value::Null)
     };
-    let told = |told| of(ColumnSource::Told(told)).map_or(Json::Null, |value| json_of(&value));
+    let output = |output| value_of(ColumnSource::Output(output)).map_or(Json::Null, |value| json_of(&value));
     let id = policy
         .event
         .id
-        .and_then(|id| of(ColumnSource::Value(id)))
+        .and_then(|id| value_of(ColumnSource::Value(id)))
         .map(|id| hex(&policy.event.decision_id(&id.to_string())));
     Some(json!({
-        "at": of(ColumnSource::Value(policy.event.time)).map_or(Json::Null, |at| json_of(&at)),
-        "id": id.map_or_else(|| told(OutputField::Id), Json::from),
-        "action": told(OutputField::Action),
-        "score": told(OutputField::Score),
-        "level": told(OutputField::Level),
+        "at": value_of(ColumnSource::Value(policy.event.time)).map_or(Json::Null, |at| json_of(&at)),
+        "id": id.map_or_else(|| output(OutputField::Id), Json::from),
+        "action": output(OutputField::Action),
+        "score": output(OutputField::Score),
+        "level": output(OutputField::Level),
         "values": named(table, &values),
     }))
 }
 
-/// `None`: the table was changed since the row was read.
-fn values_of(table: &TableDef, row: &KeptRow) -> Option<Vec<Value>> {
+/// Decodes a row. Returns `None` if the table was altered after the row was read.
+fn values_of(table: &TableDef, row: &EncodedRow) -> Option<Vec<Value>> {
     let fits = row.fixed.len() == table.layout.fixed_width;
     fits.then(|| decode_row(table, RowRef { fixed: &row.fixed, tail: &row.tail }))
 }
@@ -416,7 +444,7 @@ fn named(table: &TableDef, values: &[Value]) -> Map<String, Json> {
     columns.map(|(column, value)| (column.name.to_ascii_lowercase(), json_of(value))).collect()
 }
 
-/// An entity as one policy knows it.
+/// Formats an entity's row, balances and events for one policy.
 pub fn history(policy: &Policy, catalog: &Catalog, entity: usize, history: &EntityHistory) -> Json {
     let path = &policy.sources.entities[entity];
     let row = path.row.zip(history.row.as_ref()).and_then(|(table, row)| {
@@ -432,44 +460,44 @@ pub fn history(policy: &Policy, catalog: &Catalog, entity: usize, history: &Enti
         "row": row,
         "ledgers": balances.collect::<Map<_, _>>(),
         "events": history.events.iter().filter_map(|event| past_event(policy, catalog, event)).collect::<Json>(),
-        "before": history.rest_us.map(exact_time),
+        "before": history.next_page_us.map(exact_time),
     })
 }
 
-/// To the microsecond, for the next page goes on from it.
+/// Formats a timestamp with microsecond precision, for use as a page cursor.
 fn exact_time(at_us: i64) -> String {
     format!("{}Z", timestamp::Display(at_us).to_string().replacen(' ', "T", 1))
 }
 
-/// The same as [`event`], with what was decided.
+/// Formats an event row together with its decision.
 pub fn past_event(policy: &Policy, catalog: &Catalog, past: &PastEvent) -> Option<Json> {
     let mut shown = event(policy, catalog, &past.row)?;
     if past.id.is_some() || past.record.is_some() {
         shown["id"] = json!(past.id);
     }
     if let Some(record) = &past.record {
-        (shown["what"], shown["values"]) = (json!(record.what), record.values.clone());
+        (shown["what"], shown["values"]) = (json!(record.summary), record.values.clone());
     }
     if let Some(decision) = &decision_of(past) {
-        // Another policy of the same table may have decided it.
-        let StoredDecision { judgement, ruleset, .. } = decision;
+        // Another policy that shares the table may have made the decision.
+        let StoredDecision { evaluation, ruleset, .. } = decision;
         (shown["pack"], shown["policy"]) = (json!(decision.pack), json!(decision.policy));
-        if let Some(grounds) = grounds_by(policy, decision) {
-            shown["grounds"] = json!(grounds);
+        if let Some(effective_reasons) = effective_reasons_for(policy, decision) {
+            shown["grounds"] = json!(effective_reasons);
         }
         shown["ruleset"] = ruleset.to_string().into();
         (shown["action"], shown["outcome"]) =
-            (json!(judgement.action), json!(outcome_word(judgement.outcome)));
-        (shown["score"], shown["level"]) = (json!(judgement.score), json!(judgement.level));
-        (shown["reasons"], shown["rules"]) = (json!(judgement.reasons), json!(judgement.rules));
+            (json!(evaluation.action), json!(outcome_name(evaluation.outcome)));
+        (shown["score"], shown["level"]) = (json!(evaluation.score), json!(evaluation.level));
+        (shown["reasons"], shown["rules"]) = (json!(evaluation.reasons), json!(evaluation.rules));
     } else if let Some(action) = shown["action"].as_str().filter(|_| past.record.is_none()) {
         let outcome = policy.logic.outcome(action);
-        shown["outcome"] = json!((outcome != Outcome::None).then(|| outcome_word(outcome)));
+        shown["outcome"] = json!((outcome != Outcome::None).then(|| outcome_name(outcome)));
     }
     Some(shown)
 }
 
-/// When an event was decided, if it leads to its decision.
+/// Returns the time at which an event was decided, if its decision is available.
 pub fn decided_us(past: &PastEvent) -> Option<i64> {
     Some(decision_of(past)?.decided_us)
 }
@@ -478,45 +506,45 @@ fn decision_of(past: &PastEvent) -> Option<StoredDecision<'_>> {
     StoredDecision::read(past.decision.as_ref()?).ok()
 }
 
-/// The [`summary`] of an event that a compiled procedure has decided.
-pub fn recorded(policy: &Arc<Policy>, past: &PastEvent) -> Option<Map<String, Json>> {
+/// Returns the [`summary`] of an event that a custom procedure decided.
+pub fn summarize_recorded(policy: &Arc<Policy>, past: &PastEvent) -> Option<Map<String, Json>> {
     let mut shown = summary(&DecisionId::default(), &decision_of(past)?, Some(policy));
     shown.insert("id".to_string(), json!(past.id));
-    shown.insert("what".to_string(), json!(past.record.as_ref()?.what));
+    shown.insert("what".to_string(), json!(past.record.as_ref()?.summary));
     Some(shown)
 }
 
-/// All that is known of why a compiled procedure decided so.
+/// Explains an event that a custom procedure decided.
 pub fn explain_recorded(policy: &Arc<Policy>, past: &PastEvent) -> Option<Map<String, Json>> {
     let (decision, record) = (decision_of(past)?, past.record.as_ref()?);
-    let mut explained = match record.refusal {
+    let mut explained = match record.failed_check {
         None => explain(&DecisionId::default(), &decision, policy),
         Some(_) => Map::from_iter([("sentence".to_string(), sentence(&decision, None).into())]),
     };
     let rules = explained.remove("rules").unwrap_or(json!([]));
-    explained.extend(recorded(policy, past)?);
+    explained.extend(summarize_recorded(policy, past)?);
     let more = [
         ("rules", rules),
         ("values", record.values.clone()),
         ("passed", json!(record.passed)),
-        ("judged_again", json!(record.refusal.is_none())),
-        ("judged_otherwise", json!(past.is_judged_otherwise)),
+        ("judged_again", json!(record.failed_check.is_none())),
+        ("judged_otherwise", json!(past.has_different_outcome)),
     ];
     explained.extend(more.map(|(name, value)| (name.to_string(), value)));
     Some(explained)
 }
 
-/// As the answers have it.
+/// Converts a value to JSON in the same format as policy responses.
 pub fn json_of(value: &Value) -> Json {
     let mut text = Vec::new();
     write_value(value, &mut text);
-    let raw: Box<RawValue> = serde_json::from_slice(&text).expect("it was written as JSON");
-    // A DECIMAL may have more digits than a JSON number keeps here: it is a text then.
-    let keeps_all = |parsed: &Json| {
+    let raw: Box<RawValue> = serde_json::from_slice(&text).expect("write_value produces valid JSON");
+    // Return a DECIMAL as a string if an f64 would lose digits.
+    let is_lossless = |parsed: &Json| {
         let shown = parsed.to_string();
         !parsed.is_f64() || matches!(value, Value::Float(_)) || shown == raw.get()
     };
-    let parsed = serde_json::from_str(raw.get()).ok().filter(keeps_all);
+    let parsed = serde_json::from_str(raw.get()).ok().filter(is_lossless);
     parsed.unwrap_or_else(|| Json::String(raw.get().to_string()))
 }
 

@@ -1,57 +1,57 @@
-//! What a policy reads and shows, by names alone, and what of that is personal: all that is computed from a
-//! `PERSONAL` column. It is small and never changes, so that of every earlier ruleset can be kept at hand.
-//! Never knows: an answer, or who reads it.
+//! Tracks which outputs of a policy derive from `PERSONAL` columns. The analysis uses only names, so it is
+//! small and immutable and can be cached for every historical ruleset.
 
 use crate::model::{ColumnSource, OutputField, Policy, Ruleset, words};
 use std::collections::BTreeSet;
 use tollgate_schema::catalog::{Catalog, TableDef, TableId};
 
-/// In lower case.
+/// A set of lowercase names.
 type Names = BTreeSet<String>;
 
 fn lower_case_words(text: &str) -> impl Iterator<Item = String> {
     words(text).map(str::to_ascii_lowercase)
 }
 
-/// Of one version of one policy.
+/// The names that one version of a policy reads and exposes.
 pub struct Exposure {
     pub(crate) pack: String,
     pub(crate) policy: String,
     pub(crate) ruleset: Ruleset,
-    /// The tables that it reads, with their columns and whether each was personal.
+    /// The tables that the policy reads, with their columns and whether each was personal at compile time.
     tables: Vec<(String, Vec<(String, bool)>)>,
-    /// In their order, each with the names in it.
+    /// The `[let]` definitions in order, each with the names that it references.
     lets: Vec<(String, Names)>,
     in_reasons: Names,
     in_severities: Names,
-    /// The columns of its events that get reasons or severities.
+    /// The event columns that store reasons, customer messages or severities.
     text_columns: Vec<String>,
-    /// Its entities, each with the column of its key.
+    /// The name and key column of each entity.
     keys: Vec<(String, String)>,
     id: Option<String>,
     money: Option<String>,
-    is_asked: bool,
+    is_custom_procedure: bool,
 }
 
-/// What is personal in the answers of a policy.
+/// The personal parts of a policy's responses.
 #[derive(Default)]
 pub(crate) struct PersonalNames {
-    /// Columns of the tables that it reads, and the definitions that name one.
+    /// The personal columns and the definitions that depend on them.
     names: Names,
-    /// Any name may be.
-    has_any_name: bool,
-    /// Entities whose keys are.
+    /// Whether every name is treated as personal.
+    masks_all: bool,
+    /// The entities with personal keys.
     pub(crate) entities: Vec<String>,
     pub(crate) has_personal_id: bool,
-    /// The ids of a compiled procedure's decisions are made of the key of its first entity.
+    /// Whether decision IDs are personal. For a custom procedure, they contain the first entity's key.
     pub(crate) has_personal_decision_id: bool,
     pub(crate) has_personal_money: bool,
-    /// A reason shows such a value.
+    /// Whether any reason includes a personal value.
     pub(crate) has_personal_reason: bool,
     pub(crate) has_personal_severity: bool,
 }
 
-/// Those that a policy or its later rules read, in the catalogue that it was compiled over.
+/// Returns the tables that a policy or its delayed rules read. The policy must have been compiled against
+/// `catalog`.
 pub(crate) fn tables_of<'a>(
     policy: &Policy,
     catalog: &'a Catalog,
@@ -67,7 +67,7 @@ pub(crate) fn tables_of<'a>(
 }
 
 impl Exposure {
-    /// `catalog`: the one that the policy was compiled over.
+    /// Analyzes a policy that was compiled against `catalog`.
     pub(crate) fn of(policy: &Policy, catalog: &Catalog) -> Exposure {
         let (event, program) = (&policy.event, &policy.logic.program);
         let columns = |table: &TableDef| {
@@ -79,15 +79,16 @@ impl Exposure {
             .iter()
             .map(|(name, text)| (name.to_ascii_lowercase(), lower_case_words(text).collect()));
         let severities = Vec::from_iter(
-            policy.logic.rules.iter().filter_map(|rule| Some(program.value_as_written(rule.severity?))),
+            policy.logic.rules.iter().filter_map(|rule| Some(program.value_source(rule.severity?))),
         );
-        let is_text = |fill: &ColumnSource| {
+        let is_text = |source: &ColumnSource| {
             matches!(
-                fill,
-                ColumnSource::Told(OutputField::Reasons | OutputField::Customer | OutputField::Severity)
+                source,
+                ColumnSource::Output(OutputField::Reasons | OutputField::Customer | OutputField::Severity)
             )
         };
-        let text_columns = event.column_names.iter().zip(&event.fills).filter(|(_, fill)| is_text(fill));
+        let text_columns =
+            event.column_names.iter().zip(&event.column_sources).filter(|(_, source)| is_text(source));
         let name = |value: usize| event.names[value].clone();
         Exposure {
             pack: policy.id.pack.clone(),
@@ -106,20 +107,20 @@ impl Exposure {
                 .collect(),
             id: event.id.map(name),
             money: event.money.map(name),
-            is_asked: policy.trigger.is_asked,
+            is_custom_procedure: policy.trigger.is_custom_procedure,
         }
     }
 
-    /// A column is personal if it was so then, if it is so `today`, or if it is gone: to drop one must not
-    /// bring its values to light, and nothing says what it was in the end.
-    pub(crate) fn personal_names(&self, today: &Catalog) -> PersonalNames {
+    /// Returns the personal names. A column is personal if it was at compile time or is in the `current`
+    /// catalog. Dropped columns are also treated as personal, so that dropping one cannot reveal its values.
+    pub(crate) fn personal_names(&self, current: &Catalog) -> PersonalNames {
         let mut names = Names::new();
         for (table, columns) in &self.tables {
-            let now = today.find(table).map(|id| today.table(id));
-            let is_harmless = |name: &str| {
+            let now = current.find(table).map(|id| current.table(id));
+            let is_public = |name: &str| {
                 now.is_some_and(|now| now.column(name).is_some_and(|at| !now.columns[at].personal))
             };
-            let personal = columns.iter().filter(|(name, was_personal)| *was_personal || !is_harmless(name));
+            let personal = columns.iter().filter(|(name, was_personal)| *was_personal || !is_public(name));
             names.extend(personal.map(|(name, _)| name.clone()));
         }
         for (name, uses) in &self.lets {
@@ -129,7 +130,7 @@ impl Exposure {
         }
         let [has_personal_reason, has_personal_severity] =
             [&self.in_reasons, &self.in_severities].map(|shown| !names.is_disjoint(shown));
-        // A row does not say which rules have written its texts.
+        // Rows do not record which ruleset wrote their messages, so mask them conservatively.
         if !names.is_empty() {
             names.extend(self.text_columns.iter().cloned());
         }
@@ -139,41 +140,41 @@ impl Exposure {
 }
 
 impl PersonalNames {
-    /// Of a policy in force.
+    /// Returns the personal names of an active policy.
     pub(crate) fn of(policy: &Policy, catalog: &Catalog) -> PersonalNames {
         Exposure::of(policy, catalog).personal_names(catalog)
     }
 
-    /// Rules that are not at hand may have shown anything.
-    pub(crate) fn of_unknown_rules() -> PersonalNames {
+    /// Treats everything as personal, because an unavailable ruleset could have exposed any value.
+    pub(crate) fn for_unknown_ruleset() -> PersonalNames {
         PersonalNames {
-            has_any_name: true,
+            masks_all: true,
             has_personal_reason: true,
             has_personal_severity: true,
             ..PersonalNames::default()
         }
     }
 
-    /// An earlier decision has its own texts, but its keys and its money are shown as the policy in force
-    /// names them.
-    pub(crate) fn beside(mut self, in_force: &Exposure, today: &Catalog) -> PersonalNames {
-        self.names.extend(in_force.personal_names(today).names);
-        self.with_keys_of(in_force)
+    /// Adds the active policy's personal names. A historical decision has its own messages, but the active
+    /// policy determines which keys and amount are displayed.
+    pub(crate) fn merge_active(mut self, active: &Exposure, current: &Catalog) -> PersonalNames {
+        self.names.extend(active.personal_names(current).names);
+        self.with_keys_of(active)
     }
 
     fn with_keys_of(mut self, policy: &Exposure) -> PersonalNames {
-        let entities = Vec::from_iter(policy.keys.iter().filter(|(_, key)| self.is_in(key)));
+        let entities = Vec::from_iter(policy.keys.iter().filter(|(_, key)| self.occurs_in(key)));
         self.entities.extend(entities.into_iter().map(|(entity, _)| entity.clone()));
-        self.has_personal_id |= policy.id.iter().any(|id| self.is_in(id));
+        self.has_personal_id |= policy.id.iter().any(|id| self.occurs_in(id));
         self.has_personal_decision_id |=
-            policy.is_asked && policy.keys.first().is_some_and(|(_, key)| self.is_in(key));
-        self.has_personal_money |= policy.money.iter().any(|money| self.is_in(money));
+            policy.is_custom_procedure && policy.keys.first().is_some_and(|(_, key)| self.occurs_in(key));
+        self.has_personal_money |= policy.money.iter().any(|money| self.occurs_in(money));
         self
     }
 
-    /// Whether a word of an expression is one of the names.
-    pub(crate) fn is_in(&self, expression: &str) -> bool {
-        self.has_any_name
+    /// Returns whether an expression contains a personal name.
+    pub(crate) fn occurs_in(&self, expression: &str) -> bool {
+        self.masks_all
             || !self.names.is_empty() && lower_case_words(expression).any(|name| self.names.contains(&name))
     }
 }

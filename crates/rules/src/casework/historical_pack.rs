@@ -1,7 +1,7 @@
 //! Recompiles the pack version that made a decision, against the tables of that time. Explanations use it to
-//! re-evaluate the decision, and masking uses it to determine which values its messages expose.
+//! reevaluate the decision, and masking uses it to determine which values its messages expose.
 
-use super::{decisions::KeptRuleset, explanation, exposure::Exposure};
+use super::{decisions::StoredRuleset, explanation, exposure::Exposure};
 use crate::{Policy, compile, runtime::stored_decision::StoredDecision};
 use tollgate_schema::{catalog::Catalog, ddl};
 
@@ -13,31 +13,43 @@ pub struct HistoricalPack {
 }
 
 impl HistoricalPack {
-    /// It takes as long as a deployment's check. An error: why the pack of that name can't be had.
-    pub fn compile(kept: &KeptRuleset, name: &str) -> Result<HistoricalPack, String> {
-        let catalog = ddl::parse(&kept.ddl).map_err(|error| error.to_string())?;
-        let pack =
-            catalog.packs.iter().find(|pack| pack.name == name).ok_or("the kept rules lack their pack")?;
+    /// Compiles the named pack from a stored ruleset. This is as expensive as validating a deployment.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the pack is missing or no longer compiles.
+    pub fn compile(stored: &StoredRuleset, name: &str) -> Result<HistoricalPack, String> {
+        let catalog = ddl::parse(&stored.ddl).map_err(|error| error.to_string())?;
+        let pack = catalog
+            .packs
+            .iter()
+            .find(|pack| pack.name == name)
+            .ok_or("the stored ruleset does not contain the pack")?;
         let compiled = compile(&catalog, pack)
-            .map_err(|found| found.iter().map(|finding| format!("{finding}\n")).collect::<String>())?;
+            .map_err(|found| found.iter().map(|diagnostic| format!("{diagnostic}\n")).collect::<String>())?;
         Ok(HistoricalPack { catalog, policies: compiled.policies })
     }
 
-    /// The policy that has made a decision, over the tables that it then had. `ALTER TABLE` changes what
-    /// rules observe and leaves their ruleset as it is, so those may be `today`'s rather than the first ones.
-    pub fn into_policy_of(self, decision: &StoredDecision<'_>, today: &Catalog) -> Option<Policy> {
+    /// Returns the policy that made a decision. `ALTER TABLE` can change the observation layout without
+    /// changing the ruleset, so this recompiles against the `current` catalog if the original one does not
+    /// match.
+    pub fn into_policy_of(self, decision: &StoredDecision<'_>, current: &Catalog) -> Option<Policy> {
         let find =
             |policies: Vec<Policy>| policies.into_iter().find(|policy| policy.id.name == decision.policy);
-        let first = find(self.policies)?;
-        let later = || {
+        let original = find(self.policies)?;
+        let recompiled = || {
             let pack = self.catalog.packs.iter().find(|pack| pack.name == decision.pack)?;
-            find(compile(today, pack).ok()?.policies)
+            find(compile(current, pack).ok()?.policies)
                 .filter(|policy| explanation::can_explain(policy, decision))
         };
-        Some(if explanation::can_explain(&first, decision) { first } else { later().unwrap_or(first) })
+        Some(if explanation::can_explain(&original, decision) {
+            original
+        } else {
+            recompiled().unwrap_or(original)
+        })
     }
 
-    /// One for each of its policies.
+    /// Returns the exposure of each policy.
     pub fn exposures(&self) -> impl Iterator<Item = Exposure> {
         self.policies.iter().map(|policy| Exposure::of(policy, &self.catalog))
     }

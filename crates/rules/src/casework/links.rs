@@ -1,5 +1,4 @@
-//! Who shares what with whom: the accounts that have used an account's devices, and those that have used
-//! theirs.
+//! Finds linked entities, such as the accounts that share a device with a given account, up to two hops away.
 
 use crate::{
     model::{DataSources, Policies, Policy, PolicyId, PolicyName, text_of},
@@ -16,23 +15,24 @@ use tollgate_schema::{
     value::Value,
 };
 
-/// All partitions wait for the search, so it reads the newest events of each entity, and only so many in all.
-const EVENTS_OF_ONE_MAX: usize = 500;
+/// The scan limits per entity and per search. A search blocks all partitions, so it reads only the newest
+/// events.
+const EVENTS_PER_ENTITY_MAX: usize = 500;
 const EVENTS_MAX: usize = 5_000;
 
 system_call! {
-    /// The entities that are linked to one by events of a policy.
+    /// Returns the entities that the policy's events link to a given entity.
     LinksFind("@Links") -> Json {
         policy: PolicyName,
         entity: String,
         key: String,
-        /// The entity that they share.
+        /// The name of the shared entity, such as `device`.
         via: String,
         depth: u16,
     }
 }
 
-/// An entity of the policy, and its history among the policy's own events.
+/// The indexes of an entity and of its history over the policy's event table.
 type Side = (usize, usize);
 
 struct Search<'a, 's> {
@@ -47,16 +47,16 @@ pub(crate) fn find(policies: &Policies, tx: &mut MultiTx<'_>, call: LinksFind) -
     let policy = policies.find(&call.policy)?;
     let partitions = Partitions::all(tx, &policy.sources);
     let mut search = Search { policy, partitions, seen: FxHashSet::default(), events: 0, is_complete: true };
-    let (own, via) = (search.side(&call.entity)?, search.side(&call.via)?);
-    if !(1..=2).contains(&call.depth) || own == via {
-        return Err(Abort::user("the depth is 1 or 2, and `via` is another entity than `entity`"));
+    let (origin, via) = (search.side(&call.entity)?, search.side(&call.via)?);
+    if !(1..=2).contains(&call.depth) || origin == via {
+        return Err(Abort::user("`depth` must be 1 or 2, and `via` must differ from `entity`"));
     }
-    let (mut reached, mut links) = (vec![policy.sources.entities[own.0].key(&call.key)?], Vec::new());
-    search.seen.insert((own.0, reached[0].to_string()));
+    let (mut reached, mut links) = (vec![policy.sources.entities[origin.0].key(&call.key)?], Vec::new());
+    search.seen.insert((origin.0, reached[0].to_string()));
     for depth in 1..=call.depth {
         for from in std::mem::take(&mut reached) {
-            for shared in search.partners(own, &from, via) {
-                for key in search.partners(via, &shared, own) {
+            for shared in search.neighbors(origin, &from, via) {
+                for key in search.neighbors(via, &shared, origin) {
                     links.push(json!({ "key": key.to_string(), "shares": shared.to_string(), "with": from.to_string(), "depth": depth }));
                     reached.push(key);
                 }
@@ -82,35 +82,36 @@ impl Search<'_, '_> {
             .iter()
             .position(|history| history.table == event.table && (is_clustered || history.index.is_some()));
         let (table, column, time) = (&event.table_name, &event.names[path.value], &event.names[event.time]);
-        let refusal = || Abort::user(format!("this needs an index of {table} on ({column}, {time})"));
-        Ok((entity, history.ok_or_else(refusal)?))
+        let error = || Abort::user(format!("link search requires an index on {table} ({column}, {time})"));
+        Ok((entity, history.ok_or_else(error)?))
     }
 
-    /// Whom a key has had events with, but for those that were seen before.
-    fn partners(&mut self, (entity, history): Side, key: &Value, (other, _): Side) -> Vec<Value> {
+    /// Returns the unvisited keys of the other entity that occur in the events of `key`.
+    fn neighbors(&mut self, (entity, history): Side, key: &Value, (other, _): Side) -> Vec<Value> {
         let (policy, stores) = (self.policy, self.partitions.stores());
         let mut event = vec![Value::Null; policy.event.names.len()];
         event[policy.sources.entities[entity].value] = key.clone();
-        let facts = StoreInputs::new(
+        let inputs = StoreInputs::new(
             &policy.sources,
-            self.partitions.seen_from(self.partitions.place_of(key), &stores),
+            self.partitions.stores_for(self.partitions.index_of(key), &stores),
             &event,
         );
         let table = stores[0].catalog().table(policy.event.table);
-        let column =
-            table.column(&policy.event.names[policy.sources.entities[other].value]).expect("events have it");
-        let (mut found, most) = (Vec::new(), EVENTS_MAX.min(self.events + EVENTS_OF_ONE_MAX));
-        facts.visit_history(entity, history, i64::MAX, |row| {
-            if self.events == most {
+        let column = table
+            .column(&policy.event.names[policy.sources.entities[other].value])
+            .expect("the event table has the entity's key column");
+        let (mut found, limit) = (Vec::new(), EVENTS_MAX.min(self.events + EVENTS_PER_ENTITY_MAX));
+        inputs.visit_history(entity, history, i64::MAX, |row| {
+            if self.events == limit {
                 self.is_complete = false;
                 return false;
             }
             self.events += 1;
-            let partner = column_value(table, row, column);
-            if text_of(&partner)
+            let neighbor = column_value(table, row, column);
+            if text_of(&neighbor)
                 .is_some_and(|text| !text.is_empty() && self.seen.insert((other, text.into())))
             {
-                found.push(partner);
+                found.push(neighbor);
             }
             true
         });

@@ -1,6 +1,7 @@
-//! Decisions, explanations, histories and the entries that rules have written, for somebody who may not see
-//! `PERSONAL` columns. It works on the JSON of [`explanation`](super::explanation), wherever an answer has
-//! that. Each decision is masked by the [`Exposure`] of the rules that made it. It never knows who reads.
+//! Masks personal data in responses for users who may not read `PERSONAL` columns.
+//!
+//! Masking operates on the JSON of decisions, explanations, histories, and ledger and list entries. Each
+//! decision is masked according to the [`Exposure`] of the ruleset that made it.
 
 use super::{
     exposure::{Exposure, PersonalNames, tables_of},
@@ -22,29 +23,36 @@ fn has_personal_column(table: &TableDef) -> bool {
     table.columns.iter().any(|column| column.personal)
 }
 
-/// What a policy would give away of personal columns, in sentences for its author.
+/// Returns warnings about personal data that a policy would leak.
 pub(crate) fn warnings(policy: &Policy, catalog: &Catalog) -> BTreeSet<String> {
-    let event = catalog.find(&policy.event.table_name).map(|table| (table, &policy.event.fills));
-    let of_decisions =
-        event.into_iter().chain(policy.outputs.publish.iter().map(|(stream, fills)| (*stream, fills)));
-    let of_alerts = policy.with_follow_ups().flat_map(|rules| {
+    let event = catalog.find(&policy.event.table_name).map(|table| (table, &policy.event.column_sources));
+    let decision_outputs = event
+        .into_iter()
+        .chain(policy.outputs.publish.iter().map(|(stream, column_sources)| (*stream, column_sources)));
+    let alert_outputs = policy.with_follow_ups().flat_map(|rules| {
         let decides = std::ptr::eq(rules, policy) && policy.trigger.schedule.is_none();
         let alerts = rules.outputs.alerts.iter().filter(move |_| !decides || policy.outputs.alerts_if_late);
-        alerts.map(move |(stream, fills)| (rules, (*stream, fills)))
+        alerts.map(move |(stream, column_sources)| (rules, (*stream, column_sources)))
     });
     let mut found = BTreeSet::new();
-    for (rules, (table, fills)) in of_decisions.map(|it| (policy, it)).chain(of_alerts) {
+    for (rules, (table, column_sources)) in decision_outputs.map(|it| (policy, it)).chain(alert_outputs) {
         let (personal, table) = (PersonalNames::of(rules, catalog), catalog.table(table));
-        let is_copy = |fill: &ColumnSource| match fill {
-            ColumnSource::Told(OutputField::Reasons | OutputField::Customer) => personal.has_personal_reason,
-            ColumnSource::Told(OutputField::Severity) => personal.has_personal_severity,
+        let is_copy = |source: &ColumnSource| match source {
+            ColumnSource::Output(OutputField::Reasons | OutputField::Customer) => {
+                personal.has_personal_reason
+            }
+            ColumnSource::Output(OutputField::Severity) => personal.has_personal_severity,
             _ => false,
         };
-        let unmasked =
-            table.columns.iter().zip(fills).filter(|(column, fill)| is_copy(fill) && !column.personal);
+        let unmasked = table
+            .columns
+            .iter()
+            .zip(column_sources)
+            .filter(|(column, source)| is_copy(source) && !column.personal);
         found.extend(unmasked.map(|(column, _)| {
             format!(
-                "a reason or a severity shows a personal column, and {}.{} keeps it unmasked: declare that PERSONAL, too",
+                "a reason or severity includes a personal column, but {}.{} stores it unmasked; declare \
+                 that column PERSONAL too",
                 table.name, column.name
             )
         }));
@@ -52,15 +60,15 @@ pub(crate) fn warnings(policy: &Policy, catalog: &Catalog) -> BTreeSet<String> {
     let (personal, names) = (PersonalNames::of(policy, catalog), &policy.event.names);
     if let Some(id) = policy.event.id.filter(|_| personal.has_personal_id) {
         found.insert(format!(
-            "{} is personal, but whoever reads decisions can try guesses of an id, and alerts of late events name \
-             it: give events an id that says nothing",
+            "event ID {} is personal, but users who can read decisions can confirm a guessed ID, and \
+             late-event alerts include it; use an opaque ID",
             names[id]
         ));
     }
     let time = &names[policy.event.time];
-    if policy.trigger.schedule.is_none() && personal.is_in(time) {
+    if policy.trigger.schedule.is_none() && personal.occurs_in(time) {
         found.insert(format!(
-            "{time} is personal, but decisions and histories show the time of an event to all"
+            "{time} is personal, but event timestamps are never masked in decisions and histories"
         ));
     }
     found
@@ -74,7 +82,7 @@ pub struct MaskContext<'a> {
     pub event_readers: &'a EventReaders,
 }
 
-/// Whether a ledger of a pack is of an entity whose keys are personal.
+/// Returns whether a ledger belongs to an entity with personal keys.
 pub fn has_personal_holders(context: MaskContext<'_>, pack: &str, ledger: &str) -> bool {
     let mut policies = context.policies.iter().filter(|policy| policy.id.pack.eq_ignore_ascii_case(pack));
     policies.any(|policy| {
@@ -85,72 +93,75 @@ pub fn has_personal_holders(context: MaskContext<'_>, pack: &str, ledger: &str) 
     })
 }
 
-/// Whether the keys of an entity are personal. Whoever may not see them may not look one up, for he could try
-/// them all.
+/// Returns whether an entity's keys are personal. Users who may not see such keys must not look them up
+/// either, because they could enumerate them.
 pub fn is_personal_key(policy: &Policy, catalog: &Catalog, entity: &str) -> bool {
     PersonalNames::of(policy, catalog).entities.iter().any(|personal| personal == entity)
 }
 
-/// Whether the keys of some entity of a policy are personal: links and appeals are lists of keys.
+/// Returns whether any entity of a policy has personal keys, which links and appeals would expose.
 pub fn has_personal_keys(policy: &Policy, catalog: &Catalog) -> bool {
     !PersonalNames::of(policy, catalog).entities.is_empty()
 }
 
-/// Whether a table that a policy reads has a personal column.
+/// Returns whether any table that a policy reads has a personal column.
 pub fn reads_personal(policy: &Policy, catalog: &Catalog) -> bool {
     tables_of(policy, catalog).any(has_personal_column)
 }
 
-/// Whether to name an event of a policy, or whom it is about, may be to name a personal value.
+/// Returns whether a policy's event ID or any of its entity keys is personal.
 pub fn has_personal_key_or_id(policy: &Policy, catalog: &Catalog) -> bool {
     let personal = PersonalNames::of(policy, catalog);
     personal.has_personal_id || !personal.entities.is_empty()
 }
 
-/// The packs and rulesets that have made decisions of an answer and are in force no more, in its order.
-pub fn former_rulesets(context: MaskContext<'_>, answer: &Json) -> Vec<(String, Ruleset)> {
-    let mut walk = Masker::new(context, &[]);
-    walk.value(&mut answer.clone(), &Rc::default());
-    walk.unknown_rulesets
+/// Returns the inactive rulesets that a response refers to, with their pack names, in order of appearance.
+pub fn historical_rulesets(context: MaskContext<'_>, response: &Json) -> Vec<(String, Ruleset)> {
+    let mut masker = Masker::new(context, &[]);
+    masker.value(&mut response.clone(), &Rc::default());
+    masker.unknown_rulesets
 }
 
-/// Puts stars in place of all that is personal in an answer, and returns whether there was anything.
-/// `former`: those of its [`former_rulesets`], as far as they are kept; the texts and values of others are
-/// all masked.
-pub fn mask(context: MaskContext<'_>, former: &[Arc<Exposure>], answer: &mut Json) -> bool {
-    let mut walk = Masker::new(context, former);
-    walk.value(answer, &Rc::default());
-    walk.has_masked
+/// Replaces the personal values in a response with asterisks, and returns whether there were any.
+///
+/// `historical` holds the exposures of the rulesets that `historical_rulesets` returned. If one is missing,
+/// all values and messages of its decisions are masked.
+pub fn mask(context: MaskContext<'_>, historical: &[Arc<Exposure>], response: &mut Json) -> bool {
+    let mut masker = Masker::new(context, historical);
+    masker.value(response, &Rc::default());
+    masker.has_masked
 }
 
-/// The same for the entries of ledgers or lists that those policies write. One that a rule has made keeps its
-/// reason, whatever has become of that rule. Without any such policy, it may be about any table.
+/// Masks the reasons of ledger or list entries created by rules, and returns whether any were masked.
+///
+/// Masking applies if a policy selected by `writes` can read a personal column. Entries outlive their rules,
+/// so if no policy is selected, a personal column in any table is enough.
 pub fn mask_entries<'a>(
     context: MaskContext<'a>,
     writes: impl Fn(&Policy) -> bool,
-    answer: &mut Json,
+    response: &mut Json,
 ) -> bool {
-    let (catalog, mut walk) = (context.catalog, Masker::new(context, &[]));
+    let (catalog, mut masker) = (context.catalog, Masker::new(context, &[]));
     let writers = context.policies.iter().filter(|policy| writes(policy));
-    // The rule that has read a history may be gone, so all count that it could have.
-    let tables_in_reach = |policy: &'a Arc<Policy>| {
+    // The rule that wrote an entry may have been removed, so include every history that it could have read.
+    let reachable_tables = |policy: &'a Arc<Policy>| {
         let histories = policy.sources.entities.iter().flat_map(|entity| &entity.histories);
         tables_of(policy, catalog).chain(histories.map(|history| catalog.table(history.table)))
     };
-    let read = Vec::from_iter(writers.flat_map(tables_in_reach));
+    let read = Vec::from_iter(writers.flat_map(reachable_tables));
     let tables = if read.is_empty() { Vec::from_iter(catalog.tables.iter()) } else { read };
     if tables.into_iter().any(has_personal_column) {
-        walk.entries(answer);
+        masker.entries(response);
     }
-    walk.has_masked
+    masker.has_masked
 }
 
-/// Who has made the part of an answer that is at hand, and what is personal in it.
+/// The policy version that produced a part of a response, and its personal names.
 #[derive(Default)]
 struct Scope {
     pack: String,
     policy: String,
-    /// `None`: the part is about the policy as it is in force.
+    /// The ruleset, or `None` for the active version.
     ruleset: Option<Ruleset>,
     personal: PersonalNames,
     has_personal_records: bool,
@@ -158,7 +169,7 @@ struct Scope {
 
 struct Masker<'a> {
     context: MaskContext<'a>,
-    former: &'a [Arc<Exposure>],
+    historical: &'a [Arc<Exposure>],
     /// The scopes seen so far. A response has hundreds of decisions but few scopes.
     scopes: Vec<Rc<Scope>>,
     unknown_rulesets: Vec<(String, Ruleset)>,
@@ -166,21 +177,21 @@ struct Masker<'a> {
 }
 
 impl<'a> Masker<'a> {
-    fn new(context: MaskContext<'a>, former: &'a [Arc<Exposure>]) -> Masker<'a> {
-        Masker { context, former, scopes: Vec::new(), unknown_rulesets: Vec::new(), has_masked: false }
+    fn new(context: MaskContext<'a>, historical: &'a [Arc<Exposure>]) -> Masker<'a> {
+        Masker { context, historical, scopes: Vec::new(), unknown_rulesets: Vec::new(), has_masked: false }
     }
 
-    fn value(&mut self, json: &mut Json, around: &Rc<Scope>) {
+    fn value(&mut self, json: &mut Json, parent: &Rc<Scope>) {
         match json {
-            Json::Array(all) => all.iter_mut().for_each(|one| self.value(one, around)),
+            Json::Array(all) => all.iter_mut().for_each(|one| self.value(one, parent)),
             Json::Object(members) => {
-                // A review has the amount of its event beside the decision.
+                // In a review, the amount is a sibling of `decision` but needs the decision's scope.
                 let decision = members.get("decision").and_then(Json::as_object).unwrap_or(members);
-                let scope = self.scope_of(decision, around);
-                members.iter_mut().for_each(|(name, member)| self.member(name, member, &scope, around));
+                let scope = self.scope_of(decision, parent);
+                members.iter_mut().for_each(|(name, member)| self.member(name, member, &scope, parent));
                 let histories = members.get("histories").and_then(Json::as_array);
                 if histories
-                    .is_some_and(|all| all.iter().any(|history| self.has_personal_key(history, around)))
+                    .is_some_and(|all| all.iter().any(|history| self.has_personal_key(history, parent)))
                 {
                     members.get_mut("key").into_iter().for_each(|key| self.hide(key));
                 }
@@ -190,10 +201,10 @@ impl<'a> Masker<'a> {
     }
 
     fn entries(&mut self, json: &mut Json) {
-        let is_of_rule = json["rule"].is_string() || lists::decision_of(json["author"].as_str()).is_some();
+        let is_from_rule = json["rule"].is_string() || lists::decision_of(json["author"].as_str()).is_some();
         match json {
             Json::Array(all) => all.iter_mut().for_each(|one| self.entries(one)),
-            Json::Object(entry) if is_of_rule => {
+            Json::Object(entry) if is_from_rule => {
                 entry.get_mut("reason").into_iter().for_each(|it| self.hide(it))
             }
             Json::Object(members) => members.values_mut().for_each(|member| self.entries(member)),
@@ -201,23 +212,23 @@ impl<'a> Masker<'a> {
         }
     }
 
-    fn has_personal_key(&mut self, history: &Json, around: &Rc<Scope>) -> bool {
-        let scope = history.as_object().map(|members| self.scope_of(members, around));
+    fn has_personal_key(&mut self, history: &Json, parent: &Rc<Scope>) -> bool {
+        let scope = history.as_object().map(|members| self.scope_of(members, parent));
         scope.is_some_and(|scope| scope.personal.entities.iter().any(|entity| history["kind"] == **entity))
     }
 
-    /// An object names its policy, or its ruleset, or both; the rest is as around it.
-    fn scope_of(&mut self, members: &Map<String, Json>, around: &Rc<Scope>) -> Rc<Scope> {
+    /// Returns the scope of an object. If the object does not name a policy, it inherits that of `parent`.
+    fn scope_of(&mut self, members: &Map<String, Json>, parent: &Rc<Scope>) -> Rc<Scope> {
         let text = |name: &str| members.get(name).and_then(Json::as_str);
         let ruleset = text("ruleset").and_then(Ruleset::parse);
         let (pack, policy) = match text("pack").zip(text("policy")) {
             Some(own) => own,
-            None if ruleset.is_some() => (&*around.pack, &*around.policy),
-            None => return around.clone(),
+            None if ruleset.is_some() => (&*parent.pack, &*parent.policy),
+            None => return parent.clone(),
         };
-        let is_it =
+        let is_match =
             |known: &&Rc<Scope>| (&*known.pack, &*known.policy, known.ruleset) == (pack, policy, ruleset);
-        if let Some(known) = self.scopes.iter().find(is_it) {
+        if let Some(known) = self.scopes.iter().find(is_match) {
             return known.clone();
         }
         let personal = self.personal_names(pack, policy, ruleset);
@@ -234,23 +245,24 @@ impl<'a> Masker<'a> {
     }
 
     fn personal_names(&mut self, pack: &str, policy: &str, ruleset: Option<Ruleset>) -> PersonalNames {
-        let today = self.context.catalog;
-        let in_force = self.context.policies.get(pack, policy).map(|policy| Exposure::of(policy, today));
-        let Some(ruleset) = ruleset.filter(|its| in_force.as_ref().is_none_or(|now| now.ruleset != *its))
+        let catalog = self.context.catalog;
+        let active = self.context.policies.get(pack, policy).map(|policy| Exposure::of(policy, catalog));
+        let Some(ruleset) = ruleset.filter(|its| active.as_ref().is_none_or(|now| now.ruleset != *its))
         else {
-            return in_force.map(|now| now.personal_names(today)).unwrap_or_default();
+            return active.map(|now| now.personal_names(catalog)).unwrap_or_default();
         };
         let known =
-            self.former.iter().find(|it| (&*it.pack, &*it.policy, it.ruleset) == (pack, policy, ruleset));
+            self.historical.iter().find(|it| (&*it.pack, &*it.policy, it.ruleset) == (pack, policy, ruleset));
         let unknown = (pack.to_string(), ruleset);
         if known.is_none() && !self.unknown_rulesets.contains(&unknown) {
             self.unknown_rulesets.push(unknown);
         }
-        let then = known.map_or_else(PersonalNames::of_unknown_rules, |known| known.personal_names(today));
-        in_force.iter().fold(then, |then, now| then.beside(now, today))
+        let then =
+            known.map_or_else(PersonalNames::for_unknown_ruleset, |known| known.personal_names(catalog));
+        active.iter().fold(then, |then, now| then.merge_active(now, catalog))
     }
 
-    /// Whether a compiled procedure that asks the policy tells of its events by a personal column.
+    /// Returns whether the event reader of the policy's custom procedure exposes a personal column.
     fn has_personal_records(&self, pack: &str, policy: &str) -> bool {
         let MaskContext { policies, catalog, event_readers } = self.context;
         let reader = policies.get(pack, policy).and_then(|it| event_readers.get(&it.trigger.procedure));
@@ -260,14 +272,15 @@ impl<'a> Masker<'a> {
         })
     }
 
-    fn member(&mut self, name: &str, member: &mut Json, scope: &Rc<Scope>, around: &Scope) {
+    fn member(&mut self, name: &str, member: &mut Json, scope: &Rc<Scope>, parent: &Scope) {
         let personal = &scope.personal;
         match (name, member) {
             ("values" | "row", Json::Object(columns)) => {
-                // In a history they are today's row, whichever policy has decided the event.
+                // A history shows the current row regardless of which policy decided the event, so check both
+                // scopes.
                 let is_record = name == "values" && scope.has_personal_records;
                 let is_personal =
-                    |name: &str| is_record || personal.is_in(name) || around.personal.is_in(name);
+                    |name: &str| is_record || personal.occurs_in(name) || parent.personal.occurs_in(name);
                 columns
                     .iter_mut()
                     .filter(|(name, _)| is_personal(name))
@@ -281,7 +294,7 @@ impl<'a> Masker<'a> {
             }
             ("seen" | "inputs", Json::Array(pairs)) => {
                 let is_personal =
-                    |pair: &&mut Json| pair[0].as_str().is_some_and(|text| personal.is_in(text));
+                    |pair: &&mut Json| pair[0].as_str().is_some_and(|text| personal.occurs_in(text));
                 pairs.iter_mut().filter(is_personal).for_each(|pair| self.hide(&mut pair[1]));
             }
             ("event", id) if personal.has_personal_id => self.hide(id),
@@ -291,12 +304,12 @@ impl<'a> Masker<'a> {
             ("reasons" | "grounds" | "reason" | "customer", text) if personal.has_personal_reason => {
                 self.hide(text)
             }
-            // It begins with the action and the score.
+            // Keep the leading action and score.
             ("sentence", Json::String(text)) if personal.has_personal_reason => {
                 *text = format!("{}: {STARS}", text.split_once(": ").unwrap_or_default().0);
                 self.has_masked = true;
             }
-            // It has a ruleset of its own, and no text.
+            // A shadow result has its own ruleset but contains no messages.
             ("shadow", _) => {}
             (_, other) => self.value(other, scope),
         }

@@ -1,5 +1,5 @@
-//! The queue of decisions that a person has to look at. A review is open, claimed by one reviewer, or closed
-//! with a verdict, which becomes the event's label unless it has one.
+//! The manual review queue. A review is open, claimed by one reviewer, or closed with a verdict. The verdict
+//! becomes the event's label unless the event already has one.
 
 use super::explanation;
 use crate::{
@@ -20,13 +20,13 @@ use tollgate_procedures::{
 use tollgate_schema::suggest::nearest;
 use tollgate_storage::typed::Access;
 
-/// Reviews of one answer.
+/// The page size of a review list.
 const SHOWN_MAX: usize = 100;
 
 pub(crate) const STATES: [&str; 3] = ["open", "claimed", "closed"];
 
 system_call! {
-    /// The oldest reviews in a state whose decisions are later than a moment.
+    /// Returns the oldest reviews in `state` whose decisions were made after `after_us`.
     ReviewsList("@Reviews") -> Json {
         policy: PolicyName,
         state: ReviewState,
@@ -35,10 +35,11 @@ system_call! {
 }
 
 system_call! {
-    /// Claims a review, gives it back or closes it. Answers it, or none if none is open.
+    /// Claims, releases or closes a review and returns it. The result is empty if there is none to claim.
     ReviewWork("@ReviewWork") -> Json {
         policy: PolicyName,
-        /// Of the event or the decision. `None`: the one that the reviewer has, else the oldest open one.
+        /// The event or decision ID. If `None`, selects the review that the reviewer has already claimed, or
+        /// else the oldest open one.
         id: Option<String>,
         state: ReviewState,
         reviewer: String,
@@ -50,13 +51,13 @@ system_call! {
 /// The decision ID and partition of a review.
 type ReviewLocation = (DecisionId, usize);
 
-/// What a reviewer has to know of its queue. `None`: it has none.
+/// Returns the settings of a policy's review queue, or `None` if it has no queue.
 pub(crate) fn describe_queue(policy: &Policy) -> Option<Json> {
-    let a_day = policy.outputs.reviews_a_day?;
+    let per_day = policy.outputs.reviews_per_day?;
     Some(json!({
         "pack": policy.id.pack,
         "policy": policy.id.name,
-        "a_day": a_day,
+        "a_day": per_day,
         "within_s": policy.outputs.review_within_us / 1_000_000,
         "money": policy.event.money.map(|money| policy.event.names[money].as_str()),
         "fraud": policy.event.fraud,
@@ -71,8 +72,11 @@ struct Queue<'a, 's> {
 impl<'a, 's> Queue<'a, 's> {
     fn new(policies: &'a Policies, tx: &'a mut MultiTx<'s>, name: &PolicyName) -> Result<Self, Abort> {
         let policy = policies.find(name)?;
-        if policy.outputs.reviews_a_day.is_none() {
-            return Err(Abort::user(format!("{} has no queue: give it a [review]", policy.id.full_name)));
+        if policy.outputs.reviews_per_day.is_none() {
+            return Err(Abort::user(format!(
+                "{} has no review queue; add a [review] section",
+                policy.id.full_name
+            )));
         }
         Ok(Queue { policy, partitions: Partitions::all(tx, &policy.sources) })
     }
@@ -84,7 +88,8 @@ impl<'a, 's> Queue<'a, 's> {
         reviewer: Option<&str>,
         count: usize,
     ) -> Vec<ReviewLocation> {
-        let (table, mut found) = (self.policy.sources.own_tables.number(TollgateReviews::ID), Vec::new());
+        let (table, mut found) =
+            (self.policy.sources.system_tables.table_id(TollgateReviews::ID), Vec::new());
         for (partition, store) in self.partitions.stores().into_iter().enumerate() {
             let rows =
                 IndexKey::of(&self.policy.id.full_name).state(state as i8).rows(store, table, 0, after_us);
@@ -94,14 +99,14 @@ impl<'a, 's> Queue<'a, 's> {
             found.extend(rows.take(count).map(|row| (row.at(), (id_of(row.id()), partition))));
         }
         found.sort_unstable();
-        // The next page begins after the last one's time, which several partitions may have.
+        // The cursor is a timestamp, so include the reviews from all partitions that tie with the last one.
         let last_us = found.get(count - 1).map_or(i64::MAX, |(at_us, _)| *at_us);
-        found.into_iter().take_while(|(at_us, _)| *at_us <= last_us).map(|(_, place)| place).collect()
+        found.into_iter().take_while(|(at_us, _)| *at_us <= last_us).map(|(_, location)| location).collect()
     }
 
-    /// Events of several customers may have one id. The reviewer means the one that he has claimed. Else a
-    /// release is about one that is claimed, and a verdict about one that he has closed: sent twice, it must
-    /// not label another customer's event.
+    /// Finds a review by ID. Events of several customers can share an ID, so this prefers the review that the
+    /// reviewer has claimed. Failing that, a release prefers any claimed review, and a verdict prefers one
+    /// that the reviewer has closed, so that a retry cannot label another customer's event.
     fn find(&mut self, text: &str, call: &ReviewWork) -> Result<ReviewLocation, Abort> {
         let mut found = Vec::new();
         for id in parse_id(text).into_iter().chain([self.policy.event.decision_id_of_text(text)]) {
@@ -112,27 +117,27 @@ impl<'a, 's> Queue<'a, 's> {
                     read.tollgate_reviews().get(&id).filter(|row| row.policy() == self.policy.id.full_name);
                 found.extend(row.map(|row| {
                     let is_in = |state: ReviewState| row.state() == state as i8;
-                    let is_his = row.reviewer() == Some(&call.reviewer);
-                    let is_meant = match call.state {
+                    let is_own = row.reviewer() == Some(&call.reviewer);
+                    let is_preferred = match call.state {
                         ReviewState::Open => is_in(ReviewState::Claimed),
                         ReviewState::Claimed => false,
-                        ReviewState::Closed => is_his,
+                        ReviewState::Closed => is_own,
                     };
-                    let is_held = is_his && is_in(ReviewState::Claimed);
-                    ((!is_held, !is_meant, row.state(), row.at()), (id, partition))
+                    let is_held = is_own && is_in(ReviewState::Claimed);
+                    ((!is_held, !is_preferred, row.state(), row.at()), (id, partition))
                 }));
             }
         }
-        let best = found.into_iter().min().map(|(_, place)| place);
-        best.ok_or_else(|| Abort::user(format!("{} has no review of {text}", self.policy.id.full_name)))
+        let best = found.into_iter().min().map(|(_, location)| location);
+        best.ok_or_else(|| Abort::user(format!("{} has no review with ID {text}", self.policy.id.full_name)))
     }
 
-    fn show(&mut self, places: &[ReviewLocation]) -> Result<Json, Abort> {
+    fn render(&mut self, locations: &[ReviewLocation]) -> Result<Json, Abort> {
         let mut shown = Vec::new();
-        for (id, partition) in places {
+        for (id, partition) in locations {
             let tx = self.partitions.at(*partition);
-            let (read, decision) = (tx.read(), self.policy.sources.own_tables.decision(tx.store(), id)?);
-            let row = read.tollgate_reviews().get(id).expect("it was just found");
+            let (read, decision) = (tx.read(), self.policy.sources.system_tables.decision(tx.store(), id)?);
+            let row = read.tollgate_reviews().get(id).expect("the review was just found");
             let event = &self.policy.event;
             let money = decision.as_ref().zip(event.money);
             let money =
@@ -155,17 +160,17 @@ impl<'a, 's> Queue<'a, 's> {
     fn change(&mut self, (id, partition): ReviewLocation, call: &ReviewWork) -> Result<(), Abort> {
         let (now_us, tx) = (self.partitions.now_us, &mut self.partitions.at(partition));
         let read = tx.read();
-        let row = read.tollgate_reviews().get(&id).expect("it was just found");
+        let row = read.tollgate_reviews().get(&id).expect("the review was just found");
         match row.reviewer() {
             Some(other) if row.state() == ReviewState::Closed as i8 => {
                 return Err(Abort::user(format!(
-                    "{other} has closed this review as {}",
+                    "review was already closed by {other} with verdict {}",
                     row.verdict().unwrap_or_default()
                 )));
             }
-            // Anybody may give a review back: its reviewer may have gone home.
+            // Any user may release a review, because its reviewer may be unavailable.
             Some(other) if other != call.reviewer && call.state != ReviewState::Open => {
-                return Err(Abort::user(format!("{other} has claimed this review: release it first")));
+                return Err(Abort::user(format!("review is claimed by {other}; release it first")));
             }
             _ => {}
         }
@@ -182,7 +187,7 @@ impl<'a, 's> Queue<'a, 's> {
             review.set_verdict(call.verdict.as_deref());
             review.set_note(call.note.as_deref().map(clip));
         })?;
-        // A chargeback that has come meanwhile knows better than a reviewer.
+        // An existing label, such as a chargeback, takes precedence over the verdict.
         if let (Some(verdict), Ok(column)) = (&call.verdict, labels::label_column(self.policy, None))
             && labels::label_of(
                 &self.policy.event,
@@ -201,53 +206,52 @@ impl<'a, 's> Queue<'a, 's> {
 
 pub(crate) fn list(policies: &Policies, tx: &mut MultiTx<'_>, call: ReviewsList) -> Result<Json, Abort> {
     let mut queue = Queue::new(policies, tx, &call.policy)?;
-    queue.show(&queue.oldest(call.state, call.after_us, None, SHOWN_MAX))
+    queue.render(&queue.oldest(call.state, call.after_us, None, SHOWN_MAX))
 }
 
-pub(crate) fn work(policies: &Policies, tx: &mut MultiTx<'_>, call: ReviewWork) -> Result<Json, Abort> {
+pub(crate) fn update(policies: &Policies, tx: &mut MultiTx<'_>, call: ReviewWork) -> Result<Json, Abort> {
     let mut queue = Queue::new(policies, tx, &call.policy)?;
     if call.verdict.is_some() != (call.state == ReviewState::Closed) {
-        return Err(Abort::user("a review gets a verdict when it is closed, and only then"));
+        return Err(Abort::user("a verdict is required to close a review and is not allowed otherwise"));
     }
-    // A closed review stays so, and a mistyped "fraud" would count as honest. Codes and words such
-    // as "nochargeback" are near to labels of fraud on purpose.
+    // Catch typos, because a review cannot be reopened and a misspelled "fraud" would count as legitimate.
+    // Codes and longer words such as "nochargeback" resemble fraud labels intentionally.
     if let Some(verdict) =
         call.verdict.as_deref().filter(|verdict| !queue.policy.event.is_fraud(Some(verdict)))
         && verdict.chars().all(char::is_alphabetic)
-        && let Some(meant) = nearest(verdict, queue.policy.event.fraud.iter().map(String::as_str))
-        && verdict.len() <= meant.len() + 1
+        && let Some(suggestion) = nearest(verdict, queue.policy.event.fraud.iter().map(String::as_str))
+        && verdict.len() <= suggestion.len() + 1
     {
         return Err(Abort::user(format!(
-            "the verdict {verdict} would count as honest; did you mean {meant}?"
+            "verdict {verdict} would not count as fraud; did you mean {suggestion}?"
         )));
     }
-    let place = match &call.id {
+    let location = match &call.id {
         Some(id) => Some(queue.find(id, &call)?),
-        None if call.state != ReviewState::Claimed => return Err(Abort::user("say which review, by its id")),
+        None if call.state != ReviewState::Claimed => return Err(Abort::user("a review ID is required")),
         None => {
             let own = queue.oldest(ReviewState::Claimed, 0, Some(&call.reviewer), 1).pop();
             own.or_else(|| queue.oldest(ReviewState::Open, 0, None, 1).pop())
         }
     };
-    place.into_iter().try_for_each(|place| queue.change(place, &call))?;
-    queue.show(place.as_slice())
+    location.into_iter().try_for_each(|location| queue.change(location, &call))?;
+    queue.render(location.as_slice())
 }
 
-/// The review queues, ledgers and lists that there are, for people who work with them and may not read
-/// the rules.
+/// Lists the review queues, ledgers and lists, for analysts who lack permission to read the rules.
 pub fn casework_summary(policies: &Policies) -> Json {
     let queues: Vec<Json> = policies.iter().filter_map(|policy| describe_queue(policy)).collect();
     // Several policies of a pack may use one ledger.
     let mut declared: BTreeMap<&str, Json> = BTreeMap::new();
-    let mut asked: Vec<Json> = Vec::new();
+    let mut lists: Vec<Json> = Vec::new();
     for policy in policies.iter() {
         for ledger in policy.sources.entities.iter().flat_map(|entity| &entity.ledgers) {
             declared.insert(&ledger.full_name, ledger.describe(&policy.id.pack));
         }
-        asked.extend(policy.sources.lists.iter().map(|list| {
+        lists.extend(policy.sources.lists.iter().map(|list| {
             json!({
                 "list": list.name,
-                "of": list.of,
+                "of": list.column,
                 "match": list.matching,
                 "pack": policy.id.pack,
                 "policy": policy.id.name,
@@ -255,5 +259,5 @@ pub fn casework_summary(policies: &Policies) -> Json {
         }));
     }
     let declared: Vec<Json> = declared.into_values().collect();
-    json!({ "queues": queues, "ledgers": declared, "lists": asked })
+    json!({ "queues": queues, "ledgers": declared, "lists": lists })
 }

@@ -1,15 +1,15 @@
-//! Keeps numbers out that would make a rule overflow. Such a rule hits, so one enormous payment would
-//! have all others of its merchant refused for as long as it is in the window.
+//! Default bounds for amounts, which prevent arithmetic overflow. A rule that overflows counts as a match, so
+//! one huge payment would otherwise get all payments of its merchant declined until it leaves the window.
 
 use crate::model::{ColumnSource, Policy};
 use rustc_hash::FxHashSet;
 use tollgate_schema::catalog::Catalog;
 
-/// A million amounts of this size fit into a sum of BIGINTs.
+/// The default bound. The sum of a million such amounts fits in a BIGINT.
 const AMOUNT_MAX: i64 = 9_000_000_000_000;
 
-/// Bounds the parameters that any of a pack's policies adds up or multiplies, unless their own policy does.
-pub(super) fn bound(catalog: &Catalog, policies: &mut [Policy]) {
+/// Applies default bounds to the parameters that any policy of the pack sums or multiplies.
+pub(super) fn apply_default_bounds(catalog: &Catalog, policies: &mut [Policy]) {
     let mut columns = FxHashSet::default();
     for policy in &*policies {
         for policy in policy.with_follow_ups() {
@@ -18,12 +18,12 @@ pub(super) fn bound(catalog: &Catalog, policies: &mut [Policy]) {
         }
     }
     for event in policies.iter_mut().map(|policy| &mut policy.event) {
-        for (column, fill) in event.fills.iter().enumerate() {
-            if let ColumnSource::Value(value) = fill
+        for (column, source) in event.column_sources.iter().enumerate() {
+            if let ColumnSource::Value(value) = source
                 && let Some(bounds) = event.bounds.get_mut(*value)
                 && columns.contains(&(event.table, column))
             {
-                bounds.complete(AMOUNT_MAX);
+                bounds.apply_defaults(AMOUNT_MAX);
             }
         }
     }

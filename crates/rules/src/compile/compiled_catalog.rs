@@ -1,5 +1,5 @@
-//! A catalogue with what its packs are compiled to. They are compiled here, once, for all who need it then:
-//! the check of a schema change, what is said of its rules, and the registry that runs them.
+//! A catalog with its compiled packs. Packs are compiled once and then shared by schema change validation,
+//! lints and the procedure registry.
 
 use crate::{
     CompiledPack, Diagnostic, Policies, Policy, compile,
@@ -9,21 +9,21 @@ use std::{ops::Deref, sync::Arc};
 use tollgate_procedures::procedure::Procedure;
 use tollgate_schema::catalog::{Catalog, PackDef};
 
-/// Cheap to clone.
+/// A catalog and the result of compiling each of its packs. Cheap to clone.
 #[derive(Clone)]
 pub struct CompiledCatalog {
     catalog: Arc<Catalog>,
-    /// In the catalogue's order; of a pack that can't run, all that was found.
+    /// One result per pack, in catalog order.
     packs: Arc<[Result<PackProcedures, Vec<Diagnostic>>]>,
 }
 
 impl CompiledCatalog {
-    /// Those of all packs that can run.
+    /// Returns the policies of all packs that compiled successfully.
     pub fn policies(&self) -> Policies {
         self.packs.iter().flatten().flat_map(|pack| pack.policies.iter().cloned()).collect()
     }
 
-    /// Its packs, each with what it gives a server.
+    /// Returns each pack with its compilation result.
     pub fn packs(&self) -> impl Iterator<Item = (&PackDef, &Result<PackProcedures, Vec<Diagnostic>>)> {
         self.catalog.packs.iter().zip(&self.packs[..])
     }
@@ -54,13 +54,13 @@ pub struct PackProcedures {
 }
 
 impl PackProcedures {
-    /// Policies that compiled procedures ask, by the procedures' names.
-    pub fn asked(&self) -> impl Iterator<Item = (String, Arc<Policy>)> {
-        let asked = self.policies.iter().filter(|policy| policy.trigger.is_asked);
-        asked.map(|policy| (policy.trigger.procedure.clone(), policy.clone()))
+    /// Returns the policies that custom procedures call, each with the procedure name.
+    pub fn custom_procedure_policies(&self) -> impl Iterator<Item = (String, Arc<Policy>)> {
+        let policies = self.policies.iter().filter(|policy| policy.trigger.is_custom_procedure);
+        policies.map(|policy| (policy.trigger.procedure.clone(), policy.clone()))
     }
 
-    /// Its warnings as the server's log has them.
+    /// Formats the warnings for the server log.
     pub fn warning_lines(&self, pack: &PackDef) -> impl Iterator<Item = String> {
         self.warnings.iter().map(|warning| format!("pack {}, {warning}", pack.name))
     }
@@ -70,8 +70,8 @@ impl PackProcedures {
 pub fn procedures(catalog: &Catalog, pack: &PackDef) -> Result<PackProcedures, Vec<Diagnostic>> {
     let CompiledPack { policies, warnings, .. } = compile(catalog, pack)?;
     let policies: Vec<_> = policies.into_iter().map(Arc::new).collect();
-    let own = policies.iter().filter(|policy| policy.keeps_decisions());
-    let procedures = own.flat_map(|policy| {
+    let standalone = policies.iter().filter(|policy| policy.stores_decisions());
+    let procedures = standalone.flat_map(|policy| {
         let label = labels::label_procedure(policy).map(|procedure| (Arc::new(procedure), None));
         [Some((Arc::new(decide::decision_procedure(policy)), Some(policy.clone()))), label]
     });

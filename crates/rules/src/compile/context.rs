@@ -2,11 +2,11 @@
 //! them. For example, `player.bets` resolves to the table BETS, clustered by the column that identifies the
 //! player.
 
-use super::{PolicyCompiler, consequences::ledgers_of, event::EventColumns};
+use super::{PolicyCompiler, event::EventColumns, side_effects::ledgers_of};
 use crate::{
     compile::definition::{ListDefinition, PolicyDefinition, Shorthand},
     model::{EntityPath, HistoryPath, Ledger, LedgerKind, ListUse, ListsTable, SystemTables},
-    runtime::stored_decision::row_mark,
+    runtime::stored_decision::row_column_hash,
 };
 use tollgate_cel::{Entity, EventHistory, LedgerName, Names, Program, Variable, span_us};
 use tollgate_schema::{
@@ -27,13 +27,13 @@ pub(super) struct CompileContext<'a> {
     pub(super) own_histories: usize,
     /// The ledgers of all policies, because one policy can read points that another awards.
     pub(super) ledgers: Vec<Ledger>,
-    pub(super) own_tables: SystemTables,
+    pub(super) system_tables: SystemTables,
 }
 
-/// An entity of a policy, before it is known what the rules ask of it.
+/// An entity of a policy, before its access paths are resolved.
 pub(super) struct EntityColumns {
     entity: Entity,
-    /// The column of events that names it.
+    /// The event column that holds the entity's key.
     column: String,
 }
 
@@ -43,8 +43,8 @@ impl<'a> CompileContext<'a> {
         pack: &'a PackDef,
         definitions: impl Iterator<Item = &'d PolicyDefinition> + Clone,
     ) -> CompileContext<'a> {
-        let own_tables = SystemTables::new(catalog);
-        let ledgers = definitions.clone().flat_map(|policy| ledgers_of(policy, pack, &own_tables));
+        let system_tables = SystemTables::new(catalog);
+        let ledgers = definitions.clone().flat_map(|policy| ledgers_of(policy, pack, &system_tables));
         let ledgers = ledgers.filter_map(|(_, ledger)| ledger.ok()).collect();
         let mut histories: Vec<EventHistory> = Vec::new();
         let add = |histories: &mut Vec<EventHistory>, name: String, table: TableId, time: usize| {
@@ -70,7 +70,7 @@ impl<'a> CompileContext<'a> {
             histories,
             own_histories,
             ledgers,
-            own_tables,
+            system_tables,
         }
     }
 
@@ -78,7 +78,7 @@ impl<'a> CompileContext<'a> {
         self.ledgers.iter().filter(move |ledger| ledger.entity == entity)
     }
 
-    /// `None` in a catalogue without the server's own tables.
+    /// Returns the list table, or `None` if the catalog has no system tables.
     pub(super) fn lists_table(&self) -> Option<ListsTable> {
         let table = self.catalog.find("TOLLGATE_LISTS")?;
         let lists = self.catalog.table(table);
@@ -88,17 +88,18 @@ impl<'a> CompileContext<'a> {
 }
 
 impl<'a> PolicyCompiler<'a> {
-    /// Whom the policy is about. `None`: it can't be told, and was told why.
+    /// Resolves the policy's entities. Returns `None` after reporting an error.
     pub(super) fn entities(&mut self, event: &EventColumns) -> Option<Vec<EntityColumns>> {
         let mut entities = Vec::new();
-        let catalog = self.surroundings.catalog;
+        let catalog = self.context.catalog;
         for (name, definition) in &self.definition.entities.0 {
             let at = definition.span().start;
             let definition = &definition.get_ref().0;
             let column = definition.column.to_ascii_uppercase();
             if event.value(&column).is_none() {
                 let hint = did_you_mean(&definition.column, event.table.names.iter().map(String::as_str));
-                self.findings.error(at, format!("{} is no value of the event{hint}", definition.column));
+                self.diagnostics
+                    .error(at, format!("{} is not a column of the event{hint}", definition.column));
                 return None;
             }
             if let Some(read) = definition
@@ -106,22 +107,26 @@ impl<'a> PolicyCompiler<'a> {
                 .as_deref()
                 .filter(|read| *read != "strict" && !span_us(read).is_ok_and(|age_us| age_us >= 0))
             {
-                self.findings
-                    .error(at, format!("read is \"strict\", or an age such as \"1s\", not \"{read}\""));
+                self.diagnostics.error(
+                    at,
+                    format!(
+                        "invalid read value \"{read}\"; expected \"strict\" or a duration such as \"1s\""
+                    ),
+                );
             }
             let row = match &definition.row {
                 None => None,
                 Some(table) => match self.row_table(table, &column) {
                     Ok(table) => Some(table),
                     Err(message) => {
-                        self.findings.error(at, message);
+                        self.diagnostics.error(at, message);
                         return None;
                     }
                 },
             };
             let has_column = |table: TableId| catalog.table(table).column(&column).is_some();
-            let histories = self.surroundings.histories.iter().filter(|history| has_column(history.table));
-            let ledgers = self.surroundings.ledgers_of(name).map(|ledger| LedgerName {
+            let histories = self.context.histories.iter().filter(|history| has_column(history.table));
+            let ledgers = self.context.ledgers_of(name).map(|ledger| LedgerName {
                 name: ledger.name.clone(),
                 is_tag: ledger.kind == LedgerKind::Tag,
             });
@@ -136,11 +141,9 @@ impl<'a> PolicyCompiler<'a> {
                 if is_column
                     || entity.histories.iter().any(|history| history.name.eq_ignore_ascii_case(ledger))
                 {
-                    self.findings.error(
+                    self.diagnostics.error(
                         at,
-                        format!(
-                            "{name}.{ledger} is a column or a history already: call the ledger otherwise"
-                        ),
+                        format!("{name}.{ledger} is already a column or history; rename the ledger"),
                     );
                 }
             }
@@ -149,13 +152,13 @@ impl<'a> PolicyCompiler<'a> {
         Some(entities)
     }
 
-    /// A table with one row for each entity.
+    /// Resolves an entity's `row` table, whose primary key must be `column`.
     fn row_table(&self, name: &str, column: &str) -> Result<TableId, String> {
-        let catalog = self.surroundings.catalog;
+        let catalog = self.context.catalog;
         let Some(id) = catalog.find(name).filter(|&id| !catalog.table(id).is_internal()) else {
             let names = catalog.tables.iter().filter(|table| !table.is_internal());
             return Err(format!(
-                "there is no table {name}{}",
+                "unknown table {name}{}",
                 did_you_mean(name, names.map(|t| t.name.as_str()))
             ));
         };
@@ -163,11 +166,11 @@ impl<'a> PolicyCompiler<'a> {
         let key = table.primary_key.as_ref().map_or(&[][..], |key| &key.columns);
         match key {
             [key] if table.columns[*key].name == column => Ok(id),
-            _ => Err(format!("{name} has no row for each {column}: its primary key is another one")),
+            _ => Err(format!("row table {name} must have {column} as its primary key")),
         }
     }
 
-    /// What expressions may name.
+    /// Returns the names that are in scope for expressions.
     pub(super) fn names(&self, event: &EventColumns, entities: &[EntityColumns]) -> Names<'a> {
         let mut variables = event.variables();
         if self.delay_us.is_some() {
@@ -178,27 +181,28 @@ impl<'a> PolicyCompiler<'a> {
             });
         }
         Names {
-            catalog: self.surroundings.catalog,
+            catalog: self.context.catalog,
             variables,
             entities: entities.iter().map(|entity| entity.entity.clone()).collect(),
             lists: self.definition.lists.0.iter().map(|(name, _)| name.clone()).collect(),
-            files: &self.surroundings.pack.files,
+            files: &self.context.pack.files,
         }
     }
 
     pub(super) fn lists(&self, event: &EventColumns) -> Vec<ListUse> {
         let lists = self.definition.lists.0.iter().map(|(name, list)| ListUse::new(name, list));
-        lists.map(|list| ListUse { number_type: event.table.number_type(&list.of), ..list }).collect()
+        lists.map(|list| ListUse { number_type: event.table.number_type(&list.column), ..list }).collect()
     }
 
-    /// How the rows of entities are found. `None`: of one that the rules ask for, they can't be.
+    /// Resolves the access paths of the entities. Reports an error for each history that the rules read
+    /// without a suitable index.
     pub(super) fn paths(
         &mut self,
         event: &EventColumns,
         entities: Vec<EntityColumns>,
         program: &Program,
     ) -> Option<Vec<EntityPath>> {
-        let catalog = self.surroundings.catalog;
+        let catalog = self.context.catalog;
         let events = catalog.table(event.table.table);
         let home = events.partition_column.map(|column| events.columns[column].name.as_str());
         let mut paths = Vec::new();
@@ -208,7 +212,10 @@ impl<'a> PolicyCompiler<'a> {
             let at = self.definition.entities.0[position].1.span().start;
             let key_type = events.columns[events.column(&column)?].column_type;
             if !key_type.is_integer() && !matches!(key_type, Type::Varchar { .. }) {
-                self.findings.error(at, format!("{column} is {key_type}: an entity is a number or a text"));
+                self.diagnostics.error(
+                    at,
+                    format!("entity key {column} has type {key_type}; expected an integer type or VARCHAR"),
+                );
             }
             let mut histories = Vec::new();
             for (number, history) in entity.histories.iter().enumerate() {
@@ -220,10 +227,11 @@ impl<'a> PolicyCompiler<'a> {
                     let lower = str::to_ascii_lowercase;
                     let (name, column) = (lower(&table.name), lower(&column));
                     let time = lower(&table.columns[history.time].name);
-                    self.findings.error(
+                    self.diagnostics.error(
                         at,
                         format!(
-                            "{}.{} would look through all of {name}: CREATE INDEX {name}_of_{} ON {name} ({column}, {time})",
+                            "{}.{} would require a full scan of {name}; add CREATE INDEX {name}_of_{} ON \
+                             {name} ({column}, {time})",
                             entity.name, history.name, entity.name
                         ),
                     );
@@ -239,18 +247,20 @@ impl<'a> PolicyCompiler<'a> {
             if position == 0 && !is_home {
                 let home = home.unwrap_or("no column");
                 let message = format!(
-                    "the first entity is the one whose rows lie together: {} is partitioned by {home}, not {column}",
+                    "the first entity must use the partitioning column: {} is partitioned by {home}, not \
+                     {column}",
                     events.name
                 );
-                self.findings.error(at, message);
+                self.diagnostics.error(at, message);
             }
             let row_columns = entity.row.map_or_else(Vec::new, |row| {
                 let table = catalog.table(row);
-                let marked = |column: usize| (column, row_mark(&entity.name, &table.columns[column].name));
-                program.row_columns(position, table).into_iter().map(marked).collect()
+                let with_hash =
+                    |column: usize| (column, row_column_hash(&entity.name, &table.columns[column].name));
+                program.row_columns(position, table).into_iter().map(with_hash).collect()
             });
             paths.push(EntityPath {
-                ledgers: self.surroundings.ledgers_of(&entity.name).cloned().collect(),
+                ledgers: self.context.ledgers_of(&entity.name).cloned().collect(),
                 row_columns,
                 is_token: self
                     .definition
@@ -277,9 +287,9 @@ impl ListUse {
         let first = first.iter().filter_map(|entry| matching.entry(entry).ok()).collect();
         ListUse {
             name: name.to_string(),
-            first,
+            initial_entries: first,
             matching: *matching,
-            of: of.clone(),
+            column: of.clone(),
             number_type: None,
             is_provisional: false,
         }

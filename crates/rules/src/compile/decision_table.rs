@@ -1,30 +1,32 @@
-//! Decision tables: each row of a CSV file is a rule. Columns that say what comes of it have fixed names; in
-//! all others a cell is a condition on what the column is called after: `> 50000`, `!= "card"`, `DE`.
+//! Decision tables, in which each row of a CSV file is a rule.
+//!
+//! Output columns have fixed names, such as `points` and `action`. In every other column, the header is an
+//! expression and each cell is a condition on it, such as `> 50000`, `!= "card"` or `DE`.
 
 use super::definition::TableDefinition;
 use tollgate_cel::csv_file;
 
-/// A row as a rule.
+/// The rule that one row defines.
 #[derive(Debug, PartialEq)]
 pub(crate) struct TableRule {
-    /// Where the row begins, in bytes of the file.
+    /// The byte offset of the row in the file.
     pub(crate) at: usize,
-    /// Among the rows, from 1.
+    /// The one-based row number.
     pub(crate) number: usize,
-    /// `amount > 50000 && country == "DE"`
+    /// The condition, such as `amount > 50000 && country == "DE"`.
     pub(crate) when: String,
     pub(crate) points: i64,
     pub(crate) action: Option<String>,
     pub(crate) reason: Option<String>,
     pub(crate) customer: Option<String>,
     pub(crate) advise: Option<String>,
-    /// Why one of its cells would not be read as it is meant. It is no error, for rules that are in force
-    /// have to go on as they did.
-    pub(crate) doubt: Option<String>,
+    /// A message about a cell that is probably misinterpreted. It is not a parse error, because already
+    /// deployed tables must keep working.
+    pub(crate) lint: Option<String>,
 }
 
-/// Reads a file. `is_text`: whether what a column is called after is a text. An error: where it is, and what
-/// is wrong.
+/// Parses a decision table. `is_text` returns whether a header expression has a string type. Errors consist
+/// of a byte offset and a message.
 pub(crate) fn rules(
     table: &TableDefinition,
     text: &str,
@@ -33,13 +35,12 @@ pub(crate) fn rules(
     let has_semicolons = csv_file::has_semicolons(text);
     let mut reader = csv_file::reader_for(text).from_reader(text.as_bytes());
     let start = |position: Option<&csv::Position>| csv_file::row_start(text, position);
-    let place =
-        |error: csv::Error| (start(error.position()), format!("it is no CSV file with a header: {error}"));
-    let headers = reader.headers().map_err(place)?.clone();
-    let (mut rules, of_headings) = (Vec::new(), doubt_of_headings(&headers));
+    let csv_error = |error: csv::Error| (start(error.position()), format!("invalid CSV: {error}"));
+    let headers = reader.headers().map_err(csv_error)?.clone();
+    let (mut rules, header_lint) = (Vec::new(), lint_headers(&headers));
     for (record, number) in reader.records().zip(1..) {
-        let record = record.map_err(place)?;
-        // An empty row only keeps others apart. As a rule it would always hit, and hide them.
+        let record = record.map_err(csv_error)?;
+        // Empty rows are only separators. As a rule, one would always match and hide the rows after it.
         if record.iter().all(str::is_empty) {
             continue;
         }
@@ -53,7 +54,7 @@ pub(crate) fn rules(
             reason: None,
             customer: None,
             advise: None,
-            doubt: of_headings.clone(),
+            lint: header_lint.clone(),
         };
         for (header, cell) in headers.iter().zip(&record) {
             let text = || Some(cell.to_string()).filter(|text| !text.is_empty());
@@ -61,12 +62,12 @@ pub(crate) fn rules(
                 "points" if cell.is_empty() => {}
                 "points" => {
                     rule.points =
-                        cell.parse().map_err(|_| (at, format!("points: '{cell}' is no whole number")))?;
+                        cell.parse().map_err(|_| (at, format!("points: '{cell}' is not an integer")))?;
                 }
                 "action" => {
                     let quoted =
-                        || format!("the quotes of {cell} would be a part of the action: write it without");
-                    rule.doubt = rule.doubt.or(cell.starts_with(['"', '\'']).then(quoted));
+                        || format!("the quotes in {cell} would become part of the action; remove them");
+                    rule.lint = rule.lint.or(cell.starts_with(['"', '\'']).then(quoted));
                     rule.action = text();
                 }
                 "reason" => rule.reason = text(),
@@ -76,16 +77,23 @@ pub(crate) fn rules(
                 subject if has_semicolons && !is_text(subject) && may_group_thousands(cell) => {
                     return Err((
                         at,
-                        format!("'{cell}': a point is a decimal point here, so write thousands without one"),
+                        format!(
+                            "the period in '{cell}' would be read as a decimal point; remove thousands \
+                             separators"
+                        ),
                     ));
                 }
                 subject => {
-                    let of_numbers = || doubt_of_numbers(cell, has_semicolons).filter(|_| !is_text(subject));
-                    rule.doubt = rule.doubt.or_else(|| doubt_of_text(subject, cell)).or_else(of_numbers);
+                    let number_lint = || lint_number_cell(cell, has_semicolons).filter(|_| !is_text(subject));
+                    rule.lint = rule.lint.or_else(|| lint_string_cell(subject, cell)).or_else(number_lint);
                     if !rule.when.is_empty() {
                         rule.when.push_str(" && ");
                     }
-                    rule.when.push_str(&enclosed(condition(&operand(subject, cell), cell, is_text(subject))));
+                    rule.when.push_str(&parenthesize(condition(
+                        &operand(subject, cell),
+                        cell,
+                        is_text(subject),
+                    )));
                 }
             }
         }
@@ -95,21 +103,21 @@ pub(crate) fn rules(
         rules.push(rule);
     }
     if rules.is_empty() {
-        return Err((0, format!("the table {} has no row", table.name.get_ref())));
+        return Err((0, format!("table {} has no rows", table.name.get_ref())));
     }
     Ok(rules)
 }
 
-fn doubt_of_headings(headers: &csv::StringRecord) -> Option<String> {
-    let is_twice = |name: &&str| headers.iter().filter(|header| header == name).count() > 1;
-    let twice = ["points", "action", "reason", "customer", "advise"].into_iter().find(is_twice)?;
-    Some(format!("two columns are called {twice}, and only the last would count: take one out"))
+fn lint_headers(headers: &csv::StringRecord) -> Option<String> {
+    let is_duplicate = |name: &&str| headers.iter().filter(|header| header == name).count() > 1;
+    let duplicate = ["points", "action", "reason", "customer", "advise"].into_iter().find(is_duplicate)?;
+    Some(format!("duplicate column {duplicate}; remove one, because only the last is used"))
 }
 
-/// Of a cell that reads like a condition, and would be taken for a text.
-fn doubt_of_text(subject: &str, cell: &str) -> Option<String> {
-    // In small letters and without blanks.
-    const BEGINNINGS: [&str; 15] = [
+/// Detects a cell that looks like a condition but would be compared as a literal string.
+fn lint_string_cell(subject: &str, cell: &str) -> Option<String> {
+    // These are matched after lowercasing the cell and removing spaces.
+    const PREFIXES: [&str; 15] = [
         "notin[",
         "notin(",
         "notinlists.",
@@ -127,20 +135,21 @@ fn doubt_of_text(subject: &str, cell: &str) -> Option<String> {
         "‘",
     ];
     const FUNCTIONS: [&str; 4] = ["startswith(", "endswith(", "contains(", "matches("];
-    let tight = cell.to_ascii_lowercase().replace(' ', "");
-    let is_condition = BEGINNINGS.iter().chain(&FUNCTIONS).any(|first| tight.starts_with(first))
-        || tight.len() > 1 && tight.ends_with('*')
-        || matches!(&*tight, "null" | "any");
+    let normalized = cell.to_ascii_lowercase().replace(' ', "");
+    let is_condition = PREFIXES.iter().chain(&FUNCTIONS).any(|first| normalized.starts_with(first))
+        || normalized.len() > 1 && normalized.ends_with('*')
+        || matches!(&*normalized, "null" | "any");
     (is_condition && !has_operator(cell)).then(|| {
         format!(
-            "{cell} would be that very text; if it is, put it between ' and '. A condition is written != 'A' or \
-             in ['A', 'B']; any other is a heading, like {subject}.startsWith('A'), above true or false"
+            "{cell} would be compared as a literal string; if that is intended, put it in single quotes; \
+             otherwise, write != 'A' or in ['A', 'B'], or use a header such as {subject}.startsWith('A') \
+             with true or false cells"
         )
     })
 }
 
-/// Whether a text is what people write into a cell for "any", "or" or "not", a formula, or what Excel makes
-/// of that. Such a text may well be meant, so it is only warned of, and not doubted.
+/// Returns whether a string looks like informal notation for "any", "or" or "not", or like an Excel formula
+/// or error. Such a string may be intended literally, so it causes only a warning.
 pub(crate) fn may_be_condition(text: &str) -> bool {
     let is_code = |part: &str| {
         !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit())
@@ -148,13 +157,13 @@ pub(crate) fn may_be_condition(text: &str) -> bool {
     let parts = Vec::from_iter(text.split([',', '|']).flat_map(|part| part.split(" or ")).map(str::trim));
     let others = ["not ", "except ", "all but "].iter().find_map(|word| text.strip_prefix(word));
     let is_pattern = text.strip_suffix('%').is_some_and(|code| is_code(code) && code.parse::<u64>().is_err());
-    let is_of_codes =
+    let is_code_condition =
         parts.len() > 1 && parts.into_iter().all(is_code) || others.is_some_and(is_code) || is_pattern;
-    matches!(text, "*" | "-" | "#NAME?") || text.starts_with('=') || text.contains("||") || is_of_codes
+    matches!(text, "*" | "-" | "#NAME?") || text.starts_with('=') || text.contains("||") || is_code_condition
 }
 
-/// Of a cell whose numbers would be others than people read there.
-fn doubt_of_numbers(cell: &str, has_semicolons: bool) -> Option<String> {
+/// Detects thousands separators and ranges, which would be parsed as different numbers.
+fn lint_number_cell(cell: &str, has_semicolons: bool) -> Option<String> {
     if cell.contains(['"', '\'']) {
         return None;
     }
@@ -162,40 +171,47 @@ fn doubt_of_numbers(cell: &str, has_semicolons: bool) -> Option<String> {
     let words =
         |inner: &'static [char]| cell.split(move |it: char| !it.is_alphanumeric() && !inner.contains(&it));
     if let Some(number) = words(&['.']).find(|word| has_semicolons && may_group_thousands(word)) {
-        return Some(format!("in {number} the point is a decimal point, so write thousands without one"));
+        return Some(format!(
+            "the period in {number} would be read as a decimal point; remove thousands separators"
+        ));
     }
     let groups_thousands =
         |word: &&str| word.split(',').skip(1).any(|it| it.len() == 3 && it.starts_with("00"));
     if let Some(numbers) = words(&['.', ',']).find(groups_thousands).filter(|_| cell.starts_with("in ")) {
-        return Some(format!("{numbers} would be several numbers: write thousands without a comma"));
+        return Some(format!("{numbers} would be read as several numbers; remove thousands separators"));
     }
-    let (least, most) = cell.trim_start_matches(['<', '>', '=', '!']).split_once('-')?;
-    (has_operator(cell) && is_number(least) && is_number(most) && !least.ends_with(' '))
-        .then(|| format!("{cell} would subtract: a range takes two columns of one heading, with >= and <="))
+    let (low, high) = cell.trim_start_matches(['<', '>', '=', '!']).split_once('-')?;
+    (has_operator(cell) && is_number(low) && is_number(high) && !low.ends_with(' ')).then(|| {
+        format!(
+            "{cell} would be read as a subtraction; for a range, use two columns with the same header, \
+             one with >= and one with <="
+        )
+    })
 }
 
-/// In parentheses if it has something that would else reach into what stands beside it.
-fn enclosed(text: impl Into<String>) -> String {
+/// Adds parentheses if the expression has a comment or a low-precedence operator.
+fn parenthesize(text: impl Into<String>) -> String {
     match text.into() {
-        // A comment goes to the end of its line.
+        // The newline keeps the closing parenthesis out of the comment.
         text if text.contains("//") => format!("({text}\n)"),
         text if text.contains("||") || text.contains('?') && text.contains(':') => format!("({text})"),
         text => text,
     }
 }
 
-/// The same for a column's heading. A cell of truths is about all of `a && b`; any other can only be
-/// about `b`.
+/// Parenthesizes a header if needed. Given the header `a && b`, a boolean cell tests the whole expression,
+/// but any other cell tests only `b`.
 fn operand(subject: &str, cell: &str) -> String {
     let values = cell.strip_prefix("in ").unwrap_or(cell).split(['=', '!', ' ', '[', ',', ']']);
-    let is_truth = values.filter(|value| !value.is_empty()).all(|value| matches!(value, "true" | "false"));
-    match enclosed(subject) {
-        text if is_truth && text == subject && text.contains("&&") => format!("({text})"),
+    let is_boolean = values.filter(|value| !value.is_empty()).all(|value| matches!(value, "true" | "false"));
+    match parenthesize(subject) {
+        text if is_boolean && text == subject && text.contains("&&") => format!("({text})"),
         text => text,
     }
 }
 
-/// Where cells are parted by semicolons, people write ten thousand as `10.000`.
+/// Returns whether a cell looks like `10.000`, which means ten thousand in locales that use
+/// semicolon-separated CSV.
 fn may_group_thousands(cell: &str) -> bool {
     let number = cell.trim_start_matches(['<', '>', '=', '!', ' ', '-']);
     let is_group = |digits: &str| digits.len() == 3 && digits.bytes().all(|byte| byte.is_ascii_digit());
@@ -208,7 +224,7 @@ fn has_operator(cell: &str) -> bool {
     ["==", "!=", "<=", ">=", "<", ">", "in "].iter().any(|operator| cell.starts_with(operator))
 }
 
-/// What a cell says of its column. Without an operator it is the value itself.
+/// Builds the condition for a cell. A cell without an operator is an equality test.
 fn condition(subject: &str, cell: &str, is_text: bool) -> String {
     if has_operator(cell) {
         return format!("{subject} {cell}");
@@ -230,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_is_a_rule() {
+    fn rows_become_rules() {
         let rules = read("amount,country,points,reason\n> 50000, DE ,30,Large\n,,5,\n7,\"!= \"\"DE\"\"\",1,")
             .expect("a table");
         let when: Vec<&str> = rules.iter().map(|rule| rule.when.as_str()).collect();
@@ -240,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_excel_means_what_it_shows() {
+    fn parses_excel_export() {
         let text = "km;zip;action\r\n> 100 || km < 5;01067;REFUSE\r\n;;\r\n7;;PASS\r\n";
         let rules = read(text).expect("a table");
         let rules =
@@ -249,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn no_cell_reaches_into_another() {
+    fn cells_are_parenthesized() {
         let rules = read("km,a || b\n> 100 // far,false").expect("a table");
         assert_eq!(rules[0].when, "(km > 100 // far\n) && ((a || b) == false)");
         assert_eq!(read("a && b,action\nfalse,STOP").expect("a table")[0].when, "(a && b) == false");
@@ -258,35 +274,37 @@ mod tests {
     }
 
     #[test]
-    fn a_cell_that_would_be_read_otherwise_than_people_do_is_doubted() {
-        let doubt = |text: &str| read(text).expect("a table").remove(0).doubt.unwrap_or_default();
-        let of_text = |cell: &str| doubt(&format!("zip;action\n{cell};STOP"));
+    fn misleading_cells_are_reported() {
+        let lint = |text: &str| read(text).expect("a table").remove(0).lint.unwrap_or_default();
+        let lint_cell = |cell: &str| lint(&format!("zip;action\n{cell};STOP"));
         let conditions = ["not in ['A']", "!in ['A']", "IN ['A']", "in['A']", "['A']", "!A", "≠ A", "“A”"];
         for cell in conditions.into_iter().chain(["any", "NULL", "startsWith('A')", "A*", "lists.known"]) {
-            assert!(of_text(cell).contains("that very text"), "{cell}");
+            assert!(lint_cell(cell).contains("as a literal string"), "{cell}");
         }
         for cell in ["IN", "India", "!= 'A'", "in ['A']", "in lists.known", "'any'", "A*B", "1-2", "1,5"] {
-            assert_eq!(of_text(cell), "", "{cell}");
+            assert_eq!(lint_cell(cell), "", "{cell}");
         }
-        for (text, told) in [
-            ("km,action,action\n1,STOP,", "two columns are called action"),
-            ("km,action\n1, \"STOP\"", "a part of the action"),
-            ("km,action\n>= 100-200,STOP", "would subtract"),
-            ("km,action\n\"in [1,000, 2,000]\",STOP", "would be several"),
+        for (text, expected) in [
+            ("km,action,action\n1,STOP,", "duplicate column action"),
+            ("km,action\n1, \"STOP\"", "become part of the action"),
+            ("km,action\n>= 100-200,STOP", "read as a subtraction"),
+            ("km,action\n\"in [1,000, 2,000]\",STOP", "read as several numbers"),
         ] {
-            assert!(doubt(text).contains(told), "{text}");
+            assert!(lint(text).contains(expected), "{text}");
         }
         for row in [">= -100;<= 2e-3", "in [5411,5412];in [1,2,3]", "> 100 - 20;> limit-20"] {
-            assert_eq!(doubt(&format!("km;km;action\n{row};STOP")), "", "{row}");
+            assert_eq!(lint(&format!("km;km;action\n{row};STOP")), "", "{row}");
         }
     }
 
     #[test]
-    fn what_is_no_table() {
-        assert!(read("km;points\n> 10.000;1").is_err_and(|(_, why)| why.contains("write thousands without")));
+    fn rejects_invalid_tables() {
+        assert!(
+            read("km;points\n> 10.000;1").is_err_and(|(_, why)| why.contains("remove thousands separators"))
+        );
         assert!(read("km;points\n> 0.125;1\n> 10.5;1").is_ok());
-        assert_eq!(read("amount,points\n1,many"), Err((14, "points: 'many' is no whole number".to_string())));
+        assert_eq!(read("amount,points\n1,many"), Err((14, "points: 'many' is not an integer".to_string())));
         assert!(read("amount,points\n1,2,3").is_err_and(|(at, _)| at == 14));
-        assert!(read("amount").is_err_and(|(_, why)| why.contains("has no row")));
+        assert!(read("amount").is_err_and(|(_, why)| why.contains("has no rows")));
     }
 }

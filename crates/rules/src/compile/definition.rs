@@ -1,5 +1,5 @@
-//! What the TOML files of a pack say, as read: names are not looked up, expressions not compiled.
-//! docs/guides/rules.md and the pages that it links describe each key.
+//! The deserialized TOML files of a pack, before name resolution and compilation. See
+//! docs/reference/policy.md for the meaning of each key.
 
 use crate::model::{Matching, Precedence, TimeMode};
 use serde::{
@@ -9,15 +9,15 @@ use serde::{
 use std::{fmt, marker::PhantomData};
 use toml::Spanned;
 
-/// One policy: a file.
+/// The contents of one policy file.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct PolicyDefinition {
     pub(crate) policy: Spanned<String>,
     pub(crate) procedure: Option<Spanned<String>>,
-    /// A compiled procedure that asks it.
+    /// The custom procedure that calls this policy.
     pub(crate) asked_by: Option<Spanned<String>>,
-    /// It is run by the clock.
+    /// The interval of a scheduled policy.
     pub(crate) every: Option<Spanned<String>>,
     pub(crate) at: Option<Spanned<String>>,
     pub(crate) zone: Option<Spanned<String>>,
@@ -36,7 +36,7 @@ pub(crate) struct PolicyDefinition {
     pub(crate) rewards: Members<Spanned<LedgerDefinition>>,
     #[serde(default)]
     pub(crate) tags: Members<Spanned<LedgerDefinition>>,
-    /// The stream for what rules find that answer nobody.
+    /// The stream for findings of delayed and scheduled rules, and for late-event alerts.
     pub(crate) alerts: Option<PublishDefinition>,
     pub(crate) review: Option<ReviewDefinition>,
     #[serde(default, rename = "let")]
@@ -51,7 +51,7 @@ pub(crate) struct PolicyDefinition {
     #[serde(default, rename = "level")]
     pub(crate) levels: Vec<LevelDefinition>,
     pub(crate) otherwise: Option<OtherwiseDefinition>,
-    /// What its actions mean for the counters: accept, review, reject or block.
+    /// The outcome of each action: accept, review, reject or block.
     #[serde(default)]
     pub(crate) actions: Members<Spanned<String>>,
 }
@@ -67,26 +67,26 @@ pub(crate) struct EventDefinition {
     pub(crate) max_ahead: Option<Spanned<String>>,
     pub(crate) id: Option<Spanned<String>>,
     pub(crate) history: Option<String>,
-    /// Columns that are never stored in clear.
+    /// The columns that are tokenized and never stored in plaintext.
     #[serde(default)]
     pub(crate) tokens: Vec<Spanned<String>>,
     pub(crate) label: Option<Spanned<String>>,
-    /// More columns that are set later.
+    /// Additional label columns, which are set after the decision.
     #[serde(default)]
     pub(crate) later: Vec<Spanned<String>>,
     /// The labels that count as fraud.
     pub(crate) fraud: Option<Vec<String>>,
-    /// The value that reports add up.
+    /// The amount column that reports sum.
     pub(crate) money: Option<Spanned<String>>,
-    /// A late event is followed by an alert for each decision that it would have changed.
+    /// Whether to raise an alert for each decision that a late event would have changed.
     pub(crate) alert_if_late: Option<Spanned<bool>>,
-    /// Columns that get what was decided.
+    /// The columns that store decision fields.
     #[serde(default)]
     pub(crate) columns: Members<Spanned<String>>,
 }
 
 impl EventDefinition {
-    /// What rules call the earlier events.
+    /// Returns the name by which rules refer to the event history.
     pub(crate) fn history_name(&self) -> String {
         self.history.clone().unwrap_or_else(|| self.table.get_ref().to_ascii_lowercase())
     }
@@ -96,9 +96,9 @@ impl EventDefinition {
 #[serde(deny_unknown_fields)]
 pub(crate) struct EntityDefinition {
     pub(crate) column: String,
-    /// A table with one row for each.
+    /// The table with one row per entity.
     pub(crate) row: Option<String>,
-    /// `strict`, or how old it may be.
+    /// `strict`, or the maximum staleness as a duration.
     pub(crate) read: Option<String>,
 }
 
@@ -117,16 +117,16 @@ pub(crate) struct HttpDefinition {
 #[serde(deny_unknown_fields)]
 pub(crate) struct InputDefinition {
     pub(crate) from: String,
-    /// The number must be greater.
+    /// The exclusive lower bound.
     pub(crate) above: Option<i64>,
-    /// The number must be less.
+    /// The exclusive upper bound.
     pub(crate) below: Option<i64>,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct DialectDefinition {
-    /// Fields of ISO 8583 that are not laid out as the standard says.
+    /// The ISO 8583 field layouts that differ from the standard.
     pub(crate) fields: Members<Spanned<String>>,
 }
 
@@ -151,9 +151,9 @@ pub(crate) struct PublishDefinition {
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ListDefinition {
-    /// The column that it has values of.
+    /// The event column whose values the list holds.
     pub(crate) of: String,
-    /// Its entries when it is made.
+    /// The initial entries, used only when the list is created.
     #[serde(default)]
     pub(crate) first: Vec<String>,
     #[serde(default, rename = "match")]
@@ -164,27 +164,27 @@ pub(crate) struct ListDefinition {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct LedgerDefinition {
-    /// The entity that holds it.
+    /// The entity that holds the ledger's entries.
     pub(crate) of: String,
     pub(crate) lasts: String,
     #[serde(default)]
     pub(crate) decays: bool,
     pub(crate) most: Option<i64>,
     pub(crate) most_a_day: Option<i64>,
-    /// The value of the event that says whom the holder dealt with.
+    /// The event column that identifies the other party.
     pub(crate) counterpart: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ReviewDefinition {
-    /// How many reviews there are people for.
+    /// The daily review capacity.
     pub(crate) a_day: u32,
-    /// How long after its decision a review is due.
+    /// The time from a decision until its review is due.
     pub(crate) within: Option<Spanned<String>>,
 }
 
-/// A trained model: docs/guides/models.md.
+/// A trained model. See docs/guides/models.md.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ModelDefinition {
@@ -198,7 +198,7 @@ pub(crate) struct ModelDefinition {
 pub(crate) struct TableDefinition {
     pub(crate) name: Spanned<String>,
     pub(crate) file: Spanned<String>,
-    /// `first` or `all`.
+    /// The hit policy: `first` or `all`.
     pub(crate) hits: Option<Spanned<String>>,
     pub(crate) group: Option<String>,
 }
@@ -213,16 +213,16 @@ pub(crate) struct RuleDefinition {
     pub(crate) points: i64,
     pub(crate) action: Option<String>,
     pub(crate) severity: Option<Spanned<String>>,
-    /// For analysts, and for whoever asked.
+    /// The message template for analysts and the caller.
     pub(crate) reason: Option<Spanned<String>>,
-    /// For the customer.
+    /// The customer-facing message template.
     pub(crate) customer: Option<Spanned<String>>,
     pub(crate) advise: Option<String>,
     #[serde(default)]
     pub(crate) precedence: Precedence,
-    /// It runs so long after the decision.
+    /// The delay between the decision and the evaluation of this rule.
     pub(crate) after: Option<Spanned<String>>,
-    /// Columns of entities' rows.
+    /// The values to write to columns of entity rows.
     #[serde(default)]
     pub(crate) set: Members<Spanned<toml::Value>>,
     /// Points for penalties and rewards.
@@ -230,7 +230,7 @@ pub(crate) struct RuleDefinition {
     pub(crate) give: Members<Spanned<i64>>,
     #[serde(default)]
     pub(crate) tag: Vec<Spanned<String>>,
-    /// Lists that the event's value is put on, and for how long.
+    /// The lists to add the event's value to, each with the entry's lifetime.
     #[serde(default)]
     pub(crate) list: Members<Spanned<String>>,
 }
@@ -238,12 +238,12 @@ pub(crate) struct RuleDefinition {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ScoreDefinition {
-    /// What the rules of a group give together at most.
+    /// The cap on the total points of each group.
     #[serde(default)]
     pub(crate) groups: Members<i64>,
-    /// Of `points`; a number from 0 to 100.
+    /// An expression that maps `points` to a score from 0 to 100.
     pub(crate) value: Option<Spanned<String>>,
-    /// Percent of the rules that must have been judged; with fewer the score is -1.
+    /// The minimum percentage of rules that must be evaluated. Below it, the score is -1.
     pub(crate) coverage: Option<Spanned<i64>>,
 }
 
@@ -265,7 +265,7 @@ pub(crate) struct OtherwiseDefinition {
     pub(crate) set: Members<Spanned<toml::Value>>,
 }
 
-/// The members of a table, in the order of the file.
+/// The entries of a TOML table, in file order.
 #[derive(Debug)]
 pub(crate) struct Members<T>(pub(crate) Vec<(String, T)>);
 
@@ -308,7 +308,7 @@ impl<'de, T: Deserialize<'de> + From<String>> Deserialize<'de> for Shorthand<T> 
             type Value = T;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a text or a table")
+                f.write_str("a string or a table")
             }
 
             fn visit_str<E>(self, text: &str) -> Result<T, E> {

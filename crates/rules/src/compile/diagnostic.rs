@@ -2,8 +2,9 @@
 
 use std::{fmt, ops::Range};
 
-/// Locating a finding scans its file. Beyond this many, only the first of each severity is recorded.
-const FINDINGS_MAX: usize = 1_000;
+/// The limit on recorded diagnostics, because locating each one scans its file. Beyond it, only the first of
+/// each severity is recorded.
+const DIAGNOSTICS_MAX: usize = 1_000;
 
 /// An error or warning with its source location.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
@@ -15,15 +16,16 @@ pub struct Diagnostic {
     pub column: usize,
     /// True for an error, false for a warning.
     pub is_error: bool,
-    /// Whether this warns of a construct that would not behave as written. In a new pack this is an error. An
-    /// active pack keeps running, and a historical pack can still explain its decisions.
+    /// Whether this warning is a *mistake*: a construct that would not behave as written. Mistakes are errors
+    /// in a new pack, but an active pack keeps running and a historical pack can still explain its decisions.
     #[serde(skip)]
     pub is_mistake: bool,
     pub message: String,
 }
 
 impl Diagnostic {
-    pub fn of_file(file: &str, line: u32, column: u32, message: String) -> Diagnostic {
+    /// Creates an error at a one-based line and column.
+    pub fn error_at(file: &str, line: u32, column: u32, message: String) -> Diagnostic {
         let (line, column) = (line as usize, column as usize);
         Diagnostic { file: file.to_string(), line, column, is_error: true, is_mistake: false, message }
     }
@@ -49,12 +51,12 @@ impl<'a> Diagnostics<'a> {
         Diagnostics { file, text, found }
     }
 
-    /// All that was found, of whatever file.
+    /// Returns the diagnostics of all files.
     pub(crate) fn all(&mut self) -> &mut Vec<Diagnostic> {
         self.found
     }
 
-    /// `at`: a byte of the file.
+    /// Reports an error at byte offset `at`.
     pub(crate) fn error(&mut self, at: usize, message: impl Into<String>) {
         self.found.extend(self.locate(at, (true, false), message.into()));
     }
@@ -63,25 +65,25 @@ impl<'a> Diagnostics<'a> {
         self.found.extend(self.locate(at, (false, false), message.into()));
     }
 
-    /// See [`Diagnostic::is_mistake`].
+    /// Reports a mistake. See [`Diagnostic::is_mistake`].
     pub(crate) fn mistake(&mut self, at: usize, message: impl Into<String>) {
         let Some(mistake) = self.locate(at, (false, true), message.into()) else { return };
-        // The rules of each delay are compiled apart, and what they share would be told again.
+        // A policy is compiled once per delay, which would report shared parts repeatedly.
         if !self.found.contains(&mistake) {
             self.found.push(mistake);
         }
     }
 
-    /// The byte at which the file first has that.
-    pub(crate) fn place_of(&self, piece: &str) -> Option<usize> {
-        self.text.find(piece)
+    /// Returns the byte offset of the first occurrence of `needle` in the file.
+    pub(crate) fn offset_of(&self, needle: &str) -> Option<usize> {
+        self.text.find(needle)
     }
 
-    /// `within`: a byte of the text that the file has there in quotes.
+    /// Reports an error at byte offset `within` of the quoted TOML string that spans `text`.
     pub(crate) fn error_in_text(&mut self, text: Range<usize>, within: usize, message: impl Into<String>) {
         let quoted = self.text.get(text.clone()).unwrap_or_default();
-        let is_long = quoted.starts_with("'''") || quoted.starts_with("\"\"\"");
-        let quotes = match (is_long, quoted.starts_with(['\'', '"'])) {
+        let is_multiline = quoted.starts_with("'''") || quoted.starts_with("\"\"\"");
+        let quotes = match (is_multiline, quoted.starts_with(['\'', '"'])) {
             (true, _) => 3,
             (false, true) => 1,
             (false, false) => 0,
@@ -89,18 +91,18 @@ impl<'a> Diagnostics<'a> {
         self.error((text.start + quotes + within).min(text.end), message);
     }
 
-    /// Returns the finding at byte `at`, unless [`FINDINGS_MAX`] suppresses it.
+    /// Builds a diagnostic at byte offset `at`, unless `DIAGNOSTICS_MAX` suppresses it.
     fn locate(
         &self,
         at: usize,
         (is_error, is_mistake): (bool, bool),
         mut message: String,
     ) -> Option<Diagnostic> {
-        if let Some(excess) = self.found.get(FINDINGS_MAX..) {
+        if let Some(excess) = self.found.get(DIAGNOSTICS_MAX..) {
             if excess.iter().any(|found| (found.is_error, found.is_mistake) == (is_error, is_mistake)) {
                 return None;
             }
-            message.push_str(" (further findings are not shown)");
+            message.push_str(" (further diagnostics are not shown)");
         }
         let before = &self.text.as_bytes()[..at.min(self.text.len())];
         let line_start = before.iter().rposition(|byte| *byte == b'\n').map_or(0, |newline| newline + 1);
@@ -122,13 +124,13 @@ pub enum PackError {
     #[error("pack {pack}: {}", error_lines(.found))]
     Invalid { pack: String, found: Vec<Diagnostic> },
     /// The pack declares a table whose name is reserved for system tables.
-    #[error("schema {pack}: {table} is a name of the server's own tables")]
+    #[error("schema {pack}: table name {table} is reserved for system tables")]
     ReservedTable { pack: String, table: String },
 }
 
 /// Formats the errors in `found`, one per line.
 pub fn error_lines(found: &[Diagnostic]) -> String {
-    let errors = found.iter().filter(|finding| finding.is_error);
+    let errors = found.iter().filter(|diagnostic| diagnostic.is_error);
     errors.map(ToString::to_string).collect::<Vec<_>>().join("\n")
 }
 
@@ -137,13 +139,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flood_of_warnings_is_truncated_and_hides_no_error() {
+    fn warning_limit_does_not_hide_errors() {
         let mut found = Vec::new();
-        let mut findings = Diagnostics::new("file", "", &mut found);
-        (0..2 * FINDINGS_MAX).for_each(|_| findings.warning(0, "warning"));
-        findings.mistake(0, "mistake");
-        findings.error(0, "error");
-        let [warning, mistake, error] = &found[FINDINGS_MAX..] else { panic!("{} findings", found.len()) };
+        let mut diagnostics = Diagnostics::new("file", "", &mut found);
+        (0..2 * DIAGNOSTICS_MAX).for_each(|_| diagnostics.warning(0, "warning"));
+        diagnostics.mistake(0, "mistake");
+        diagnostics.error(0, "error");
+        let [warning, mistake, error] = &found[DIAGNOSTICS_MAX..] else {
+            panic!("{} diagnostics", found.len())
+        };
         assert!(warning.message.contains("not shown") && mistake.is_mistake && error.is_error);
     }
 }

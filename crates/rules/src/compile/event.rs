@@ -1,10 +1,10 @@
-//! The event that a policy judges: which columns of its table a caller gives, which get what was decided, and
-//! where each is in a message.
+//! Compiles the `[event]` section: the columns that callers supply, the columns that store decision fields,
+//! and the mapping from messages to columns.
 
-use super::{PolicyCompiler, length_us};
+use super::{PolicyCompiler, parse_duration_us};
 use crate::{
     compile::definition::{EventDefinition, InputDefinition, Members, PublishDefinition, Shorthand},
-    model::{ColumnSource, EventTable, Input, InputBounds, OutputField, Reading, TimeBounds, TimeMode},
+    model::{ColumnSource, Conversion, EventTable, Input, InputBounds, OutputField, TimeBounds, TimeMode},
     runtime::stored_decision,
 };
 use tollgate_procedures::parameter::Parameter;
@@ -18,12 +18,12 @@ use toml::Spanned;
 
 pub(super) struct EventColumns {
     pub(super) table: EventTable,
-    /// Of each of its values: the type, and whether it may be NULL.
+    /// The type and nullability of each event value.
     pub(super) types: Vec<(Type, bool)>,
 }
 
 impl EventColumns {
-    /// The position of the value of that name.
+    /// Returns the index of the named value.
     pub(super) fn value(&self, name: &str) -> Option<usize> {
         self.table.names.iter().position(|known| known.eq_ignore_ascii_case(name))
     }
@@ -31,8 +31,8 @@ impl EventColumns {
 
 type Inputs = Members<Spanned<Shorthand<InputDefinition>>>;
 
-/// Columns that get what was decided without being told so, by their names.
-const BY_NAME: [(&str, OutputField); 9] = [
+/// The columns that receive a decision field implicitly, based on their name.
+const IMPLICIT_OUTPUTS: [(&str, OutputField); 9] = [
     ("ACTION", OutputField::Action),
     ("SEVERITY", OutputField::Severity),
     ("SCORE", OutputField::Score),
@@ -44,55 +44,59 @@ const BY_NAME: [(&str, OutputField); 9] = [
     ("RULESET", OutputField::Ruleset),
 ];
 
-/// The labels that count as fraud, and the values that are money, unless the policy says which.
-const FRAUD: [&str; 2] = ["fraud", "chargeback"];
-const MONEY: [&str; 2] = ["amount", "cents"];
+/// The defaults for the `fraud` and `money` keys.
+const DEFAULT_FRAUD_LABELS: [&str; 2] = ["fraud", "chargeback"];
+const DEFAULT_AMOUNT_COLUMNS: [&str; 2] = ["amount", "cents"];
 
 impl PolicyCompiler<'_> {
-    /// `None`: something is wrong with it, and was told.
+    /// Compiles the event definition. Returns `None` after reporting an error.
     pub(super) fn event(&mut self, definition: &EventDefinition) -> Option<EventColumns> {
-        let catalog = self.surroundings.catalog;
+        let catalog = self.context.catalog;
         let (name, at) = (definition.table.get_ref(), definition.table.span().start);
         let Some(id) = catalog.find(name).filter(|id| !catalog.table(*id).is_internal()) else {
             let tables = catalog.tables.iter().filter(|table| !table.is_internal());
             let hint = did_you_mean(name, tables.map(|table| table.name.as_str()));
-            self.findings.error(at, format!("there is no table {name}{hint}"));
+            self.diagnostics.error(at, format!("unknown table {name}{hint}"));
             return None;
         };
         let table = catalog.table(id);
         if !matches!(table.kind, TableKind::Table(_)) || table.partition_column.is_none() {
-            let message = format!("{name} is no partitioned table: PARTITION TABLE {name} ON COLUMN …");
-            self.findings.error(at, message);
+            let message =
+                format!("{name} is not a partitioned table; add PARTITION TABLE {name} ON COLUMN …");
+            self.diagnostics.error(at, message);
             return None;
         }
         let time = self.column(table, &definition.time)?;
         if table.columns[time].column_type != Type::Timestamp {
-            let message = format!("{} is no TIMESTAMP", definition.time.get_ref());
-            self.findings.error(definition.time.span().start, message);
+            let message = format!("time column {} must be a TIMESTAMP", definition.time.get_ref());
+            self.diagnostics.error(definition.time.span().start, message);
         }
-        let later = definition.label.iter().chain(&definition.later);
-        later.clone().for_each(|label| self.check_label(definition, label));
-        let later: Vec<usize> = later.map(|name| self.column(table, name)).collect::<Option<_>>()?;
-        let told = self.decision_columns(table, &definition.columns)?;
-        let given = self.given_columns(table, &later, &told)?;
+        let label_columns = definition.label.iter().chain(&definition.later);
+        label_columns.clone().for_each(|label| self.check_label(definition, label));
+        let label_columns: Vec<usize> =
+            label_columns.map(|name| self.column(table, name)).collect::<Option<_>>()?;
+        let output = self.decision_columns(table, &definition.columns)?;
+        let given = self.given_columns(table, &label_columns, &output)?;
         let mut event = values(table, id, &given, time);
         self.check_inputs(table, &given);
         event.table.time_bounds = self.time_bounds(definition, table, time);
-        event.table.label = definition.label.as_ref().map(|_| later[0]);
+        event.table.label = definition.label.as_ref().map(|_| label_columns[0]);
         let named = |column: &usize| (table.columns[*column].name.to_ascii_lowercase(), *column);
-        event.table.later = later.iter().map(named).collect();
-        event.table.fraud = definition.fraud.clone().unwrap_or_else(|| FRAUD.map(str::to_string).to_vec());
+        event.table.label_columns = label_columns.iter().map(named).collect();
+        event.table.fraud =
+            definition.fraud.clone().unwrap_or_else(|| DEFAULT_FRAUD_LABELS.map(str::to_string).to_vec());
         event.table.money = self.money(&event, definition.money.as_ref());
         if let Some(identity) = &definition.id {
             let column = self.column(table, identity)?;
             event.table.id = given.iter().position(|known| *known == column);
             if event.table.id.is_none() {
-                let message = format!("{} identifies an event, so its caller gives it", identity.get_ref());
-                self.findings.error(identity.span().start, message);
+                let message = format!("ID column {} must be supplied by the caller", identity.get_ref());
+                self.diagnostics.error(identity.span().start, message);
             }
         }
-        event.table.fills = self
-            .fills(table, &event, &told, at, |column| column == time || event.table.label == Some(column));
+        event.table.column_sources = self.column_sources(table, &event, &output, at, |column| {
+            column == time || event.table.label == Some(column)
+        });
         Some(event)
     }
 
@@ -104,15 +108,17 @@ impl PolicyCompiler<'_> {
             time_mode.iter().map(Spanned::span).chain(max_age.iter().chain(max_ahead).map(Spanned::span));
         if let Some(span) = spans.next().filter(|_| self.definition.asked_by.is_some()) {
             let message = "with asked_by, the calling procedure determines the event time; remove this key";
-            self.findings.error(span.start, message);
+            self.diagnostics.error(span.start, message);
         }
         if let Some(max_age) = max_age.as_ref().filter(|_| mode == TimeMode::Replay) {
             let message = "time_mode = \"replay\" accepts events of any age; remove it or max_age";
-            self.findings.error(max_age.span().start, message);
+            self.diagnostics.error(max_age.span().start, message);
         }
         let mut duration = |text: &Option<Spanned<String>>| {
             let text = text.as_ref()?;
-            length_us(text.get_ref()).map_err(|error| self.findings.error(text.span().start, error)).ok()
+            parse_duration_us(text.get_ref())
+                .map_err(|error| self.diagnostics.error(text.span().start, error))
+                .ok()
         };
         let default = TimeBounds::default();
         // An event older than the TTL would expire on arrival and never count toward a limit.
@@ -125,18 +131,20 @@ impl PolicyCompiler<'_> {
         }
     }
 
-    /// A label must not make an event another one: of another time, another id or another entity.
+    /// Checks that a label column is not the event's timestamp, its ID or an entity key.
     fn check_label(&mut self, definition: &EventDefinition, label: &Spanned<String>) {
         let own = [(&definition.time, "time")].into_iter().chain(definition.id.iter().map(|id| (id, "id")));
         let entities = self.definition.entities.0.iter();
-        let mut columns = (own.map(|(column, what)| (column.get_ref(), what)))
+        let mut columns = (own.map(|(column, field)| (column.get_ref(), field)))
             .chain(entities.map(|(name, entity)| (&entity.get_ref().0.column, name.as_str())));
-        if let Some((column, what)) = columns.find(|(column, _)| column.eq_ignore_ascii_case(label.get_ref()))
+        if let Some((column, field)) =
+            columns.find(|(column, _)| column.eq_ignore_ascii_case(label.get_ref()))
         {
             let message = format!(
-                "{column} is the event's {what}, and a label would overwrite that: give labels a column of their own"
+                "a label would overwrite {column}, which is the event's {field}; use a separate column for \
+                 labels"
             );
-            self.findings.mistake(label.span().start, message);
+            self.diagnostics.mistake(label.span().start, message);
         }
     }
 
@@ -146,10 +154,11 @@ impl PolicyCompiler<'_> {
             column_type.is_integer() || matches!(column_type, Type::Decimal | Type::Float)
         };
         let number = |name: &str| event.value(name).filter(is_number);
-        let Some(name) = named else { return MONEY.into_iter().find_map(number) };
+        let Some(name) = named else { return DEFAULT_AMOUNT_COLUMNS.into_iter().find_map(number) };
         let money = number(name.get_ref());
         if money.is_none() {
-            self.findings.error(name.span().start, format!("{} is no number of the event", name.get_ref()));
+            self.diagnostics
+                .error(name.span().start, format!("{} is not a numeric column of the event", name.get_ref()));
         }
         money
     }
@@ -160,39 +169,40 @@ impl PolicyCompiler<'_> {
             let columns = table.visible().iter().map(|column| column.name.as_str());
             let hint = did_you_mean(name.get_ref(), columns);
             let message = format!("{} has no column {}{hint}", table.name, name.get_ref());
-            self.findings.error(name.span().start, message);
+            self.diagnostics.error(name.span().start, message);
         }
         column
     }
 
-    /// The columns that get what was decided, as the file says.
+    /// Resolves the columns that are explicitly mapped to decision fields.
     fn decision_columns(
         &mut self,
         table: &TableDef,
         columns: &Members<Spanned<String>>,
     ) -> Option<Vec<(usize, OutputField)>> {
-        let mut told = Vec::new();
+        let mut output = Vec::new();
         for (name, source) in &columns.0 {
             let column = self.column(table, &Spanned::new(source.span(), name.clone()))?;
-            let known = OutputField::NAMES.into_iter().filter(|(_, told)| *told != OutputField::ReplyMillis);
-            let Some((_, what)) = known.clone().find(|(name, _)| name == source.get_ref()) else {
+            let known =
+                OutputField::NAMES.into_iter().filter(|(_, output)| *output != OutputField::ReplyMillis);
+            let Some((_, field)) = known.clone().find(|(name, _)| name == source.get_ref()) else {
                 let hint = did_you_mean(source.get_ref(), known.map(|(name, _)| name));
-                let message = format!("'{}' is nothing that is decided{hint}", source.get_ref());
-                self.findings.error(source.span().start, message);
+                let message = format!("unknown decision field '{}'{hint}", source.get_ref());
+                self.diagnostics.error(source.span().start, message);
                 return None;
             };
-            told.push((column, what));
+            output.push((column, field));
         }
-        Some(told)
+        Some(output)
     }
 
-    /// The columns that callers give, in the order of the parameters: those that `[http.body]` names, else
-    /// `[kafka] record`, else all that nothing else fills.
+    /// Returns the columns that callers supply, in parameter order. They come from `[http.body]` or else from
+    /// `record` in `[kafka]`. The default is all columns except decision fields and labels.
     fn given_columns(
         &mut self,
         table: &TableDef,
-        later: &[usize],
-        told: &[(usize, OutputField)],
+        label_columns: &[usize],
+        output: &[(usize, OutputField)],
     ) -> Option<Vec<usize>> {
         let body = self.definition.http.as_ref().and_then(|http| http.body.as_ref());
         let record = self.definition.kafka.as_ref().and_then(|kafka| kafka.record.as_ref());
@@ -202,127 +212,131 @@ impl PolicyCompiler<'_> {
                 given.push(self.column(table, &Spanned::new(input.span(), name.clone()))?);
             }
         } else {
-            let is_told = |column: usize| {
+            let is_output = |column: usize| {
                 let name = &table.columns[column].name;
-                told.iter().any(|(known, _)| *known == column)
-                    || BY_NAME.iter().any(|(known, _)| known == name)
+                output.iter().any(|(known, _)| *known == column)
+                    || IMPLICIT_OUTPUTS.iter().any(|(known, _)| known == name)
             };
             given.extend(
-                (0..table.visible().len()).filter(|column| !is_told(*column) && !later.contains(column)),
+                (0..table.visible().len())
+                    .filter(|column| !is_output(*column) && !label_columns.contains(column)),
             );
         }
         let home = table.partition_column.expect("the table is partitioned");
         if !given.contains(&home) {
             let at = self.definition.policy.span().start;
             let (name, column) = (&table.name, &table.columns[home].name);
-            self.findings.error(at, format!("{name} is partitioned by {column}, which no message gives"));
+            self.diagnostics
+                .error(at, format!("{name} is partitioned by {column}, so callers must supply that column"));
             return None;
         }
         Some(given)
     }
 
-    /// Records and bodies have the same columns.
+    /// Checks that every column of the Kafka record is also in the HTTP body.
     fn check_inputs(&mut self, table: &TableDef, given: &[usize]) {
         let record = self.definition.kafka.as_ref().and_then(|kafka| kafka.record.as_ref());
         for (name, input) in record.iter().flat_map(|record| &record.0) {
             if !table.column(name).is_some_and(|column| given.contains(&column)) {
-                let message = format!("{name} is not among the columns of [http.body]");
-                self.findings.error(input.span().start, message);
+                let message = format!("column {name} is not listed in [http.body]");
+                self.diagnostics.error(input.span().start, message);
             }
         }
     }
 
-    /// `may_lack`: columns that need not be filled.
-    fn fills(
+    /// Returns the source of each column. Columns for which `is_optional` is true do not need one.
+    fn column_sources(
         &mut self,
         table: &TableDef,
         event: &EventColumns,
-        told: &[(usize, OutputField)],
+        output: &[(usize, OutputField)],
         at: usize,
-        may_lack: impl Fn(usize) -> bool,
+        is_optional: impl Fn(usize) -> bool,
     ) -> Vec<ColumnSource> {
-        let mut fills = Vec::new();
+        let mut column_sources = Vec::new();
         for (position, column) in table.visible().iter().enumerate() {
-            let said =
-                told.iter().find(|(known, _)| *known == position).map(|(_, told)| ColumnSource::Told(*told));
+            let explicit = output
+                .iter()
+                .find(|(known, _)| *known == position)
+                .map(|(_, output)| ColumnSource::Output(*output));
             let value = event.table.names.iter().position(|name| name.eq_ignore_ascii_case(&column.name));
-            let by_name = || BY_NAME.into_iter().find(|(name, _)| *name == column.name);
-            let fill = said
+            let by_name = || IMPLICIT_OUTPUTS.into_iter().find(|(name, _)| *name == column.name);
+            let source = explicit
                 .or(value.map(ColumnSource::Value))
-                .or_else(|| by_name().map(|(_, told)| ColumnSource::Told(told)));
-            if fill.is_none() && !column.nullable && !column.has_default() && !may_lack(position) {
+                .or_else(|| by_name().map(|(_, output)| ColumnSource::Output(output)));
+            if source.is_none() && !column.nullable && !column.has_default() && !is_optional(position) {
                 let (name, column) = (&table.name, &column.name);
                 let message = format!(
-                    "{name}.{column} is NOT NULL and nothing fills it: give it a DEFAULT, or add it to what callers give, or to the columns that \
-                     get what was decided, for example {}",
-                    example_of_fill(&column.to_ascii_lowercase())
+                    "{name}.{column} is NOT NULL but never receives a value; add a DEFAULT, have callers \
+                     supply it, or map it to a decision field, for example {}",
+                    example_mapping(&column.to_ascii_lowercase())
                 );
-                self.findings.error(at, message);
+                self.diagnostics.error(at, message);
             }
-            fills.push(fill.unwrap_or(ColumnSource::Default));
+            column_sources.push(source.unwrap_or(ColumnSource::Default));
         }
-        fills
+        column_sources
     }
 
-    /// A stream that gets rows of what is decided or found.
+    /// Resolves the stream of `[publish]` or `[alerts]` and the sources of its columns.
     pub(super) fn publish(
         &mut self,
         event: &EventColumns,
         definition: Option<&PublishDefinition>,
     ) -> Option<(TableId, Vec<ColumnSource>)> {
         let PublishDefinition { stream, columns } = definition?;
-        let catalog = self.surroundings.catalog;
+        let catalog = self.context.catalog;
         let (name, at) = (stream.get_ref(), stream.span().start);
-        let Some(id) = catalog.find(name).filter(|id| catalog.table(*id).is_clients_stream()) else {
+        let Some(id) = catalog.find(name).filter(|id| catalog.table(*id).is_user_stream()) else {
             let hint = did_you_mean(name, catalog.streams().map(|stream| stream.name.as_str()));
-            self.findings.error(at, format!("there is no stream {name}{hint}"));
+            self.diagnostics.error(at, format!("unknown stream {name}{hint}"));
             return None;
         };
         let table = catalog.table(id);
-        let mut told = self.decision_columns(table, columns)?;
-        // A column that the event's table fills with what was decided gets the same here.
+        let mut output = self.decision_columns(table, columns)?;
+        // A stream column inherits the decision field of the event column with the same name.
         let events = catalog.table(event.table.table);
-        for (column, fill) in events.visible().iter().zip(&event.table.fills) {
-            if let (ColumnSource::Told(what), Some(position)) = (fill, table.column(&column.name))
-                && told.iter().all(|(known, _)| *known != position)
+        for (column, source) in events.visible().iter().zip(&event.table.column_sources) {
+            if let (ColumnSource::Output(field), Some(position)) = (source, table.column(&column.name))
+                && output.iter().all(|(known, _)| *known != position)
             {
-                told.push((position, *what));
+                output.push((position, *field));
             }
         }
-        Some((id, self.fills(table, event, &told, at, |_| false)))
+        Some((id, self.column_sources(table, event, &output, at, |_| false)))
     }
 
-    /// For each parameter, where it is in a message.
+    /// Returns the location of each parameter in a message.
     pub(super) fn inputs(&mut self, event: &EventColumns, declared: Option<&Inputs>) -> Vec<Input> {
         let mut inputs = Vec::new();
         for parameter in &event.table.parameters {
-            let of_name = |(name, _): &&(String, _)| name.eq_ignore_ascii_case(&parameter.name);
-            let declared = declared.and_then(|declared| declared.0.iter().find(of_name));
+            let has_name = |(name, _): &&(String, _)| name.eq_ignore_ascii_case(&parameter.name);
+            let declared = declared.and_then(|declared| declared.0.iter().find(has_name));
             let Some((_, definition)) = declared else {
                 inputs.push(Input::named(&parameter.name));
                 continue;
             };
             match Input::parse(&definition.get_ref().0.from) {
                 Ok(input) => {
-                    let is_time = matches!(input.reading, Reading::Seconds | Reading::Milliseconds);
+                    let is_time = matches!(input.conversion, Conversion::Seconds | Conversion::Milliseconds);
                     if is_time && parameter.column_type != Type::Timestamp {
                         let (name, member) = (&parameter.name, input.member());
                         let message = format!(
-                            "this is a time since 1970, and {name} is no TIMESTAMP: for a number \
-                             write \"{member}\""
+                            "this conversion produces a timestamp, but {name} is not a TIMESTAMP column; \
+                             write \"{member}\" to store the number"
                         );
-                        self.findings.mistake(definition.span().start, message);
+                        self.diagnostics.mistake(definition.span().start, message);
                     }
                     inputs.push(input);
                 }
-                Err(message) => self.findings.error(definition.span().start, message),
+                Err(message) => self.diagnostics.error(definition.span().start, message),
             }
         }
         inputs
     }
 
-    /// Between which numbers each parameter has to lie, whichever way it comes.
-    pub(super) fn limits(&mut self, event: &mut EventColumns) {
+    /// Sets the parameter bounds. Bounds declared for HTTP or Kafka apply to all protocols.
+    pub(super) fn apply_bounds(&mut self, event: &mut EventColumns) {
         let body = self.definition.http.as_ref().and_then(|http| http.body.as_ref());
         let record = self.definition.kafka.as_ref().and_then(|kafka| kafka.record.as_ref());
         for (parameter, bounds) in event.table.parameters.iter().zip(&mut event.table.bounds) {
@@ -334,19 +348,20 @@ impl PolicyCompiler<'_> {
                 }
                 *bounds = InputBounds { above: bounds.above.or(*above), below: bounds.below.or(*below) };
                 if matches!(parameter.column_type, Type::Varchar { .. } | Type::Varbinary { .. }) {
-                    self.findings.error(at, format!("{} is no number", parameter.name));
+                    self.diagnostics
+                        .error(at, format!("{} is not numeric and cannot have bounds", parameter.name));
                     break;
                 } else if bounds.above.zip(bounds.below).is_some_and(|(above, below)| above >= below) {
                     let message =
-                        format!("no {} can pass: `above` must be less than `below`", parameter.name);
-                    self.findings.error(at, message);
+                        format!("invalid bounds for {}: `above` must be less than `below`", parameter.name);
+                    self.diagnostics.error(at, message);
                 }
             }
         }
     }
 }
 
-/// The event's values: those that are given, then its time, if that is not given.
+/// Builds the event's values: the caller's columns, followed by the timestamp if it is not one of them.
 fn values(table: &TableDef, id: TableId, given: &[usize], time: usize) -> EventColumns {
     let columns = || given.iter().map(|column| &table.columns[*column]);
     let name = |column: &ColumnDef| column.name.to_ascii_lowercase();
@@ -357,7 +372,7 @@ fn values(table: &TableDef, id: TableId, given: &[usize], time: usize) -> EventC
             name: name(column),
             column_type: column.column_type,
             nullable,
-            // Whoever calls it as it was before it got the column goes on.
+            // Existing callers keep working when an optional column is added.
             omittable: nullable,
         }
     });
@@ -383,7 +398,7 @@ fn values(table: &TableDef, id: TableId, given: &[usize], time: usize) -> EventC
             time: given_time.unwrap_or(given.len()),
             home: given.iter().position(|column| Some(*column) == table.partition_column).unwrap_or(0),
             is_time_given: given_time.is_some(),
-            columns: stored_decision::marks(&names),
+            columns: stored_decision::column_hashes(&names),
             names,
             now_values: (0..given.len()).filter(is_now).collect(),
             ttl: table.ttl.clone(),
@@ -394,8 +409,8 @@ fn values(table: &TableDef, id: TableId, given: &[usize], time: usize) -> EventC
     }
 }
 
-/// A line of `[event.columns]` for a column, guessed from the last word of its name.
-fn example_of_fill(column: &str) -> String {
+/// Suggests an `[event.columns]` line for a column, based on the last word of its name.
+fn example_mapping(column: &str) -> String {
     let guess = format!("decision.{}", column.rsplit('_').next().unwrap_or(column));
     let is_known = OutputField::NAMES.iter().any(|(name, _)| *name == guess);
     format!("{column} = \"{}\"", if is_known { &guess } else { "decision.action" })

@@ -1,10 +1,10 @@
-//! The formats of a policy's doors, and the columns that it keeps as tokens.
+//! Compiles the message formats of a policy's endpoints, and its tokenized columns.
 
 use super::PolicyCompiler;
 use crate::{
     formats::{iso8583, iso20022},
     model::{
-        Dialect, Encoding, EventTable, Format, HttpEndpoint, Input, KafkaEndpoint, Reading, TOKEN_BYTES,
+        Conversion, Dialect, Encoding, EventTable, Format, HttpEndpoint, Input, KafkaEndpoint, TOKEN_BYTES,
     },
 };
 use tollgate_procedures::transaction::Outcome;
@@ -12,7 +12,7 @@ use tollgate_schema::{suggest::did_you_mean, types::Type, value::Value};
 use toml::Spanned;
 
 impl PolicyCompiler<'_> {
-    /// Gives the event its tokens, and the doors their formats.
+    /// Sets the event's tokenized columns and the format of each endpoint.
     pub(super) fn messages(
         &mut self,
         event: &mut EventTable,
@@ -24,60 +24,66 @@ impl PolicyCompiler<'_> {
         for name in definition.event.iter().flat_map(|event| &event.tokens) {
             match token_position(event, name.get_ref(), definition.asked_by.is_some()) {
                 Ok(position) => event.tokens.push(position),
-                Err(message) => self.findings.error(name.span().start, message),
+                Err(message) => self.diagnostics.error(name.span().start, message),
             }
         }
-        if !self.decides() {
+        if !self.is_synchronous() {
             return;
         }
-        if let (Some(door), Some(declared)) = (&mut http, &definition.http) {
-            door.format = self.format(declared.format.as_ref());
-            self.check_door(event, &door.format, &door.inputs, declared.path.span().start);
-            if declared.answer.is_some() && !matches!(door.format, Format::Json) {
-                self.findings.error(
+        if let (Some(endpoint), Some(declared)) = (&mut http, &definition.http) {
+            endpoint.format = self.format(declared.format.as_ref());
+            self.check_endpoint(event, &endpoint.format, &endpoint.inputs, declared.path.span().start);
+            if declared.answer.is_some() && !matches!(endpoint.format, Format::Json) {
+                self.diagnostics.error(
                     declared.path.span().start,
-                    "the format says what an answer has: take [http.answer] out",
+                    "this format has a fixed response layout; remove [http.answer]",
                 );
             }
             for (action, code) in &declared.codes.0 {
                 let is_known =
                     actions.iter().any(|(known, _)| known == action) || *action == self.past_deadline();
-                let checked = match door.format {
-                    _ if !is_known => Err(format!("no rule and no level has the action {action}")),
-                    Format::Json => Err("an answer in JSON has no codes: give [http] a format".to_string()),
+                let checked = match endpoint.format {
+                    _ if !is_known => Err(format!("action {action} is not used by any rule or level")),
+                    Format::Json => {
+                        Err("JSON responses have no response codes; set an ISO format in [http]".to_string())
+                    }
                     Format::Iso8583(_) => iso8583::check_code(code.get_ref()),
                     Format::Iso20022 => iso20022::check_code(code.get_ref()),
                 };
                 match checked {
-                    Ok(()) => door.codes.push((action.clone(), code.get_ref().clone())),
-                    Err(message) => self.findings.error(code.span().start, message),
+                    Ok(()) => endpoint.codes.push((action.clone(), code.get_ref().clone())),
+                    Err(message) => self.diagnostics.error(code.span().start, message),
                 }
             }
         }
-        if let (Some(door), Some(declared)) = (kafka, &definition.kafka) {
-            door.format = self.format(declared.format.as_ref());
-            // Members of these formats are never called like columns, so one list of them serves both doors.
+        if let (Some(endpoint), Some(declared)) = (kafka, &definition.kafka) {
+            endpoint.format = self.format(declared.format.as_ref());
+            // ISO field names never equal column names, so default to the HTTP mapping.
             match http.filter(|_| declared.record.is_none()) {
-                Some(http) if !matches!(door.format, Format::Json) => door.inputs.clone_from(&http.inputs),
+                Some(http) if !matches!(endpoint.format, Format::Json) => {
+                    endpoint.inputs.clone_from(&http.inputs)
+                }
                 Some(http) if matches!(http.format, Format::Json) => {
-                    self.check_default_record(&http.inputs, &door.inputs, declared.topic.span().start)
+                    self.check_default_record(&http.inputs, &endpoint.inputs, declared.topic.span().start)
                 }
                 _ => {}
             }
-            self.check_door(event, &door.format, &door.inputs, declared.topic.span().start);
+            self.check_endpoint(event, &endpoint.format, &endpoint.inputs, declared.topic.span().start);
         }
     }
 
-    /// A producer that sends what `[http.body]` describes would have its records judged without some values.
-    fn check_default_record(&mut self, of_body: &[Input], of_record: &[Input], at: usize) {
-        let pairs = || of_body.iter().zip(of_record).filter(|_| of_body.len() == of_record.len());
+    /// Checks that the default Kafka mapping equals `[http.body]`. Otherwise, a record in the HTTP layout
+    /// would be evaluated with missing values.
+    fn check_default_record(&mut self, body_inputs: &[Input], record_inputs: &[Input], at: usize) {
+        let pairs =
+            || body_inputs.iter().zip(record_inputs).filter(|_| body_inputs.len() == record_inputs.len());
         if let Some((body, record)) = pairs().find(|(body, record)| body != record) {
             let (body, record) = (body.member(), record.member());
             let message = format!(
-                "a record's {record} would not be read as [http.body] reads {body}: say in `record` where its \
-                 members are, or write `record = {{}}` if all are called like their columns"
+                "Kafka field {record} would be read differently from {body} in [http.body]; map the \
+                 fields in `record`, or set `record = {{}}` if they all have their column names"
             );
-            self.findings.mistake(at, message);
+            self.diagnostics.mistake(at, message);
         }
     }
 
@@ -91,31 +97,34 @@ impl PolicyCompiler<'_> {
             "iso8583-bcd" => Encoding::Bcd,
             other => {
                 let known = "json, iso8583, iso8583-binary, iso8583-bcd, iso20022";
-                self.findings.error(name.span().start, format!("'{other}' is no format for events: {known}"));
+                self.diagnostics.error(
+                    name.span().start,
+                    format!("unknown event format '{other}'; expected one of {known}"),
+                );
                 return Format::Json;
             }
         });
         for (field, layout) in self.definition.iso8583.iter().flat_map(|dialect| &dialect.fields.0) {
             if let Err(message) = dialect.set(field, layout.get_ref()) {
-                self.findings.error(layout.span().start, message);
+                self.diagnostics.error(layout.span().start, message);
             }
         }
         Format::Iso8583(dialect)
     }
 
-    fn check_door(&mut self, event: &EventTable, format: &Format, inputs: &[Input], at: usize) {
-        // An input that could not be read was told, and the others are not in their places.
+    fn check_endpoint(&mut self, event: &EventTable, format: &Format, inputs: &[Input], at: usize) {
+        // An invalid input was already reported, and the remaining ones no longer line up with the
+        // parameters.
         if inputs.len() != event.parameters.len() {
             return;
         }
         if !matches!(format, Format::Json) && event.id.is_none_or(|id| event.parameters[id].nullable) {
-            let message =
-                "banks send a message again until it is answered: give [event] an id that is NOT NULL";
-            self.findings.error(at, message);
+            let message = "ISO messages can be retransmitted; set id in [event] to a NOT NULL column";
+            self.diagnostics.error(at, message);
         }
         for (position, name) in event.names.iter().enumerate().take(inputs.len()) {
             if let Err(message) = check_input(event, format, inputs, position) {
-                self.findings.error(at, format!("{name}: {message}"));
+                self.diagnostics.error(at, format!("{name}: {message}"));
             }
         }
     }
@@ -123,37 +132,46 @@ impl PolicyCompiler<'_> {
 
 fn check_input(event: &EventTable, format: &Format, inputs: &[Input], position: usize) -> Result<(), String> {
     let input = &inputs[position];
-    let is_whole = !matches!(input.reading, Reading::Given | Reading::Bin);
-    let is_number = event.tokens.iter().any(|token| inputs[*token].path == input.path);
-    if is_number && is_whole && !event.tokens.contains(&position) {
-        return Err(format!("it would keep '{}' in clear: add it to [event] tokens", input.member()));
+    let is_whole = !matches!(input.conversion, Conversion::Given | Conversion::Bin);
+    let is_tokenized_field = event.tokens.iter().any(|token| inputs[*token].path == input.path);
+    if is_tokenized_field && is_whole && !event.tokens.contains(&position) {
+        return Err(format!(
+            "this column would store '{}' in plaintext; add it to tokens in [event]",
+            input.member()
+        ));
     }
     match format {
         Format::Json => Ok(()),
-        _ if is_whole && input.reading != Reading::Value => {
-            Err("only JSON has times in seconds or milliseconds".to_string())
+        _ if is_whole && input.conversion != Conversion::Value => {
+            Err("seconds(…) and milliseconds(…) are supported only for JSON".to_string())
         }
         Format::Iso8583(_) if event.parameters[position].column_type == Type::Timestamp => {
-            Err("times of ISO 8583 have no year: leave it out, and it is that of the decision".to_string())
+            Err("ISO 8583 timestamps have no year; omit this column to use the decision time".to_string())
         }
         Format::Iso8583(_) => iso8583::check_input(input),
         Format::Iso20022 => iso20022::check_input(input),
     }
 }
 
-fn token_position(event: &EventTable, name: &str, is_asked: bool) -> Result<usize, String> {
+fn token_position(event: &EventTable, name: &str, is_custom_procedure: bool) -> Result<usize, String> {
     let names = || event.parameters.iter().map(|parameter| parameter.name.as_str());
     let position = names().position(|known| known.eq_ignore_ascii_case(name));
-    let position =
-        position.ok_or_else(|| format!("callers give no {name}{}", did_you_mean(name, names())))?;
+    let position = position.ok_or_else(|| {
+        format!("cannot tokenize {name}: it is not supplied by callers{}", did_you_mean(name, names()))
+    })?;
     let column_type = event.parameters[position].column_type;
     let is_wide = matches!(column_type, Type::Varchar { max, .. } if max as usize >= TOKEN_BYTES);
-    if is_asked {
-        Err("a compiled procedure stores what it likes: tokens need `procedure`, not `asked_by`".to_string())
+    if is_custom_procedure {
+        Err("tokenization cannot be enforced in a custom procedure; use `procedure` instead of `asked_by`"
+            .to_string())
     } else if event.id == Some(position) {
-        Err(format!("{name} is the event's id, by which people ask for it: choose another id"))
+        Err(format!(
+            "cannot tokenize {name}: it is the event ID, which is used for lookups; choose another id"
+        ))
     } else if !is_wide || event.defaults[position] != Value::Null {
-        Err(format!("{name} is to hold tokens: make it VARCHAR({TOKEN_BYTES} BYTES) without a DEFAULT"))
+        Err(format!(
+            "tokenized column {name} must be VARCHAR({TOKEN_BYTES} BYTES) or wider, without a DEFAULT"
+        ))
     } else {
         Ok(position)
     }

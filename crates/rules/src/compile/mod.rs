@@ -4,7 +4,6 @@
 mod actions;
 mod amounts;
 pub(crate) mod compiled_catalog;
-mod consequences;
 mod context;
 pub mod costs;
 pub(crate) mod decision_table;
@@ -18,10 +17,11 @@ pub mod pack_schema;
 mod rules;
 mod scoring;
 pub mod shadow;
+mod side_effects;
 mod timing;
 pub(super) mod validate;
 
-pub(crate) use actions::misspelt_word;
+pub(crate) use actions::misspelled_keyword;
 pub use models::model_files;
 
 use crate::{
@@ -32,7 +32,7 @@ use crate::{
     is_attachment,
     model::{
         DataSources, DecisionCounters, Declines, HttpEndpoint, KafkaEndpoint, ListUse, OutputField, Outputs,
-        Policy, PolicyId, PolicyStats, RuleLogic, Ruleset, Trigger, is_server_path, reads_elsewhere,
+        Policy, PolicyId, PolicyStats, RuleLogic, Ruleset, Trigger, is_server_path, reads_other_partitions,
         rule_positions,
     },
     runtime::guards,
@@ -42,7 +42,7 @@ use event::EventColumns;
 use rustc_hash::FxBuildHasher;
 use sha2::{Digest, Sha256};
 use std::hash::BuildHasher;
-pub use timing::length_us;
+pub use timing::parse_duration_us;
 use tollgate_cel::{Compiler, budget};
 use tollgate_schema::{
     catalog::{Catalog, PackDef},
@@ -58,7 +58,7 @@ pub struct CompiledPack {
     pub warnings: Vec<Diagnostic>,
 }
 
-/// A file of test cases: `assess.test.toml` has those of the policy in `assess.toml`.
+/// The suffix of test case files. For example, `assess.test.toml` tests the policy in `assess.toml`.
 pub const TEST_SUFFIX: &str = ".test.toml";
 
 /// Hashes a pack's files, excluding test cases and attachments.
@@ -83,20 +83,25 @@ pub fn sha256(pack: &PackDef) -> String {
 /// Returns the short ID of a pack's rules: the first 64 bits of [`sha256`]. It is not collision-resistant.
 pub fn ruleset(pack: &PackDef) -> Ruleset {
     let hash: [u8; 32] = hash(pack).finalize().into();
-    // Rows keep it in a BIGINT, whose smallest value is NULL.
-    let number = i64::from_be_bytes(hash[..8].try_into().expect("eight of 32 bytes"));
+    // Rulesets are stored in BIGINT columns, where `i64::MIN` represents NULL.
+    let number = i64::from_be_bytes(hash[..8].try_into().expect("the slice has 8 bytes"));
     Ruleset(number.max(i64::MIN + 1))
 }
 
-/// Compiles a pack over the tables that it finds. An error: all that was found, at least one error among it.
+/// Compiles a pack against the tables of `catalog`.
+///
+/// # Errors
+///
+/// Returns all diagnostics, including warnings, if at least one is an error.
 pub fn compile(catalog: &Catalog, pack: &PackDef) -> Result<CompiledPack, Vec<Diagnostic>> {
     budget::limit(budget::SETUP_STEPS, || compile_policies(catalog, pack)).unwrap_or_else(|error| {
         let file = pack.files.iter().map(|(name, _)| name.as_str()).find(|name| is_policy(name));
         let message = format!(
-            "evaluating the pack's constant expressions and score formulas takes more than {} steps; simplify them",
+            "evaluating the pack's constant expressions and score formulas takes more than {} steps; \
+             simplify them",
             error.steps
         );
-        Err(vec![Diagnostic::of_file(file.unwrap_or_default(), 1, 1, message)])
+        Err(vec![Diagnostic::error_at(file.unwrap_or_default(), 1, 1, message)])
     })
 }
 
@@ -116,40 +121,43 @@ fn compile_policies(catalog: &Catalog, pack: &PackDef) -> Result<CompiledPack, V
     if definitions.is_empty() && found.is_empty() {
         let file = pack.files.first().map_or("", |(name, _)| name);
         Diagnostics::new(file, "", &mut found)
-            .error(0, "the pack has no policy: a .toml file with `policy = …`");
+            .error(0, "the pack has no policy; add a .toml file with `policy = …`");
     }
-    let surroundings = CompileContext::new(catalog, pack, definitions.iter().map(|(_, _, policy)| policy));
+    let context = CompileContext::new(catalog, pack, definitions.iter().map(|(_, _, policy)| policy));
     let ruleset = ruleset(pack);
     let mut policies: Vec<Policy> = Vec::new();
     for (file, text, definition) in &definitions {
-        let mut findings = Diagnostics::new(file, text, &mut found);
+        let mut diagnostics = Diagnostics::new(file, text, &mut found);
         let name = &definition.policy;
         if policies.iter().any(|known| known.id.name == *name.get_ref()) {
-            findings.error(name.span().start, format!("the pack has two policies {}", name.get_ref()));
+            diagnostics.error(name.span().start, format!("duplicate policy name {}", name.get_ref()));
         }
-        check_names(definition, &mut findings);
-        let mut doors = policies.iter().filter_map(|known| known.trigger.http.as_ref());
+        check_names(definition, &mut diagnostics);
+        let mut endpoints = policies.iter().filter_map(|known| known.trigger.http.as_ref());
         if let Some(HttpDefinition { path, .. }) = &definition.http
-            && doors.any(|known| known.path == *path.get_ref())
+            && endpoints.any(|known| known.path == *path.get_ref())
         {
-            findings.error(path.span().start, format!("the pack has two policies at {}", path.get_ref()));
+            diagnostics.error(
+                path.span().start,
+                format!("path {} is used by two policies in the pack", path.get_ref()),
+            );
         }
-        let made = PolicyCompiler { surroundings: &surroundings, definition, findings, delay_us: None }
+        let compiled = PolicyCompiler { context: &context, definition, diagnostics, delay_us: None }
             .compile_with_follow_ups(ruleset);
-        policies.extend(made);
+        policies.extend(compiled);
     }
-    amounts::bound(catalog, &mut policies);
-    crate::formats::tokens::tell_schedules(&mut policies);
+    amounts::apply_default_bounds(catalog, &mut policies);
+    crate::formats::tokens::mark_scheduled_tokens(&mut policies);
     guards::attach(pack, &mut policies);
     found.extend(shadow::attach(catalog, pack, &mut policies));
-    if found.iter().any(|finding| finding.is_error) {
+    if found.iter().any(|diagnostic| diagnostic.is_error) {
         return Err(found);
     }
     Ok(CompiledPack { ruleset, policies, warnings: found })
 }
 
-/// What the DDL that brings a pack could not say: names in it are plain.
-pub(crate) fn misnamed(pack: &PackDef) -> Vec<Diagnostic> {
+/// Returns errors for procedure and topic names that are not valid in the pack's generated DDL.
+pub(crate) fn name_errors(pack: &PackDef) -> Vec<Diagnostic> {
     let mut found = Vec::new();
     for (file, text, definition) in definitions_of(pack) {
         check_names(&definition, &mut Diagnostics::new(file, text, &mut found));
@@ -157,38 +165,38 @@ pub(crate) fn misnamed(pack: &PackDef) -> Vec<Diagnostic> {
     found
 }
 
-fn check_names(definition: &PolicyDefinition, findings: &mut Diagnostics<'_>) {
+fn check_names(definition: &PolicyDefinition, diagnostics: &mut Diagnostics<'_>) {
     let procedure = definition.procedure.as_ref().unwrap_or(&definition.policy);
     let topic = definition.kafka.as_ref().map(|kafka| ("topic", &kafka.topic));
-    for (what, name) in [("procedure", procedure)].into_iter().chain(topic) {
+    for (kind, name) in [("procedure", procedure)].into_iter().chain(topic) {
         if !is_name(name.get_ref()) {
-            let message = format!("'{}' is no name for a {what} here: {NAME_RULE}", name.get_ref());
-            findings.error(name.span().start, message);
+            let message = format!("invalid {kind} name '{}': {NAME_RULE}", name.get_ref());
+            diagnostics.error(name.span().start, message);
         }
     }
 }
 
-/// Whether a pack, a procedure or a topic may be called so.
+/// Returns whether `name` is valid for a pack, procedure or topic.
 pub fn is_name(name: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '_';
     name.len() <= 128 && name.starts_with(|c: char| c.is_ascii_alphabetic()) && name.chars().all(is_plain)
 }
 
-/// What [`is_name`] asks for.
-pub const NAME_RULE: &str = "at most 128 letters, digits and _, a letter first";
+/// The requirements of [`is_name`], for error messages.
+pub const NAME_RULE: &str = "use at most 128 letters, digits and underscores, starting with a letter";
 
-/// The topics whose records are events of a pack, and the procedures that judge them.
+/// Returns the input topics of a pack's policies, each with its procedure name.
 pub(crate) fn topics_of(pack: &PackDef) -> Vec<(String, String)> {
-    let of_policy = |(_, _, definition): (_, _, PolicyDefinition)| {
+    let topic_of = |(_, _, definition): (_, _, PolicyDefinition)| {
         let topic = definition.kafka?.topic.into_inner();
         let procedure = definition.procedure.unwrap_or(definition.policy).into_inner();
         Some((topic, procedure))
     };
-    definitions_of(pack).filter_map(of_policy).collect()
+    definitions_of(pack).filter_map(topic_of).collect()
 }
 
-/// What can be read of a pack's policies, each behind its file and the text of that. Errors are told when
-/// it is compiled.
+/// Returns the file name, source text and definition of each policy. Skips files that fail to parse, because
+/// compilation reports them.
 pub(crate) fn definitions_of(pack: &PackDef) -> impl Iterator<Item = (&str, &str, PolicyDefinition)> {
     let files = pack.files.iter().filter(|(name, _)| is_policy(name));
     files.filter_map(|(file, text)| Some((file.as_str(), text.as_str(), toml::from_str(text).ok()?)))
@@ -207,18 +215,18 @@ fn is_policy(file: &str) -> bool {
     file.ends_with(".toml") && !file.ends_with(TEST_SUFFIX) && !is_attachment(file)
 }
 
-/// The action for an event that could not be judged, unless the policy names another.
-const UNJUDGED: &str = "REVIEW";
+/// The default action for an event that could not be evaluated.
+const FALLBACK_ACTION: &str = "REVIEW";
 
-/// The action in an alert, unless its rule names another.
-const ALERT: &str = "ALERT";
+/// The default action of an alert.
+const ALERT_ACTION: &str = "ALERT";
 
-/// One policy under way.
+/// The compiler state for one policy.
 struct PolicyCompiler<'a> {
-    surroundings: &'a CompileContext<'a>,
+    context: &'a CompileContext<'a>,
     definition: &'a PolicyDefinition,
-    findings: Diagnostics<'a>,
-    /// Only the rules are compiled that run so long after the decision; `None`: those that decide.
+    diagnostics: Diagnostics<'a>,
+    /// The delay of the rules being compiled, or `None` for the rules that run immediately.
     delay_us: Option<i64>,
 }
 
@@ -226,7 +234,7 @@ impl PolicyCompiler<'_> {
     fn id(&self, ruleset: Ruleset) -> PolicyId {
         PolicyId {
             name: self.definition.policy.get_ref().clone(),
-            pack: self.surroundings.pack.name.clone(),
+            pack: self.context.pack.name.clone(),
             ruleset,
             full_name: self.full_name(),
         }
@@ -242,9 +250,9 @@ impl PolicyCompiler<'_> {
         self.check_lists();
         let entities = self.entities(&event)?;
         let mut compiler = Compiler::new(self.names(&event, &entities));
-        for (name, text) in self.needed(&self.definition.lets) {
+        for (name, text) in self.used_definitions(&self.definition.lets) {
             if let Err(error) = compiler.define(name, text.get_ref()) {
-                self.findings.error_in_text(text.span(), error.at, error.message);
+                self.diagnostics.error_in_text(text.span(), error.at, error.message);
             }
         }
         self.models(&mut compiler);
@@ -253,14 +261,13 @@ impl PolicyCompiler<'_> {
         let scoring = self.scoring(&rules, &groups);
         let program = compiler.finish();
         let otherwise = self.otherwise(scoring.is_some() || self.definition.score.is_some());
-        let answer = self.answer(&event, scoring.is_some());
-        self.limits(&mut event);
+        let response = self.response(&event, scoring.is_some());
+        self.apply_bounds(&mut event);
         let entities = self.paths(&event, entities, &program)?;
-        let otherwise_consequences = self.consequences(&event, &entities, &mut rules);
-        let mut consequences =
-            rules.iter().flat_map(|rule| &rule.consequences).chain(&otherwise_consequences);
-        let is_local = consequences.all(|consequence| consequence.is_local(&entities))
-            && !reads_elsewhere(&entities, &program);
+        let otherwise_side_effects = self.side_effects(&event, &entities, &mut rules);
+        let mut effects = rules.iter().flat_map(|rule| &rule.side_effects).chain(&otherwise_side_effects);
+        let is_local =
+            effects.all(|effect| effect.is_local(&entities)) && !reads_other_partitions(&entities, &program);
         let mut http = self.http(&event);
         let mut kafka = self.kafka(&event);
         let publish = self.publish(&event, self.definition.publish.as_ref());
@@ -271,7 +278,7 @@ impl PolicyCompiler<'_> {
             id: self.id(ruleset),
             trigger: Trigger {
                 procedure: self.procedure_name(),
-                is_asked: self.definition.asked_by.is_some(),
+                is_custom_procedure: self.definition.asked_by.is_some(),
                 is_local,
                 schedule: self.schedule(),
                 http,
@@ -280,17 +287,17 @@ impl PolicyCompiler<'_> {
             outputs: Outputs {
                 alerts: self.alerts(&event),
                 alerts_if_late: self.alerts_if_late(&event),
-                reviews_a_day: self.definition.review.as_ref().map(|review| review.a_day),
+                reviews_per_day: self.definition.review.as_ref().map(|review| review.a_day),
                 review_within_us: self.review_within_us(),
                 publish,
-                answer,
+                response,
             },
             sources: DataSources {
                 suppressions: self.full_name() + " suppressions",
-                own_tables: self.surroundings.own_tables.clone(),
+                system_tables: self.context.system_tables.clone(),
                 entities,
                 lists: self.lists(&event),
-                lists_table: self.surroundings.lists_table(),
+                lists_table: self.context.lists_table(),
             },
             stats: PolicyStats {
                 counters: DecisionCounters::new(rules.len()),
@@ -298,7 +305,7 @@ impl PolicyCompiler<'_> {
             },
             logic: RuleLogic {
                 lets: self.definitions(),
-                otherwise_consequences,
+                otherwise_side_effects,
                 rule_positions: rule_positions(&rules),
                 rules,
                 program,
@@ -311,15 +318,16 @@ impl PolicyCompiler<'_> {
             follow_ups: Vec::new(),
             event: event.table,
         };
-        self.check_fit(&policy, &event.types);
+        self.validate(&policy, &event.types);
         Some(policy)
     }
 
-    /// A model is what its inputs and its file are.
+    /// Returns the name and source text of each `[let]` and model. A model is represented by its inputs and a
+    /// hash of its file.
     fn definitions(&self) -> Vec<(String, String)> {
         let lets = self.definition.lets.0.iter().map(|(name, text)| (name.clone(), text.get_ref().clone()));
         let models = self.definition.models.0.iter().map(|(name, model)| {
-            let file = self.surroundings.pack.files.iter().find(|(file, _)| file == model.file.get_ref());
+            let file = self.context.pack.files.iter().find(|(file, _)| file == model.file.get_ref());
             let inputs: Vec<&str> = model.inputs.iter().map(|input| input.get_ref().as_str()).collect();
             (name.clone(), format!("{} {}", inputs.join(", "), FxBuildHasher.hash_one(file)))
         });
@@ -335,31 +343,35 @@ impl PolicyCompiler<'_> {
 
     fn full_name(&self) -> String {
         let name = self.definition.policy.get_ref();
-        format!("{}.{}", self.surroundings.pack.name, &name[..name.floor_char_boundary(256)])
+        format!("{}.{}", self.context.pack.name, &name[..name.floor_char_boundary(256)])
     }
 
     fn otherwise(&mut self, has_score: bool) -> String {
-        if !self.decides() {
-            return ALERT.to_string();
+        if !self.is_synchronous() {
+            return ALERT_ACTION.to_string();
         }
         let action = self.definition.otherwise.as_ref().and_then(|otherwise| otherwise.action.clone());
         if action.is_none() && !has_score {
             let at = self.definition.policy.span().start;
-            self.findings.error(at, "what is done when no rule hits? Add [otherwise] with an action");
+            self.diagnostics
+                .error(at, "missing action for events that match no rule; add [otherwise] with an action");
         }
-        action.unwrap_or_else(|| UNJUDGED.to_string())
+        action.unwrap_or_else(|| FALLBACK_ACTION.to_string())
     }
 
     fn past_deadline(&self) -> String {
         let otherwise = self.definition.otherwise.as_ref();
-        otherwise.and_then(|otherwise| otherwise.past_deadline.as_deref()).unwrap_or(UNJUDGED).to_string()
+        otherwise
+            .and_then(|otherwise| otherwise.past_deadline.as_deref())
+            .unwrap_or(FALLBACK_ACTION)
+            .to_string()
     }
 
-    fn answer(&mut self, event: &EventColumns, has_score: bool) -> Vec<(String, OutputField)> {
+    fn response(&mut self, event: &EventColumns, has_score: bool) -> Vec<(String, OutputField)> {
         let declared = self.definition.http.as_ref().and_then(|http| http.answer.as_ref());
         let Some(declared) = declared else {
             let names = ["id", "action", "score", "level", "severity", "reasons", "customer"];
-            let told = [
+            let output_field = [
                 OutputField::Id,
                 OutputField::Action,
                 OutputField::Score,
@@ -368,48 +380,54 @@ impl PolicyCompiler<'_> {
                 OutputField::Reasons,
                 OutputField::Customer,
             ];
-            let is_told = |told: &OutputField| match told {
+            let is_included = |output_field: &OutputField| match output_field {
                 OutputField::Score | OutputField::Level => has_score,
                 OutputField::Severity => self.definition.rules.iter().any(|rule| rule.severity.is_some()),
                 OutputField::Customer => self.definition.rules.iter().any(|rule| rule.customer.is_some()),
                 _ => true,
             };
-            let members = names.map(str::to_string).into_iter().zip(told);
-            return members.filter(|(_, told)| is_told(told)).collect();
+            let members = names.map(str::to_string).into_iter().zip(output_field);
+            return members.filter(|(_, output_field)| is_included(output_field)).collect();
         };
-        let mut answer = Vec::new();
+        let mut response = Vec::new();
         for (name, source) in &declared.0 {
-            if let Some(told) = self.told(event, source) {
-                answer.push((name.clone(), told));
+            if let Some(output_field) = self.output_field(event, source) {
+                response.push((name.clone(), output_field));
             }
         }
-        answer
+        response
     }
 
-    /// `decision.score`, or one of the event's values.
-    fn told(&mut self, event: &EventColumns, source: &Spanned<String>) -> Option<OutputField> {
+    /// Resolves a decision field such as `decision.score`, or an event column.
+    fn output_field(&mut self, event: &EventColumns, source: &Spanned<String>) -> Option<OutputField> {
         let text = source.get_ref();
-        let known = OutputField::NAMES.into_iter().find(|(name, _)| name == text).map(|(_, told)| told);
+        let known = OutputField::NAMES
+            .into_iter()
+            .find(|(name, _)| name == text)
+            .map(|(_, output_field)| output_field);
         let value = || event.table.names.iter().position(|name| name == text).map(OutputField::Value);
-        let told = known.or_else(value);
-        if told.is_none() {
+        let output_field = known.or_else(value);
+        if output_field.is_none() {
             let names = OutputField::NAMES.into_iter().map(|(name, _)| name);
             let hint = did_you_mean(text, names.chain(event.table.names.iter().map(String::as_str)));
-            let message = format!("there is no '{text}': decision.score, or a value of the event{hint}");
-            self.findings.error(source.span().start, message);
+            let message = format!(
+                "unknown field '{text}'; expected an event column or a decision field such as \
+                 decision.score{hint}"
+            );
+            self.diagnostics.error(source.span().start, message);
         }
-        told
+        output_field
     }
 
     fn http(&mut self, event: &EventColumns) -> Option<HttpEndpoint> {
         let http = self.definition.http.as_ref()?;
         let path = http.path.get_ref();
         if !path.starts_with('/') || path.contains(['{', '}', '?', '#', ' ']) {
-            let message = format!("'{path}' is no path, such as /api/v1/risk/assess");
-            self.findings.error(http.path.span().start, message);
+            let message = format!("invalid path '{path}'; expected a path such as /api/v1/risk/assess");
+            self.diagnostics.error(http.path.span().start, message);
         } else if is_server_path(path) {
-            let message = format!("the server itself answers at {path}; choose another path");
-            self.findings.error(http.path.span().start, message);
+            let message = format!("path {path} is reserved by the server; choose another path");
+            self.diagnostics.error(http.path.span().start, message);
         }
         Some(HttpEndpoint {
             path: path.clone(),
@@ -424,7 +442,7 @@ impl PolicyCompiler<'_> {
         let on_error = kafka.on_error.as_ref().and_then(|word| {
             word.get_ref()
                 .parse()
-                .map_err(|message: String| self.findings.error(word.span().start, message))
+                .map_err(|message: String| self.diagnostics.error(word.span().start, message))
                 .ok()
         });
         Some(KafkaEndpoint {

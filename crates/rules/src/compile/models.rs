@@ -1,5 +1,5 @@
-//! The `[models]` of a policy: each is a file of the pack and expressions for its inputs, and its name stands
-//! for its score.
+//! Compiles the `[models]` section. A model consists of a file in the pack and an expression for each input.
+//! In rules, the model's name evaluates to its score.
 
 use super::{PolicyCompiler, definitions_of};
 use crate::compile::definition::ModelDefinition;
@@ -11,46 +11,48 @@ use tollgate_cel::{
 };
 use tollgate_schema::catalog::PackDef;
 
-/// The models of a policy, which all score each event, and the model files of a pack.
+/// The maximum number of models per policy, and of model files per pack. Every model scores every event.
 const MODELS_MAX: usize = 16;
 
-/// The names of the files that a pack's policies have their models in.
+/// Returns the names of the model files that a pack's policies use.
 pub fn model_files(pack: &PackDef) -> Vec<String> {
     let models = definitions_of(pack).flat_map(|(_, _, definition)| definition.models.0);
     models.map(|(_, model)| model.file.into_inner()).collect()
 }
 
-/// A file is read and held once, however many policies name it.
+/// A cache of parsed models, so that policies can share a file.
 #[derive(Default)]
 pub(super) struct ModelCache(RefCell<FxHashMap<String, Result<Arc<Model>, String>>>);
 
 impl ModelCache {
     fn get(&self, pack: &PackDef, file: &str) -> Result<Arc<Model>, String> {
         let (_, text) = find_file(&pack.files, file)?;
-        let mut known = self.0.borrow_mut();
-        if known.len() == MODELS_MAX && !known.contains_key(file) {
-            return Err(format!("a pack has at most {MODELS_MAX} files of models"));
+        let mut cache = self.0.borrow_mut();
+        if cache.len() == MODELS_MAX && !cache.contains_key(file) {
+            return Err(format!("too many model files; a pack can have at most {MODELS_MAX}"));
         }
-        // An error may quote a name of any length from the file.
+        // Truncate the error, because it may quote an arbitrarily long name from the file.
         let read = || models::read(file, text).map(Arc::new).map_err(|error| format!("{file}: {error:.300}"));
-        known.entry(file.to_string()).or_insert_with(read).clone()
+        cache.entry(file.to_string()).or_insert_with(read).clone()
     }
 }
 
 impl PolicyCompiler<'_> {
     pub(super) fn models(&mut self, compiler: &mut Compiler<'_>) {
-        let models = self.needed(&self.definition.models);
+        let models = self.used_definitions(&self.definition.models);
         for (name, definition) in models.iter().take(MODELS_MAX) {
             if let Err(message) = self.model(compiler, name, definition) {
-                self.findings.error(definition.file.span().start, message);
+                self.diagnostics.error(definition.file.span().start, message);
             }
         }
         if let Some((_, ModelDefinition { file, .. })) = models.get(MODELS_MAX) {
-            self.findings.error(file.span().start, format!("a policy has at most {MODELS_MAX} models"));
+            self.diagnostics
+                .error(file.span().start, format!("too many models; a policy can have at most {MODELS_MAX}"));
         }
     }
 
-    /// An error is about the model as a whole. Those of single inputs are told at their places.
+    /// Compiles a model. Errors in individual inputs are reported at their own locations instead of being
+    /// returned.
     fn model(
         &mut self,
         compiler: &mut Compiler<'_>,
@@ -58,24 +60,24 @@ impl PolicyCompiler<'_> {
         definition: &ModelDefinition,
     ) -> Result<(), String> {
         let file = definition.file.get_ref();
-        let model = self.surroundings.models.get(self.surroundings.pack, file)?;
+        let model = self.context.models.get(self.context.pack, file)?;
         if definition.inputs.len() != model.inputs {
-            let (wanted, given) = (model.inputs, definition.inputs.len());
-            return Err(format!("{file} was trained with {wanted} inputs, and `inputs` has {given}"));
+            let (expected, given) = (model.inputs, definition.inputs.len());
+            return Err(format!("{file} was trained with {expected} inputs, but `inputs` has {given}"));
         }
         let mut inputs = Vec::new();
         for (position, input) in definition.inputs.iter().enumerate() {
             let text = input.get_ref();
             match compiler.model_input(text) {
                 Ok(input) => inputs.push(input),
-                Err(error) => self.findings.error_in_text(input.span(), error.at, error.message),
+                Err(error) => self.diagnostics.error_in_text(input.span(), error.at, error.message),
             }
-            // Inputs in the wrong order still give scores, so nothing else would tell.
+            // Misordered inputs still produce scores, so the problem would otherwise go unnoticed.
             let trained = model.input_names.iter().take(model.inputs).position(|name| name == text);
             if let Some(trained) = trained.filter(|trained| *trained != position) {
                 let (here, there) = (position + 1, trained + 1);
-                let message = format!("`{text}` is input {here} here, and was input {there} in training");
-                self.findings.warning(input.span().start, message);
+                let message = format!("`{text}` is input {here} here, but was input {there} in training");
+                self.diagnostics.warning(input.span().start, message);
             }
         }
         compiler.define_model(name, model, &inputs).map_err(|error| error.message)

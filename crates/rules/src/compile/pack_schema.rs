@@ -1,6 +1,5 @@
-//! The tables and topics that come with a pack: what its `schema.sql` declares, which of that a new version,
-//! a rollback or a start does again, and its record of the topics that it owns. Never knows: rows, or what
-//! rules say.
+//! The tables and topics of a pack. This module parses `schema.sql`, determines which declarations a
+//! deployment, rollback or restart must not apply again, and tracks the topics that each pack owns.
 
 use crate::{Diagnostic, PackError, TEST_SUFFIX, compile};
 use std::{cell::LazyCell, collections::BTreeSet};
@@ -9,37 +8,41 @@ use tollgate_schema::{
     ddl::{self, DdlError, DdlWarning, Declarations},
 };
 
-/// The file of a pack with the tables that it needs.
+/// The name of the file that declares a pack's tables.
 pub const SCHEMA_FILE: &str = "schema.sql";
 
-/// A pack may be deployed again and rolled back, so no moment is the first for its rows.
-pub const NO_ROWS: &str = "the rows in a pack's schema are passed over: write them by `tollgate load` or SQL";
+/// The warning for DML in a pack's schema. Packs can be redeployed and rolled back, so there is no
+/// well-defined time to run it.
+pub const NO_ROWS: &str = "rows in a pack's schema are ignored; insert them with `tollgate load` or SQL";
 
-/// The catalogue that a pack would make alone, and what its DDL says in vain.
+/// Returns a catalog that contains only this pack, and the warnings about its DDL.
+///
+/// # Errors
+///
+/// Returns an error if the schema is invalid, uses a reserved table name, or declares roles, tasks or packs.
 pub fn declare(pack: &PackDef) -> Result<(Catalog, Vec<DdlWarning>), PackError> {
-    let wrong = |found| PackError::Invalid { pack: pack.name.clone(), found };
-    let misnamed = compile::misnamed(pack);
-    if !misnamed.is_empty() {
-        return Err(wrong(misnamed));
+    let invalid = |found| PackError::Invalid { pack: pack.name.clone(), found };
+    let name_errors = compile::name_errors(pack);
+    if !name_errors.is_empty() {
+        return Err(invalid(name_errors));
     }
-    let unreadable = |error: DdlError| {
-        wrong(vec![Diagnostic::of_file(SCHEMA_FILE, error.line, error.column, error.message)])
+    let syntax_error = |error: DdlError| {
+        invalid(vec![Diagnostic::error_at(SCHEMA_FILE, error.line, error.column, error.message)])
     };
     let mut declared = Catalog::default();
-    let mut warnings = ddl::extend(&mut declared, schema_of(pack)).map_err(unreadable)?;
-    // The schema is applied as it is written out, and that has to say what is checked here.
-    let written = ddl::render(&declared);
-    if !ddl::parse(&written).is_ok_and(|again| ddl::render(&again) == written) {
-        let message = "a name or an expression would be read as something else once it is stored";
-        return Err(wrong(vec![Diagnostic::of_file(SCHEMA_FILE, 1, 1, message.to_string())]));
+    let mut warnings = ddl::extend(&mut declared, schema_of(pack)).map_err(syntax_error)?;
+    // The schema is applied in its rendered form, so it must round-trip for these checks to hold.
+    let rendered = ddl::render(&declared);
+    if !ddl::parse(&rendered).is_ok_and(|reparsed| ddl::render(&reparsed) == rendered) {
+        let message = "a name or expression would be parsed differently after the schema is stored";
+        return Err(invalid(vec![Diagnostic::error_at(SCHEMA_FILE, 1, 1, message.to_string())]));
     }
-    // Whoever may deploy rules would else get at what only an administrator may do.
+    // Otherwise, permission to deploy rules could be escalated to administrator privileges.
     if !(declared.roles.is_empty() && declared.tasks.is_empty() && declared.packs.is_empty()) {
-        let message =
-            "a pack declares no roles and no tasks, nor other packs: send them to the server as DDL";
-        return Err(wrong(vec![Diagnostic::of_file(SCHEMA_FILE, 1, 1, message.to_string())]));
+        let message = "a pack cannot declare roles, tasks or other packs; send them to the server as DDL";
+        return Err(invalid(vec![Diagnostic::error_at(SCHEMA_FILE, 1, 1, message.to_string())]));
     }
-    warnings.extend(ddl::extend(&mut declared, &ddl_of_rules(pack)).map_err(unreadable)?);
+    warnings.extend(ddl::extend(&mut declared, &ddl_of_rules(pack)).map_err(syntax_error)?);
     if let Some(table) = declared.tables.iter().find(|table| table.is_internal()) {
         return Err(PackError::ReservedTable { pack: pack.name.clone(), table: table.name.clone() });
     }
@@ -48,60 +51,62 @@ pub fn declare(pack: &PackDef) -> Result<(Catalog, Vec<DdlWarning>), PackError> 
     Ok((declared, warnings))
 }
 
-/// The attachment with the `schema.sql` that the tables were last brought to, if that is not the pack's own.
+/// The attachment that holds the last applied `schema.sql`, if it differs from the pack's own.
 const TABLES_FILE: &str = "@tables.sql";
 
-/// What the tables of a pack in force were last brought to: after a rollback, the schema that it has undone.
+/// Returns the schema last applied to an active pack's tables. After a rollback, this is the schema of the
+/// rolled-back version.
 fn tables_schema_of(pack: &PackDef) -> &str {
     pack.text(TABLES_FILE).unwrap_or(schema_of(pack))
 }
 
-/// The pack as it comes into force over the tables of another version, which stay as they are.
-pub fn over_tables_of(pack: &PackDef, in_force: Option<&PackDef>) -> PackDef {
+/// Returns a copy of `pack` for a rules-only deployment. The copy records the schema last applied to the
+/// tables of the `active` version, if that differs from its own.
+pub fn with_tables_of(pack: &PackDef, active: Option<&PackDef>) -> PackDef {
     let mut pack = pack.clone();
     pack.files.retain(|(name, _)| name != TABLES_FILE);
-    if let Some(tables) = in_force.map(tables_schema_of).filter(|tables| *tables != schema_of(&pack)) {
+    if let Some(tables) = active.map(tables_schema_of).filter(|tables| *tables != schema_of(&pack)) {
         pack.files.push((TABLES_FILE.to_string(), tables.to_string()));
         pack.files.sort_unstable();
     }
     pack
 }
 
-/// Whether a version of a pack says nothing new of its tables and topics.
-pub fn has_same_schema(pack: &PackDef, in_force: &PackDef) -> bool {
-    schema_of(pack) == schema_of(in_force)
+/// Returns whether two versions of a pack have the same `schema.sql`.
+pub fn has_same_schema(pack: &PackDef, active: &PackDef) -> bool {
+    schema_of(pack) == schema_of(active)
 }
 
-/// What the version in force has done to the data, and the next one does not do again.
-pub fn declarations_in_force(data: &Catalog, in_force: &PackDef, next: &PackDef) -> Declarations {
-    // Whoever changes only rules after a rollback does not mean the tables, and may not be allowed to.
-    let Some(undone) = in_force.text(TABLES_FILE).filter(|_| !has_same_schema(next, in_force)) else {
-        return declarations(data, Declarations::new(), Some(in_force));
+/// Returns the declarations that the active version has applied, which deploying `next` must not repeat.
+pub fn applied_declarations(data: &Catalog, active: &PackDef, next: &PackDef) -> Declarations {
+    // A rules-only change after a rollback must not alter tables. The user may not even have that permission.
+    let Some(rolled_back) = active.text(TABLES_FILE).filter(|_| !has_same_schema(next, active)) else {
+        return declarations(data, Declarations::new(), Some(active));
     };
-    let [undone, own, wanted] =
-        [undone, schema_of(in_force), schema_of(next)].map(|it| ddl::parse(it).unwrap_or_default());
-    let mut settled = ddl::declarations(&undone);
-    for table in &undone.tables {
+    let [rolled_back, own, wanted] =
+        [rolled_back, schema_of(active), schema_of(next)].map(|it| ddl::parse(it).unwrap_or_default());
+    let mut applied = ddl::declarations(&rolled_back);
+    for table in &rolled_back.tables {
         let ttl_in =
             |catalog: &Catalog| Some(catalog.table(catalog.find(&table.name)?).ttl.as_ref()?.period_us);
-        // Somebody has set the TTL by hand, and the next version says of it what the one in force does.
-        if ttl_in(data) != ttl_in(&undone) && ttl_in(&wanted) == ttl_in(&own) {
-            settled.remove(&format!("table {}", table.name));
+        // The TTL was changed manually, and the next version declares the same TTL as the active one.
+        if ttl_in(data) != ttl_in(&rolled_back) && ttl_in(&wanted) == ttl_in(&own) {
+            applied.remove(&format!("table {}", table.name));
         }
     }
-    declarations(data, settled, Some(in_force))
+    declarations(data, applied, Some(active))
 }
 
-/// What is not done when only the rules of a pack take the place of those in force.
-pub fn declarations_beside_rules(data: &Catalog, pack: &PackDef, in_force: Option<&PackDef>) -> Declarations {
-    declarations(data, declarations_of(schema_of(pack)), in_force)
+/// Returns the declarations to skip when only the rules of a pack are replaced.
+pub fn skipped_declarations(data: &Catalog, pack: &PackDef, active: Option<&PackDef>) -> Declarations {
+    declarations(data, declarations_of(schema_of(pack)), active)
 }
 
-/// What a schema and a pack in force declare, as far as the data still has it. The first one counts where
-/// both do, but for the pack's topics that execute a procedure: those are the way to the rules.
-fn declarations(data: &Catalog, mut first: Declarations, in_force: Option<&PackDef>) -> Declarations {
-    let mut declared = declarations_of(in_force.map_or("", schema_of));
-    for topic in in_force.into_iter().flat_map(own_topics).filter_map(|name| data.topic(&name)) {
+/// Merges `first` with the active pack's declarations, and drops objects that no longer exist in `data`. On a
+/// conflict, `first` wins, except for the pack's procedure topics, which deliver events to the rules.
+fn declarations(data: &Catalog, mut first: Declarations, active: Option<&PackDef>) -> Declarations {
+    let mut declared = declarations_of(active.map_or("", schema_of));
+    for topic in active.into_iter().flat_map(owned_topics).filter_map(|name| data.topic(&name)) {
         if matches!(topic.source, TopicSource::Procedure(_)) {
             first.remove(&format!("topic {}", topic.name));
         }
@@ -116,83 +121,83 @@ fn declarations_of(schema: &str) -> Declarations {
     ddl::parse(schema).map(|catalog| ddl::declarations(&catalog)).unwrap_or_default()
 }
 
-/// A warning for each table that a version has changed which was rolled back since. A TTL that it has made
-/// shorter goes on deleting rows that the rules of today count.
+/// Returns a warning for each table that still has changes from a rolled-back version. For example, a
+/// shortened TTL keeps deleting rows that the active rules need.
 pub fn rollback_warnings(data: &Catalog, pack: &str) -> Vec<String> {
     let pack = data.packs.iter().find(|known| known.name == pack);
-    let Some((pack, undone)) = pack.and_then(|pack| Some((pack, pack.text(TABLES_FILE)?))) else {
+    let Some((pack, rolled_back)) = pack.and_then(|pack| Some((pack, pack.text(TABLES_FILE)?))) else {
         return Vec::new();
     };
-    let (undone, present) = (declarations_of(undone), ddl::declarations(data));
-    let is_left = |(key, own): &(String, String)| {
+    let (rolled_back, present) = (declarations_of(rolled_back), ddl::declarations(data));
+    let is_changed = |(key, own): &(String, String)| {
         key.starts_with("table ")
-            && [&undone, &present].iter().all(|it| it.get(key).is_some_and(|text| text != own))
+            && [&rolled_back, &present].iter().all(|it| it.get(key).is_some_and(|text| text != own))
     };
-    let left = declarations_of(schema_of(pack)).into_iter().filter(is_left);
+    let changed = declarations_of(schema_of(pack)).into_iter().filter(is_changed);
     let warning = |(key, _)| {
         format!(
-            "the {key} is not as this {SCHEMA_FILE} says, for a version that was rolled back has changed it: look at \
-             its TTL and its columns, and if they are not meant, change them by ALTER TABLE"
+            "{key} differs from this {SCHEMA_FILE} because a rolled-back version changed it; check its \
+             TTL and columns, and use ALTER TABLE to undo unwanted changes"
         )
     };
-    left.map(warning).collect()
+    changed.map(warning).collect()
 }
 
-/// The keys, among [`Declarations`], of what comes with a pack: its tables and topics, and all else.
+/// Returns the [`Declarations`] keys of all objects that a pack declares.
 pub fn declaration_keys(pack: &PackDef) -> impl Iterator<Item = String> {
     declarations_of(schema_of(pack)).into_keys().chain(keys_of_policy_topics(pack))
 }
 
-/// The attachment with a JSON list of the topics that a pack owns, if those are not the ones it declares.
+/// The attachment that lists the topics that a pack owns as JSON, if they differ from those it declares.
 const TOPICS_FILE: &str = "@topics.json";
 
-/// Whether a catalogue has that very pack, whichever topics it owns there.
+/// Returns whether the catalog contains an identical pack, ignoring topic ownership.
 pub fn has_pack(catalog: &Catalog, pack: &PackDef) -> bool {
-    let counts = |(name, _): &&(String, String)| name != TOPICS_FILE;
-    let mut namesakes = catalog.packs.iter().filter(|known| known.name == pack.name);
-    namesakes.any(|known| known.files.iter().filter(counts).eq(pack.files.iter().filter(counts)))
+    let is_compared = |(name, _): &&(String, String)| name != TOPICS_FILE;
+    let mut candidates = catalog.packs.iter().filter(|known| known.name == pack.name);
+    candidates.any(|known| known.files.iter().filter(is_compared).eq(pack.files.iter().filter(is_compared)))
 }
 
-/// The names of a pack's topics, in upper case. To find them takes reading all of its files.
+/// The uppercase names of a pack's topics. Computing them requires parsing all of its files.
 #[derive(Clone)]
 pub struct PackTopics {
-    /// Those that its policies name.
-    pub of_policies: BTreeSet<String>,
-    /// Those of its policies and of its schema.
+    /// The topics that the policies consume.
+    pub policy_topics: BTreeSet<String>,
+    /// The topics declared by the policies or the schema.
     pub declared: BTreeSet<String>,
-    /// What it owns without a record: all that it declares, or a version did that was rolled back since.
-    presumed: BTreeSet<String>,
+    /// The topics owned by default: those declared by this version or by a rolled-back one.
+    implicit: BTreeSet<String>,
     recorded: Option<BTreeSet<String>>,
 }
 
 impl PackTopics {
     pub fn new(pack: &PackDef) -> PackTopics {
-        let of_policies = compile::topics_of(pack).into_iter().map(|(name, _)| name.to_ascii_uppercase());
-        let of_policies = BTreeSet::from_iter(of_policies);
-        let declared = BTreeSet::from_iter(topics_in(schema_of(pack)).chain(of_policies.iter().cloned()));
-        let undone = pack.text(TABLES_FILE).into_iter().flat_map(topics_in);
-        let presumed = undone.chain(declared.iter().cloned()).collect();
-        PackTopics { of_policies, declared, presumed, recorded: recorded_topics(pack) }
+        let policy_topics = compile::topics_of(pack).into_iter().map(|(name, _)| name.to_ascii_uppercase());
+        let policy_topics = BTreeSet::from_iter(policy_topics);
+        let declared = BTreeSet::from_iter(topics_in(schema_of(pack)).chain(policy_topics.iter().cloned()));
+        let rolled_back = pack.text(TABLES_FILE).into_iter().flat_map(topics_in);
+        let implicit = rolled_back.chain(declared.iter().cloned()).collect();
+        PackTopics { policy_topics, declared, implicit, recorded: recorded_topics(pack) }
     }
 
-    /// Those that it owns, if it is in force.
-    pub fn own(&self) -> &BTreeSet<String> {
-        self.recorded.as_ref().unwrap_or(&self.presumed)
+    /// Returns the topics that the pack owns while it is active.
+    pub fn owned(&self) -> &BTreeSet<String> {
+        self.recorded.as_ref().unwrap_or(&self.implicit)
     }
 
-    /// Says which it owns from now on, in the pack that they were read from.
+    /// Records the owned topics in `pack`, which must be the pack that `self` was created from.
     pub fn record(&self, pack: &mut PackDef, own: BTreeSet<String>) {
         pack.files.retain(|(name, _)| name != TOPICS_FILE);
-        if own != self.presumed {
+        if own != self.implicit {
             pack.files.push((TOPICS_FILE.to_string(), serde_json::Value::from_iter(own).to_string()));
             pack.files.sort_unstable();
         }
     }
 }
 
-/// [`PackTopics::own`], without reading the files of a pack that has a record.
-fn own_topics(pack: &PackDef) -> BTreeSet<String> {
-    recorded_topics(pack).unwrap_or_else(|| PackTopics::new(pack).presumed)
+/// Returns the topics that a pack owns, without parsing its files if the ownership is recorded.
+fn owned_topics(pack: &PackDef) -> BTreeSet<String> {
+    recorded_topics(pack).unwrap_or_else(|| PackTopics::new(pack).implicit)
 }
 
 fn recorded_topics(pack: &PackDef) -> Option<BTreeSet<String>> {
@@ -203,18 +208,21 @@ fn topics_in(schema: &str) -> impl Iterator<Item = String> {
     ddl::parse(schema).unwrap_or_default().topics.into_iter().map(|topic| topic.name.to_ascii_uppercase())
 }
 
-/// The keys of the topics that its policies name.
+/// Returns the declaration keys of the topics that the pack's policies consume.
 pub fn keys_of_policy_topics(pack: &PackDef) -> impl Iterator<Item = String> {
     compile::topics_of(pack).into_iter().map(|(topic, _)| format!("topic {topic}"))
 }
 
+/// Returns the pack's `schema.sql`, or an empty string if it has none.
 pub fn schema_of(pack: &PackDef) -> &str {
     pack.text(SCHEMA_FILE).unwrap_or_default()
 }
 
-/// What brings a pack into a catalogue that has its schema: the topics of its policies, and its files without
-/// test cases. It is never joined to the schema's text, for what that leaves open would make DDL of the
-/// files.
+/// Returns the DDL that adds a pack's policy topics and files, except test cases, to a catalog that already
+/// has its schema.
+///
+/// Never append this to the schema text. An unterminated quote or comment there would cause file contents to
+/// be parsed as DDL.
 pub fn ddl_of_rules(pack: &PackDef) -> String {
     let files = pack.files.iter().filter(|(name, _)| !name.ends_with(TEST_SUFFIX)).cloned().collect();
     let declared = ddl::created_topics(schema_of(pack));
@@ -229,15 +237,15 @@ pub fn ddl_of_rules(pack: &PackDef) -> String {
     format!("{topics}{}", ddl::pack_text(&PackDef { name: pack.name.clone(), files }))
 }
 
-/// Takes out the topics that packs had and have no more: nothing would carry out their records.
-pub fn drop_former_topics(before: &Catalog, after: &mut Catalog) {
+/// Drops the policy topics that packs no longer use, because nothing would process their records.
+pub fn drop_unused_topics(before: &Catalog, after: &mut Catalog) {
     let replaced = before.packs.iter().filter(|pack| !has_pack(after, pack));
     let now = LazyCell::new(|| Vec::from_iter(after.packs.iter().flat_map(compile::topics_of)));
     let former = Vec::from_iter(replaced.flat_map(compile::topics_of).filter(|topic| !now.contains(topic)));
     for (name, procedure) in former {
-        let is_it = |topic: &TopicDef| {
+        let is_match = |topic: &TopicDef| {
             topic.name == name && topic.source == TopicSource::Procedure(procedure.clone())
         };
-        after.topics.retain(|topic| !is_it(topic));
+        after.topics.retain(|topic| !is_match(topic));
     }
 }

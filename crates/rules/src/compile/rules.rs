@@ -1,4 +1,4 @@
-//! The rules of a policy: those in its file, and the rows of its decision tables, which come first.
+//! Compiles the rules of a policy: first the rows of its decision tables, then its `[[rule]]` entries.
 
 use super::PolicyCompiler;
 use crate::{
@@ -14,19 +14,20 @@ use tollgate_cel::{Compiler, ExpressionId, find_file};
 use tollgate_schema::suggest::nearest;
 use toml::Spanned;
 
-/// Rules of one policy.
+/// The maximum number of rules in a policy.
 const RULES_MAX: usize = 10_000;
 
-/// Only a cell without an operator is a text as it stands.
-const CELL_HINT: &str = " (behind an operator a text stands in quotes: != 'FR')";
+/// The hint for an unknown name in a cell. A string can be unquoted only if the cell has no operator.
+const CELL_HINT: &str = " (a string after an operator must be quoted: != 'FR')";
 
 impl PolicyCompiler<'_> {
-    /// The names of the groups whose points are limited, and their limits.
+    /// Returns the name and point cap of each scoring group.
     pub(super) fn groups(&mut self) -> Vec<(String, i64)> {
         let groups = self.definition.score.as_ref().map_or(&[][..], |score| &score.groups.0);
         if groups.len() > GROUPS_MAX {
             let at = self.definition.policy.span().start;
-            self.findings.error(at, format!("{} groups; {GROUPS_MAX} are allowed", groups.len()));
+            self.diagnostics
+                .error(at, format!("too many groups: {} (the limit is {GROUPS_MAX})", groups.len()));
         }
         groups.iter().take(GROUPS_MAX).cloned().collect()
     }
@@ -38,18 +39,18 @@ impl PolicyCompiler<'_> {
             self.table(compiler, groups, position, table, &mut rules);
         }
         let mut names: BTreeSet<String> = rules.iter().map(|rule| rule.name.clone()).collect();
-        for definition in self.own_rules() {
+        for definition in self.current_rules() {
             if let Some(rule) = self.rule(compiler, groups, definition) {
                 if !names.insert(rule.name.clone()) {
                     let at = definition.name.span().start;
-                    self.findings.error(at, format!("there are two rules {}", rule.name));
+                    self.diagnostics.error(at, format!("duplicate rule name {}", rule.name));
                 }
                 rules.push(rule);
             }
         }
         if rules.len() > RULES_MAX {
             let at = self.definition.policy.span().start;
-            self.findings.error(at, format!("{} rules; {RULES_MAX} are allowed", rules.len()));
+            self.diagnostics.error(at, format!("too many rules: {} (the limit is {RULES_MAX})", rules.len()));
             rules.truncate(RULES_MAX);
         }
         rules
@@ -65,7 +66,7 @@ impl PolicyCompiler<'_> {
         let condition = match compiler.condition(when.get_ref()) {
             Ok(condition) => Some(condition),
             Err(error) => {
-                self.findings.error_in_text(when.span(), error.at, error.message);
+                self.diagnostics.error_in_text(when.span(), error.at, error.message);
                 None
             }
         };
@@ -76,10 +77,10 @@ impl PolicyCompiler<'_> {
         let severity = definition.severity.as_ref().and_then(|severity| {
             let compiled = compiler.value(severity.get_ref());
             compiled
-                .map_err(|error| self.findings.error_in_text(severity.span(), error.at, error.message))
+                .map_err(|error| self.diagnostics.error_in_text(severity.span(), error.at, error.message))
                 .ok()
         });
-        self.check_purpose(definition);
+        self.validate_rule(definition);
         Some(Rule {
             name: definition.name.get_ref().clone(),
             when: when.get_ref().clone(),
@@ -91,38 +92,40 @@ impl PolicyCompiler<'_> {
             customer,
             severity,
             group,
-            first_of: None,
+            first_hit_table: None,
             precedence: definition.precedence,
-            consequences: Vec::new(),
+            side_effects: Vec::new(),
             guard: None,
         })
     }
 
-    /// The position of a group among those that have a limit. Others are allowed, as names for people.
+    /// Returns the index of a capped group. Other group names are allowed and serve only as documentation.
     fn group(&mut self, groups: &[(String, i64)], name: &str, at: usize) -> Option<usize> {
         let position = groups.iter().position(|(known, _)| known == name);
         if self.definition.score.is_none() {
-            self.findings.warning(at, format!("the group {name} limits nothing: the policy has no [score]"));
-        } else if let (None, Some(meant)) =
+            self.diagnostics
+                .warning(at, format!("group {name} has no effect because the policy has no [score]"));
+        } else if let (None, Some(suggestion)) =
             (position, nearest(name, groups.iter().map(|(known, _)| &**known)))
         {
-            self.findings
-                .warning(at, format!("the group {name} has no limit in [score]; did you mean {meant}?"));
+            self.diagnostics
+                .warning(at, format!("group {name} has no limit in [score]; did you mean {suggestion}?"));
         }
         position
     }
 
-    /// Refuses a rule that could not do what it says, or says nothing.
-    fn check_purpose(&mut self, rule: &RuleDefinition) {
+    /// Rejects a rule that has no effect or uses keys that its policy does not support.
+    fn validate_rule(&mut self, rule: &RuleDefinition) {
         let writes = rule.set.0.len() + rule.give.0.len() + rule.tag.len() + rule.list.0.len() > 0;
         let (overrides, policy) = (rule.precedence != Precedence::Plain, self.definition);
-        let wrong = if policy.asked_by.is_some() && (writes || overrides || rule.after.is_some()) {
-            "is asked by a compiled procedure, which takes its action and nothing else"
-        } else if !self.decides() && (rule.points != 0 || overrides) {
-            "decides nothing, so it has neither points nor precedence; `give` adds to a penalty"
-        } else if !self.decides() && !writes && policy.alerts.is_none() {
-            "tells nobody what it finds: add [alerts] to the policy, or `give`, `tag`, `list` or `set`"
-        } else if self.decides()
+        let problem = if policy.asked_by.is_some() && (writes || overrides || rule.after.is_some()) {
+            "is called by a custom procedure, so it cannot have side effects, `precedence` or `after`"
+        } else if !self.is_synchronous() && (rule.points != 0 || overrides) {
+            "is delayed or scheduled, so it cannot have points or precedence; use `give` to add penalty \
+             points"
+        } else if !self.is_synchronous() && !writes && policy.alerts.is_none() {
+            "has no effect; add [alerts] to the policy, or `give`, `tag`, `list` or `set` to the rule"
+        } else if self.is_synchronous()
             && rule.action.is_none()
             && (overrides || !writes && rule.points == 0 && policy.score.is_none())
         {
@@ -130,7 +133,7 @@ impl PolicyCompiler<'_> {
         } else {
             return;
         };
-        self.findings.error(rule.name.span().start, format!("the rule {} {wrong}", rule.name.get_ref()));
+        self.diagnostics.error(rule.name.span().start, format!("rule {} {problem}", rule.name.get_ref()));
     }
 
     fn text(
@@ -140,10 +143,12 @@ impl PolicyCompiler<'_> {
     ) -> Option<ExpressionId> {
         let template = template?;
         let compiled = compiler.template(template.get_ref());
-        compiled.map_err(|error| self.findings.error_in_text(template.span(), error.at, error.message)).ok()
+        compiled
+            .map_err(|error| self.diagnostics.error_in_text(template.span(), error.at, error.message))
+            .ok()
     }
 
-    /// The rows of a decision table.
+    /// Compiles the rows of a decision table and appends them to `rules`.
     fn table(
         &mut self,
         compiler: &mut Compiler<'_>,
@@ -152,24 +157,24 @@ impl PolicyCompiler<'_> {
         table: &TableDefinition,
         rules: &mut Vec<Rule>,
     ) {
-        let (file, text) = match find_file(&self.surroundings.pack.files, table.file.get_ref()) {
+        let (file, text) = match find_file(&self.context.pack.files, table.file.get_ref()) {
             Ok(found) => found,
-            Err(message) => return self.findings.error(table.file.span().start, message),
+            Err(message) => return self.diagnostics.error(table.file.span().start, message),
         };
         let is_first = match table.hits.as_ref().map(|hits| (hits.get_ref().as_str(), hits.span().start)) {
             None | Some(("first", _)) => true,
             Some(("all", _)) => false,
-            Some((_, at)) => return self.findings.error(at, "hits is \"first\" or \"all\""),
+            Some((_, at)) => return self.diagnostics.error(at, "hits must be \"first\" or \"all\""),
         };
         let rows = match decision_table::rules(table, text, |name| compiler.is_text(name)) {
             Ok(rows) => rows,
             Err((at, message)) => {
-                return Diagnostics::new(file, text, self.findings.all()).error(at, message);
+                return Diagnostics::new(file, text, self.diagnostics.all()).error(at, message);
             }
         };
-        self.find_mistakes_of_table(table, &rows);
+        self.find_table_mistakes(table, &rows);
         let group = table.group.as_ref().and_then(|name| self.group(groups, name, table.name.span().start));
-        let mut findings = Diagnostics::new(file, text, self.findings.all());
+        let mut diagnostics = Diagnostics::new(file, text, self.diagnostics.all());
         for row in rows {
             let name = format!("{}_{}", table.name.get_ref(), row.number);
             let compiled = compiler.condition(&row.when).and_then(|condition| {
@@ -180,8 +185,8 @@ impl PolicyCompiler<'_> {
             let (condition, reason, customer) = match compiled {
                 Ok(compiled) => compiled,
                 Err(error) => {
-                    let hint = if error.message.contains("is not known") { CELL_HINT } else { "" };
-                    findings.error(row.at, format!("{}: {}{hint}", row.when, error.message));
+                    let hint = if error.message.contains("unknown name") { CELL_HINT } else { "" };
+                    diagnostics.error(row.at, format!("{}: {}{hint}", row.when, error.message));
                     continue;
                 }
             };
@@ -196,9 +201,9 @@ impl PolicyCompiler<'_> {
                 customer,
                 severity: None,
                 group,
-                first_of: is_first.then_some(position),
+                first_hit_table: is_first.then_some(position),
                 precedence: Precedence::Plain,
-                consequences: Vec::new(),
+                side_effects: Vec::new(),
                 guard: None,
             });
         }

@@ -1,19 +1,19 @@
-//! Rules in the *shadow*: another version of a pack, which judges every event beside the one in force. What
-//! it would have done is kept with the decision. It is given no way to write.
+//! Shadow rules: a second version of a pack that evaluates every event alongside the active version. Its
+//! result is stored with the decision, but it has no side effects.
 
 use crate::{
     CompiledPack, Diagnostic, compile, is_attachment,
-    model::{Policy, reads_elsewhere},
+    model::{Policy, reads_other_partitions},
     runtime::guards,
 };
 use tollgate_schema::catalog::{Catalog, PackDef};
 
-/// What the names of its files begin with, among those of the pack in force.
+/// The name prefix of shadow files, which are stored in the active pack.
 const PREFIX: &str = "@shadow/";
-/// And what they end with, so that no version of the server takes them for policies in force.
+/// The name suffix of shadow files, which keeps older servers from loading them as active policies.
 const SUFFIX: &str = "~";
 
-/// The pack that is in the shadow of this one.
+/// Returns the shadow version of a pack, if it has one.
 pub fn pack_of(pack: &PackDef) -> Option<PackDef> {
     let files = pack.files.iter().filter_map(|(name, text)| {
         Some((name.strip_prefix(PREFIX)?.strip_suffix(SUFFIX)?.to_string(), text.clone()))
@@ -22,57 +22,58 @@ pub fn pack_of(pack: &PackDef) -> Option<PackDef> {
     (!files.is_empty()).then(|| PackDef { name: pack.name.clone(), files })
 }
 
-/// The pack with these files in its shadow; without any, it has none.
+/// Returns a copy of the pack with `files` as its shadow. An empty slice removes the shadow.
 pub fn with(pack: &PackDef, files: &[(String, String)]) -> PackDef {
-    let kept = pack.files.iter().filter(|(name, _)| !name.starts_with(PREFIX)).cloned();
+    let active_files = pack.files.iter().filter(|(name, _)| !name.starts_with(PREFIX)).cloned();
     let mut files: Vec<_> = files
         .iter()
         .map(|(name, text)| (format!("{PREFIX}{name}{SUFFIX}"), text.clone()))
-        .chain(kept)
+        .chain(active_files)
         .collect();
     files.sort_unstable();
     PackDef { name: pack.name.clone(), files }
 }
 
-/// Gives the policies of a pack their shadows. The shadow's errors and mistakes are answered.
+/// Compiles the pack's shadow and attaches it to the policies. Returns the shadow's errors and mistakes.
 pub(crate) fn attach(catalog: &Catalog, pack: &PackDef, policies: &mut [Policy]) -> Vec<Diagnostic> {
-    let of_shadow = |found: Diagnostic| Diagnostic { file: format!("{PREFIX}{}", found.file), ..found };
+    let add_prefix = |found: Diagnostic| Diagnostic { file: format!("{PREFIX}{}", found.file), ..found };
     let CompiledPack { policies: shadows, warnings, .. } = match pack_of(pack).map(|it| compile(catalog, &it))
     {
         None => return Vec::new(),
         Some(Ok(compiled)) => compiled,
-        Some(Err(found)) => return found.into_iter().map(of_shadow).collect(),
+        Some(Err(found)) => return found.into_iter().map(add_prefix).collect(),
     };
-    let refusal = |message| vec![Diagnostic::of_file(PREFIX, 1, 1, message)];
-    for mut shadow in shadows.into_iter().filter(Policy::keeps_decisions) {
+    let error = |message| vec![Diagnostic::error_at(PREFIX, 1, 1, message)];
+    for mut shadow in shadows.into_iter().filter(Policy::stores_decisions) {
         let Some(policy) =
-            policies.iter_mut().find(|policy| policy.id.name == shadow.id.name && policy.keeps_decisions())
+            policies.iter_mut().find(|policy| policy.id.name == shadow.id.name && policy.stores_decisions())
         else {
             continue;
         };
         if (policy.event.table, &policy.event.names) != (shadow.event.table, &shadow.event.names) {
-            return refusal(format!(
-                "{} would get other values than the policy in force does: deploy that change first",
+            return error(format!(
+                "shadow policy {} has different event columns than the active policy; deploy that change \
+                 first",
                 shadow.id.name
             ));
         }
-        policy.trigger.is_local &= !reads_elsewhere(&shadow.sources.entities, &shadow.logic.program);
+        policy.trigger.is_local &= !reads_other_partitions(&shadow.sources.entities, &shadow.logic.program);
         shadow.sources.lists.iter_mut().for_each(|list| list.is_provisional = true);
-        // Its deployment would leave them so.
+        // Deploying the shadow would leave these rules demoted.
         for (rule, guard) in guards::demoted_in(&shadow.logic, policy) {
             shadow.logic.rules[rule].guard = Some(guard);
         }
         policy.shadow = Some(Box::new(shadow));
     }
     if policies.iter().all(|policy| policy.shadow.is_none()) {
-        return refusal(
-            "none of its policies is called like one in force that keeps its decisions".to_string(),
+        return error(
+            "no shadow policy has the same name as an active policy that stores decisions".to_string(),
         );
     }
-    warnings.into_iter().filter(|found| found.is_mistake).map(of_shadow).collect()
+    warnings.into_iter().filter(|found| found.is_mistake).map(add_prefix).collect()
 }
 
-/// Whether something was found in the shadow, and not in the pack in force.
-pub(crate) fn is_about_it(found: &Diagnostic) -> bool {
+/// Returns whether a diagnostic refers to a shadow file.
+pub(crate) fn is_shadow_diagnostic(found: &Diagnostic) -> bool {
     found.file.starts_with(PREFIX)
 }

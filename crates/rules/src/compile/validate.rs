@@ -15,44 +15,51 @@ use tollgate_schema::{
     value::{Value, convert},
 };
 
-/// The type of each of an event's values, and whether its column takes NULL.
+/// The type and nullability of each event value.
 type ValueTypes = [(Type, bool)];
 
-/// A stream as the file names it, its number, and what fills its columns.
+/// A stream's definition, table ID and column sources.
 type Stream<'a> = (&'a PublishDefinition, &'a (TableId, Vec<ColumnSource>));
 
 impl PolicyCompiler<'_> {
-    pub(super) fn check_fit(&mut self, policy: &Policy, types: &ValueTypes) {
+    pub(super) fn validate(&mut self, policy: &Policy, types: &ValueTypes) {
         let definition = self.definition;
         (0..policy.sources.entities.len()).for_each(|entity| self.check_entity(policy, entity));
         let alerts = definition.alerts.as_ref().zip(policy.outputs.alerts.as_ref());
-        if let Some(alerts) = alerts.filter(|_| !self.decides() || policy.outputs.alerts_if_late) {
+        if let Some(alerts) = alerts.filter(|_| !self.is_synchronous() || policy.outputs.alerts_if_late) {
             self.check_stream(policy, types, alerts);
-            self.check_actions_of_alerts(policy, alerts);
+            self.check_alert_actions(policy, alerts);
         }
-        let Some(event) = definition.event.as_ref().filter(|_| self.decides()) else { return };
+        let Some(event) = definition.event.as_ref().filter(|_| self.is_synchronous()) else { return };
         self.check_history(policy, event);
         self.check_event_table(policy, event);
         self.check_decision_columns(policy, event);
-        self.check_fills(policy, types, policy.event.table, &policy.event.fills, event.table.span().start);
+        self.check_column_sources(
+            policy,
+            types,
+            policy.event.table,
+            &policy.event.column_sources,
+            event.table.span().start,
+        );
         if let Some(stream) = definition.publish.as_ref().zip(policy.outputs.publish.as_ref()) {
             self.check_stream(policy, types, stream);
         }
     }
 
-    /// Rules would not find what they ask for: by a key of another kind, or in a partition that they lack.
+    /// Checks that rules can find an entity's rows. The key types must be compatible, and the rows must be in
+    /// a partition that the transaction can read.
     fn check_entity(&mut self, policy: &Policy, number: usize) {
         let (catalog, entity, program) =
-            (self.surroundings.catalog, &policy.sources.entities[number], &policy.logic.program);
+            (self.context.catalog, &policy.sources.entities[number], &policy.logic.program);
         let at = self.definition.entities.0[number].1.span().start;
-        let (column, wanted) = (&policy.event.names[entity.value], entity.key_type);
+        let (column, event_type) = (&policy.event.names[entity.value], entity.key_type);
         let read = entity.histories_read(number, program);
         let is_set = policy
             .logic
-            .consequences()
+            .side_effects()
             .any(|it| matches!(it, SideEffect::Set { entity, .. } if *entity == number));
-        let mut is_elsewhere =
-            policy.trigger.is_asked && !entity.is_home && policy.logic.uses_ledgers_of(number);
+        let mut is_remote =
+            policy.trigger.is_custom_procedure && !entity.is_home && policy.logic.uses_ledgers_of(number);
         for (id, is_scattered) in
             read.map(|it| (it.table, it.is_scattered)).chain(entity.row.zip(Some(false)))
         {
@@ -60,180 +67,206 @@ impl PolicyCompiler<'_> {
             let Some(key_type) = table.column(column).map(|key| table.columns[key].column_type) else {
                 continue;
             };
-            is_elsewhere |= is_scattered || !entity.is_home && !catalog.is_replicated(id);
-            if !key_type.is_key_like(wanted) {
+            is_remote |= is_scattered || !entity.is_home && !catalog.is_replicated(id);
+            if !key_type.is_key_compatible(event_type) {
                 let message = format!(
-                    "no row of {name} would be found: its {column} is {key_type}, and the event's {wanted}"
+                    "no row of {name} would match: its {column} is {key_type}, but the event's is \
+                     {event_type}"
                 );
-                self.findings.mistake(at, message);
-            } else if is_set && entity.row == Some(id) && is_narrower(key_type, wanted) {
-                self.findings.mistake(
+                self.diagnostics.mistake(at, message);
+            } else if is_set && entity.row == Some(id) && is_narrower(key_type, event_type) {
+                self.diagnostics.mistake(
                     at,
-                    format!("`set` could not make a row of {name} for every {column}: make it {wanted}"),
+                    format!(
+                        "{name}.{column} is too narrow for the keys that `set` may insert; change it to \
+                         {event_type}"
+                    ),
                 );
             }
         }
-        if is_elsewhere && policy.trigger.is_asked && program.asks(number) {
+        if is_remote && policy.trigger.is_custom_procedure && program.reads_entity(number) {
             let name = &entity.name;
             let message = format!(
-                "a compiled procedure asks in one partition, and what is known of {name} lies in all"
+                "a custom procedure evaluates rules in one partition, but the data of {name} spans all \
+                 partitions"
             );
-            self.findings.mistake(at, message);
+            self.diagnostics.mistake(at, message);
         }
     }
 
-    /// Rules would find other rows, or other times, by the name that this policy gives its own events.
+    /// Checks that the policy's history name does not resolve to another table or time column.
     fn check_history(&mut self, policy: &Policy, definition: &EventDefinition) {
-        let (name, catalog) = (definition.history_name(), self.surroundings.catalog);
-        let mut histories = self.surroundings.histories.iter();
+        let (name, catalog) = (definition.history_name(), self.context.catalog);
+        let mut histories = self.context.histories.iter();
         let Some(known) = histories.find(|known| known.name.eq_ignore_ascii_case(&name)) else { return };
         let (table, time) =
             (&catalog.table(known.table).name, &catalog.table(known.table).columns[known.time].name);
         let found = match known.table == policy.event.table {
             true if time.eq_ignore_ascii_case(definition.time.get_ref()) => return,
-            true => format!("the rows of {table} by their {time}"),
+            true => format!("the rows of {table} ordered by {time}"),
             false => format!("the rows of {table}"),
         };
-        let message = format!("rules would find {found} as {name}: give these events another `history`");
-        self.findings.mistake(definition.table.span().start, message);
+        let message = format!(
+            "history name {name} already refers to {found}; set a different `history` for these events"
+        );
+        self.diagnostics.mistake(definition.table.span().start, message);
     }
 
-    /// Labels and late events have to find the rows of earlier ones.
+    /// Checks for the indexes that labels and late-event alerts need.
     fn check_event_table(&mut self, policy: &Policy, definition: &EventDefinition) {
-        let (table, at) =
-            (self.surroundings.catalog.table(policy.event.table), definition.table.span().start);
+        let (table, at) = (self.context.catalog.table(policy.event.table), definition.table.span().start);
         let (name, time) = (&table.name, definition.time.get_ref());
         let home = table.partition_column.map_or("", |column| &table.columns[column].name);
-        if !policy.event.later.is_empty() && RowPath::of(&policy.event, table).is_none() {
+        if !policy.event.label_columns.is_empty() && RowPath::of(&policy.event, table).is_none() {
             let message = format!(
-                "no label would find its event: CREATE INDEX {name}_IN_ORDER ON {name} ({home}, {time})"
+                "labels need an index to find their events; add CREATE INDEX {name}_IN_ORDER ON {name} \
+                 ({home}, {time})"
             );
-            self.findings.mistake(at, message);
+            self.diagnostics.mistake(at, message);
         }
         if policy.outputs.alerts_if_late
             && ordering_time(table).is_some_and(|other| !other.eq_ignore_ascii_case(time))
         {
             let message =
-                format!("late events would be missed: let the first index of {name} be by ({home}, {time})");
-            self.findings.mistake(at, message);
+                format!("late events would be missed; the first index of {name} must be on ({home}, {time})");
+            self.diagnostics.mistake(at, message);
         }
     }
 
-    /// A column that gets what was decided keeps nothing else.
+    /// Checks that no column with a decision field is also a label or a caller input.
     fn check_decision_columns(&mut self, policy: &Policy, definition: &EventDefinition) {
         let (event, at) = (&policy.event, definition.table.span().start);
-        for (column, (name, fill)) in event.column_names.iter().zip(&event.fills).enumerate() {
-            let ColumnSource::Told(_) = fill else { continue };
-            if event.later.iter().any(|(_, later)| *later == column) {
+        for (column, (name, source)) in event.column_names.iter().zip(&event.column_sources).enumerate() {
+            let ColumnSource::Output(_) = source else { continue };
+            if event.label_columns.iter().any(|(_, later)| *later == column) {
                 let message = format!(
-                    "{name} gets what was decided, and a label would overwrite that: give labels a column of their own"
+                    "a label would overwrite the decision field in {name}; use a separate column for labels"
                 );
-                self.findings.mistake(at, message);
+                self.diagnostics.mistake(at, message);
             } else if event.names.contains(name) {
                 let message = format!(
-                    "{name} gets what was decided, so what callers give would be lost: take it out of [event.columns]"
+                    "a decision field would overwrite the caller's value in {name}; remove it from \
+                     [event.columns]"
                 );
-                self.findings.mistake(at, message);
+                self.diagnostics.mistake(at, message);
             }
         }
     }
 
-    /// A stream gets its row in the event's partition.
-    fn check_stream(&mut self, policy: &Policy, types: &ValueTypes, (definition, (id, fills)): Stream<'_>) {
+    /// Checks a stream's columns, and that it is partitioned like the event table.
+    fn check_stream(
+        &mut self,
+        policy: &Policy,
+        types: &ValueTypes,
+        (definition, (id, column_sources)): Stream<'_>,
+    ) {
         let (stream, at, home) =
-            (self.surroundings.catalog.table(*id), definition.stream.span().start, policy.home());
-        self.check_fills(policy, types, *id, fills, at);
-        let is_at_home = |key: usize| {
-            fills.get(key) == Some(&ColumnSource::Value(home))
-                && stream.columns[key].column_type.is_key_like(types[home].0)
+            (self.context.catalog.table(*id), definition.stream.span().start, policy.home());
+        self.check_column_sources(policy, types, *id, column_sources, at);
+        let is_colocated = |key: usize| {
+            column_sources.get(key) == Some(&ColumnSource::Value(home))
+                && stream.columns[key].column_type.is_key_compatible(types[home].0)
         };
-        if !stream.partition_column.is_none_or(is_at_home) {
+        if !stream.partition_column.is_none_or(is_colocated) {
             let (name, column, key_type) = (&stream.name, &policy.event.names[home], types[home].0);
             let message = format!(
-                "{name} gets its rows in the partition of the event: partition it on {column} {key_type}"
+                "rows of {name} are written in the event's partition; partition it on {column} {key_type}"
             );
-            self.findings.mistake(at, message);
+            self.diagnostics.mistake(at, message);
         }
     }
 
-    /// A finding whose action does not fit its column would be lost.
-    fn check_actions_of_alerts(&mut self, policy: &Policy, (definition, (id, fills)): Stream<'_>) {
-        let stream = self.surroundings.catalog.table(*id);
-        let of_rules =
+    /// Checks that every action fits the alert stream's column. Otherwise, findings would be lost.
+    fn check_alert_actions(&mut self, policy: &Policy, (definition, (id, column_sources)): Stream<'_>) {
+        let stream = self.context.catalog.table(*id);
+        let rule_actions =
             policy.logic.rules.iter().map(|rule| rule.action.as_ref().unwrap_or(&policy.logic.otherwise));
-        let of_decisions = policy.logic.actions.iter().map(|(action, _)| action).filter(|_| self.decides());
-        let actions = BTreeSet::from_iter(of_rules.chain(of_decisions));
+        let decision_actions =
+            policy.logic.actions.iter().map(|(action, _)| action).filter(|_| self.is_synchronous());
+        let actions = BTreeSet::from_iter(rule_actions.chain(decision_actions));
         for (column, _) in stream
             .columns
             .iter()
-            .zip(fills)
-            .filter(|(_, fill)| **fill == ColumnSource::Told(OutputField::Action))
+            .zip(column_sources)
+            .filter(|(_, source)| **source == ColumnSource::Output(OutputField::Action))
         {
             if let Some(action) =
                 actions.iter().find(|it| convert(&Value::from(it.as_str()), column.column_type).is_err())
             {
                 let message = format!(
-                    "{action} does not fit {}.{}: it needs a wider VARCHAR",
+                    "action {action} does not fit in {}.{}; use a wider VARCHAR",
                     stream.name, column.name
                 );
-                self.findings.mistake(definition.stream.span().start, message);
+                self.diagnostics.mistake(definition.stream.span().start, message);
             }
         }
     }
 
-    /// An event fails if a table or a stream does not take what fills it.
-    fn check_fills(
+    /// Checks that each column accepts every value of its source. Otherwise, some events would fail.
+    fn check_column_sources(
         &mut self,
         policy: &Policy,
         types: &ValueTypes,
         table: TableId,
-        fills: &[ColumnSource],
+        column_sources: &[ColumnSource],
         at: usize,
     ) {
-        let table = self.surroundings.catalog.table(table);
-        // Once a column is refused because nothing fills it, there is no need to warn of it too.
-        let is_refused = self.findings.all().iter().any(|found| found.is_error);
-        for (column, fill) in
-            table.columns.iter().zip(fills).filter(|(_, fill)| !is_refused || **fill != ColumnSource::Default)
+        let table = self.context.catalog.table(table);
+        // Do not warn about a column without a source if it may already have been reported as an error.
+        let has_errors = self.diagnostics.all().iter().any(|found| found.is_error);
+        for (column, source) in table
+            .columns
+            .iter()
+            .zip(column_sources)
+            .filter(|(_, source)| !has_errors || **source != ColumnSource::Default)
         {
-            let (own_type, may_lack) = filling(policy, types, column, *fill);
+            let (source_type, may_be_null) = source_requirements(policy, types, column, *source);
             let name = format!("{}.{}", table.name, column.name);
-            if may_lack && !column.nullable {
-                self.findings.mistake(at, format!("{name} is NOT NULL, so an event without it would fail"));
-            } else if let Some(own_type) = own_type.filter(|own| is_narrower(column.column_type, *own)) {
-                self.findings.mistake(at, format!("{name} does not take every event: make it {own_type}"));
+            if may_be_null && !column.nullable {
+                self.diagnostics
+                    .mistake(at, format!("{name} is NOT NULL, so an event without it would fail"));
+            } else if let Some(source_type) = source_type.filter(|own| is_narrower(column.column_type, *own))
+            {
+                self.diagnostics.mistake(
+                    at,
+                    format!("{name} cannot hold the value of every event; change it to {source_type}"),
+                );
             }
         }
     }
 }
 
-/// The type that a column needs for what fills it, if that can be said, and whether it may get nothing.
-fn filling(
+/// Returns the column type that a source requires, if known, and whether the source can be NULL.
+fn source_requirements(
     policy: &Policy,
     types: &ValueTypes,
     column: &ColumnDef,
-    fill: ColumnSource,
+    source: ColumnSource,
 ) -> (Option<Type>, bool) {
     let text = |max| Some(Type::Varchar { max, in_bytes: true });
-    match fill {
+    match source {
         ColumnSource::Value(value) => {
-            let ((own_type, is_nullable), event) = (types[value], &policy.event);
+            let ((source_type, is_nullable), event) = (types[value], &policy.event);
             let has_no_default = event.defaults.get(value).is_some_and(Value::is_null);
-            (Some(own_type), is_nullable && has_no_default && !event.now_values.contains(&value))
+            (Some(source_type), is_nullable && has_no_default && !event.now_values.contains(&value))
         }
         ColumnSource::Default => (None, !column.has_default()),
-        // Both are hexadecimal digits.
-        ColumnSource::Told(OutputField::Id) => (text(32), false),
-        ColumnSource::Told(OutputField::Ruleset) => (text(16), false),
-        // A text is cut to its column, and is empty where the decision has none.
-        ColumnSource::Told(_) if matches!(column.column_type, Type::Varchar { .. }) => (None, false),
-        ColumnSource::Told(told) if told.is_list() || told == OutputField::Customer => (text(1024), false),
-        ColumnSource::Told(OutputField::Score | OutputField::Level) => (None, policy.logic.scoring.is_none()),
-        ColumnSource::Told(told) => (None, told == OutputField::Severity),
+        // Both are written in hexadecimal.
+        ColumnSource::Output(OutputField::Id) => (text(32), false),
+        ColumnSource::Output(OutputField::Ruleset) => (text(16), false),
+        // Strings are truncated to fit, and a missing one is written as an empty string.
+        ColumnSource::Output(_) if matches!(column.column_type, Type::Varchar { .. }) => (None, false),
+        ColumnSource::Output(field) if field.is_list() || field == OutputField::Customer => {
+            (text(1024), false)
+        }
+        ColumnSource::Output(OutputField::Score | OutputField::Level) => {
+            (None, policy.logic.scoring.is_none())
+        }
+        ColumnSource::Output(field) => (None, field == OutputField::Severity),
     }
 }
 
-/// The name of the time by which the rows of a history lie.
+/// Returns the name of the time column that orders a history table.
 pub(crate) fn ordering_time(table: &TableDef) -> Option<&str> {
     match table.kind {
         TableKind::Table(TableOrganization::History { time, .. }) => Some(&table.columns[time].name),
@@ -241,7 +274,7 @@ pub(crate) fn ordering_time(table: &TableDef) -> Option<&str> {
     }
 }
 
-/// Whether a type lacks room for some values of another one.
+/// Returns whether `this` cannot represent some values of `other`.
 fn is_narrower(this: Type, other: Type) -> bool {
     match (this, other) {
         // A character takes up to four bytes.

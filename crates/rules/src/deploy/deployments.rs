@@ -1,9 +1,9 @@
-//! The history of a pack: who put which rules in force or in the shadow, who proposed some, what a guard did.
-//! Rollbacks and the second pair of eyes go by it.
+//! The deployment history of a pack: deployments, rollbacks, proposals, shadows and demotions. Rollbacks and
+//! two-person approval are based on it.
 
 use crate::{
     TEST_SUFFIX,
-    casework::decisions::KeptRuleset,
+    casework::decisions::StoredRuleset,
     is_attachment,
     model::{Guard, Ruleset, SystemTables, clip, iso},
     ruleset,
@@ -16,7 +16,7 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
-use tollgate_cel::span_text;
+use tollgate_cel::format_duration;
 use tollgate_procedures::{
     abort::Abort,
     builtin::tables::{Tables, TollgateDeployments, TollgateDeploymentsRef, TollgateRulesets},
@@ -27,18 +27,20 @@ use tollgate_procedures::{
 use tollgate_schema::{catalog::PackDef, ddl};
 use tollgate_storage::{Store, typed::Access};
 
-/// An answer has the newest so many deployments, rollbacks and demotions, and as many other lines.
+/// The limit on returned history entries. It applies separately to entries that change decisions and to all
+/// others.
 const HISTORY_MAX: usize = 500;
 
-/// The name under which the files of proposals are kept, for the second person to read. It is no pack's, so
-/// no rollback finds them.
+/// The pseudo pack name under which proposed files are stored for the approver. It is not a valid pack name,
+/// so a rollback cannot select them.
 pub const PROPOSALS: &str = "@proposals";
 
 message! {
+    /// The type of a history entry.
     enum DeploymentKind {
         Deployment,
         Rollback,
-        /// It waits for a second person.
+        /// A deployment that awaits approval by a second user.
         Proposal,
         Shadow,
         EndOfShadow,
@@ -46,7 +48,7 @@ message! {
     }
 }
 
-/// As rows and answers have them.
+/// The name of each kind in rows and responses.
 const KINDS: [(DeploymentKind, &str); 6] = [
     (DeploymentKind::Deployment, "deployment"),
     (DeploymentKind::Rollback, "rollback"),
@@ -57,9 +59,9 @@ const KINDS: [(DeploymentKind, &str); 6] = [
 ];
 
 impl DeploymentKind {
-    /// `None` for a kind that a later release has written.
-    fn of(line: &TollgateDeploymentsRef<'_>) -> Option<DeploymentKind> {
-        KINDS.into_iter().find(|(_, word)| *word == line.kind()).map(|(kind, _)| kind)
+    /// Returns the kind of a row, or `None` if a newer release wrote an unknown kind.
+    fn of(entry: &TollgateDeploymentsRef<'_>) -> Option<DeploymentKind> {
+        KINDS.into_iter().find(|(_, word)| *word == entry.kind()).map(|(kind, _)| kind)
     }
 
     fn changes_decisions(self) -> bool {
@@ -68,72 +70,74 @@ impl DeploymentKind {
 }
 
 message! {
-    /// One line of the history.
+    /// An entry in the deployment history.
     struct Deployment {
         pack: String,
         kind: DeploymentKind,
         ruleset: i64,
         author: Option<String>,
         note: Option<String>,
-        /// Those that the pack has with it, as it keeps them. A proposal has its [`DeploymentTerms`] here.
+        /// The pack's guards after this entry, as JSON. A proposal stores its [`DeploymentTerms`] here
+        /// instead.
         guards: Option<String>,
-        /// It is set when the line is written.
+        /// The timestamp, which is assigned when the entry is recorded.
         at_us: i64,
     }
 }
 
 system_call! {
-    /// The latest lines, the oldest first; in partition 0.
+    /// Returns the latest history entries, oldest first. Must run in partition 0.
     DeploymentsRead("@Deployments") -> Vec<Deployment> {
         pack: String,
     }
 }
 
 system_call! {
-    /// Writes a line that changes no rules; in partition 0.
+    /// Records a proposal without changing any rules. Must run in partition 0.
     Propose("@Propose") -> () {
         proposal: Deployment,
-        /// The pack that is proposed.
+        /// The proposed pack, as DDL.
         ddl: String,
     }
 }
 
-/// How rules come into force. It decides which of them count, so four eyes have to agree on this, too.
+/// The options of a deployment. They determine which rules take effect, so the proposer and the approver must
+/// agree on them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeploymentTerms {
-    /// Tables stay as they are, and rules that were demoted in that version are so again.
+    /// Whether this is a rollback, which leaves tables unchanged and restores the target version's demotions.
     pub is_rollback: bool,
     pub guard: Option<GuardRequest>,
-    /// Demoted rules count again.
+    /// Whether to reinstate demoted rules.
     pub reinstates: bool,
 }
 
 impl DeploymentTerms {
-    /// `None` if the two ask for different things.
-    pub fn agreement(&self, other: &DeploymentTerms) -> Option<DeploymentTerms> {
+    /// Merges the terms of two approvers, or returns `None` if they disagree.
+    pub fn merge(&self, other: &DeploymentTerms) -> Option<DeploymentTerms> {
         let guard = match (&self.guard, &other.guard) {
             (None, None) => None,
-            (own, other) => Some(own.as_ref()?.agreement(other.as_ref()?)?),
+            (own, other) => Some(own.as_ref()?.merge(other.as_ref()?)?),
         };
         let is_same = (self.is_rollback, self.reinstates) == (other.is_rollback, other.reinstates);
         is_same.then_some(DeploymentTerms { guard, ..*self })
     }
 
-    /// As the command line asks for them: `deploy --guard 1d`.
+    /// Returns the equivalent CLI subcommand, such as `deploy --guard 1d`.
     pub fn command(&self) -> String {
         let verb = if self.is_rollback { "rollback" } else { "deploy" };
-        let guard = self.guard_time().map_or(String::new(), |time| format!(" --guard {time}"));
+        let guard = self.guard_duration().map_or(String::new(), |time| format!(" --guard {time}"));
         format!("{verb}{guard}{}", if self.reinstates { " --reinstate" } else { "" })
     }
 
-    fn guard_time(&self) -> Option<String> {
-        self.guard.as_ref().map(|guard| span_text(guard.lasts_us))
+    fn guard_duration(&self) -> Option<String> {
+        self.guard.as_ref().map(|guard| format_duration(guard.lasts_us))
     }
 
     fn to_json(&self) -> Json {
         json!({
             "rollback": self.is_rollback,
-            "guard": self.guard_time(),
+            "guard": self.guard_duration(),
             "reinstate": self.reinstates,
             "command": self.command(),
         })
@@ -173,15 +177,15 @@ impl Deployment {
         }
     }
 
-    fn from_row(line: &TollgateDeploymentsRef<'_>) -> Option<Deployment> {
+    fn from_row(entry: &TollgateDeploymentsRef<'_>) -> Option<Deployment> {
         Some(Deployment {
-            pack: line.pack().to_string(),
-            kind: DeploymentKind::of(line)?,
-            ruleset: line.ruleset(),
-            author: line.author().map(str::to_string),
-            note: line.note().map(str::to_string),
-            guards: line.guards().map(str::to_string),
-            at_us: line.at(),
+            pack: entry.pack().to_string(),
+            kind: DeploymentKind::of(entry)?,
+            ruleset: entry.ruleset(),
+            author: entry.author().map(str::to_string),
+            note: entry.note().map(str::to_string),
+            guards: entry.guards().map(str::to_string),
+            at_us: entry.at(),
         })
     }
 
@@ -197,7 +201,7 @@ impl Deployment {
         })
     }
 
-    /// Of a proposal. One from before they were kept counts as a plain deployment.
+    /// Returns the terms of a proposal. Proposals from releases that did not store terms get the defaults.
     fn terms(&self) -> Option<DeploymentTerms> {
         let read = || self.guards.as_deref().and_then(|text| serde_json::from_str(text).ok());
         (self.kind == DeploymentKind::Proposal).then(|| read().unwrap_or_default())
@@ -211,19 +215,21 @@ impl Deployment {
         guards::read(self.guards.as_deref())
     }
 
-    pub fn puts_in_force(&self) -> bool {
+    /// Returns whether this entry is a deployment or rollback.
+    pub fn activates_ruleset(&self) -> bool {
         matches!(self.kind, DeploymentKind::Deployment | DeploymentKind::Rollback)
     }
 }
 
-/// The ruleset that a rollback returns to. A second one goes further back, not to what was just taken back.
+/// Returns the target ruleset of a rollback. Repeated rollbacks move further back instead of undoing each
+/// other.
 pub fn ruleset_before(history: &[Deployment]) -> Option<Ruleset> {
     let mut versions: Vec<i64> = Vec::new();
-    for line in history.iter().filter(|line| line.puts_in_force()) {
-        match versions.iter().rposition(|version| *version == line.ruleset) {
-            Some(place) if line.kind == DeploymentKind::Rollback => versions.truncate(place + 1),
-            _ if versions.last() == Some(&line.ruleset) => {}
-            _ => versions.push(line.ruleset),
+    for entry in history.iter().filter(|entry| entry.activates_ruleset()) {
+        match versions.iter().rposition(|version| *version == entry.ruleset) {
+            Some(index) if entry.kind == DeploymentKind::Rollback => versions.truncate(index + 1),
+            _ if versions.last() == Some(&entry.ruleset) => {}
+            _ => versions.push(entry.ruleset),
         }
     }
     versions.iter().rev().nth(1).copied().map(Ruleset)
@@ -233,20 +239,21 @@ pub fn ruleset_before(history: &[Deployment]) -> Option<Ruleset> {
 /// server. The others were deployed to other servers or still await approval.
 pub fn common_base(history: &[Deployment], active: Ruleset, bases: &[Ruleset]) -> Option<Ruleset> {
     bases.iter().copied().rfind(|base| {
-        let mut lines = history.iter().filter(|line| line.ruleset == base.0);
-        let last = lines.rfind(|line| line.puts_in_force() || line.kind == DeploymentKind::Proposal);
-        *base == active || last.is_some_and(Deployment::puts_in_force)
+        let mut entries = history.iter().filter(|entry| entry.ruleset == base.0);
+        let last = entries.rfind(|entry| entry.activates_ruleset() || entry.kind == DeploymentKind::Proposal);
+        *base == active || last.is_some_and(Deployment::activates_ruleset)
     })
 }
 
-/// The guards that a ruleset had when it was last in force.
+/// Returns the guards that a ruleset had when it was last active.
 pub fn last_guards(history: &[Deployment], ruleset: Ruleset) -> ByRule<Guard> {
-    let mut lines = history.iter().filter(|line| line.kind.changes_decisions());
-    lines.rfind(|line| line.ruleset == ruleset.0).map(Deployment::guards).unwrap_or_default()
+    let mut entries = history.iter().filter(|entry| entry.kind.changes_decisions());
+    entries.rfind(|entry| entry.ruleset == ruleset.0).map(Deployment::guards).unwrap_or_default()
 }
 
-/// Who else has proposed these very rules since others were last put in force, and on what terms. Each one's
-/// last word counts, and the latest comes first. Nobody has asked to reinstate a rule that was demoted later.
+/// Returns the other users who proposed exactly these rules since the last deployment or rollback, with their
+/// terms, newest first. Only each user's latest proposal counts. A proposal to reinstate rules is invalidated
+/// by a later demotion.
 pub fn proposals_of_others<'h>(
     history: &'h [Deployment],
     sha256: &str,
@@ -254,12 +261,12 @@ pub fn proposals_of_others<'h>(
     is_authorized: impl Fn(Json) -> bool,
 ) -> Vec<(&'h str, DeploymentTerms)> {
     let mut authors = BTreeSet::from([author.to_lowercase()]);
-    let open = history.iter().rev().take_while(|line| !line.puts_in_force());
+    let open = history.iter().rev().take_while(|entry| !entry.activates_ruleset());
     let (mut proposals, mut has_later_demotion) = (Vec::new(), false);
-    for line in open {
-        has_later_demotion |= line.kind == DeploymentKind::Demotion;
-        if line.endorsement().is_some_and(|it| it.sha256 == sha256 && is_authorized(it.proposer))
-            && let Some((other, terms)) = line.author.as_deref().zip(line.terms())
+    for entry in open {
+        has_later_demotion |= entry.kind == DeploymentKind::Demotion;
+        if entry.endorsement().is_some_and(|it| it.sha256 == sha256 && is_authorized(it.proposer))
+            && let Some((other, terms)) = entry.author.as_deref().zip(entry.terms())
             && authors.insert(other.to_lowercase())
             && !(terms.reinstates && has_later_demotion)
         {
@@ -269,8 +276,8 @@ pub fn proposals_of_others<'h>(
     proposals
 }
 
-impl KeptRuleset {
-    /// The pack's own files as they were.
+impl StoredRuleset {
+    /// Returns the stored pack without its attachments.
     pub fn pack(&self, name: &str) -> Option<PackDef> {
         let mut pack = ddl::parse(&self.ddl).ok()?.packs.into_iter().find(|pack| pack.name == name)?;
         pack.files.retain(|(name, _)| !is_attachment(name));
@@ -279,7 +286,7 @@ impl KeptRuleset {
 }
 
 pub(crate) fn procedures() -> [Procedure; 2] {
-    [Procedure::own(read).read_only(), Procedure::own(propose)]
+    [Procedure::system(read).read_only(), Procedure::system(propose)]
 }
 
 fn propose(tx: &mut Tx<'_>, call: Propose) -> Result<(), Abort> {
@@ -288,7 +295,8 @@ fn propose(tx: &mut Tx<'_>, call: Propose) -> Result<(), Abort> {
     record(tx.store_mut(), &call.proposal, at)
 }
 
-/// A pack's rows, the oldest first; none in data that has no table for them yet. `store`: partition 0.
+/// Returns a pack's history rows, oldest first, or nothing if the table does not exist yet. `store` must be
+/// partition 0.
 fn rows<'s>(store: &'s Store, pack: &str) -> Vec<TollgateDeploymentsRef<'s>> {
     let Some(table) = store.catalog().find("TOLLGATE_DEPLOYMENTS") else { return Vec::new() };
     IndexKey::of(pack).rows(store, table, 0, 0).map(TollgateDeploymentsRef::from).collect()
@@ -296,7 +304,7 @@ fn rows<'s>(store: &'s Store, pack: &str) -> Vec<TollgateDeploymentsRef<'s>> {
 
 fn read(tx: &mut Tx<'_>, DeploymentsRead { pack }: DeploymentsRead) -> Result<Vec<Deployment>, Abort> {
     let mut counts = [0; 2];
-    // Anybody can propose without end, and that must not push out what rollbacks go by.
+    // Count separately, so that a flood of proposals cannot displace the entries that rollbacks need.
     let is_recent = |row: &TollgateDeploymentsRef<'_>| {
         let count =
             &mut counts[usize::from(DeploymentKind::of(row).is_some_and(DeploymentKind::changes_decisions))];
@@ -307,36 +315,36 @@ fn read(tx: &mut Tx<'_>, DeploymentsRead { pack }: DeploymentsRead) -> Result<Ve
     Ok(recent.iter().rev().filter_map(Deployment::from_row).collect())
 }
 
-/// A pack's whole history. `store`: partition 0.
+/// Returns a pack's full history. `store` must be partition 0.
 pub fn history(store: &Store, pack: &str) -> Vec<Deployment> {
     rows(store, pack).iter().filter_map(Deployment::from_row).collect()
 }
 
-/// Writes the line of the rules that are in force, if the history has none.
-pub fn begin_history(store: &mut Store, in_force: &Deployment) -> Result<(), Abort> {
+/// Records an entry for the active rules if the history is empty or has only proposals.
+pub fn begin_history(store: &mut Store, active: &Deployment) -> Result<(), Abort> {
     let tables = SystemTables::new(store.catalog());
     let tx = tables.tx(store, 0);
-    let is_new = rows(tx.store(), &in_force.pack)
+    let is_new = rows(tx.store(), &active.pack)
         .iter()
-        .all(|line| line.kind() == KINDS[DeploymentKind::Proposal as usize].1);
-    let since_us = tx.read().tollgate_rulesets().get(&in_force.pack, in_force.ruleset).map(|kept| kept.at());
-    since_us.filter(|_| is_new).map_or(Ok(()), |since_us| record(store, in_force, since_us))
+        .all(|entry| entry.kind() == KINDS[DeploymentKind::Proposal as usize].1);
+    let since_us = tx.read().tollgate_rulesets().get(&active.pack, active.ruleset).map(|stored| stored.at());
+    since_us.filter(|_| is_new).map_or(Ok(()), |since_us| record(store, active, since_us))
 }
 
-/// Writes a line in partition 0.
-pub fn record(store: &mut Store, line: &Deployment, now_us: i64) -> Result<(), Abort> {
+/// Appends an entry to the history. `store` must be partition 0.
+pub fn record(store: &mut Store, entry: &Deployment, now_us: i64) -> Result<(), Abort> {
     let tables = SystemTables::new(store.catalog());
     let tx = &mut tables.tx(store, now_us);
-    let serial = rows(tx.store(), &line.pack).last().map_or(1, |last| last.serial() + 1);
+    let serial = rows(tx.store(), &entry.pack).last().map_or(1, |last| last.serial() + 1);
     Ok(tx.tollgate_deployments().insert(TollgateDeployments {
-        pack: &line.pack,
+        pack: &entry.pack,
         serial,
         at: now_us,
-        kind: KINDS[line.kind as usize].1,
-        ruleset: line.ruleset,
-        author: line.author.as_deref(),
-        note: line.note.as_deref().map(clip),
-        guards: line.guards.as_deref(),
+        kind: KINDS[entry.kind as usize].1,
+        ruleset: entry.ruleset,
+        author: entry.author.as_deref(),
+        note: entry.note.as_deref().map(clip),
+        guards: entry.guards.as_deref(),
     })?)
 }
 
@@ -345,7 +353,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_flood_of_proposals_hides_a_deployment() {
+    fn proposals_do_not_displace_deployments() {
         let mut store = Store::new(std::sync::Arc::new(tollgate_procedures::builtin::catalog()));
         let pack = PackDef { name: "wallet".to_string(), files: Vec::new() };
         for kind in
@@ -354,12 +362,12 @@ mod tests {
             record(&mut store, &Deployment::new(&pack, kind), 1).unwrap();
         }
         let tables = SystemTables::new(store.catalog());
-        let lines = read(&mut tables.tx(&mut store, 2), DeploymentsRead { pack: pack.name }).unwrap();
-        assert_eq!((lines.len(), lines[0].kind), (HISTORY_MAX + 1, DeploymentKind::Deployment));
+        let entries = read(&mut tables.tx(&mut store, 2), DeploymentsRead { pack: pack.name }).unwrap();
+        assert_eq!((entries.len(), entries[0].kind), (HISTORY_MAX + 1, DeploymentKind::Deployment));
     }
 
     #[test]
-    fn a_proposal_to_reinstate_does_not_reach_beyond_the_next_demotion() {
+    fn demotion_invalidates_reinstate_proposal() {
         let pack = PackDef { name: "wallet".to_string(), files: Vec::new() };
         let by_ann =
             Deployment { author: Some("ann".into()), ..Deployment::new(&pack, DeploymentKind::Proposal) };
@@ -377,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn an_approval_does_not_match_other_rules_with_the_same_short_id() {
+    fn approval_ignores_short_id_collision() {
         let [harmless, harmful] =
             ["a", "b"].map(|text| PackDef { name: "p".into(), files: vec![("p.toml".into(), text.into())] });
         let colliding =

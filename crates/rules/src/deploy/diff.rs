@@ -1,5 +1,4 @@
-//! What one version of a pack says otherwise than another: by rule and key, whatever the layout and the
-//! comments.
+//! Compares two versions of a pack by rule and key, ignoring formatting and comments.
 
 use crate::{TEST_SUFFIX, compile::definition::Members, hex, is_attachment};
 use rustc_hash::FxHashSet;
@@ -12,16 +11,17 @@ use std::{
 use tollgate_cel::models::is_model;
 use tollgate_schema::catalog::PackDef;
 
-/// Something that was added, taken out or changed.
+/// An addition, removal or change.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub struct Difference {
     pub file: String,
-    /// `rule.large.when`; empty for lines of other files than policies.
+    /// The TOML key, such as `rule.large.when`. Empty for files other than policies.
     pub key: String,
     pub before: Option<String>,
     pub after: Option<String>,
 }
 
+/// Returns the differences between two versions, excluding test cases and attachments.
 pub fn between(before: &PackDef, after: &PackDef) -> Vec<Difference> {
     let names: BTreeSet<&String> = before.files.iter().chain(&after.files).map(|(name, _)| name).collect();
     let mut found = Vec::new();
@@ -45,7 +45,7 @@ pub fn between(before: &PackDef, after: &PackDef) -> Vec<Difference> {
                 found.push(Difference { file: file.clone(), key, before, after });
             }
         }
-        found.extend(other_orders(file, texts));
+        found.extend(order_changes(file, texts));
     }
     found
 }
@@ -68,7 +68,7 @@ pub fn overwritten(base: &PackDef, active: &PackDef, candidate: &PackDef) -> Vec
         Some(_) if local.key.ends_with(" order") => {
             let [before, after] = [&local.before, &local.after]
                 .map(|names| Vec::from_iter(names.iter().flat_map(|names| names.split(", "))));
-            has_moved(&before, &after)
+            is_reordered(&before, &after)
         }
         Some(_) => true,
     });
@@ -93,11 +93,11 @@ pub fn overwritten(base: &PackDef, active: &PackDef, candidate: &PackDef) -> Vec
     lost
 }
 
-/// Nobody can read the difference of two models.
+/// Summarizes a model file by size and hash, because a line diff would be unreadable.
 fn summary(text: &str) -> Option<String> {
     let hash = Sha256::digest(text);
-    let hash = hex(hash.first_chunk().expect("16 of 32 bytes"));
-    (!text.is_empty()).then(|| format!("a model of {} bytes as text, hash {hash}", text.len()))
+    let hash = hex(hash.first_chunk().expect("a SHA-256 hash has at least 16 bytes"));
+    (!text.is_empty()).then(|| format!("model ({} bytes as text, hash {hash})", text.len()))
 }
 
 fn flatten(key: &str, value: &toml::Value, keys: &mut BTreeMap<String, String>) {
@@ -115,7 +115,7 @@ fn flatten(key: &str, value: &toml::Value, keys: &mut BTreeMap<String, String>) 
                 flatten(&format!("{key}.{name}"), &item, keys);
                 order.push(name);
             }
-            // The first rule that hits decides.
+            // Order matters, because the first matching rule decides.
             keys.insert(format!("{key} order"), order.join(", "));
         }
         toml::Value::String(text) => drop(keys.insert(key.to_string(), text.clone())),
@@ -123,12 +123,12 @@ fn flatten(key: &str, value: &toml::Value, keys: &mut BTreeMap<String, String>) 
     }
 }
 
-/// The keys of a policy whose order counts: it is that of the procedure's parameters, or says which entity
-/// is the first.
-fn other_orders(file: &str, texts: [&str; 2]) -> Vec<Difference> {
+/// Returns the changes in key order that matter. Order determines the procedure's parameters and the first
+/// entity.
+fn order_changes(file: &str, texts: [&str; 2]) -> Vec<Difference> {
     #[derive(Default, Deserialize)]
     #[serde(default)]
-    struct Door {
+    struct Endpoint {
         #[serde(alias = "record")]
         body: Members<IgnoredAny>,
     }
@@ -136,8 +136,8 @@ fn other_orders(file: &str, texts: [&str; 2]) -> Vec<Difference> {
     #[serde(default)]
     struct Orders {
         entities: Members<IgnoredAny>,
-        http: Door,
-        kafka: Door,
+        http: Endpoint,
+        kafka: Endpoint,
     }
     let [before, after] = texts.map(|text| {
         let Orders { entities, http, kafka } = toml::from_str(text).unwrap_or_default();
@@ -151,29 +151,29 @@ fn other_orders(file: &str, texts: [&str; 2]) -> Vec<Difference> {
         before: Some(before.join(", ")),
         after: Some(after.join(", ")),
     };
-    orders.filter(|(_, (before, after))| has_moved(before, after)).map(difference).collect()
+    orders.filter(|(_, (before, after))| is_reordered(before, after)).map(difference).collect()
 }
 
-/// Whether what both have stands in another order.
-fn has_moved<T: Eq + Hash>(before: &[T], after: &[T]) -> bool {
+/// Returns whether the common items are in a different order.
+fn is_reordered<T: Eq + Hash>(before: &[T], after: &[T]) -> bool {
     let [in_before, in_after] = [before, after].map(FxHashSet::from_iter);
     before.iter().filter(|it| in_after.contains(it)).ne(after.iter().filter(|it| in_before.contains(it)))
 }
 
-/// Of each text the lines that the other lacks. All of them if only their order differs, or that of a table's
-/// rows does, of which the first may count.
+/// Returns the lines that are unique to each side. Returns both texts in full if only the order differs, or
+/// if the rows of a decision table were reordered.
 fn lines([before, after]: [&str; 2], is_table: bool) -> [Option<String>; 2] {
-    let own = [(before, after), (after, before)].map(|(text, other)| {
+    let unique = [(before, after), (after, before)].map(|(text, other)| {
         let other: FxHashSet<&str> = other.lines().collect();
-        let own: Vec<&str> = text.lines().filter(|line| !other.contains(line)).collect();
-        (!own.is_empty()).then(|| own.join("\n"))
+        let unique: Vec<&str> = text.lines().filter(|line| !other.contains(line)).collect();
+        (!unique.is_empty()).then(|| unique.join("\n"))
     });
-    let has_other_order =
-        is_table && has_moved(&Vec::from_iter(before.lines()), &Vec::from_iter(after.lines()));
-    if own == [None, None] || has_other_order {
+    let has_order_change =
+        is_table && is_reordered(&Vec::from_iter(before.lines()), &Vec::from_iter(after.lines()));
+    if unique == [None, None] || has_order_change {
         [before, after].map(|text| Some(text.to_string()))
     } else {
-        own
+        unique
     }
 }
 
@@ -182,8 +182,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn another_order_is_told_where_it_counts() {
-        let told = |file: &str, texts: [&str; 2]| {
+    fn reports_significant_reordering() {
+        let diff = |file: &str, texts: [&str; 2]| {
             let [before, after] =
                 texts.map(|text| PackDef { name: "p".into(), files: vec![(file.into(), text.into())] });
             Vec::from_iter(
@@ -191,8 +191,8 @@ mod tests {
             )
         };
         let [one, other] = ["http.body = { a = 'a', b = 'b' }", "http.body = { b = 'b', a = 'a' }"];
-        assert_eq!(told("p.toml", [one, other]), ["http.body order: b, a"]);
-        assert_eq!(told("t.csv", ["km\n1\n2", "km\n1\n3\n2"]), [": 3"]);
-        assert_eq!(told("t.csv", ["km\n1\n2", "km\n2\n1\n3"]), [": km\n2\n1\n3"]);
+        assert_eq!(diff("p.toml", [one, other]), ["http.body order: b, a"]);
+        assert_eq!(diff("t.csv", ["km\n1\n2", "km\n1\n3\n2"]), [": 3"]);
+        assert_eq!(diff("t.csv", ["km\n1\n2", "km\n2\n1\n3"]), [": km\n2\n1\n3"]);
     }
 }

@@ -9,8 +9,8 @@ use crate::{
 };
 use tollgate_schema::catalog::{Catalog, PackDef};
 
-/// Refuses a path that policies of two packs claim. Two that had it in the catalogue before go on: a server
-/// has to start over the data of a version that let them.
+/// Rejects a path that policies in two packs claim. Existing conflicts are allowed, so that the server can
+/// start with data from a release that accepted them.
 pub fn check(before: &Catalog, after: &CompiledCatalog) -> Result<(), PackError> {
     let mut claims: Vec<(&str, &Policy)> = Vec::new();
     let compiled = after.packs().filter_map(|(_, compiled)| compiled.as_ref().ok());
@@ -20,29 +20,30 @@ pub fn check(before: &Catalog, after: &CompiledCatalog) -> Result<(), PackError>
             claims.push((path, policy));
             continue;
         };
-        let had_it = |policy: &Policy| {
+        let had_path = |policy: &Policy| {
             let pack = before.packs.iter().find(|pack| pack.name == policy.id.pack);
-            pack.is_some_and(|pack| claim(pack, path, "").is_some())
+            pack.is_some_and(|pack| error_at_path(pack, path, "").is_some())
         };
-        let (owner, newcomer) = match (had_it(other), had_it(policy)) {
+        let (owner, newcomer) = match (had_path(other), had_path(policy)) {
             (true, true) => continue,
             (false, true) => (&**policy, *other),
             _ => (*other, &**policy),
         };
         let message = format!(
-            "policy {} of pack {} has the path {path} already: give policy {} of pack {} another one",
+            "policy {} of pack {} already uses path {path}; choose a different path for policy {} of pack \
+             {}",
             owner.id.name, owner.id.pack, newcomer.id.name, newcomer.id.pack
         );
         let pack = after.packs.iter().find(|pack| pack.name == newcomer.id.pack);
-        let found = pack.and_then(|pack| claim(pack, path, &message));
-        let found = found.expect("its policy was compiled from it");
+        let found = pack.and_then(|pack| error_at_path(pack, path, &message));
+        let found = found.expect("the policy was compiled from this pack");
         return Err(PackError::Invalid { pack: newcomer.id.pack.clone(), found: vec![found] });
     }
     Ok(())
 }
 
-/// The error, where the pack claims the path; `None` if it does not.
-fn claim(pack: &PackDef, path: &str, message: &str) -> Option<Diagnostic> {
+/// Returns an error located where the pack declares `path`, or `None` if it does not.
+fn error_at_path(pack: &PackDef, path: &str, message: &str) -> Option<Diagnostic> {
     definitions_of(pack).find_map(|(file, text, definition)| {
         let claimed = definition.http?.path;
         let mut found = Vec::new();

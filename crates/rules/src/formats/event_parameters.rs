@@ -21,8 +21,8 @@ pub(crate) struct Event {
     pub(crate) id: Option<DecisionId>,
 }
 
-/// Takes the next parameter if it is of a common type, comes as its column is declared and is not NULL. A
-/// text gets the memory of the one before it.
+/// Reads the next parameter on the fast path, and returns whether that succeeded. The value must be non-NULL
+/// and already have the column's type. Strings reuse the allocation in `value`.
 #[inline(always)]
 fn take_as_declared(reader: &mut ParamReader<'_>, column_type: Type, value: &mut Value) -> bool {
     match (column_type, value) {
@@ -30,13 +30,13 @@ fn take_as_declared(reader: &mut ParamReader<'_>, column_type: Type, value: &mut
         (Type::Timestamp, value) => {
             reader.take_timestamp().map(|micros| *value = Value::Timestamp(micros)).is_some()
         }
-        (Type::Varchar { max, .. }, Value::Varchar(known)) => {
+        (Type::Varchar { max, .. }, Value::Varchar(buffer)) => {
             let mut rest = *reader;
-            // A loader's NULL begins with a backslash.
+            // Bulk loaders send NULL as `\N`, which the slow path handles.
             let text = rest.take_str().filter(|text| text.len() <= max as usize && !text.starts_with('\\'));
             text.inspect(|text| {
-                known.clear();
-                known.push_str(text);
+                buffer.clear();
+                buffer.push_str(text);
                 *reader = rest;
             })
             .is_some()
@@ -79,7 +79,7 @@ pub(crate) fn read_event(
 ) -> Result<Event, ParameterError> {
     let table = event_table;
     let mut reader = ParamReader::new(parameters)?;
-    // Those at the end may be left out.
+    // Trailing optional parameters may be omitted.
     if !table.parameters.get(reader.total()..).is_some_and(|rest| rest.iter().all(|it| it.omittable)) {
         let expected = table.parameters.len();
         return Err(ParameterError::count(&trigger.procedure, expected, reader.total()));
@@ -88,7 +88,7 @@ pub(crate) fn read_event(
     let parameters = table.parameters.iter().zip(&table.bounds);
     for (position, ((parameter, bounds), value)) in parameters.zip(&mut values).enumerate() {
         if !take_as_declared(&mut reader, parameter.column_type, value) {
-            // Only a copy is lent out, so that the reader itself can stay in registers.
+            // Borrow a copy, so that the reader itself can stay in registers.
             let mut copy = reader;
             *value = read_value(event_table, &mut copy, position, now_us)?;
             reader = copy;
@@ -100,17 +100,17 @@ pub(crate) fn read_event(
     if !table.is_time_given {
         values[table.time] = Value::Timestamp(now_us);
     }
-    let Value::Timestamp(at_us) = values[table.time] else { unreachable!("its column is a TIMESTAMP") };
-    let refused = |position: usize, reason: &str| {
+    let Value::Timestamp(at_us) = values[table.time] else { unreachable!("the time column is a TIMESTAMP") };
+    let invalid = |position: usize, reason: &str| {
         ParameterError::value(&table.names[position], position, reason.to_string())
     };
     if !TIMES_US.contains(&at_us) {
-        return Err(refused(table.time, &format!("must lie in the years 1 to 9998; {UNIT_HINT}")));
+        return Err(invalid(table.time, &format!("must be within the years 1 to 9998; {UNIT_HINT}")));
     }
     let id = match table.id.map(|id| (id, &values[id])) {
         None | Some((_, Value::Null)) => None,
         Some((position, Value::Varchar(text))) if text.is_empty() => {
-            return Err(refused(position, "must not be empty: it tells this event from all others"));
+            return Err(invalid(position, "must not be empty because it is the event ID"));
         }
         Some((_, Value::Varchar(text))) => Some(event_table.decision_id(text)),
         Some((_, other)) => Some(event_table.decision_id(&other.to_string())),
@@ -126,12 +126,12 @@ fn read_value(
     now_us: i64,
 ) -> Result<Value, ParameterError> {
     let (table, parameter) = (event_table, &event_table.parameters[position]);
-    let refused = |reason| ParameterError::value(&parameter.name, position, reason);
+    let invalid = |reason| ParameterError::value(&parameter.name, position, reason);
     let raw = reader.next_param()?.unwrap_or(RawParam::Omitted);
-    match value_of(&raw, parameter.column_type).map_err(refused)? {
+    match value_of(&raw, parameter.column_type).map_err(invalid)? {
         Value::Null if table.now_values.contains(&position) => Ok(Value::Timestamp(now_us)),
         Value::Null if parameter.nullable => Ok(table.defaults[position].clone()),
-        Value::Null => Err(refused("must not be NULL".to_string())),
+        Value::Null => Err(invalid("must not be NULL".to_string())),
         value => Ok(value),
     }
 }

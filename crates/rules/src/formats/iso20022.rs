@@ -1,27 +1,29 @@
-//! ISO 20022, the messages of banks, in XML: each transaction of a pain.001, pacs.008 or pacs.002 is an
-//! event, and the answer is a status report. Elements are found by their names, so every version is read.
+//! Decodes and encodes ISO 20022 XML bank messages. Each transaction in a pain.001, pacs.008 or pacs.002
+//! message is an event, and the response is a status report. Elements are located by name, so all message
+//! versions are supported.
 
-use super::{Input, MessageError, Verdict, event_of, refusal};
+use super::{EventResult, Input, MessageError, event_of, member_error};
 use crate::model::iso;
 use roxmltree::{Document, Node, ParsingOptions};
 use tollgate_procedures::{parameter::Parameter, transaction::Outcome};
 
 const NAMESPACE: &str = "urn:iso:std:iso:20022:tech:xsd:";
 
-/// A message is read at once, on a thread that has other connections.
+/// The limit on transactions per message. Parsing blocks a thread that also serves other connections.
 const TRANSACTIONS_MAX: usize = 1000;
 const TAGS_MAX: usize = 200_000;
-/// The parser compares attributes of one tag, and declared namespaces, each with each.
+/// The limit on namespaces and on attributes per tag. Parsing time is quadratic in both.
 const ATTRIBUTES_MAX: usize = 128;
-/// The standard's longest text. What transactions share is copied for each of them.
+/// The longest text that the standard allows. The limit matters because shared values are copied into each
+/// transaction.
 const TEXT_CHARS_MAX: usize = 2048;
 const REFERENCE_CHARS_MAX: usize = 36;
 const INFORMATION_CHARS_MAX: usize = 105;
 
-const TWICE: &str = "is there more than once";
-const ELEMENT_IN_TEXT: &str = "has an element within its text";
+const DUPLICATE_ELEMENT: &str = "occurs more than once";
+const ELEMENT_IN_TEXT: &str = "must not mix text and child elements";
 
-/// The references of a transaction, in the order in which a report repeats them.
+/// The reference elements of a transaction, in status report order.
 const REFERENCES: [&str; 4] = ["InstrId", "EndToEndId", "TxId", "UETR"];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -31,17 +33,17 @@ enum Kind {
     Status,
 }
 
-/// Each kind with its name, the element of the message, and that of a transaction.
+/// The name, root element and transaction element of each message kind.
 const KINDS: [(Kind, &str, &str, &str); 3] = [
     (Kind::Initiation, "pain.001", "CstmrCdtTrfInitn", "CdtTrfTxInf"),
     (Kind::Transfer, "pacs.008", "FIToFICstmrCdtTrf", "CdtTrfTxInf"),
     (Kind::Status, "pacs.002", "FIToFIPmtStsRpt", "TxInfAndSts"),
 ];
 
-/// What a report repeats of its message.
+/// The identifiers that a status report echoes from the request.
 pub(super) struct References {
     kind: Kind,
-    /// Such as `pain.001.001.09`.
+    /// The message definition, such as `pain.001.001.09`.
     definition: String,
     message: String,
     groups: Vec<Group>,
@@ -59,22 +61,25 @@ fn children<'a>(parent: Element<'a>, name: &str) -> impl Iterator<Item = Element
     parent.children().filter(move |child| child.tag_name().name() == name)
 }
 
-/// One bank would pass over an element of another namespace, and the next would take it by its name. Only
-/// the envelope of supplementary data may have such.
+/// Rejects elements from other namespaces, which some banks ignore and others match by local name. They are
+/// allowed only in the supplementary data envelope.
 fn check_namespaces(document: Element<'_>, root: Element<'_>) -> Result<(), MessageError> {
-    let mut open = vec![root];
-    while let Some(element) = open.pop() {
+    let mut pending = vec![root];
+    while let Some(element) = pending.pop() {
         let tag = element.tag_name();
         if tag.namespace() != document.tag_name().namespace() {
-            return Err(refusal(format!("{:.40}", tag.name()), "is of another namespace than its message"));
+            return Err(member_error(
+                format!("{:.40}", tag.name()),
+                "has a different namespace than the document",
+            ));
         }
-        open.extend(element.children().filter(|child| child.is_element() && tag.name() != "Envlp"));
+        pending.extend(element.children().filter(|child| child.is_element() && tag.name() != "Envlp"));
     }
     Ok(())
 }
 
-/// The text of the first element at a path, or of its `@attribute`. Rules must see what the bank behind them
-/// will, so a text that could be read in two ways is an error.
+/// Returns the text of the first element at `path`, or the value of a final `@attribute`. Ambiguous content
+/// is an error, because the rules must see the same value as the downstream bank.
 fn find(mut element: Element<'_>, path: &[impl AsRef<str>]) -> Result<Option<String>, String> {
     let bounded = |text: &str| match text.trim() {
         text if text.chars().nth(TEXT_CHARS_MAX).is_some() => {
@@ -82,7 +87,7 @@ fn find(mut element: Element<'_>, path: &[impl AsRef<str>]) -> Result<Option<Str
         }
         text => Ok(text.to_string()),
     };
-    // Much may be there several times, but no party has two accounts.
+    // Many elements can repeat, but a party has only one account.
     let is_single = path.first().is_some_and(|first| first.as_ref().ends_with("Acct"));
     for name in path.iter().map(AsRef::as_ref) {
         if let Some(wanted) = name.strip_prefix('@') {
@@ -92,7 +97,7 @@ fn find(mut element: Element<'_>, path: &[impl AsRef<str>]) -> Result<Option<Str
         let mut found = children(element, name);
         let Some(child) = found.next() else { return Ok(None) };
         if is_single && found.next().is_some() {
-            return Err(TWICE.to_string());
+            return Err(DUPLICATE_ELEMENT.to_string());
         }
         element = child;
     }
@@ -107,36 +112,37 @@ fn find(mut element: Element<'_>, path: &[impl AsRef<str>]) -> Result<Option<Str
 
 fn reference(element: Element<'_>, path: &[&str]) -> Result<Option<String>, MessageError> {
     match find(element, path)
-        .map_err(|reason| refusal(path.join("."), reason))?
+        .map_err(|reason| member_error(path.join("."), reason))?
         .filter(|text| !text.is_empty())
     {
         Some(text) if text.chars().count() > REFERENCE_CHARS_MAX => {
-            Err(refusal(path.join("."), format!("has more than {REFERENCE_CHARS_MAX} characters")))
+            Err(member_error(path.join("."), format!("has more than {REFERENCE_CHARS_MAX} characters")))
         }
         text => Ok(text),
     }
 }
 
 fn required(element: Element<'_>, path: &[&str]) -> Result<String, MessageError> {
-    reference(element, path)?.ok_or_else(|| refusal(path.join("."), "is missing"))
+    reference(element, path)?.ok_or_else(|| member_error(path.join("."), "is missing"))
 }
 
 fn parse(bytes: &[u8]) -> Result<Document<'_>, String> {
-    let text = str::from_utf8(bytes).map_err(|_| "must be XML in UTF-8")?;
+    let text = str::from_utf8(bytes).map_err(|_| "must be UTF-8 encoded XML")?;
     if text.matches(['<', '=']).count() > TAGS_MAX {
-        return Err("has too many elements: send its transactions in several messages".to_string());
+        return Err("has too many elements; split the transactions across several messages".to_string());
     }
-    let is_crowded = |tag: &str| tag.matches('=').count() > ATTRIBUTES_MAX;
-    if text.matches("xmlns").count() > ATTRIBUTES_MAX || text.split('<').any(is_crowded) {
-        return Err(format!("declares more than {ATTRIBUTES_MAX} namespaces, or attributes in one tag"));
+    let has_too_many_attributes = |tag: &str| tag.matches('=').count() > ATTRIBUTES_MAX;
+    if text.matches("xmlns").count() > ATTRIBUTES_MAX || text.split('<').any(has_too_many_attributes) {
+        return Err(format!("has more than {ATTRIBUTES_MAX} namespaces or attributes per tag"));
     }
-    // Without a DTD there are no entities that grow, or name files.
+    // Disallowing DTDs prevents entity expansion and external entity attacks.
     let options = ParsingOptions { allow_dtd: false, ..ParsingOptions::default() };
     Document::parse_with_options(text, options)
-        .map_err(|error| format!("is no plain XML: {:.200}", error.to_string()))
+        .map_err(|error| format!("is invalid or unsupported XML: {:.200}", error.to_string()))
 }
 
-/// The one `Document`, in whatever envelope, and the definition that its namespace names.
+/// Returns the single `Document` element, which may be inside an envelope, and the message definition from
+/// its namespace.
 fn document<'a>(xml: &'a Document<'a>) -> Option<(Element<'a>, &'a str)> {
     let mut documents = xml.descendants().filter(|node| node.tag_name().name() == "Document");
     let document = documents.next().filter(|_| documents.next().is_none())?;
@@ -144,29 +150,30 @@ fn document<'a>(xml: &'a Document<'a>) -> Option<(Element<'a>, &'a str)> {
     Some((document, definition.get(.."pain.001.001.09".len())?))
 }
 
-/// The parameter set of each transaction.
+/// Decodes a message into one parameter set per transaction, plus the references for the response.
 pub(super) fn read(
     bytes: &[u8],
     inputs: &[Input],
     parameters: &[Parameter],
 ) -> Result<(Vec<Vec<u8>>, References), MessageError> {
-    let xml = parse(bytes).map_err(|reason| refusal("Document", reason))?;
-    let unknown =
-        || refusal("Document", "must be there once, as a pain.001, pacs.008 or pacs.002 by its xmlns");
+    let xml = parse(bytes).map_err(|reason| member_error("Document", reason))?;
+    let unknown = || {
+        member_error("Document", "must occur exactly once, with the xmlns of pain.001, pacs.008 or pacs.002")
+    };
     let (document, definition) = document(&xml).ok_or_else(unknown)?;
     let known = KINDS.into_iter().find(|(_, name, ..)| definition.starts_with(name));
     let (kind, name, root, transaction) = known.ok_or_else(unknown)?;
     let [root] = Vec::from_iter(children(document, root))[..] else {
-        return Err(refusal(root, "must be there once"));
+        return Err(member_error(root, "must occur exactly once"));
     };
     check_namespaces(document, root)?;
     let (message, created) = (required(root, &["GrpHdr", "MsgId"])?, required(root, &["GrpHdr", "CreDtTm"])?);
-    // What transactions share is looked for once: it stands among all of them.
+    // Look up shared values only once, because each lookup scans past all the transactions.
     let texts_of = |element| inputs.iter().map(|input| find(element, &input.path)).collect::<Vec<_>>();
-    let (of_message, mut events, mut groups) = (texts_of(root), Vec::new(), Vec::new());
+    let (message_values, mut events, mut groups) = (texts_of(root), Vec::new(), Vec::new());
     for (parent, transactions) in transactions(kind, root, transaction)? {
         let id = (kind == Kind::Initiation).then(|| required(parent, &["PmtInfId"])).transpose()?;
-        let (of_group, mut group) = (texts_of(parent), Group { id, transactions: Vec::new() });
+        let (group_values, mut group) = (texts_of(parent), Group { id, transactions: Vec::new() });
         for transaction in transactions {
             let number = events.len() + 1;
             let member = |position: usize, input: &Input| match input.path[0].as_str() {
@@ -174,18 +181,18 @@ pub(super) fn read(
                 "id" => Ok(Some(format!("{message}/{created}/{number}"))),
                 "amount" => amount(kind, transaction, &[]),
                 "currency" => amount(kind, transaction, &["@Ccy"]),
-                "GrpHdr" => of_message[position].clone(),
-                // A pain.001 has these once for many transactions, and a bank looks nowhere else.
-                "Dbtr" | "DbtrAcct" | "DbtrAgt" if kind == Kind::Initiation => of_group[position].clone(),
+                "GrpHdr" => message_values[position].clone(),
+                // In pain.001, banks read the debtor only from the payment group.
+                "Dbtr" | "DbtrAcct" | "DbtrAgt" if kind == Kind::Initiation => group_values[position].clone(),
                 _ => find(transaction, &input.path)
                     .transpose()
-                    .or_else(|| of_group[position].clone().transpose())
-                    .or_else(|| of_message[position].clone().transpose())
+                    .or_else(|| group_values[position].clone().transpose())
+                    .or_else(|| message_values[position].clone().transpose())
                     .transpose(),
             };
             events.push(event_of(inputs, parameters, member).map_err(|error| match error {
                 MessageError::Member { member, reason } => {
-                    refusal(member, format!("{reason}, in transaction {number}"))
+                    member_error(member, format!("{reason}, in transaction {number}"))
                 }
                 error => error,
             })?);
@@ -200,7 +207,7 @@ pub(super) fn read(
     Ok((events, References { kind, definition: definition.to_string(), message, groups }))
 }
 
-/// The transactions of a message, behind the element that they are in.
+/// Returns the transactions of a message, grouped by parent element.
 fn transactions<'a>(
     kind: Kind,
     root: Element<'a>,
@@ -209,77 +216,86 @@ fn transactions<'a>(
     let parents = if kind == Kind::Initiation { children(root, "PmtInf").collect() } else { vec![root] };
     let groups = parents.into_iter().map(|parent| (parent, children(parent, name).collect::<Vec<_>>()));
     let groups: Vec<_> = groups.filter(|(_, transactions)| !transactions.is_empty()).collect();
-    let announced = reference(root, &["GrpHdr", "NbOfTxs"])?;
+    let declared = reference(root, &["GrpHdr", "NbOfTxs"])?;
     match groups.iter().map(|(_, transactions)| transactions.len()).sum::<usize>() {
-        // A report may speak of a whole message only.
+        // A status report may cover the whole message without listing transactions.
         0 if kind == Kind::Status => Ok(vec![(root, vec![root])]),
-        0 => Err(refusal(name, "is missing")),
+        0 => Err(member_error(name, "is missing")),
         count if count > TRANSACTIONS_MAX => {
-            Err(refusal(name, format!("is there more than {TRANSACTIONS_MAX} times: send several messages")))
+            Err(member_error(name, format!("occurs more than {TRANSACTIONS_MAX} times; split the message")))
         }
-        count if announced.is_some_and(|announced| announced.parse() != Ok(count)) => {
-            Err(refusal("GrpHdr.NbOfTxs", format!("must be {count}, as many as the message has")))
-        }
+        count if declared.is_some_and(|declared| declared.parse() != Ok(count)) => Err(member_error(
+            "GrpHdr.NbOfTxs",
+            format!("must be {count}, the number of transactions in the message"),
+        )),
         _ => Ok(groups),
     }
 }
 
-/// Each kind of message has the amount in a place of its own.
+/// Returns a transaction's amount, or the attribute of it named by `within`. The path depends on the message
+/// kind.
 fn amount(kind: Kind, transaction: Element<'_>, within: &[&str]) -> Result<Option<String>, String> {
-    let places: &[&[&str]] = match kind {
+    let paths: &[&[&str]] = match kind {
         Kind::Initiation => &[&["Amt", "InstdAmt"], &["Amt", "EqvtAmt", "Amt"]],
         Kind::Transfer => &[&["IntrBkSttlmAmt"]],
         Kind::Status => &[&["OrgnlTxRef", "IntrBkSttlmAmt"]],
     };
-    let all_at = |place: &&[&str]| {
+    let all_at = |path: &&[&str]| {
         let step =
             |parents: Vec<_>, name: &&str| parents.into_iter().flat_map(|it| children(it, name)).collect();
-        place.iter().fold(vec![transaction], step)
+        path.iter().fold(vec![transaction], step)
     };
-    match Vec::from_iter(places.iter().flat_map(all_at))[..] {
+    match Vec::from_iter(paths.iter().flat_map(all_at))[..] {
         [] => Ok(None),
         [amount] if amount.children().any(|child| child.is_element()) => Err(ELEMENT_IN_TEXT.to_string()),
         [amount] => find(amount, within),
-        _ => Err(TWICE.to_string()),
+        _ => Err(DUPLICATE_ELEMENT.to_string()),
     }
 }
 
-/// Why a column can't come from there.
+/// Checks that an input is an element path or a derived value.
 pub(crate) fn check_input(input: &Input) -> Result<(), String> {
     let member = input.member();
     let is_known = ["message", "id", "amount", "currency"].contains(&member.as_str())
         || member.starts_with(|c: char| c.is_ascii_uppercase());
     is_known.then_some(()).ok_or_else(|| {
-        format!("'{member}' is nothing in ISO 20022: a path such as Cdtr.Nm, message, id, amount or currency")
+        format!(
+            "unknown ISO 20022 field '{member}'; expected message, id, amount, currency or a path such as \
+             Cdtr.Nm"
+        )
     })
 }
 
-/// Why an answer can't have that code.
+/// Checks the format of a status code and its optional reason code.
 pub(crate) fn check_code(code: &str) -> Result<(), String> {
     let is_code = |part: &str| part.len() == 4 && part.bytes().all(|byte| byte.is_ascii_alphanumeric());
-    let wrong = || format!("'{code}' is no status, such as PDNG, or RJCT/AM02 with its reason");
-    code.splitn(2, '/').all(is_code).then_some(()).ok_or_else(wrong)
+    let error = || {
+        format!(
+            "invalid status code '{code}'; expected a status such as PDNG, or a status and reason such as \
+             RJCT/AM02"
+        )
+    };
+    code.splitn(2, '/').all(is_code).then_some(()).ok_or_else(error)
 }
 
 impl References {
-    /// The status report. A report itself gets none.
-    pub(super) fn answer(&self, verdicts: &[Verdict<'_>], now_us: i64) -> Vec<u8> {
+    /// Encodes the status report. The result is empty if the request was itself a status report.
+    pub(super) fn encode_response(&self, results: &[EventResult<'_>], now_us: i64) -> Vec<u8> {
         let (name, root) = match self.kind {
             Kind::Initiation => ("pain.002", "CstmrPmtStsRpt"),
             Kind::Transfer => ("pacs.002", "FIToFIPmtStsRpt"),
             Kind::Status => return Vec::new(),
         };
-        let is_of_2009 = ["pain.001.001.03", "pacs.008.001.02"].contains(&self.definition.as_str());
-        let version = if is_of_2009 { "03" } else { "10" };
-        let id = verdicts.first().and_then(|verdict| verdict.id).unwrap_or(&self.message);
+        let is_2009_version = ["pain.001.001.03", "pacs.008.001.02"].contains(&self.definition.as_str());
+        let version = if is_2009_version { "03" } else { "10" };
+        let id = results.first().and_then(|result| result.id).unwrap_or(&self.message);
         let mut report = element("GrpHdr", &(leaf("MsgId", id) + &leaf("CreDtTm", &iso(now_us))));
         let original = leaf("OrgnlMsgId", &self.message) + &leaf("OrgnlMsgNmId", &self.definition);
         report += &element("OrgnlGrpInfAndSts", &original);
-        let mut verdicts = verdicts.iter();
+        let mut results = results.iter();
         for Group { id, transactions } in &self.groups {
-            let statuses = transactions.iter().zip(&mut verdicts);
-            let statuses: String =
-                statuses.map(|(references, verdict)| status(references, verdict)).collect();
+            let statuses = transactions.iter().zip(&mut results);
+            let statuses: String = statuses.map(|(references, result)| status(references, result)).collect();
             report += &match id {
                 Some(id) => element("OrgnlPmtInfAndSts", &(leaf("OrgnlPmtInfId", id) + &statuses)),
                 None => statuses,
@@ -291,8 +307,8 @@ impl References {
     }
 }
 
-fn status(references: &[(&str, String)], verdict: &Verdict<'_>) -> String {
-    let code = verdict.code.unwrap_or(match verdict.outcome {
+fn status(references: &[(&str, String)], result: &EventResult<'_>) -> String {
+    let code = result.code.unwrap_or(match result.outcome {
         Outcome::Accept => "ACCP",
         Outcome::Review | Outcome::None => "PDNG",
         Outcome::Reject => "RJCT/MS03",
@@ -302,9 +318,9 @@ fn status(references: &[(&str, String)], verdict: &Verdict<'_>) -> String {
         Some((status, reason)) => (status, element("Rsn", &leaf("Cd", reason))),
         None => (code, String::new()),
     };
-    let information = verdict.customer.filter(|text| !text.is_empty());
+    let information = result.customer.filter(|text| !text.is_empty());
     reason.extend(information.map(|text| leaf("AddtlInf", &format!("{text:.INFORMATION_CHARS_MAX$}"))));
-    let mut out = verdict.id.map(|id| leaf("StsId", id)).unwrap_or_default();
+    let mut out = result.id.map(|id| leaf("StsId", id)).unwrap_or_default();
     out.extend(references.iter().map(|(name, text)| leaf(&format!("Orgnl{name}"), text)));
     out += &leaf("TxSts", status);
     out.extend((!reason.is_empty()).then(|| element("StsRsnInf", &reason)));

@@ -1,11 +1,11 @@
-//! ISO 8583:1987, the messages of card networks: a type, a bitmap, and the fields that it announces. No error
-//! repeats what a field holds.
+//! Decodes and encodes ISO 8583:1987 card messages, which consist of a message type indicator (MTI), a bitmap
+//! and the fields that the bitmap lists. Error messages never include field contents.
 
-use super::{MessageError, Verdict, refusal};
-use crate::model::{Content, Dialect, Encoding, Input, Layout, Reading};
+use super::{EventResult, MessageError, member_error};
+use crate::model::{Content, Conversion, Dialect, Encoding, Input, Layout};
 use tollgate_procedures::transaction::Outcome;
 
-/// Fields 1 to 104 in the standard's notation, sixteen to a row. Lengths of `b` are bytes.
+/// The layouts of fields 1 to 104 in the standard's notation. Lengths of `b` fields are in bytes.
 const STANDARD: &str = "
     b8 n..19 n6 n12 n12 n12 n10 n8 n8 n8 n6 n6 n4 n4 n4 n4
     n4 n4 n3 n3 n3 n3 n3 n3 n2 n2 n1 x+n8 x+n8 x+n8 x+n8 n..11
@@ -16,14 +16,14 @@ const STANDARD: &str = "
     n10 n12 n12 n12 n12 n16 n16 n16 n16 n42 an1 an2 an5 an7 an42 b8
     x+n16 ans25 n..11 n..11 ans..17 ans..28 ans..28 ans...100";
 
-/// The layout of fields 105 to 127, which the standard leaves to others.
+/// The layout of fields 105 to 127, which the standard reserves.
 const RESERVED: &str = "ans...999";
 
-/// What an answer repeats, so that the sender finds its request.
+/// The fields echoed in a response so that the sender can match it to the request.
 const ECHOED: [usize; 16] = [2, 3, 4, 7, 11, 12, 13, 15, 23, 32, 33, 37, 41, 42, 49, 90];
 const RESPONSE_CODE: usize = 39;
 
-/// Tracks, the PIN block and the chip's data: they hold the card's number or its secrets.
+/// The fields with sensitive card data: track data, the PIN block and chip data.
 const SECRET: [usize; 5] = [35, 36, 45, 52, 55];
 
 impl Layout {
@@ -46,41 +46,48 @@ impl Layout {
 /// A request, an advice or a reversal.
 pub struct Request<'a> {
     encoding: Encoding,
-    /// A repeat has the type of what it repeats, so that it is the same event.
+    /// The MTI with the repeat bit cleared, so that a retransmission is treated as the same event.
     mti: u16,
     fields: Vec<Field<'a>>,
 }
 
 struct Field<'a> {
     number: usize,
-    /// As it came, with its length.
+    /// The raw bytes, including the length prefix.
     bytes: &'a [u8],
     text: String,
 }
 
 impl Dialect {
+    /// Creates a dialect with the standard field layouts.
     pub fn new(encoding: Encoding) -> Dialect {
         let notations = STANDARD.split_whitespace().chain([RESERVED; 23]).chain(["b8"]);
-        let layouts = notations.map(|notation| Layout::parse(notation).expect("it is written above"));
+        let layouts =
+            notations.map(|notation| Layout::parse(notation).expect("the built-in layouts are valid"));
         Dialect { encoding, layouts: layouts.collect() }
     }
 
-    /// Gives a field another layout than the standard's.
+    /// Overrides the standard layout of a field.
     pub fn set(&mut self, field: &str, notation: &str) -> Result<(), String> {
         let number = number_of(field).filter(|number| *number != RESPONSE_CODE);
         let number =
-            number.ok_or_else(|| format!("'{field}' is no field to lay out: 2 to 128, but not 39"))?;
+            number.ok_or_else(|| format!("invalid field number '{field}'; expected 2 to 128, except 39"))?;
         let layout = Layout::parse(notation);
-        self.layouts[number - 1] =
-            layout.ok_or_else(|| format!("'{notation}' is no layout, such as n6, ans..99 or b...255"))?;
+        self.layouts[number - 1] = layout.ok_or_else(|| {
+            format!("invalid field layout '{notation}'; expected a layout such as n6, ans..99 or b...255")
+        })?;
         Ok(())
     }
 
+    /// Decodes a message. Errors name the offending field.
     pub fn read<'a>(&self, bytes: &'a [u8]) -> Result<Request<'a>, MessageError> {
         let mut reader = Reader { encoding: self.encoding, rest: bytes };
-        let mti = reader.number(4).map_err(|reason| refusal("mti", reason))? as u16 & !1;
+        let mti = reader.number(4).map_err(|reason| member_error("mti", reason))? as u16 & !1;
         if ![100, 120, 200, 220, 400, 420].contains(&mti) {
-            return Err(refusal("mti", "must be 0100, 0120, 0200, 0220, 0400, 0420 or the repeat of one"));
+            return Err(member_error(
+                "mti",
+                "must be 0100, 0120, 0200, 0220, 0400, 0420 or a repeat of one of them",
+            ));
         }
         let mut bitmap = reader.bitmap()? << 64;
         if bitmap & bit(1) != 0 {
@@ -89,16 +96,20 @@ impl Dialect {
         let mut fields = Vec::with_capacity(bitmap.count_ones() as usize);
         for number in (2..=128).filter(|number| bitmap & bit(*number) != 0) {
             let before = reader.rest;
-            let text = reader.field(self.layouts[number - 1]).map_err(|reason| refusal(number, reason))?;
-            // Filled up in front, it would be read as the number of another card. No card's number begins
+            let text =
+                reader.field(self.layouts[number - 1]).map_err(|reason| member_error(number, reason))?;
+            // A left-padded card number would be misread as a different card. Real card numbers never start
             // with 0.
             if (self.encoding, number) == (Encoding::Bcd, 2) && text.len() % 2 == 1 && text.starts_with('0') {
-                return Err(refusal(number, misfit("is filled up in front, and not behind")));
+                return Err(member_error(number, layout_error("is left-padded but must be right-padded")));
             }
             fields.push(Field { number, bytes: &before[..before.len() - reader.rest.len()], text });
         }
         if !reader.rest.is_empty() {
-            return Err(refusal("bitmap", misfit("announces less than the message has")));
+            return Err(member_error(
+                "bitmap",
+                layout_error("the message has data after the last listed field"),
+            ));
         }
         Ok(Request { encoding: self.encoding, mti, fields })
     }
@@ -112,9 +123,10 @@ fn number_of(member: &str) -> Option<usize> {
     member.parse().ok().filter(|number| (2..=128).contains(number) && !member.starts_with('0'))
 }
 
-/// A field that does not fit mostly follows one that the sender lays out otherwise.
-fn misfit(what: &str) -> String {
-    format!("{what}; compare the policy's format and [iso8583.fields] with the sender's")
+/// Appends a hint to an error. The usual cause is that the sender uses a different layout for an earlier
+/// field.
+fn layout_error(problem: &str) -> String {
+    format!("{problem}; check that the policy's format and [iso8583.fields] match the sender's")
 }
 
 fn hexadecimal(bytes: &[u8]) -> String {
@@ -129,15 +141,16 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     fn take(&mut self, count: usize) -> Result<&[u8], String> {
-        self.rest.split_off(..count).ok_or_else(|| misfit("the message ends within it"))
+        self.rest.split_off(..count).ok_or_else(|| layout_error("unexpected end of message"))
     }
 
-    /// Bytes beyond ASCII are Latin-1.
+    /// Reads `count` bytes as Latin-1.
     fn text(&mut self, count: usize) -> Result<String, String> {
         Ok(self.take(count)?.iter().map(|byte| char::from(*byte)).collect())
     }
 
-    /// In BCD an odd count is filled up: in front if it is fixed, else behind.
+    /// Reads `count` characters or BCD nibbles. An odd number of nibbles is left-padded in a fixed-length
+    /// field and right-padded otherwise.
     fn symbols(&mut self, count: usize, is_fixed: bool) -> Result<String, String> {
         if self.encoding != Encoding::Bcd {
             return self.text(count);
@@ -150,33 +163,33 @@ impl Reader<'_> {
         let digits = Some(self.symbols(count, is_fixed)?);
         digits
             .filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()))
-            .ok_or_else(|| misfit("is no number"))
+            .ok_or_else(|| layout_error("is not a number"))
     }
 
     fn number(&mut self, count: usize) -> Result<usize, String> {
         Ok(self.digits(count, true)?.bytes().fold(0, |number, digit| number * 10 + usize::from(digit - b'0')))
     }
 
-    /// In hexadecimal.
+    /// Reads `count` bytes and returns them in hexadecimal.
     fn bytes(&mut self, count: usize) -> Result<String, String> {
         if self.encoding != Encoding::Ascii {
             return self.take(count).map(hexadecimal);
         }
         let text = Some(self.text(2 * count)?.to_ascii_uppercase());
         text.filter(|text| text.bytes().all(|byte| byte.is_ascii_hexdigit()))
-            .ok_or_else(|| misfit("is not hexadecimal"))
+            .ok_or_else(|| layout_error("is not hexadecimal"))
     }
 
     fn bitmap(&mut self) -> Result<u128, MessageError> {
-        let digits = self.bytes(8).map_err(|reason| refusal("bitmap", reason))?;
-        Ok(u128::from_str_radix(&digits, 16).expect("they are sixteen hexadecimal digits"))
+        let digits = self.bytes(8).map_err(|reason| member_error("bitmap", reason))?;
+        Ok(u128::from_str_radix(&digits, 16).expect("the bitmap is 16 hexadecimal digits"))
     }
 
     fn field(&mut self, Layout { content, prefix, length_max }: Layout) -> Result<String, String> {
         let is_fixed = prefix == 0;
         let length = if is_fixed { length_max } else { self.number(prefix)? };
         if length > length_max {
-            return Err(misfit(&format!("is longer than {length_max}")));
+            return Err(layout_error(&format!("is longer than {length_max}")));
         }
         match content {
             Content::Digits => self.digits(length, is_fixed),
@@ -186,30 +199,33 @@ impl Reader<'_> {
             Content::Amount => match self.take(1)? {
                 b"C" | b"0" => self.digits(length, is_fixed),
                 b"D" => Ok(format!("-{}", self.digits(length, is_fixed)?)),
-                _ => Err(misfit("begins with neither C nor D")),
+                _ => Err(layout_error("must start with C or D")),
             },
         }
     }
 }
 
-/// Why a column can't come from there.
+/// Checks that an input refers to a field that exists and may be stored.
 pub(crate) fn check_input(input: &Input) -> Result<(), String> {
     let member = input.member();
     match number_of(&member) {
-        Some(number) if SECRET.contains(&number) && input.reading != Reading::Given => {
-            Err(format!("field {number} has a card's secrets, which are not stored: ask given({number})"))
-        }
+        Some(number) if SECRET.contains(&number) && input.conversion != Conversion::Given => Err(format!(
+            "field {number} contains sensitive card data and cannot be stored; use given({number}) to test \
+             for its presence"
+        )),
         None if !["mti", "id", "original"].contains(&member.as_str()) => {
-            Err(format!("'{member}' is nothing in ISO 8583: a field from 2 to 128, mti, id or original"))
+            Err(format!("unknown ISO 8583 field '{member}'; expected 2 to 128, mti, id or original"))
         }
         _ => Ok(()),
     }
 }
 
-/// Why an answer can't have that code.
+/// Checks the format of a response code.
 pub(crate) fn check_code(code: &str) -> Result<(), String> {
     let is_code = code.len() == 2 && code.bytes().all(|byte| byte.is_ascii_alphanumeric());
-    is_code.then_some(()).ok_or_else(|| format!("'{code}' is no response code: two characters, such as 05"))
+    is_code
+        .then_some(())
+        .ok_or_else(|| format!("invalid response code '{code}'; expected two characters, such as 05"))
 }
 
 impl Request<'_> {
@@ -217,10 +233,12 @@ impl Request<'_> {
         self.fields.iter().find(|field| field.number == number).map(|field| field.text.as_str())
     }
 
+    /// Returns a field by number, or one of the derived values `mti`, `id` and `original`.
     pub fn member(&self, name: &str) -> Option<String> {
         match name {
             "mti" => Some(format!("{:04}", self.mti)),
-            // It is put together as field 90 is, so that a reversal names the id of what it reverses.
+            // The ID has the layout of field 90, so a reversal's `original` equals the ID of the reversed
+            // request.
             "id" => {
                 let (trace, time, acquirer) = (self.text(11)?, self.text(7)?, self.text(32).unwrap_or(""));
                 Some(format!("{:04}{trace}{time}{acquirer:0>11}", self.mti))
@@ -233,9 +251,9 @@ impl Request<'_> {
         }
     }
 
-    pub(super) fn answer(&self, verdict: &Verdict<'_>) -> Vec<u8> {
-        let code = match (self.mti, verdict.code, verdict.outcome) {
-            // An advice or a reversal tells what has happened: its sender repeats it until it is taken.
+    pub(super) fn encode_response(&self, result: &EventResult<'_>) -> Vec<u8> {
+        let code = match (self.mti, result.code, result.outcome) {
+            // Advices and reversals report completed actions. The sender retries until they are acknowledged.
             (120 | 220 | 400 | 420, ..) => "00",
             (_, Some(code), _) => code,
             (.., Outcome::Accept) => "00",

@@ -1,7 +1,7 @@
 //! Converts a JSON object to the parameters of a policy's procedure. Each column is read from the location
 //! given by its [`Input`]. Unused members are ignored.
 
-use crate::model::{Input, Reading};
+use crate::model::{Conversion, Input};
 use serde::{
     Deserialize, Deserializer,
     de::{MapAccess, Visitor},
@@ -14,18 +14,22 @@ use tollgate_schema::{
     value::{Value, number},
 };
 
-/// Why an object is no event.
+/// An error from decoding a message as an event.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
-    #[error("it is not the JSON object that was expected: {0}")]
+    #[error("invalid JSON object: {0}")]
     Malformed(String),
-    /// As the writer of the message knows it.
+    /// An invalid field. `member` is its path in the message.
     #[error("{member}: {reason}")]
     Member { member: String, reason: String },
 }
 
-/// Appends the parameter set of an event to `out`. A member that is missing is NULL, for which the procedure
-/// takes the column's default.
+/// Appends the parameter set of an event to `out`. Missing members become NULL, which the procedure replaces
+/// with the column default.
+///
+/// # Errors
+///
+/// Returns an error if the JSON is malformed, a value is invalid, or a required member is missing.
 pub fn read(
     message: &[u8],
     inputs: &[Input],
@@ -33,27 +37,27 @@ pub fn read(
     out: &mut Vec<u8>,
 ) -> Result<(), MessageError> {
     let malformed = |error: serde_json::Error| MessageError::Malformed(error.to_string());
-    // Of bytes the parser would check each string by itself, but it says where they are no text.
+    // Validating UTF-8 once is faster than per string. `from_slice` is used only for its error position.
     let root = str::from_utf8(message).map_or_else(|_| serde_json::from_slice(message), serde_json::from_str);
     let mut objects = Objects { root: root.map_err(malformed)?, inner: Vec::new() };
     let mut writer = ParamWriter::new(out);
     for (input, parameter) in inputs.iter().zip(parameters) {
-        let refused = |reason| MessageError::Member { member: input.member(), reason };
+        let member_error = |reason| MessageError::Member { member: input.member(), reason };
         let found = objects.find(&input.path)?;
-        if input.reading == Reading::Value
+        if input.conversion == Conversion::Value
             && let Some(text) = found.and_then(|raw| json::plain_text(raw.get(), parameter.column_type))
         {
             writer.put_str(text);
             continue;
         }
         let value = match found {
-            Some(raw) => value_of(raw.get(), input.reading, parameter).map_err(refused)?,
-            None if input.reading == Reading::Given => Value::from(false),
+            Some(raw) => value_of(raw.get(), input.conversion, parameter).map_err(member_error)?,
+            None if input.conversion == Conversion::Given => Value::from(false),
             None => Value::Null,
         };
         if value == Value::Null && !parameter.nullable {
             let reason = if found.is_some() { "must not be null" } else { "is missing" };
-            return Err(refused(reason.to_string()));
+            return Err(member_error(reason.to_string()));
         }
         writer.put_value(&value);
     }
@@ -61,44 +65,47 @@ pub fn read(
     Ok(())
 }
 
-/// The years 1 to 9999. Beyond them lie microseconds that are taken for seconds or milliseconds.
+/// The years 1 to 9999. A timestamp outside this range usually has the wrong unit.
 pub(crate) const YEARS_US: std::ops::Range<i64> = -62_135_596_800_000_000..253_402_300_800_000_000;
 
-fn value_of(raw: &str, reading: Reading, parameter: &Parameter) -> Result<Value, String> {
-    let micros = |a_second: i64| {
-        // Many systems send numbers in quotes, which other columns take, too.
+fn value_of(raw: &str, reading: Conversion, parameter: &Parameter) -> Result<Value, String> {
+    let micros = |units_per_second: i64| {
+        // Many systems send quoted numbers. Other column types accept them too.
         let digits = raw.strip_prefix('"').and_then(|raw| raw.strip_suffix('"')).unwrap_or(raw);
-        let number = if raw == "null" { return Ok(Value::Null) } else { number::value_of(digits) };
+        let number = if raw == "null" { return Ok(Value::Null) } else { number::parse_value(digits) };
         let micros = match number {
-            Some(Value::BigInt(number)) => number.checked_mul(1_000_000 / a_second),
-            // A DECIMAL has twelve places.
-            Some(Value::Decimal(number)) => i64::try_from(number.0 / i128::from(1_000_000 * a_second)).ok(),
-            Some(Value::Float(number)) => Some((number * 1e6 / a_second as f64) as i64),
-            _ => return Err("is no number".to_string()),
+            Some(Value::BigInt(number)) => number.checked_mul(1_000_000 / units_per_second),
+            // DECIMAL has a scale of 12.
+            Some(Value::Decimal(number)) => {
+                i64::try_from(number.0 / i128::from(1_000_000 * units_per_second)).ok()
+            }
+            Some(Value::Float(number)) => Some((number * 1e6 / units_per_second as f64) as i64),
+            _ => return Err("is not a number".to_string()),
         };
         let time = micros.filter(|micros| YEARS_US.contains(micros)).map(Value::Timestamp);
-        time.ok_or_else(|| "lies outside the years 1 to 9999: is it of another unit?".to_string())
+        time.ok_or_else(|| "is outside the years 1 to 9999; check its unit".to_string())
     };
     match reading {
-        Reading::Value => json::value_of(raw, parameter.column_type),
-        Reading::Given => Ok(Value::from(!is_empty(raw))),
-        Reading::Seconds => micros(1),
-        Reading::Milliseconds => micros(1000),
-        Reading::Bin => match serde_json::from_str::<Option<String>>(raw) {
+        Conversion::Value => json::value_of(raw, parameter.column_type),
+        Conversion::Given => Ok(Value::from(!is_empty(raw))),
+        Conversion::Seconds => micros(1),
+        Conversion::Milliseconds => micros(1000),
+        Conversion::Bin => match serde_json::from_str::<Option<String>>(raw) {
             Ok(number) => Ok(number.as_deref().map_or(Value::Null, bin)),
-            Err(_) => Err("is no text: put it in quotes".to_string()),
+            Err(_) => Err("must be a string".to_string()),
         },
     }
 }
 
-/// Who issued a card. NULL for what is no card's number: a token, or so short that six digits give it away.
+/// Returns the bank identification number (BIN), which is the first six digits of a card number. Returns NULL
+/// for a token, or for a number so short that six digits would reveal too much of it.
 pub fn bin(number: &str) -> Value {
     let digits = number.replace(super::tokens::SEPARATORS, "");
     let is_card = digits.len() >= 12 && digits.bytes().all(|byte| byte.is_ascii_digit());
     if is_card { Value::from(&digits[..6]) } else { Value::Null }
 }
 
-/// Whether a value says nothing.
+/// Returns whether a JSON value is null or an empty string, object or array.
 fn is_empty(raw: &str) -> bool {
     let inner = |open, close| raw.strip_prefix(open).and_then(|raw| raw.strip_suffix(close));
     raw == "null"
@@ -108,17 +115,17 @@ fn is_empty(raw: &str) -> bool {
             .any(|(open, close)| inner(open, close).is_some_and(|inner: &str| inner.trim_ascii().is_empty()))
 }
 
-/// An object and those in it, each read once.
+/// A JSON object with a cache of its parsed nested objects.
 struct Objects<'a, 'p> {
     root: Object<'a>,
     inner: Vec<(&'p [String], Object<'a>)>,
 }
 
 impl<'a, 'p> Objects<'a, 'p> {
-    /// `None`: neither it nor what it would be in is there. An error names the member that is at fault, which
-    /// may be one on the way.
+    /// Returns the value at `path`, or `None` if it or a parent is missing. Errors name the offending member,
+    /// which may be a parent.
     fn find(&mut self, path: &'p [String]) -> Result<Option<&'a RawValue>, MessageError> {
-        let refused = |path: &[String], reason: &str| MessageError::Member {
+        let member_error = |path: &[String], reason: &str| MessageError::Member {
             member: path.join("."),
             reason: reason.into(),
         };
@@ -129,12 +136,13 @@ impl<'a, 'p> Objects<'a, 'p> {
             known
         } else {
             let Some(raw) = self.find(outer)?.filter(|raw| raw.get() != "null") else { return Ok(None) };
-            let object = serde_json::from_str(raw.get()).map_err(|_| refused(outer, "is no object"))?;
+            let object =
+                serde_json::from_str(raw.get()).map_err(|_| member_error(outer, "is not an object"))?;
             &self.inner.push_mut((outer, object)).1
         };
         let mut found = object.0.iter().filter(|(known, _)| known == name).map(|(_, value)| *value);
         match (found.next(), found.next()) {
-            (_, Some(_)) => Err(refused(path, "is given twice")),
+            (_, Some(_)) => Err(member_error(path, "is specified more than once")),
             (value, None) => Ok(value),
         }
     }
@@ -194,7 +202,7 @@ mod tests {
     const TEXT: Type = Type::Varchar { max: 9, in_bytes: true };
 
     #[test]
-    fn columns_come_from_where_their_inputs_say() {
+    fn inputs_map_members_to_columns() {
         let columns = [
             ("amount", Type::Decimal, false),
             ("device.id", TEXT, true),
@@ -216,30 +224,31 @@ mod tests {
         assert_eq!(read_columns(message, &columns).expect("an event"), whole);
         let quoted = message.replace("1.5", r#""1.5""#).replace("1772445600.25", r#""1772445600.25""#);
         assert_eq!(read_columns(&quoted, &columns).expect("an event"), whole);
-        let least =
+        let minimal =
             read_columns(r#"{"amount": 1, "device": null, "place": { }}"#, &columns).expect("an event");
-        assert_eq!(least[1..], [Value::Null, Value::Null, Value::from(0i8), Value::Null, Value::Null]);
+        assert_eq!(minimal[1..], [Value::Null, Value::Null, Value::from(0i8), Value::Null, Value::Null]);
     }
 
     #[test]
-    fn what_does_not_fit_is_told_by_its_member() {
+    fn errors_name_the_invalid_member() {
         let check = |message: &str, from: &str, expected: &str| {
-            let refused = read_columns(message, &[(from, TEXT, false)]).expect_err("it is no event");
-            assert!(refused.starts_with(expected), "{refused}");
+            let member_error =
+                read_columns(message, &[(from, TEXT, false)]).expect_err("the event is invalid");
+            assert!(member_error.starts_with(expected), "{member_error}");
         };
         check("{}", "a.b", "a.b: is missing");
-        check(r#"{"a": ""}"#, "seconds(a)", "a: is no number");
+        check(r#"{"a": ""}"#, "seconds(a)", "a: is not a number");
         for far in ["1e30", "-9e13", "1798600000000000"] {
-            check(&format!(r#"{{"a": {far}}}"#), "milliseconds(a)", "a: lies outside the years");
+            check(&format!(r#"{{"a": {far}}}"#), "milliseconds(a)", "a: is outside the years");
         }
         check(r#"{"a": {"b": null}}"#, "a.b", "a.b: must not be null");
-        check(r#"{"a": 1}"#, "a.b", "a: is no object");
-        check(r#"{"a": {}, "a": {}}"#, "a.b", "a: is given twice");
-        check(r#"{"a": {"b": "x", "b": "y"}}"#, "a.b", "a.b: is given twice");
-        check(r#"{"a": "x", "a": "y"}"#, "a", "a: is given twice");
-        check(r#"{"a": 1}"#, "a", "a: 1 is a number, not VARCHAR");
+        check(r#"{"a": 1}"#, "a.b", "a: is not an object");
+        check(r#"{"a": {}, "a": {}}"#, "a.b", "a: is specified more than once");
+        check(r#"{"a": {"b": "x", "b": "y"}}"#, "a.b", "a.b: is specified more than once");
+        check(r#"{"a": "x", "a": "y"}"#, "a", "a: is specified more than once");
+        check(r#"{"a": 1}"#, "a", "a: expected VARCHAR");
         assert!(read_columns(r#"{"a": "ten bytes!"}"#, &[("a", TEXT, false)]).is_err());
-        check("[1]", "a", "it is not the JSON object that was expected");
-        check(r#"{"a": "x""#, "a", "it is not the JSON object that was expected");
+        check("[1]", "a", "invalid JSON object");
+        check(r#"{"a": "x""#, "a", "invalid JSON object");
     }
 }

@@ -3,26 +3,27 @@
 use crate::model::{EventTable, OutputField, Outputs, iso};
 use tollgate_schema::{codec::ParamReader, value::Value};
 
-/// Appends the answer to `out`. `values`: the row that the policy's procedure answered with; `reply_ms`:
-/// how long the caller waited.
+/// Appends the response to `out`. `values` is the result row of the policy's procedure, and `reply_ms` is the
+/// request latency.
 ///
 /// # Panics
-/// If the row has other columns: see [`Outputs::answers_with`].
+///
+/// Panics if the row has too few columns. Check it with `Outputs::has_response_columns` first.
 pub fn write_json(outputs: &Outputs, values: &[Value], reply_ms: f64, out: &mut Vec<u8>) {
-    let members = outputs.answer.iter().map(|(name, told)| (name.as_str(), *told));
+    let members = outputs.response.iter().map(|(name, field)| (name.as_str(), *field));
     write_members(members, values, reply_ms, out);
 }
 
-/// The answer of a version that is not at hand, by the names of its row's columns. Lists are known by their
-/// looks.
-pub fn former_json(names: &[String], values: &[Value]) -> Vec<u8> {
-    let told = |(position, value): (usize, &Value)| match value {
+/// Encodes a response from the row's column names, for a policy version that is no longer available. A string
+/// that parses as a JSON array of strings is treated as a list.
+pub fn json_from_columns(names: &[String], values: &[Value]) -> Vec<u8> {
+    let field = |(position, value): (usize, &Value)| match value {
         Value::Varchar(text) if serde_json::from_str::<Vec<String>>(text).is_ok() => OutputField::Reasons,
         _ => OutputField::Value(position),
     };
     let mut out = Vec::new();
     write_members(
-        names.iter().map(String::as_str).zip(values.iter().enumerate().map(told)),
+        names.iter().map(String::as_str).zip(values.iter().enumerate().map(field)),
         values,
         0.0,
         &mut out,
@@ -38,19 +39,19 @@ fn write_members<'a>(
 ) {
     let mut values = values.iter();
     out.push(b'{');
-    for (position, (name, told)) in members.enumerate() {
+    for (position, (name, field)) in members.enumerate() {
         if position > 0 {
             out.push(b',');
         }
         write(&name, out);
         out.push(b':');
-        if told == OutputField::ReplyMillis {
+        if field == OutputField::ReplyMillis {
             write(&reply_ms, out);
             continue;
         }
-        match values.next().expect("the row has what the policy tells") {
-            // It is JSON already, unless a version of the policy wrote it that tells a text there.
-            Value::Varchar(list) if told.is_list() && list.starts_with('[') => {
+        match values.next().expect("the row has a value for each response field") {
+            // Lists are already JSON, but another version of the policy may return a plain string here.
+            Value::Varchar(list) if field.is_list() && list.starts_with('[') => {
                 out.extend_from_slice(list.as_bytes())
             }
             Value::Timestamp(micros) => write(&iso(*micros), out),
@@ -60,7 +61,7 @@ fn write_members<'a>(
     out.push(b'}');
 }
 
-/// A value as JSON; a TIMESTAMP as text.
+/// Appends a value as JSON. A TIMESTAMP becomes an ISO 8601 string.
 pub fn write_value(value: &Value, out: &mut Vec<u8>) {
     match value {
         Value::Null => out.extend_from_slice(b"null"),
@@ -68,7 +69,7 @@ pub fn write_value(value: &Value, out: &mut Vec<u8>) {
         Value::Timestamp(micros) => write(&iso(*micros), out),
         Value::Float(number) => write(number, out),
         Value::Varbinary(_) => write(&value.to_string(), out),
-        // No digit is lost, and no zero added.
+        // Keep full precision, but drop trailing zeros.
         Value::Decimal(_) => {
             let text = value.to_string();
             let text =
@@ -80,11 +81,11 @@ pub fn write_value(value: &Value, out: &mut Vec<u8>) {
 }
 
 fn write(value: &impl serde::Serialize, out: &mut Vec<u8>) {
-    serde_json::to_writer(out, value).expect("texts and numbers are JSON, and memory takes all of it");
+    serde_json::to_writer(out, value).expect("serializing a string or number to a Vec cannot fail");
 }
 
-/// A parameter set as an object with the names of its columns: what a dead letter keeps of a record that
-/// can't be kept as it came.
+/// Encodes a parameter set as a JSON object keyed by column name. Dead letters use it when the original
+/// record must not be stored.
 pub fn event_json(event_table: &EventTable, parameters: &[u8]) -> Vec<u8> {
     let values = ParamReader::new(parameters).into_iter().flatten().map_while(|raw| raw.ok()?.to_value());
     let mut out = vec![b'{'];

@@ -10,7 +10,7 @@ pub mod tokens;
 
 use crate::{
     formats::{json_event::MessageError, tokens::TokenKey},
-    model::{Format, HttpEndpoint, Input, OutputField, Policy, Reading},
+    model::{Conversion, Format, HttpEndpoint, Input, OutputField, Policy},
 };
 use tollgate_procedures::{
     json,
@@ -19,31 +19,31 @@ use tollgate_procedures::{
 };
 use tollgate_schema::{codec::ParamWriter, types::Type, value::Value};
 
-/// A message that was read.
+/// A decoded message.
 pub struct Message<'a> {
-    /// The parameter set of each of its events, at least one. Numbers in them are not tokens yet.
+    /// The parameter set of each event, not yet tokenized. There is always at least one.
     pub events: Vec<Vec<u8>>,
     origin: Origin<'a>,
 }
 
-/// What an answer repeats of its message. It is in memory only, for it may hold a card's number.
+/// The request data to echo in the response. It may contain a card number, so it is never persisted.
 enum Origin<'a> {
     Json,
     Iso8583(iso8583::Request<'a>),
     Iso20022(iso20022::References),
 }
 
-/// What an answer says of one event.
-struct Verdict<'a> {
+/// The response data for one event.
+struct EventResult<'a> {
     id: Option<&'a str>,
     outcome: Outcome,
-    /// The policy's own code for the action.
+    /// The response code that the policy configures for the action, if any.
     code: Option<&'a str>,
     customer: Option<&'a str>,
 }
 
 impl Format {
-    /// The `Content-Type` of its messages.
+    /// Returns the `Content-Type` of this format.
     pub fn media_type(&self) -> &'static str {
         match self {
             Format::Json => "application/json",
@@ -52,7 +52,7 @@ impl Format {
         }
     }
 
-    /// Reads all events of a message, or none.
+    /// Decodes all events of a message. Fails if any of them is invalid.
     pub fn read<'a>(
         &'a self,
         bytes: &'a [u8],
@@ -77,8 +77,9 @@ impl Format {
 }
 
 impl Message<'_> {
-    /// Its events with tokens for their numbers. Where there are several, the policy takes all or none.
-    pub fn events_for(
+    /// Returns the tokenized events. If there are several, all are validated up front, so that one invalid
+    /// event rejects the whole message.
+    pub fn tokenized_events(
         &self,
         policy: &Policy,
         key: Option<&TokenKey>,
@@ -104,40 +105,47 @@ impl Message<'_> {
         self.events.iter().zip(1..).map(tokenized).collect()
     }
 
-    /// The answer in the message's own form; nothing if it is one that is not answered. `rows`: for each
-    /// event, the version of the policy that decided it, and what its procedure answered.
-    pub fn answer(&self, door: &HttpEndpoint, rows: &[(&Policy, &[Value])], now_us: i64) -> Vec<u8> {
-        let mut verdicts = rows.iter().map(|(policy, row)| verdict(door, policy, row));
+    /// Encodes the response in the request's format. The result is empty for message types that have no
+    /// response. For each event, `rows` holds the policy version that evaluated it and the result row.
+    pub fn encode_response(
+        &self,
+        endpoint: &HttpEndpoint,
+        rows: &[(&Policy, &[Value])],
+        now_us: i64,
+    ) -> Vec<u8> {
+        let mut results = rows.iter().map(|(policy, row)| event_result(endpoint, policy, row));
         let mut out = Vec::new();
         match &self.origin {
             Origin::Json => rows
                 .iter()
                 .for_each(|(policy, row)| json_response::write_json(&policy.outputs, row, 0.0, &mut out)),
             Origin::Iso8583(request) => {
-                out.extend(verdicts.next().iter().flat_map(|one| request.answer(one)))
+                out.extend(results.next().iter().flat_map(|one| request.encode_response(one)))
             }
-            Origin::Iso20022(references) => out = references.answer(&verdicts.collect::<Vec<_>>(), now_us),
+            Origin::Iso20022(references) => {
+                out = references.encode_response(&results.collect::<Vec<_>>(), now_us)
+            }
         }
         out
     }
 }
 
-fn verdict<'a>(door: &'a HttpEndpoint, policy: &Policy, row: &'a [Value]) -> Verdict<'a> {
-    let text = |wanted| match policy.outputs.answer_columns().zip(row).find(|((_, told), _)| *told == wanted)
-    {
-        Some((_, Value::Varchar(text))) => Some(text.as_str()),
-        _ => None,
-    };
+fn event_result<'a>(endpoint: &'a HttpEndpoint, policy: &Policy, row: &'a [Value]) -> EventResult<'a> {
+    let text =
+        |wanted| match policy.outputs.response_columns().zip(row).find(|((_, field), _)| *field == wanted) {
+            Some((_, Value::Varchar(text))) => Some(text.as_str()),
+            _ => None,
+        };
     let action = text(OutputField::Action).unwrap_or_default();
-    Verdict {
+    EventResult {
         id: text(OutputField::Id),
         outcome: policy.logic.outcome(action),
-        code: door.codes.iter().find(|(known, _)| known == action).map(|(_, code)| code.as_str()),
+        code: endpoint.codes.iter().find(|(known, _)| known == action).map(|(_, code)| code.as_str()),
         customer: text(OutputField::Customer),
     }
 }
 
-/// The parameter set of an event whose members are texts. `find` gets each input with its position.
+/// Builds the parameter set of an event from string fields. `find` is called with each input and its index.
 fn event_of(
     inputs: &[Input],
     parameters: &[Parameter],
@@ -146,12 +154,12 @@ fn event_of(
     let mut out = Vec::with_capacity(256);
     let mut writer = ParamWriter::new(&mut out);
     for (position, (input, parameter)) in inputs.iter().zip(parameters).enumerate() {
-        let text = find(position, input).map_err(|reason| refusal(input.member(), reason))?;
-        let value = match (input.reading, text.as_deref()) {
-            (Reading::Given, text) => Ok(Value::from(text.is_some())),
+        let text = find(position, input).map_err(|reason| member_error(input.member(), reason))?;
+        let value = match (input.conversion, text.as_deref()) {
+            (Conversion::Given, text) => Ok(Value::from(text.is_some())),
             (_, None | Some("")) if parameter.nullable => Ok(Value::Null),
             (_, None | Some("")) => Err("is missing".to_string()),
-            (Reading::Bin, Some(text)) => Ok(json_event::bin(text)),
+            (Conversion::Bin, Some(text)) => Ok(json_event::bin(text)),
             (_, Some(text @ ("true" | "false"))) if parameter.column_type == Type::TinyInt => {
                 Ok(Value::from(text == "true"))
             }
@@ -159,12 +167,12 @@ fn event_of(
                 json::value_of(&serde_json::Value::from(text).to_string(), parameter.column_type)
             }
         };
-        writer.put_value(&value.map_err(|reason| refusal(input.member(), reason))?);
+        writer.put_value(&value.map_err(|reason| member_error(input.member(), reason))?);
     }
     writer.finish();
     Ok(out)
 }
 
-fn refusal(member: impl ToString, reason: impl Into<String>) -> MessageError {
+fn member_error(member: impl ToString, reason: impl Into<String>) -> MessageError {
     MessageError::Member { member: member.to_string(), reason: reason.into() }
 }

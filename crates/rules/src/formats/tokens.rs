@@ -1,8 +1,8 @@
-//! Keyed tokens, which stand for card numbers and phones. A front end exchanges a number for its token before
-//! the call is given a partition, so nothing behind it sees the number; and the procedure takes only tokens,
-//! so a way in that forgot the exchange stores nothing. Nor do SQL and loaders: see [`columns`].
+//! Tokenization of card and phone numbers with a keyed hash (HMAC-SHA256).
 //!
-//! Never knows: where the key comes from.
+//! The front end replaces a number with its token before routing the call, so later stages never see the
+//! plaintext. As a second line of defense, the policy's procedure accepts only tokens. [`columns`] extends
+//! this check to SQL and bulk loaders.
 
 use crate::model::{
     ColumnSource, EventTable, Policies, Policy, PolicyId, TOKEN_BYTES, TOKEN_PREFIX, Trigger, hex, is_token,
@@ -19,41 +19,46 @@ use tollgate_schema::{
 };
 use tollgate_storage::TokenColumns;
 
-/// What people group digits by. It is no part of a number.
+/// Digit group separators, which are removed before hashing.
 pub(crate) const SEPARATORS: [char; 7] = [' ', '+', '-', '.', '/', '(', ')'];
 
-/// There are few card numbers, so a token is only as hard to reverse as its key is to guess.
+/// The minimum key length. Card numbers are easy to enumerate, so tokens are only as strong as the key.
 const KEY_BYTES_MIN: usize = 32;
 
-/// Why a value has no token. It never repeats the value.
-pub const NO_NUMBER: &str = "must be a text of 1 to 36 letters, digits, blanks and + - . / ( ), or its token";
+/// The error for a value that cannot be tokenized. It deliberately omits the value.
+pub const INVALID_NUMBER: &str =
+    "must be a token or a string of 1 to 36 letters, digits, spaces and + - . / ( )";
 
-/// What a server without a key says to whatever needs one.
-pub const NO_KEY: &str =
-    "the server has no key for tokens: name its file as token_key_file in the configuration";
+/// The error for an operation that needs a token key when none is configured.
+pub const NO_KEY: &str = "no token key is configured; set token_key_file in the server configuration";
 
-/// The secret that tokens are made with. It has no `Debug`, so that no log can show it.
+/// The secret key for tokenization. It does not implement `Debug`, so it cannot be logged.
 pub struct TokenKey(Hmac<Sha256>);
 
 impl TokenKey {
-    /// Blanks and line ends around the secret are not part of it, because editors add them.
+    /// Creates a key, ignoring leading and trailing whitespace, which editors often add.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the secret is shorter than 32 bytes.
     pub fn new(secret: &[u8]) -> Result<TokenKey, String> {
         let secret = secret.trim_ascii();
         if secret.len() < KEY_BYTES_MIN {
             return Err(format!(
-                "a key has at least {KEY_BYTES_MIN} bytes; `openssl rand -hex 32` makes one"
+                "token key must be at least {KEY_BYTES_MIN} bytes long; generate one with `openssl rand \
+                 -hex 32`"
             ));
         }
         Ok(TokenKey(Hmac::new_from_slice(secret).expect("HMAC takes keys of any length")))
     }
 
-    /// The key of a pack's test cases, which run without a server.
-    pub fn of_cases() -> TokenKey {
-        TokenKey::new(&[0; KEY_BYTES_MIN]).expect("it is long enough")
+    /// Returns the fixed key for pack test cases, which run without a server.
+    pub fn for_test_cases() -> TokenKey {
+        TokenKey::new(&[0; KEY_BYTES_MIN]).expect("the key is long enough")
     }
 
-    /// The token of a number, however its digits are grouped. A token is its own token. `None`: see
-    /// [`NO_NUMBER`].
+    /// Returns the token for a number, ignoring separators. An existing token is returned unchanged. Returns
+    /// `None` if the input is invalid (see `INVALID_NUMBER`).
     pub fn token(&self, number: &str) -> Option<String> {
         if is_token(number) {
             return Some(number.to_string());
@@ -66,18 +71,18 @@ impl TokenKey {
         is_number.then(|| format!("{TOKEN_PREFIX}{}", self.digest(&plain)))
     }
 
-    /// Tells two keys apart, and says nothing else of them.
+    /// Returns a hash that identifies the key without revealing it.
     pub fn fingerprint(&self) -> String {
         self.digest("")
     }
 
     fn digest(&self, text: &str) -> String {
         let hash: [u8; 32] = self.0.clone().chain_update(text).finalize().into_bytes().into();
-        hex(hash.first_chunk().expect("16 of 32 bytes"))
+        hex(hash.first_chunk().expect("a SHA-256 hash has at least 16 bytes"))
     }
 }
 
-/// The parameter set with tokens in the place of numbers.
+/// Returns a copy of the parameter set with the values of tokenized columns replaced by tokens.
 pub fn tokenize(
     event_table: &EventTable,
     trigger: &Trigger,
@@ -92,17 +97,18 @@ pub fn tokenize(
     let mut writer = ParamWriter::new(&mut out);
     for (position, parameter) in declared.iter().enumerate() {
         let Some(raw) = reader.next_param()? else { break };
-        let refused = |reason: &str| ParameterError::value(&parameter.name, position, reason.to_string());
+        let invalid = |reason: &str| ParameterError::value(&parameter.name, position, reason.to_string());
         if is_null(&raw, parameter.column_type) {
             writer.put_null();
         } else if event_table.tokens.contains(&position) {
-            let key = key.ok_or_else(|| refused(NO_KEY))?;
+            let key = key.ok_or_else(|| invalid(NO_KEY))?;
             let token = if let RawParam::Varchar(number) = raw { key.token(number) } else { None };
-            writer.put_str(&token.ok_or_else(|| refused(NO_NUMBER))?);
+            writer.put_str(&token.ok_or_else(|| invalid(INVALID_NUMBER))?);
         } else {
-            // The procedure would repeat what does not fit, which may be a number in the wrong place.
+            // Validate here, because the procedure's error would quote the value, which may be a misplaced
+            // card number.
             let value = tollgate_procedures::parameter::value_of(&raw, parameter.column_type);
-            writer.put_value(&value.map_err(|reason| refused(&mask(&reason)))?);
+            writer.put_value(&value.map_err(|reason| invalid(&mask(&reason)))?);
         }
     }
     reader.finish()?;
@@ -110,54 +116,64 @@ pub fn tokenize(
     Ok(out)
 }
 
-/// Why a message was refused, as it may be told and kept.
+/// Masks long numbers in an error message if the policy uses tokens, so that it is safe to return and store.
 pub fn masked(event_table: &EventTable, reason: String) -> String {
     if event_table.tokens.is_empty() { reason } else { mask(&reason) }
 }
 
-/// Hides six digits and more in a row, however they are grouped. Parsers quote what they stumble over, before
-/// anybody knows which column it is.
+/// Masks runs of six or more digits, with or without separators. Parsers quote invalid input before its
+/// column is known.
 fn mask(reason: &str) -> String {
     static NUMBER: LazyLock<Regex> =
-        LazyLock::new(|| Regex::new(r"[0-9]([ +./()-]*[0-9]){5,}").expect("it is a pattern"));
+        LazyLock::new(|| Regex::new(r"[0-9]([ +./()-]*[0-9]){5,}").expect("the regex is valid"));
     NUMBER.replace_all(reason, "******").into_owned()
 }
 
-/// A file of test cases with the tokens that `token(4111111111111111)` stands for.
+/// Replaces each `token(4111111111111111)` in a test case file with the token.
 pub fn expand(cases: &str) -> String {
-    let (call, key) =
-        (Regex::new(r"\btoken\(((?:[^()]|\([^()]*\))*)\)").expect("it is a pattern"), TokenKey::of_cases());
+    let (call, key) = (
+        Regex::new(r"\btoken\(((?:[^()]|\([^()]*\))*)\)").expect("the regex is valid"),
+        TokenKey::for_test_cases(),
+    );
     let token = |call: &Captures<'_>| key.token(&call[1]).unwrap_or_else(|| call[0].to_string());
     call.replace_all(cases, token).into_owned()
 }
 
-/// The policy of a pack that keeps an entity's key as a token.
-pub(crate) fn keeper<'p>(mut pack: impl Iterator<Item = &'p Policy>, entity: &str) -> Option<&'p Policy> {
+/// Returns a policy of the pack that tokenizes the entity's key.
+pub(crate) fn tokenizing_policy<'p>(
+    mut pack: impl Iterator<Item = &'p Policy>,
+    entity: &str,
+) -> Option<&'p Policy> {
     pack.find(|policy| policy.sources.entities.iter().any(|path| path.name == entity && path.is_token))
 }
 
-/// A policy with `every` has no event that could say what is a token, so it goes by the others of its pack.
-pub(crate) fn tell_schedules(pack: &mut [Policy]) {
+/// Marks the entity of each scheduled policy as tokenized if another policy in the pack tokenizes it.
+/// Scheduled policies have no `[event]` section in which to declare this.
+pub(crate) fn mark_scheduled_tokens(pack: &mut [Policy]) {
     for position in 0..pack.len() {
         let entity =
             pack[position].sources.entities.first().filter(|_| pack[position].trigger.schedule.is_some());
         let entity = entity.filter(|entity| matches!(entity.key_type, Type::Varchar { .. }));
-        if entity.is_some_and(|entity| keeper(pack.iter(), &entity.name).is_some()) {
+        if entity.is_some_and(|entity| tokenizing_policy(pack.iter(), &entity.name).is_some()) {
             pack[position].sources.entities[0].is_token = true;
         }
     }
 }
 
-/// The columns that no other procedure may write in clear: those of events, their copies in streams, and the
-/// keys of their entities' rows. `None`: there is none.
+/// Returns the columns that no procedure may write in plaintext, or `None` if there are none. These are the
+/// tokenized event columns, their copies in streams, and the keys of tokenized entities.
 pub fn columns(policies: &Policies, catalog: &Catalog) -> Option<Arc<TokenColumns>> {
     let mut names = Vec::new();
     for Policy { event, sources, outputs, .. } in policies.iter().map(|policy| &**policy) {
-        let streams = outputs.publish.iter().chain(&outputs.alerts).map(|(stream, fills)| (*stream, fills));
-        for (table, fills) in streams.chain([(event.table, &event.fills)]) {
+        let streams = outputs
+            .publish
+            .iter()
+            .chain(&outputs.alerts)
+            .map(|(stream, column_sources)| (*stream, column_sources));
+        for (table, column_sources) in streams.chain([(event.table, &event.column_sources)]) {
             let table = catalog.table(table);
-            let is_token = |fill: &ColumnSource| matches!(fill, ColumnSource::Value(value) if event.tokens.contains(value));
-            let columns = table.columns.iter().zip(fills).filter(|(_, fill)| is_token(fill));
+            let is_token = |source: &ColumnSource| matches!(source, ColumnSource::Value(value) if event.tokens.contains(value));
+            let columns = table.columns.iter().zip(column_sources).filter(|(_, source)| is_token(source));
             names.extend(columns.map(|(column, _)| (table.name.clone(), column.name.clone())));
         }
         for path in sources.entities.iter().filter(|path| path.is_token) {
@@ -169,32 +185,43 @@ pub fn columns(policies: &Policies, catalog: &Catalog) -> Option<Arc<TokenColumn
     (!names.is_empty()).then(|| Arc::new(TokenColumns { names, is_token }))
 }
 
-/// Why a server must not run these policies: it has no key, or one of them would store in clear what another
-/// keeps as a token.
+/// Checks that the server can run these policies without storing plaintext.
+///
+/// # Errors
+///
+/// Returns an error if a required key is missing, or if one policy would store in plaintext a column that
+/// another tokenizes.
 pub fn check(policies: &Policies, key: Option<&TokenKey>) -> Result<(), String> {
     for policy in policies.iter() {
         if let (None, Some(value)) = (key, policy.event.tokens.first()) {
-            return Err(format!("{}, and {NO_KEY}", claim(policy, *value)));
+            return Err(format!("{}, but {NO_KEY}", token_description(policy, *value)));
         }
-        clear_column(policy, policies).map_or(Ok(()), Err)?;
+        plaintext_conflict(policy, policies).map_or(Ok(()), Err)?;
     }
     Ok(())
 }
 
-/// Tells of a column that the policy would store in clear, though another one keeps it as a token.
-pub(crate) fn clear_column(policy: &Policy, all: &Policies) -> Option<String> {
+/// Returns an error message if `policy` would store in plaintext a column that another policy tokenizes.
+pub(crate) fn plaintext_conflict(policy: &Policy, all: &Policies) -> Option<String> {
     let Policy { event, id: PolicyId { name, pack, .. }, .. } = policy;
     let shares_table = |other: &&Arc<Policy>| {
-        policy.keeps_decisions() && other.keeps_decisions() && other.event.table == event.table
+        policy.stores_decisions() && other.stores_decisions() && other.event.table == event.table
     };
-    all.iter().filter(shares_table).find_map(|keeper| {
-        let is_clear = |column| event.names.contains(column) && !event.is_token(column);
-        let value = keeper.event.tokens.iter().find(|value| is_clear(&keeper.event.names[**value]))?;
-        let claim = claim(keeper, *value);
-        Some(format!("{claim}, and policy {name} of pack {pack} would not: add it to its [event] tokens"))
+    all.iter().filter(shares_table).find_map(|tokenizing_policy| {
+        let is_plaintext = |column| event.names.contains(column) && !event.is_token(column);
+        let value = tokenizing_policy
+            .event
+            .tokens
+            .iter()
+            .find(|value| is_plaintext(&tokenizing_policy.event.names[**value]))?;
+        let token_description = token_description(tokenizing_policy, *value);
+        Some(format!(
+            "{token_description}, but policy {name} of pack {pack} would store it in plaintext; add it to \
+             tokens in that policy's [event]"
+        ))
     })
 }
 
-fn claim(Policy { id: PolicyId { name, pack, .. }, event, .. }: &Policy, value: usize) -> String {
-    format!("policy {name} of pack {pack} keeps {} as a token", event.names[value])
+fn token_description(Policy { id: PolicyId { name, pack, .. }, event, .. }: &Policy, value: usize) -> String {
+    format!("policy {name} of pack {pack} tokenizes {}", event.names[value])
 }

@@ -20,7 +20,7 @@ const OUTCOMES: usize = Outcome::ALL.len();
 #[derive(Debug, Default)]
 pub struct DecisionCounters {
     rules: usize,
-    /// A count for each outcome, then one for each rule. Those of a thread that has ended stay.
+    /// One counter per outcome, followed by one per rule. Counters outlive the thread that wrote them.
     threads: ThreadLocal<Box<[AtomicU64]>>,
 }
 
@@ -29,32 +29,33 @@ impl DecisionCounters {
         DecisionCounters { rules, threads: ThreadLocal::new() }
     }
 
-    /// Counts a decision. `hits`: the positions of its rules.
+    /// Records a decision. `hits` holds the indexes of the rules that matched.
     #[inline]
     pub fn add(&self, outcome: Outcome, hits: &[u16]) {
-        let own = self.threads.get_or(|| (0..OUTCOMES + self.rules).map(|_| AtomicU64::new(0)).collect());
-        // No other thread writes them, so a load and a store lose nothing.
+        let local = self.threads.get_or(|| (0..OUTCOMES + self.rules).map(|_| AtomicU64::new(0)).collect());
+        // Only this thread writes these counters, so a separate load and store cannot lose an update.
         let add = |count: &AtomicU64| count.store(load(count).wrapping_add(1), Ordering::Relaxed);
-        add(&own[outcome as usize]);
-        hits.iter().for_each(|hit| add(&own[OUTCOMES + usize::from(*hit)]));
+        add(&local[outcome as usize]);
+        hits.iter().for_each(|hit| add(&local[OUTCOMES + usize::from(*hit)]));
     }
 
+    /// Returns the total number of decisions.
     pub fn decisions(&self) -> u64 {
         self.outcomes().iter().sum()
     }
 
-    /// In the order of [`Outcome::ALL`].
+    /// Returns the number of decisions per outcome, in the order of [`Outcome::ALL`].
     pub fn outcomes(&self) -> [u64; OUTCOMES] {
         std::array::from_fn(|outcome| self.sum(outcome))
     }
 
-    /// In the order of the policy's rules.
+    /// Returns the hit count of each rule, in policy order.
     pub fn hits(&self) -> impl Iterator<Item = u64> {
         (0..self.rules).map(|rule| self.sum(OUTCOMES + rule))
     }
 
-    fn sum(&self, place: usize) -> u64 {
-        self.threads.iter().map(|counts| load(&counts[place])).sum()
+    fn sum(&self, index: usize) -> u64 {
+        self.threads.iter().map(|counts| load(&counts[index])).sum()
     }
 }
 
@@ -74,7 +75,8 @@ pub struct PolicyStats {
 /// retrying.
 const HEAVIEST_CUSTOMERS: usize = 10;
 
-/// A rule's hits in declined decisions, by hash of the customer key (`None` if the policy has no entities).
+/// The number of declined events that a rule matched, per customer. The map key is a hash of the customer
+/// key, or `None` if the policy has no entities.
 #[derive(Debug, Default)]
 pub(crate) struct Declines(Mutex<FxHashMap<Option<u64>, u64>>);
 
@@ -94,7 +96,7 @@ impl Declines {
     }
 
     pub(crate) fn counts(&self) -> MutexGuard<'_, FxHashMap<Option<u64>, u64>> {
-        self.0.lock().expect("no code panics while it holds the counts")
+        self.0.lock().expect("the counts lock is not poisoned")
     }
 }
 
@@ -103,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_lost_among_threads_that_count_at_once_or_one_after_the_other() {
+    fn counts_are_exact_across_concurrent_and_exited_threads() {
         let counters = DecisionCounters::new(3);
         for outcome in [Outcome::Accept, Outcome::Block] {
             let count = || (0..10_000).for_each(|_| counters.add(outcome, &[0, 2]));

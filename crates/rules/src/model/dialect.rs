@@ -3,18 +3,19 @@
 /// The encoding of digits and binary data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encoding {
-    /// Everything is text; bitmaps and other bytes are hexadecimal.
+    /// All fields are text. Bitmaps and binary fields are hexadecimal.
     Ascii,
-    /// Digits are text, bytes are bytes.
+    /// Digits are ASCII. Bitmaps and binary fields are raw bytes.
     Binary,
-    /// Two digits are one byte, also in the type and in lengths.
+    /// Packed BCD with two digits per byte, including in the message type and length prefixes.
     Bcd,
 }
 
+/// The data type of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Content {
     Digits,
-    /// C or D, then digits.
+    /// A sign (`C` for credit, `D` for debit) followed by digits.
     Amount,
     /// Digits and separators.
     Track,
@@ -22,10 +23,11 @@ pub(crate) enum Content {
     Bytes,
 }
 
+/// The data type and length of a field.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Layout {
     pub(crate) content: Content,
-    /// Digits of the length in front; none if the length is fixed.
+    /// The number of digits in the length prefix, or 0 for a fixed-length field.
     pub(crate) prefix: usize,
     pub(crate) length_max: usize,
 }

@@ -17,28 +17,29 @@ pub(crate) const NO_LEVEL: &str = "UNKNOWN";
 pub struct Evaluation<'a> {
     pub outcome: Outcome,
     pub action: Cow<'a, str>,
-    /// From 0 to 100, or [`NO_SCORE`]; `None`: the policy has no score.
+    /// A value from 0 to 100 or [`NO_SCORE`], or `None` if the policy does not compute a score.
     pub score: Option<i16>,
     pub level: Option<Cow<'a, str>>,
     pub severity: Option<Cow<'a, str>>,
     /// The percentage of rules that could be evaluated.
     pub coverage: i8,
-    /// The names of the rules that hit.
+    /// The names of the rules that matched.
     pub rules: Vec<Cow<'a, str>>,
     pub reasons: Texts,
     pub advice: Texts,
+    /// The customer-facing message.
     pub customer: Option<Cow<'a, str>>,
 }
 
-/// An event and the observations made for it.
-pub(crate) struct Case<'a> {
+/// An event and the stored values that the rules read for it.
+pub(crate) struct ObservedEvent<'a> {
     pub(crate) event: &'a [Value],
     pub(crate) at_us: i64,
-    pub(crate) seen: &'a Observations,
+    pub(crate) observations: &'a Observations,
 }
 
 /// Returns the display name of an outcome.
-pub fn outcome_word(outcome: Outcome) -> &'static str {
+pub fn outcome_name(outcome: Outcome) -> &'static str {
     match outcome {
         Outcome::None => "none",
         Outcome::Accept => "accept",

@@ -39,17 +39,17 @@ pub struct EventTable {
     pub home: usize,
     /// The index of the event ID.
     pub id: Option<usize>,
-    /// The column of the table that gets a label later.
+    /// The index of the table column that stores the label.
     pub label: Option<usize>,
-    /// All columns that are set later, with their names in lower case.
-    pub later: Vec<(String, usize)>,
+    /// The lowercase name and table index of each column that is set after the decision.
+    pub label_columns: Vec<(String, usize)>,
     /// The labels that count as fraud.
     pub fraud: Vec<String>,
     /// The index of the amount that reports sum.
     pub(crate) money: Option<usize>,
-    /// The table's column names. `fills` has the source of each column.
+    /// The table's column names, parallel to `column_sources`.
     pub(crate) column_names: Vec<String>,
-    pub(crate) fills: Vec<ColumnSource>,
+    pub(crate) column_sources: Vec<ColumnSource>,
     /// The values that default to the decision time: the timestamp and each DEFAULT NOW column.
     pub(crate) now_values: Vec<usize>,
     pub ttl: Option<Ttl>,
@@ -65,7 +65,7 @@ impl EventTable {
 
     /// Returns the table column that stores a value.
     pub(crate) fn column_of(&self, value: usize) -> Option<usize> {
-        self.fills.iter().position(|fill| *fill == ColumnSource::Value(value))
+        self.column_sources.iter().position(|source| *source == ColumnSource::Value(value))
     }
 
     /// Returns the type of a numeric parameter. All integer types map to BIGINT.
@@ -84,10 +84,10 @@ impl EventTable {
 
     /// Rejects plaintext in tokenized values.
     pub(crate) fn check_tokens(&self, values: &[Value]) -> Result<(), ParameterError> {
-        let is_clear =
+        let is_plaintext =
             |position: &&usize| matches!(&values[**position], Value::Varchar(text) if !is_token(text));
-        let Some(&position) = self.tokens.iter().find(is_clear) else { return Ok(()) };
-        let reason = "is kept as a token, and came without being made one: send the event again";
+        let Some(&position) = self.tokens.iter().find(is_plaintext) else { return Ok(()) };
+        let reason = "must be tokenized but was received in plaintext; retry the request";
         Err(ParameterError::value(&self.names[position], position, reason.to_string()))
     }
 
@@ -103,8 +103,8 @@ impl EventTable {
             .map_or_else(|| self.decision_id(text), |id| self.decision_id(&id.to_string()))
     }
 
-    pub(crate) fn type_of(&self, told: OutputField) -> Type {
-        match told {
+    pub(crate) fn type_of(&self, field: OutputField) -> Type {
+        match field {
             OutputField::Value(value) => match self.parameters.get(value) {
                 Some(parameter) => parameter.column_type,
                 None => Type::Timestamp,
@@ -125,8 +125,8 @@ impl EventTable {
         let declared = self.fraud.iter().find(|fraud| fraud.eq_ignore_ascii_case(label))?;
         self.fraud.iter().all(|fraud| fraud != label).then(|| {
             format!(
-                "'{label}' counts as fraud, but a rule that asks for '{declared}' misses it: \
-                 if you have one, label these events again as '{declared}'"
+                "label '{label}' counts as fraud, but rules that compare with '{declared}' will not match \
+                 it; if you have such rules, relabel these events as '{declared}'"
             )
         })
     }

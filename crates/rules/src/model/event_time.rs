@@ -6,10 +6,11 @@
 use super::text::iso;
 use serde::Deserialize;
 use std::ops::Range;
-use tollgate_cel::span_text;
+use tollgate_cel::format_duration;
 use tollgate_schema::value::timestamp::{MICROS_PER_DAY, MICROS_PER_SECOND};
 
-/// Epoch seconds or milliseconds fall in this year when they are read in a smaller unit.
+/// The year 1970. A timestamp in seconds or milliseconds falls in this range if it is misread as a smaller
+/// unit.
 const YEAR_1970_US: Range<i64> = 0..365 * MICROS_PER_DAY;
 
 pub(crate) const UNIT_HINT: &str = "check its unit: a number is read as microseconds since 1970 unless the \
@@ -54,10 +55,10 @@ impl TimeBounds {
     pub(crate) fn resolve(&self, at_us: i64, now_us: i64) -> Result<i64, String> {
         if at_us.saturating_sub(now_us) > self.max_ahead_us {
             return Err(format!(
-                "{} is more than {} ahead of the server's clock ({}); check the sender's clock and time zone, \
-                 or raise max_ahead in the policy's [event]",
+                "{} is more than {} ahead of the server's clock ({}); check the sender's clock and time \
+                 zone, or raise max_ahead in the policy's [event]",
                 iso(at_us),
-                span_text(self.max_ahead_us),
+                format_duration(self.max_ahead_us),
                 iso(now_us),
             ));
         }
@@ -67,10 +68,10 @@ impl TimeBounds {
                 Err(format!("{} is not a plausible event time; {UNIT_HINT}", iso(at_us)))
             }
             TimeMode::Event | TimeMode::Arrival if is_old => Err(format!(
-                "{} is more than {} behind the server's clock ({}); raise max_age in the policy's [event], or \
-                 set time_mode = \"replay\" to send historical events",
+                "{} is more than {} behind the server's clock ({}); raise max_age in the policy's [event], \
+                 or set time_mode = \"replay\" to send historical events",
                 iso(at_us),
-                span_text(self.max_age_us),
+                format_duration(self.max_age_us),
                 iso(now_us),
             )),
             TimeMode::Arrival => Ok(now_us),
@@ -79,5 +80,5 @@ impl TimeBounds {
     }
 }
 
-/// Decisions about rows that stay for good do, too: 9999-01-01.
+/// The expiry time (9999-01-01) of decisions whose event rows never expire.
 pub(crate) const NEVER_US: i64 = 253_370_764_800_000_000;

@@ -20,7 +20,7 @@ pub struct Ruleset(pub i64);
 impl Ruleset {
     /// Parses the hexadecimal form.
     pub fn parse(text: &str) -> Option<Ruleset> {
-        // Rows keep it in a BIGINT, whose smallest value is NULL.
+        // Rulesets are stored in BIGINT columns, where `i64::MIN` represents NULL.
         u64::from_str_radix(text, 16).ok().map(u64::cast_signed).filter(|it| *it != i64::MIN).map(Ruleset)
     }
 }
@@ -31,7 +31,7 @@ impl fmt::Display for Ruleset {
     }
 }
 
-/// Identifies a decision, and the event it was made for: 32 hexadecimal digits.
+/// The ID of a decision and its event, displayed as 32 hexadecimal digits.
 pub type DecisionId = [u8; 16];
 
 /// Derives a decision ID from a table name and an event ID.
@@ -41,7 +41,7 @@ pub fn decision_id(table: &str, event: &str) -> DecisionId {
     hash.update(table);
     hash.update(event);
     let hash: [u8; 32] = hash.finalize().into();
-    *hash.first_chunk().expect("16 of 32 bytes")
+    *hash.first_chunk().expect("a SHA-256 hash has at least 16 bytes")
 }
 
 /// Parses the output of [`hex`].
@@ -61,7 +61,7 @@ pub(crate) fn push_hex(id: &DecisionId, out: &mut String) {
     const ONES: u64 = u64::MAX / 0xFF;
     let mut digits = [0; 32];
     for (eight, four) in digits.as_chunks_mut::<8>().0.iter_mut().zip(id.as_chunks().0) {
-        // Each four bits get a byte of their own, and those above nine go on to the letters.
+        // Spread each nibble into its own byte, then map values above 9 to `a` through `f`.
         let bits = u64::from(u32::from_be_bytes(*four));
         let bits = (bits << 16 | bits) & 0x0000_FFFF_0000_FFFF;
         let bits = (bits << 8 | bits) & 0x00FF_00FF_00FF_00FF;

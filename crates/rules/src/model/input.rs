@@ -4,7 +4,7 @@
 use std::str::FromStr;
 use tollgate_schema::value::{Value, compare};
 
-/// Between which numbers a column's value has to lie, whichever way it comes. It may equal neither.
+/// Exclusive bounds on a numeric column. They apply to events from all protocols.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct InputBounds {
     pub above: Option<i64>,
@@ -12,44 +12,48 @@ pub struct InputBounds {
 }
 
 impl InputBounds {
-    /// Gives a side without a bound that one, unless the other side says that numbers lie beyond it.
-    pub fn complete(&mut self, magnitude: i64) {
+    /// Defaults missing bounds to `-magnitude` and `magnitude`, unless that would contradict the other bound.
+    pub fn apply_defaults(&mut self, magnitude: i64) {
         let InputBounds { above, below } = *self;
-        self.above = above.or(Some(-magnitude).filter(|least| below.is_none_or(|below| *least < below)));
-        self.below = below.or(Some(magnitude).filter(|most| above.is_none_or(|above| above < *most)));
+        self.above = above.or(Some(-magnitude).filter(|min| below.is_none_or(|below| *min < below)));
+        self.below = below.or(Some(magnitude).filter(|max| above.is_none_or(|above| above < *max)));
     }
 
-    /// An error says what the value must be. NULL is no number, and passes.
+    /// Checks a value against the bounds. NULL always passes.
+    ///
+    /// # Errors
+    ///
+    /// Returns a message that states the violated bound.
     #[inline(always)]
     pub fn check(&self, value: &Value) -> Result<(), String> {
         if self.above.is_none() && self.below.is_none() { Ok(()) } else { self.compare(value) }
     }
 
     fn compare(&self, value: &Value) -> Result<(), String> {
-        let beside = |bound: &i64| match value {
+        let compare_to = |bound: &i64| match value {
             Value::Null => None,
             Value::BigInt(number) => Some(number.cmp(bound)),
             other => Some(compare(other, &Value::BigInt(*bound))),
         };
-        if let Some(above) = self.above.filter(|above| beside(above).is_some_and(|it| it.is_le())) {
+        if let Some(above) = self.above.filter(|above| compare_to(above).is_some_and(|it| it.is_le())) {
             return Err(format!("must be greater than {above}"));
         }
-        match self.below.filter(|below| beside(below).is_some_and(|it| it.is_ge())) {
+        match self.below.filter(|below| compare_to(below).is_some_and(|it| it.is_ge())) {
             Some(below) => Err(format!("must be less than {below}")),
             None => Ok(()),
         }
     }
 }
 
-/// What becomes of a record that can't be carried out: `on_error` of a topic, or of `[kafka]`.
+/// The handling of a record that cannot be processed, as set by `on_error` on a topic or in `[kafka]`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnError {
-    /// It goes to the topic of dead letters: `dlq`.
+    /// `dlq`: sends the record to the dead-letter topic.
     DeadLetter,
-    /// Nothing: `skip`.
+    /// `skip`: discards the record.
     Skip,
-    /// One that can't be read makes the whole batch refused; one whose procedure aborts goes to the topic of
-    /// dead letters: `reject`.
+    /// `reject`: rejects the whole batch if a record cannot be decoded. A record whose procedure aborts is
+    /// sent to the dead-letter topic.
     Reject,
 }
 
@@ -61,56 +65,56 @@ impl FromStr for OnError {
             "dlq" => Ok(OnError::DeadLetter),
             "skip" => Ok(OnError::Skip),
             "reject" => Ok(OnError::Reject),
-            other => Err(format!("on_error is dlq, skip or reject, not {other}")),
+            other => Err(format!("invalid on_error value '{other}'; expected dlq, skip or reject")),
         }
     }
 }
 
-/// A column's place in a message.
+/// The location of a column's value in a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Input {
-    /// Members, the outermost first.
+    /// The field names, outermost first.
     pub path: Vec<String>,
-    pub reading: Reading,
+    pub conversion: Conversion,
 }
 
-/// What a member says of the column.
+/// The conversion from a message field to a column value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reading {
-    /// Its value.
+pub enum Conversion {
+    /// The field's value, unchanged.
     Value,
-    /// Whether it is there, and neither null nor empty: 1 or 0.
+    /// 1 if the field is present and neither null nor empty, otherwise 0.
     Given,
-    /// A time: so many seconds since 1970, with fractions.
+    /// A timestamp in seconds since the Unix epoch, with an optional fraction.
     Seconds,
-    /// A time: so many milliseconds since 1970.
+    /// A timestamp in milliseconds since the Unix epoch.
     Milliseconds,
-    /// The first six digits of a card's number, which its token does not show.
+    /// The first six digits of a card number, which cannot be derived from its token.
     Bin,
 }
 
-const READINGS: [(&str, Reading); 4] = [
-    ("given", Reading::Given),
-    ("seconds", Reading::Seconds),
-    ("milliseconds", Reading::Milliseconds),
-    ("bin", Reading::Bin),
+const CONVERSIONS: [(&str, Conversion); 4] = [
+    ("given", Conversion::Given),
+    ("seconds", Conversion::Seconds),
+    ("milliseconds", Conversion::Milliseconds),
+    ("bin", Conversion::Bin),
 ];
 
 impl Input {
-    /// The column is the member of its own name.
+    /// Maps a column to the top-level field of the same name.
     pub fn named(column: &str) -> Input {
-        Input { path: vec![column.to_ascii_lowercase()], reading: Reading::Value }
+        Input { path: vec![column.to_ascii_lowercase()], conversion: Conversion::Value }
     }
 
-    /// Reads `member.member`, or a function of that.
+    /// Parses a dotted path such as `device.id`, or a conversion such as `seconds(timestamp)`.
     pub fn parse(text: &str) -> Result<Input, String> {
-        let (reading, path) = match text.strip_suffix(')').and_then(|text| text.split_once('(')) {
-            None => (Reading::Value, text),
-            Some((name, path)) => match READINGS.into_iter().find(|(known, _)| *known == name.trim()) {
-                Some((_, reading)) => (reading, path),
+        let (conversion, path) = match text.strip_suffix(')').and_then(|text| text.split_once('(')) {
+            None => (Conversion::Value, text),
+            Some((name, path)) => match CONVERSIONS.into_iter().find(|(known, _)| *known == name.trim()) {
+                Some((_, conversion)) => (conversion, path),
                 None => {
                     return Err(format!(
-                        "{name}(…) is not known; there are given, seconds, milliseconds, bin"
+                        "unknown function {name}(…); expected given, seconds, milliseconds or bin"
                     ));
                 }
             },
@@ -120,12 +124,14 @@ impl Input {
             !member.is_empty() && member.chars().all(|c| c.is_alphanumeric() || matches!(c, '_' | '-' | '@'))
         };
         if !path.iter().all(is_name) {
-            return Err(format!("'{text}' is no member of a message, such as device_info.device_id"));
+            return Err(format!(
+                "invalid field path '{text}'; expected a path such as device_info.device_id"
+            ));
         }
-        Ok(Input { path, reading })
+        Ok(Input { path, conversion })
     }
 
-    /// As whoever wrote the message knows it: `device_info.device_id`.
+    /// Returns the dotted path, such as `device_info.device_id`.
     pub fn member(&self) -> String {
         self.path.join(".")
     }

@@ -24,7 +24,7 @@ pub struct RuleLogic {
     /// The names and source texts of `[let]` definitions and models.
     pub(crate) lets: Vec<(String, String)>,
     /// The side effects when no rule matches.
-    pub(crate) otherwise_consequences: Vec<SideEffect>,
+    pub(crate) otherwise_side_effects: Vec<SideEffect>,
 }
 
 impl RuleLogic {
@@ -34,13 +34,13 @@ impl RuleLogic {
     }
 
     /// Returns all possible side effects.
-    pub(crate) fn consequences(&self) -> impl Iterator<Item = &SideEffect> {
-        self.rules.iter().flat_map(|rule| &rule.consequences).chain(&self.otherwise_consequences)
+    pub(crate) fn side_effects(&self) -> impl Iterator<Item = &SideEffect> {
+        self.rules.iter().flat_map(|rule| &rule.side_effects).chain(&self.otherwise_side_effects)
     }
 
     /// Returns whether any rule reads or writes a ledger of the entity.
     pub(crate) fn uses_ledgers_of(&self, entity: usize) -> bool {
-        self.consequences()
+        self.side_effects()
             .any(|it| matches!(it, SideEffect::Give { entity: holder, .. } if *holder == entity))
             || self.reads_ledgers_of(entity)
     }
@@ -50,21 +50,21 @@ impl RuleLogic {
     }
 
     pub(crate) fn gives_rewards(&self) -> bool {
-        self.consequences().any(SideEffect::is_reward)
+        self.side_effects().any(SideEffect::is_reward)
     }
 
     /// Returns whether a rule may be suppressed or demoted. Muting must not make a decision stricter or
     /// bypass a final rule.
     pub(crate) fn may_mute(&self, rule: &Rule) -> bool {
         let accepts = rule.action.as_ref().is_some_and(|action| self.outcome(action) == Outcome::Accept);
-        let only_rewards = !self.is_against(rule)
-            && !rule.consequences.is_empty()
-            && rule.consequences.iter().all(SideEffect::is_reward);
+        let only_rewards = !self.is_adverse(rule)
+            && !rule.side_effects.is_empty()
+            && rule.side_effects.iter().all(SideEffect::is_reward);
         rule.precedence == Precedence::Plain && rule.points >= 0 && !accepts && !only_rewards
     }
 
     /// Returns whether a rule adds risk points or has an action that does not accept.
-    pub(crate) fn is_against(&self, rule: &Rule) -> bool {
+    pub(crate) fn is_adverse(&self, rule: &Rule) -> bool {
         rule.points > 0 || rule.action.as_ref().is_some_and(|action| self.outcome(action) != Outcome::Accept)
     }
 

@@ -8,9 +8,9 @@ use tollgate_schema::{
 };
 
 /// The sentinel entry that marks a list as created.
-pub const MADE: &str = "";
+pub const LIST_MARKER: &str = "";
 
-/// The longest prefix that is looked for.
+/// The maximum length of a prefix entry.
 const PREFIX_CHARACTERS_MAX: usize = 64;
 
 /// The match mode of a list.
@@ -21,7 +21,7 @@ pub enum Matching {
     Exact,
     /// Values that start with the entry, such as BINs and dialing codes.
     Prefix,
-    /// The addresses in `10.0.0.0/8`.
+    /// IP addresses within a CIDR block such as `10.0.0.0/8`.
     Network,
 }
 
@@ -30,56 +30,58 @@ impl Matching {
     pub fn entry(self, text: &str) -> Result<String, String> {
         match self {
             Matching::Prefix if text.chars().count() > PREFIX_CHARACTERS_MAX => {
-                Err(format!("a prefix has at most {PREFIX_CHARACTERS_MAX} characters"))
+                Err(format!("prefix is longer than {PREFIX_CHARACTERS_MAX} characters"))
             }
             Matching::Exact | Matching::Prefix => Ok(text.to_string()),
             Matching::Network => {
                 let (address, bits) =
                     text.split_once('/').map_or((text, None), |(address, bits)| (address, Some(bits)));
-                // An address of IPv4 may be written as one of IPv6, and so have more bits.
+                // The prefix length of an IPv4-mapped IPv6 address is relative to 128 bits.
                 let written_bits = if address.contains(':') { Ipv6Addr::BITS } else { Ipv4Addr::BITS };
-                let network = address_of(address).and_then(|(address, all)| {
+                let network = address_of(address).and_then(|(address, address_bits)| {
                     let bits = bits.map_or(Some(written_bits), |bits| bits.trim().parse().ok())?;
-                    let bits = bits.checked_sub(written_bits - all)?;
-                    (bits <= all).then(|| network_of(address, bits))
+                    let bits = bits.checked_sub(written_bits - address_bits)?;
+                    (bits <= address_bits).then(|| network_of(address, bits))
                 });
-                network.ok_or_else(|| format!("'{text}' is no network, such as 10.0.0.0/8"))
+                network.ok_or_else(|| {
+                    format!("invalid network '{text}'; expected CIDR notation such as 10.0.0.0/8")
+                })
             }
         }
     }
 
-    /// Returns the entry that a rule adds for an event value. Networks are rejected, so that a caller cannot
-    /// list everyone with 0.0.0.0/0, and long values are truncated, so that they still match.
+    /// Returns the entry that a rule adds for an event value. CIDR blocks are rejected so that a caller
+    /// cannot list every address by sending `0.0.0.0/0`. Long values are truncated so that they still match.
     pub(crate) fn entry_of_event(self, value: &str) -> Option<String> {
         let is_network = self == Matching::Network && value.contains('/');
-        let beyond = value.char_indices().nth(PREFIX_CHARACTERS_MAX).filter(|_| self == Matching::Prefix);
-        let value = beyond.map_or(clip(value), |(end, _)| &value[..end]);
-        self.entry(value).ok().filter(|entry| !is_network && entry != MADE)
+        let cutoff = value.char_indices().nth(PREFIX_CHARACTERS_MAX).filter(|_| self == Matching::Prefix);
+        let value = cutoff.map_or(clip(value), |(end, _)| &value[..end]);
+        self.entry(value).ok().filter(|entry| !is_network && entry != LIST_MARKER)
     }
 
-    /// As [`Matching::entry`], for a list of values that may be numbers of that type: `0042` is 42.
+    /// Returns the canonical form like [`Matching::entry`], but also normalizes numbers (`0042` becomes `42`)
+    /// if the list has a numeric type.
     pub(crate) fn typed_entry(self, text: &str, number_type: Option<Type>) -> Result<String, String> {
         let Some(number_type) = number_type.filter(|_| self == Matching::Exact) else {
             return self.entry(text);
         };
         let number = convert(&Value::from(text.trim()), number_type).ok();
         let entry = number.and_then(|number| with_text_of(&number, str::to_string));
-        entry.ok_or_else(|| {
-            format!("'{text}' would match nothing: the list has numbers of the type {number_type}")
-        })
+        entry.ok_or_else(|| format!("invalid entry '{text}': the list holds numbers of type {number_type}"))
     }
 
-    /// Returns whether `is_there` holds for any entry that would match `value`.
+    /// Returns whether `contains` is true for any entry that would match `value`.
     #[inline]
-    pub(crate) fn any_entry(self, value: &str, mut is_there: impl FnMut(&str) -> bool) -> bool {
+    pub(crate) fn any_entry(self, value: &str, mut contains: impl FnMut(&str) -> bool) -> bool {
         match self {
-            Matching::Exact => value != MADE && is_there(value),
+            Matching::Exact => value != LIST_MARKER && contains(value),
             Matching::Prefix => {
                 let mut characters = value.char_indices().take(PREFIX_CHARACTERS_MAX);
-                characters.any(|(at, last)| is_there(&value[..at + last.len_utf8()]))
+                characters.any(|(at, last)| contains(&value[..at + last.len_utf8()]))
             }
-            Matching::Network => address_of(value)
-                .is_some_and(|(address, all)| (0..=all).any(|bits| is_there(&network_of(address, bits)))),
+            Matching::Network => address_of(value).is_some_and(|(address, address_bits)| {
+                (0..=address_bits).any(|bits| contains(&network_of(address, bits)))
+            }),
         }
     }
 }
@@ -103,18 +105,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_network_of_ipv4_may_be_written_as_ipv6() {
+    fn ipv4_mapped_networks_are_normalized() {
         let entries = ["::ffff:11.2.0.0/104", "::ffff:11.0.0.1", "::ffff:11.0.0.0/8", "2001:db8::1/32"];
         let entries = entries.map(|text| Matching::Network.entry(text).unwrap_or_default());
         assert_eq!(entries, ["11.0.0.0/8", "11.0.0.1/32", "", "2001:db8::/32"]);
     }
 
     #[test]
-    fn the_entry_that_a_rule_makes_of_a_long_value_matches_that_value() {
+    fn truncated_entry_matches_original_value() {
         for matching in [Matching::Exact, Matching::Prefix] {
             for value in [64, 65, 2000].map(|characters| "é".repeat(characters)) {
                 let entry = matching.entry_of_event(&value).expect("an entry");
-                assert!(matching.any_entry(clip(&value), |asked| asked == entry), "{matching:?}");
+                assert!(matching.any_entry(clip(&value), |candidate| candidate == entry), "{matching:?}");
             }
         }
     }

@@ -7,7 +7,7 @@ use tollgate_schema::catalog::TableId;
 #[derive(Debug)]
 pub struct Outputs {
     /// The response fields, in order.
-    pub answer: Vec<(String, OutputField)>,
+    pub response: Vec<(String, OutputField)>,
     /// The stream that receives a row for each decision, and the sources of its columns.
     pub(crate) publish: Option<(TableId, Vec<ColumnSource>)>,
     /// The stream that receives alerts, and the sources of its columns.
@@ -15,25 +15,25 @@ pub struct Outputs {
     /// Whether to alert when a late event would have changed an earlier decision.
     pub(crate) alerts_if_late: bool,
     /// The daily review capacity, or `None` if the policy has no review queue.
-    pub(crate) reviews_a_day: Option<u32>,
+    pub(crate) reviews_per_day: Option<u32>,
     /// The time from a decision until its review is due.
     pub(crate) review_within_us: i64,
 }
 
 impl Outputs {
     /// Returns the result columns of the procedure, which exclude fields that the front end computes.
-    pub(crate) fn answer_columns(&self) -> impl Iterator<Item = (&str, OutputField)> {
-        let members = self.answer.iter().map(|(name, told)| (name.as_str(), *told));
-        members.filter(|(_, told)| *told != OutputField::ReplyMillis)
+    pub(crate) fn response_columns(&self) -> impl Iterator<Item = (&str, OutputField)> {
+        let members = self.response.iter().map(|(name, field)| (name.as_str(), *field));
+        members.filter(|(_, field)| *field != OutputField::ReplyMillis)
     }
 
     /// Returns whether `columns` are the result columns of this version of the policy.
-    pub fn answers_with<'a>(&self, columns: impl Iterator<Item = &'a str>) -> bool {
-        self.answer_columns().map(|(name, _)| name).eq(columns)
+    pub fn has_response_columns<'a>(&self, columns: impl Iterator<Item = &'a str>) -> bool {
+        self.response_columns().map(|(name, _)| name).eq(columns)
     }
 
     pub(crate) fn is_reviewed(&self, outcome: Outcome) -> bool {
-        self.reviews_a_day.is_some() && outcome == Outcome::Review
+        self.reviews_per_day.is_some() && outcome == Outcome::Review
     }
 }
 
@@ -42,7 +42,8 @@ impl Outputs {
 pub enum ColumnSource {
     /// One of the event's values.
     Value(usize),
-    Told(OutputField),
+    /// A field of the decision.
+    Output(OutputField),
     /// The column's DEFAULT.
     Default,
 }
@@ -58,12 +59,12 @@ pub enum OutputField {
     Level,
     Action,
     Severity,
-    /// The texts of the rules that hit.
+    /// The reasons of the rules that matched.
     Reasons,
     Advice,
-    /// The text for the customer.
+    /// The customer-facing message.
     Customer,
-    /// The names of the rules that hit.
+    /// The names of the rules that matched.
     Rules,
     /// The percentage of rules that could be evaluated.
     Coverage,

@@ -13,6 +13,7 @@ use tollgate_schema::{suggest::did_you_mean, types::Type};
 pub struct Policies(Arc<[Arc<Policy>]>);
 
 message! {
+    /// The qualified name of a policy.
     #[derive(serde::Deserialize)]
     struct PolicyName {
         pack: String,
@@ -50,7 +51,7 @@ impl Policies {
         self.get(pack, policy).ok_or_else(|| {
             let name = format!("{pack}.{policy}");
             let hint = did_you_mean(&name, self.iter().map(|policy| policy.id.full_name.as_str()));
-            Abort::user(format!("there is no policy {name}{hint}"))
+            Abort::user(format!("unknown policy {name}{hint}"))
         })
     }
 
@@ -70,21 +71,26 @@ impl Policies {
     }
 
     /// Returns a list's match mode and numeric type, or `None` if no policy uses the list.
-    pub(crate) fn list_form(&self, list: &str) -> Option<(Matching, Option<Type>)> {
-        let uses =
-            self.iter().flat_map(|policy| policy.sources.lists.iter().map(move |known| (policy, known)));
-        let uses: Vec<_> = uses.filter(|(_, known)| known.name == list).collect();
-        let mut matchings = uses.iter().map(|(_, known)| known.matching);
+    pub(crate) fn list_format(&self, list: &str) -> Option<(Matching, Option<Type>)> {
+        let uses = self
+            .iter()
+            .flat_map(|policy| policy.sources.lists.iter().map(move |list_use| (policy, list_use)));
+        let uses: Vec<_> = uses.filter(|(_, list_use)| list_use.name == list).collect();
+        let mut matchings = uses.iter().map(|(_, list_use)| list_use.matching);
         let matching = matchings.find(|matching| *matching != Matching::Exact).unwrap_or_default();
-        let mut types = uses.iter().map(|(policy, known)| policy.event.number_type(&known.of));
+        let mut types = uses.iter().map(|(policy, list_use)| policy.event.number_type(&list_use.column));
         let number_type = types.next()?.filter(|first| types.all(|other| other == Some(*first)));
         Some((matching, number_type))
     }
 
     /// Returns whether a list holds tokenized values.
-    pub fn has_tokens_on(&self, list: &str) -> bool {
+    pub fn is_list_tokenized(&self, list: &str) -> bool {
         self.iter().any(|policy| {
-            policy.sources.lists.iter().any(|known| known.name == list && policy.event.is_token(&known.of))
+            policy
+                .sources
+                .lists
+                .iter()
+                .any(|list_use| list_use.name == list && policy.event.is_token(&list_use.column))
         })
     }
 }

@@ -35,17 +35,17 @@ impl Policy {
     }
 
     /// Returns the names of the delayed rules.
-    pub(crate) fn later_rules(&self) -> Vec<&str> {
+    pub(crate) fn delayed_rule_names(&self) -> Vec<&str> {
         self.follow_ups
             .iter()
-            .flat_map(|later| &later.rules.logic.rules)
+            .flat_map(|follow_up| &follow_up.rules.logic.rules)
             .map(|rule| rule.name.as_str())
             .collect()
     }
 
     /// Returns this policy, followed by the policy for each delay.
     pub(crate) fn with_follow_ups(&self) -> impl Iterator<Item = &Policy> {
-        std::iter::once(self).chain(self.follow_ups.iter().map(|later| &later.rules))
+        std::iter::once(self).chain(self.follow_ups.iter().map(|follow_up| &follow_up.rules))
     }
 
     /// Returns whether any event column is tokenized.
@@ -61,8 +61,8 @@ impl Policy {
     }
 
     /// Returns whether the policy has its own procedure and stores its decisions.
-    pub fn keeps_decisions(&self) -> bool {
-        !self.trigger.is_asked && self.trigger.schedule.is_none()
+    pub fn stores_decisions(&self) -> bool {
+        !self.trigger.is_custom_procedure && self.trigger.schedule.is_none()
     }
 
     /// Returns the index of the partitioning key among the event's values.

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use tollgate_cel::ExpressionId;
 use tollgate_schema::value::Value;
 
-/// One rule.
+/// A compiled rule.
 #[derive(Debug)]
 pub struct Rule {
     pub name: String,
@@ -20,19 +20,20 @@ pub struct Rule {
     pub severity: Option<ExpressionId>,
     /// The index of its scoring group.
     pub(crate) group: Option<usize>,
-    /// The first-hit decision table that it belongs to.
-    pub(crate) first_of: Option<usize>,
+    /// The index of the first-hit decision table that contains this rule, if any.
+    pub(crate) first_hit_table: Option<usize>,
     pub(crate) precedence: Precedence,
-    pub(crate) consequences: Vec<SideEffect>,
+    pub(crate) side_effects: Vec<SideEffect>,
     pub guard: Option<Guard>,
 }
 
 impl Rule {
-    /// Folds over hits to find the rule whose action applies: the first with the highest precedence.
+    /// Picks the rule whose action applies, when used to fold over the matched rules. The first rule with the
+    /// highest precedence wins.
     #[inline(always)]
-    pub(crate) fn deciding<'r>(so_far: Option<&'r Rule>, next: &'r Rule) -> Option<&'r Rule> {
-        let wins = next.action.is_some() && so_far.is_none_or(|other| other.precedence < next.precedence);
-        if wins { Some(next) } else { so_far }
+    pub(crate) fn deciding<'r>(current: Option<&'r Rule>, next: &'r Rule) -> Option<&'r Rule> {
+        let wins = next.action.is_some() && current.is_none_or(|other| other.precedence < next.precedence);
+        if wins { Some(next) } else { current }
     }
 
     /// Returns the guard, unless it has expired or demoted the rule.
@@ -45,8 +46,8 @@ impl Rule {
     }
 
     /// Returns whether this rule follows `other` in the same first-hit decision table.
-    pub(crate) fn is_row_behind(&self, other: &Rule) -> bool {
-        are_of_one_table(other, self) && is_before(other, self)
+    pub(crate) fn is_later_row_than(&self, other: &Rule) -> bool {
+        in_same_table(other, self) && is_before(other, self)
     }
 }
 
@@ -62,6 +63,7 @@ pub(crate) enum Precedence {
     Final,
 }
 
+/// A temporary limit on how many events a new or changed rule may decline before it is demoted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Guard {
     /// The expected number of declines by this rule per million decisions.
@@ -71,8 +73,8 @@ pub struct Guard {
 }
 
 /// Returns whether both rules are rows of the same first-hit decision table.
-pub(crate) fn are_of_one_table(one: &Rule, other: &Rule) -> bool {
-    one.first_of.is_some() && one.first_of == other.first_of
+pub(crate) fn in_same_table(one: &Rule, other: &Rule) -> bool {
+    one.first_hit_table.is_some() && one.first_hit_table == other.first_hit_table
 }
 
 pub(crate) fn is_before(one: &Rule, other: &Rule) -> bool {
@@ -84,7 +86,7 @@ pub(crate) fn is_before(one: &Rule, other: &Rule) -> bool {
 #[derive(Debug)]
 pub(crate) enum SideEffect {
     Give { entity: usize, ledger: usize, points: i64, counterpart: Option<usize>, kind: LedgerKind },
-    List { list: usize, value: usize, lasts_us: i64 },
+    List { list: usize, value: usize, duration_us: i64 },
     Set { entity: usize, column: usize, name: String, value: Value },
 }
 

@@ -1,24 +1,24 @@
-//! Maps the points of the rules that hit to a score and a level.
+//! Maps the points of the matched rules to a score and a level.
 
 use super::rule::Rule;
 use std::collections::BTreeMap;
 
 pub(crate) const SCORE_MAX: i64 = 100;
 
-/// Groups of rules whose points are limited, in one policy.
+/// The maximum number of scoring groups in a policy.
 pub(crate) const GROUPS_MAX: usize = 32;
 
-/// What `[score]` and the levels of a policy say.
+/// The compiled `[score]` section and levels of a policy.
 #[derive(Debug)]
 pub(crate) struct Scoring {
-    /// The name of each group, and what its rules give together at most.
+    /// The name of each group and the cap on the total points of its rules.
     pub(crate) groups: Vec<(String, i64)>,
-    /// The score of `points_min` points, and of each more.
+    /// The score for each point total, starting at `points_min`.
     pub(crate) scores: Vec<i16>,
     pub(crate) points_min: i64,
-    /// With fewer percent of the rules judged, there is no score.
+    /// The minimum percentage of rules that must be evaluated to produce a score.
     pub(crate) coverage_min: i64,
-    /// The highest first.
+    /// The levels in descending order of threshold.
     pub(crate) levels: Vec<Level>,
 }
 
@@ -30,7 +30,7 @@ pub(crate) struct Level {
 }
 
 impl Scoring {
-    /// What the rules that hit give together, within the limits of their groups.
+    /// Returns the total points of the matched rules, with each group capped.
     pub(crate) fn points<'a>(&self, hits: impl Iterator<Item = &'a Rule>) -> i64 {
         let (mut points, mut groups) = (0, [0; GROUPS_MAX]);
         for rule in hits {
@@ -39,12 +39,12 @@ impl Scoring {
                 None => points += rule.points,
             }
         }
-        let grouped: i64 = groups.iter().zip(&self.groups).map(|(points, (_, most))| points.min(most)).sum();
+        let grouped: i64 = groups.iter().zip(&self.groups).map(|(points, (_, cap))| points.min(cap)).sum();
         points.saturating_add(grouped)
     }
 
     pub(crate) fn score<'a>(&self, hits: impl Iterator<Item = &'a Rule>) -> i16 {
-        // A pack of an earlier version may have a group whose limit is negative.
+        // Packs deployed by earlier releases may have a group with a negative cap.
         self.scores[(self.points(hits).max(self.points_min) - self.points_min) as usize]
     }
 
@@ -53,18 +53,18 @@ impl Scoring {
         reached.or(self.levels.last()).expect("a score has levels")
     }
 
-    /// No event gets a higher score by these rules: a group has its limit, and of a table's rows only the
-    /// first may count.
+    /// Returns an upper bound on the score that `rules` can produce, accounting for group caps and first-hit
+    /// decision tables.
     pub(crate) fn highest_score(&self, rules: &[Rule]) -> i16 {
         let mut best_rows: BTreeMap<_, &Rule> = BTreeMap::new();
-        let giving = || rules.iter().filter(|rule| rule.points > 0);
-        for row in giving().filter(|rule| rule.first_of.is_some()) {
-            let best = best_rows.entry((row.first_of, row.group)).or_insert(row);
+        let positive = || rules.iter().filter(|rule| rule.points > 0);
+        for row in positive().filter(|rule| rule.first_hit_table.is_some()) {
+            let best = best_rows.entry((row.first_hit_table, row.group)).or_insert(row);
             *best = std::cmp::max_by_key(*best, row, |row| row.points);
         }
-        let alone = giving().filter(|rule| rule.first_of.is_none());
-        let points = self.points(alone.chain(best_rows.into_values())).max(self.points_min);
-        // The score need not rise with the points.
+        let standalone = positive().filter(|rule| rule.first_hit_table.is_none());
+        let points = self.points(standalone.chain(best_rows.into_values())).max(self.points_min);
+        // The score function is not necessarily monotonic.
         self.scores[..=(points - self.points_min) as usize].iter().copied().max().unwrap_or(0)
     }
 }

@@ -20,7 +20,7 @@ pub struct DataSources {
     /// The lists that rules look up, in program order.
     pub lists: Vec<ListUse>,
     pub(crate) lists_table: Option<ListsTable>,
-    pub(crate) own_tables: SystemTables,
+    pub(crate) system_tables: SystemTables,
     /// The name of the ledger that stores suppressions.
     pub(crate) suppressions: String,
 }
@@ -33,14 +33,14 @@ pub struct EntityPath {
     pub value: usize,
     /// The type of the key column.
     pub key_type: Type,
-    /// Its rows are in the partition of the event.
+    /// Whether the entity's rows are in the event's partition (the home partition).
     pub is_home: bool,
-    /// A table with one row for it.
+    /// The table with one row per entity, if any.
     pub row: Option<TableId>,
     pub histories: Vec<HistoryPath>,
     /// The names of the histories in expressions.
     pub history_names: Vec<String>,
-    /// Its key is kept as a token.
+    /// Whether the key is tokenized.
     pub(crate) is_token: bool,
     pub(crate) ledgers: Vec<Ledger>,
     /// The columns of its row that rules read, each with the hash that identifies it in a stored decision.
@@ -61,7 +61,7 @@ impl EntityPath {
     /// Rejects a plaintext key if the entity is tokenized.
     pub fn check_token(&self, text: &str) -> Result<(), String> {
         match self.is_token && !is_token(text) {
-            true => Err(format!("a {} is known by its token, which POST /api/v1/tokens tells", self.name)),
+            true => Err(format!("{} keys are tokenized; get the token from POST /api/v1/tokens", self.name)),
             false => Ok(()),
         }
     }
@@ -70,7 +70,9 @@ impl EntityPath {
     pub fn key(&self, text: &str) -> Result<Value, Abort> {
         self.check_token(text).map_err(Abort::user)?;
         let key = convert(&Value::from(text), self.key_type).ok().filter(|key| *key != Value::Null);
-        key.ok_or_else(|| Abort::user(format!("'{text}' is no {}, which is a {}", self.name, self.key_type)))
+        key.ok_or_else(|| {
+            Abort::user(format!("invalid {} key '{text}': expected {}", self.name, self.key_type))
+        })
     }
 }
 
@@ -82,7 +84,7 @@ pub struct HistoryPath {
     pub index: Option<usize>,
     /// Byte offset of the time in the fixed part of a row.
     pub time_offset: usize,
-    /// The table is partitioned by another column, so every partition may have rows of a key.
+    /// Whether the table is partitioned by another column, so that a key's rows can be in any partition.
     pub is_scattered: bool,
 }
 
@@ -100,9 +102,9 @@ impl HistoryPath {
 }
 
 /// Returns whether the rules read outside the event's partition.
-pub(crate) fn reads_elsewhere(entities: &[EntityPath], program: &Program) -> bool {
+pub(crate) fn reads_other_partitions(entities: &[EntityPath], program: &Program) -> bool {
     entities.iter().enumerate().any(|(entity, path)| {
-        !path.is_home && program.asks(entity)
+        !path.is_home && program.reads_entity(entity)
             || path.histories_read(entity, program).any(|it| it.is_scattered)
     })
 }
@@ -120,13 +122,13 @@ pub(crate) struct ListsTable {
 pub struct ListUse {
     pub name: String,
     /// The initial entries.
-    pub first: Vec<String>,
+    pub initial_entries: Vec<String>,
     pub matching: Matching,
-    /// The value of the event that it holds.
-    pub of: String,
-    /// The type of that value if it is a number: an entry is a number as that type writes it.
+    /// The name of the event column whose values the list holds.
+    pub column: String,
+    /// The type of that column, if it is numeric. Entries use the canonical format of this type.
     pub(crate) number_type: Option<Type>,
-    /// Set for shadow rules, which create no lists: `first` is used until the list exists.
+    /// Set for shadow rules, which do not create lists. They use `initial_entries` until the list exists.
     pub(crate) is_provisional: bool,
 }
 
@@ -146,11 +148,11 @@ pub(crate) struct Ledger {
     pub(crate) full_name: String,
     pub(crate) entity: String,
     pub(crate) kind: LedgerKind,
-    pub(crate) lasts_us: i64,
+    pub(crate) duration_us: i64,
     /// Whether an entry's points decay linearly to zero over its lifetime.
     pub(crate) decays: bool,
-    pub(crate) most: i64,
-    pub(crate) most_a_day: Option<i64>,
+    pub(crate) max_points: i64,
+    pub(crate) max_points_per_day: Option<i64>,
     pub(crate) counterpart: Option<String>,
 }
 
@@ -160,12 +162,12 @@ pub(crate) struct SystemTables(Arc<[TableId]>);
 
 impl SystemTables {
     pub(crate) fn new(catalog: &Catalog) -> SystemTables {
-        SystemTables(builtin::numbers_in(catalog).into())
+        SystemTables(builtin::table_ids_in(catalog).into())
     }
 
     /// Maps the `ID` of a generated row type to the table's ID in the catalog.
     #[inline]
-    pub(crate) fn number(&self, table: TableId) -> TableId {
+    pub(crate) fn table_id(&self, table: TableId) -> TableId {
         self.0[usize::from(table)]
     }
 

@@ -39,7 +39,7 @@ pub(crate) fn clip(text: &str) -> &str {
 /// Formats a timestamp as `2026-03-02T10:00:00.000000Z`.
 pub fn iso(micros: i64) -> String {
     let mut text = String::with_capacity(32);
-    write!(text, "{}Z", timestamp::Display(micros)).expect("a String takes all text");
+    write!(text, "{}Z", timestamp::Display(micros)).expect("writing to a String cannot fail");
     let space = text.len() - " 10:00:00.000000Z".len();
     text.replace_range(space..=space, "T");
     text

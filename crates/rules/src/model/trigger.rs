@@ -12,8 +12,8 @@ use tollgate_cel::Zone;
 pub struct Trigger {
     /// The name of the procedure that runs the policy.
     pub procedure: String,
-    /// Whether that procedure is compiled code, which only evaluates the rules and stores no decisions.
-    pub is_asked: bool,
+    /// Whether that procedure is a custom procedure, which evaluates the rules but stores no decisions.
+    pub is_custom_procedure: bool,
     /// Whether all reads and writes, including those of shadow rules, stay in the event's partition.
     pub is_local: bool,
     /// Set if the policy runs periodically for each entity instead of on events.
@@ -93,14 +93,15 @@ pub enum Format {
     Iso20022,
 }
 
+/// The schedule of a policy that runs periodically.
 #[derive(Debug)]
 pub struct Schedule {
     pub(crate) every_us: i64,
-    /// From midnight.
+    /// The offset of the period start from midnight.
     pub(crate) offset_us: i64,
     pub(crate) zone: Option<Zone>,
     /// The schedule as text, such as `every 1d at 3h Europe/Vienna`. Completed runs are recorded under it.
-    pub times: String,
+    pub description: String,
 }
 
 /// The daylight saving time shift.

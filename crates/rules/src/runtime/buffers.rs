@@ -1,5 +1,6 @@
-//! Memory that one decision leaves for the next. The allocator hands out its blocks in turn, so a dozen
-//! allocations for each decision would sweep the processor's caches. No decision reads what another has left.
+//! Thread-local buffers that are reused across decisions. The allocator cycles through its free blocks, so a
+//! dozen allocations per decision would evict useful data from the CPU caches. Only capacity is reused, never
+//! contents.
 
 use super::stored_decision::IdentifiedDecision;
 use crate::model::Texts;
@@ -7,18 +8,19 @@ use std::{borrow::Cow, cell::Cell, mem::take};
 use tollgate_cel::Observations;
 use tollgate_schema::value::Value;
 
-/// Whoever takes one of them leaves an empty one, which does as well.
+/// The reusable allocations of a decision. A field can be moved out at any time, because an empty replacement
+/// works too.
 #[derive(Default)]
 pub struct Buffers {
     pub(crate) event: Vec<Value>,
-    /// Of the event that was judged last.
-    pub(crate) seen: Observations,
-    pub(crate) seen_bytes: Vec<u8>,
-    /// It is empty.
+    /// The observations of the most recently evaluated event.
+    pub(crate) observations: Observations,
+    pub(crate) observation_bytes: Vec<u8>,
+    /// Always empty; only the capacity is reused.
     pub(crate) rules: Vec<Cow<'static, str>>,
     pub(crate) reasons: Texts,
     pub(crate) advice: Texts,
-    /// For a cell that is put together.
+    /// Scratch space for formatting a cell.
     pub(crate) text: String,
 }
 
@@ -28,7 +30,7 @@ thread_local! {
 }
 
 impl Buffers {
-    /// Lends those of this thread.
+    /// Calls `work` with this thread's buffers.
     #[inline]
     pub fn with<T>(work: impl FnOnce(&mut Buffers) -> T) -> T {
         let mut buffers = BUFFERS.take().unwrap_or_default();
@@ -37,23 +39,23 @@ impl Buffers {
         result
     }
 
-    /// Takes back what a decision has taken.
+    /// Recovers the buffers that were moved into a decision.
     #[inline]
     pub(crate) fn reclaim(&mut self, IdentifiedDecision { decision, .. }: &mut IdentifiedDecision<'_>) {
-        let judgement = &mut decision.judgement;
+        let evaluation = &mut decision.evaluation;
         std::mem::swap(&mut self.event, &mut decision.event);
-        std::mem::swap(&mut self.reasons, &mut judgement.reasons);
-        std::mem::swap(&mut self.advice, &mut judgement.advice);
-        if let Cow::Owned(seen) = &mut decision.seen {
-            std::mem::swap(&mut self.seen_bytes, seen);
+        std::mem::swap(&mut self.reasons, &mut evaluation.reasons);
+        std::mem::swap(&mut self.advice, &mut evaluation.advice);
+        if let Cow::Owned(observations) = &mut decision.observations {
+            std::mem::swap(&mut self.observation_bytes, observations);
         }
-        // The memory stays where it is; only the type forgets whose names were in it.
-        judgement.rules.clear();
-        self.rules = take(&mut judgement.rules).into_iter().map(|_| Cow::default()).collect();
+        // Collecting in place keeps the allocation and changes only the element lifetime.
+        evaluation.rules.clear();
+        self.rules = take(&mut evaluation.rules).into_iter().map(|_| Cow::default()).collect();
     }
 }
 
-/// Lends an empty buffer for a key that is looked up.
+/// Calls `work` with an empty buffer for encoding a lookup key.
 #[inline]
 pub(crate) fn with_key<T>(work: impl FnOnce(&mut Vec<u8>) -> T) -> T {
     let mut key = KEY.take();

@@ -1,5 +1,5 @@
-//! What a decision tells, as the cells of its answer and of its rows. Texts are borrowed, or put together in
-//! memory that the caller lends. Never knows: how the decision came about.
+//! Converts the output fields of a decision to cells of response and table rows. Strings are borrowed, or
+//! formatted in a scratch buffer that the caller provides.
 
 use super::stored_decision::IdentifiedDecision;
 use crate::model::{OutputField, Texts, push_hex};
@@ -15,36 +15,41 @@ pub(crate) enum Cell<'a> {
     Value(Cow<'a, Value>),
 }
 
-/// How several texts become one.
+/// The encoding of a string list in one cell.
 #[derive(Clone, Copy)]
-pub(crate) enum ListForm {
-    /// An array, for answers.
+pub(crate) enum ListFormat {
+    /// A JSON array, used in responses.
     Json,
-    /// One after the other, for rows.
+    /// A delimited string, used in tables and streams.
     Text,
 }
 
 impl IdentifiedDecision<'_> {
     #[inline(always)]
-    pub(crate) fn tell<'a>(&'a self, told: OutputField, form: ListForm, scratch: &'a mut String) -> Cell<'a> {
-        let judgement = &self.decision.judgement;
+    pub(crate) fn output_cell<'a>(
+        &'a self,
+        field: OutputField,
+        form: ListFormat,
+        scratch: &'a mut String,
+    ) -> Cell<'a> {
+        let evaluation = &self.decision.evaluation;
         let value = |value| Cell::Value(Cow::Owned(value));
         let text = |text: &'a Option<Cow<'_, str>>| text.as_deref().map_or(value(Value::Null), Cell::Text);
-        match told {
+        match field {
             OutputField::Value(position) => Cell::Value(Cow::Borrowed(&self.decision.event[position])),
             OutputField::Id => composed(scratch, |out| push_hex(&self.id, out)),
             OutputField::At => value(Value::Timestamp(self.decision.decided_us)),
-            OutputField::Score => value(judgement.score.into()),
-            OutputField::Level => text(&judgement.level),
-            OutputField::Action => Cell::Text(&judgement.action),
-            OutputField::Severity => text(&judgement.severity),
-            OutputField::Reasons => form.cell(&judgement.reasons, scratch),
-            OutputField::Advice => form.cell(&judgement.advice, scratch),
-            OutputField::Rules => composed(scratch, |out| form.push_names(&judgement.rules, out)),
-            OutputField::Customer => text(&judgement.customer),
-            OutputField::Coverage => value(i16::from(judgement.coverage).into()),
+            OutputField::Score => value(evaluation.score.into()),
+            OutputField::Level => text(&evaluation.level),
+            OutputField::Action => Cell::Text(&evaluation.action),
+            OutputField::Severity => text(&evaluation.severity),
+            OutputField::Reasons => form.cell(&evaluation.reasons, scratch),
+            OutputField::Advice => form.cell(&evaluation.advice, scratch),
+            OutputField::Rules => composed(scratch, |out| form.push_names(&evaluation.rules, out)),
+            OutputField::Customer => text(&evaluation.customer),
+            OutputField::Coverage => value(i16::from(evaluation.coverage).into()),
             OutputField::Ruleset => composed(scratch, |out| {
-                write!(out, "{}", self.decision.ruleset).expect("a String takes all text")
+                write!(out, "{}", self.decision.ruleset).expect("writing to a String cannot fail")
             }),
             OutputField::ReplyMillis => value(Value::Null),
         }
@@ -65,15 +70,15 @@ impl Cell<'_> {
         }
     }
 
-    /// Texts for people are cut to the column's width: an event must not fail because it hits many rules. The
-    /// stored decision has all of them.
+    /// Writes the cell to a column. Human-readable strings are truncated to the column width, so that an
+    /// event cannot fail by matching many rules. The stored decision has the full text.
     #[inline]
-    pub(crate) fn put_into(self, told: OutputField, writer: ColumnWriter<'_>) -> Result<(), RowError> {
+    pub(crate) fn put_into(self, field: OutputField, writer: ColumnWriter<'_>) -> Result<(), RowError> {
         match (self, writer.column.column_type) {
             (Cell::Value(value), _) if value.is_null() && !writer.column.nullable => writer.put_text(""),
             (Cell::Value(value), _) => writer.put_value(&value),
             (Cell::Text(text), Type::Varchar { max, in_bytes })
-                if told.is_list() || matches!(told, OutputField::Customer | OutputField::Severity) =>
+                if field.is_list() || matches!(field, OutputField::Customer | OutputField::Severity) =>
             {
                 let end = match in_bytes || text.len() <= max as usize {
                     true => text.floor_char_boundary(max as usize),
@@ -86,24 +91,26 @@ impl Cell<'_> {
     }
 }
 
-impl ListForm {
+impl ListFormat {
     fn cell<'a>(self, texts: &'a Texts, scratch: &'a mut String) -> Cell<'a> {
         match self {
-            ListForm::Text => Cell::Text(texts.joined()),
-            ListForm::Json => composed(scratch, |out| push_json(texts.iter(), is_plain(texts.joined()), out)),
+            ListFormat::Text => Cell::Text(texts.joined()),
+            ListFormat::Json => {
+                composed(scratch, |out| push_json(texts.iter(), is_plain(texts.joined()), out))
+            }
         }
     }
 
     fn push_names(self, names: &[Cow<'_, str>], out: &mut String) {
         let names = || names.iter().map(|name| &**name);
         match self {
-            ListForm::Text => out.extend(names().flat_map(|name| [" ", name]).skip(1)),
-            ListForm::Json => push_json(names(), names().all(is_plain), out),
+            ListFormat::Text => out.extend(names().flat_map(|name| [" ", name]).skip(1)),
+            ListFormat::Json => push_json(names(), names().all(is_plain), out),
         }
     }
 }
 
-/// Whether JSON needs no escape for a text. Sixteen bytes are looked at at once.
+/// Returns whether a string needs no JSON escaping. Checks 16 bytes at a time.
 #[inline]
 fn is_plain(text: &str) -> bool {
     let needs_escape = |bytes: &[u8]| {
@@ -120,10 +127,11 @@ fn is_plain(text: &str) -> bool {
     }
 }
 
-/// Appends an array.
+/// Appends the strings as a JSON array.
 fn push_json<'a>(mut texts: impl Iterator<Item = &'a str>, are_plain: bool, out: &mut String) {
     if !are_plain {
-        return out.push_str(&serde_json::to_string(&Vec::from_iter(texts)).expect("texts are JSON"));
+        return out
+            .push_str(&serde_json::to_string(&Vec::from_iter(texts)).expect("strings serialize to JSON"));
     }
     let Some(first) = texts.next() else { return out.push_str("[]") };
     out.push_str("[\"");
@@ -143,19 +151,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn lists_and_ids_are_what_libraries_write(
+        fn list_and_id_formatting_matches_reference(
             texts in prop::collection::vec("[a-c\"\\\\\\x00-\\x20\\x7Fé]{0,3}|[a-z ]{0,40}", 0..4),
             id: DecisionId,
         ) {
             let texts: Vec<Cow<'_, str>> = texts.into_iter().map(Cow::from).collect();
             let [mut json, mut joined, mut digits] = [const { String::new() }; 3];
-            ListForm::Json.push_names(&texts, &mut json);
-            ListForm::Text.push_names(&texts, &mut joined);
+            ListFormat::Json.push_names(&texts, &mut json);
+            ListFormat::Text.push_names(&texts, &mut joined);
             push_hex(&id, &mut digits);
             let reasons = texts.iter().map(|text| &**text).collect();
-            let cell = |form: ListForm| form.cell(&reasons, &mut String::new()).into_value();
-            prop_assert_eq!(cell(ListForm::Json), Value::Varchar(json.clone()));
-            prop_assert_eq!(cell(ListForm::Text), Value::Varchar(texts.join("; ")));
+            let cell = |form: ListFormat| form.cell(&reasons, &mut String::new()).into_value();
+            prop_assert_eq!(cell(ListFormat::Json), Value::Varchar(json.clone()));
+            prop_assert_eq!(cell(ListFormat::Text), Value::Varchar(texts.join("; ")));
             prop_assert_eq!(json, serde_json::to_string(&texts).unwrap());
             prop_assert_eq!(joined, texts.join(" "));
             prop_assert_eq!(digits, format!("{:032x}", u128::from_be_bytes(id)));

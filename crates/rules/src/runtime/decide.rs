@@ -1,10 +1,10 @@
-//! The procedure of a policy: one event is judged next to all that is known, and the decision, the event's
-//! row, the row for consumers and what explains it are one transaction. An event that comes again gets the
-//! answer that it got.
+//! The stored procedure of a policy. It evaluates an event against stored data, then writes the decision, the
+//! event row, the stream row and all side effects in one transaction. A retried event receives its original
+//! response.
 
 use super::{
     buffers::Buffers,
-    cells::{Cell, ListForm},
+    cells::{Cell, ListFormat},
     evaluation::{self, Positions},
     inputs::{StoreInputs, Stores},
     late_events, output_rows, retention, side_effects,
@@ -32,13 +32,13 @@ use tollgate_storage::{Store, typed::Access};
 
 /// Builds the decision procedure of a policy.
 pub(crate) fn decision_procedure(policy: &Arc<Policy>) -> Procedure {
-    let header = answer_header(&policy.event, &policy.outputs);
+    let header = response_header(&policy.event, &policy.outputs);
     let (kind, code) = if policy.trigger.is_local {
         let (policy, parameter) = (policy.clone(), policy.event.home);
         let decide = move |tx: &mut Tx<'_>, parameters: &[u8], results: &mut Results<'_>| {
             Buffers::with(|buffers| {
-                decide_here(&policy, tx, parameters, buffers, |decided, scratch| {
-                    write_answer(&policy.outputs, &header, decided, scratch, results)
+                decide_single_partition(&policy, tx, parameters, buffers, |decided, scratch| {
+                    write_response(&policy.outputs, &header, decided, scratch, results)
                 })
             })
         };
@@ -47,8 +47,8 @@ pub(crate) fn decision_procedure(policy: &Arc<Policy>) -> Procedure {
         let policy = policy.clone();
         let decide = move |tx: &mut MultiTx<'_>, parameters: &[u8], results: &mut Results<'_>| {
             Buffers::with(|buffers| {
-                decide_everywhere(&policy, tx, parameters, buffers, |decided, scratch| {
-                    write_answer(&policy.outputs, &header, decided, scratch, results)
+                decide_multi_partition(&policy, tx, parameters, buffers, |decided, scratch| {
+                    write_response(&policy.outputs, &header, decided, scratch, results)
                 })
             })
         };
@@ -58,22 +58,29 @@ pub(crate) fn decision_procedure(policy: &Arc<Policy>) -> Procedure {
         Procedure::new(&policy.trigger.procedure, policy.event.parameters.clone(), kind, code);
     procedure.rules = policy.logic.rules.iter().take(RULES_MAX).map(|rule| rule.name.clone()).collect();
     procedure.reads_tables = vec![policy.event.table_name.clone()];
-    // A call over all partitions has nobody to make way for: wherever it runs, it has them all.
+    // Restarting a slow multi-partition call would not help other calls, because it always holds all
+    // partitions.
     procedure.is_bounded = !policy.trigger.is_local;
     procedure
 }
 
-/// Returns the first rule that hits. Most events fail the precondition and never reach this function.
+/// Returns the first rule that matches. Most events fail the precondition and never reach this function.
 #[inline(never)]
-fn judge_first_hit(logic: &RuleLogic, event: &[Value], at_us: i64, facts: &StoreInputs<'_>) -> Option<usize> {
-    let seen = logic.program.observe(event, at_us, facts);
-    let first = evaluation::judge(logic, event, at_us, &seen, &mut |_| false).hits().next()?;
+fn evaluate_first_match(
+    logic: &RuleLogic,
+    event: &[Value],
+    at_us: i64,
+    inputs: &StoreInputs<'_>,
+) -> Option<usize> {
+    let observations = logic.program.observe(event, at_us, inputs);
+    let first =
+        evaluation::evaluate_conditions(logic, event, at_us, &observations, &mut |_| false).hits().next()?;
     Some(logic.rule_position(first))
 }
 
 /// Returns the response row for a caller whose deadline has passed, without evaluating or storing anything.
 /// The decision ID is NULL unless the event has its own ID. Fails if the parameters are not a valid event.
-pub fn fallback_answer(
+pub fn fallback_response(
     policy: &Policy,
     parameters: &[u8],
     now_us: i64,
@@ -90,20 +97,21 @@ pub fn fallback_answer(
         now_us,
     );
     let decided = IdentifiedDecision { id: id.unwrap_or_default(), decision };
-    let value = |told| match told {
+    let value = |field| match field {
         OutputField::Id if id.is_none() => Value::Null,
-        told => decided.tell(told, ListForm::Json, &mut String::new()).into_value(),
+        field => decided.output_cell(field, ListFormat::Json, &mut String::new()).into_value(),
     };
-    Ok(policy.outputs.answer_columns().map(|(_, told)| value(told)).collect())
+    Ok(policy.outputs.response_columns().map(|(_, field)| value(field)).collect())
 }
 
-/// Decides an event in a single partition. The decision is lent to `answer` because it is costly to move.
-fn decide_here(
+/// Decides an event in a single partition. The decision is passed to `respond` by reference because it is
+/// costly to move.
+fn decide_single_partition(
     policy: &Policy,
     tx: &mut Tx<'_>,
     parameters: &[u8],
     buffers: &mut Buffers,
-    answer: impl FnOnce(&IdentifiedDecision<'_>, &mut String),
+    respond: impl FnOnce(&IdentifiedDecision<'_>, &mut String),
 ) -> Result<(), Abort> {
     let mut event = event_parameters::read_event(
         &policy.event,
@@ -112,8 +120,8 @@ fn decide_here(
         tx.now_us(),
         take(&mut buffers.event),
     )?;
-    if let Some(known) = repeated(&policy.event, tx, &event)? {
-        answer(&known, &mut buffers.text);
+    if let Some(stored) = check_retry(&policy.event, tx, &event)? {
+        respond(&stored, &mut buffers.text);
         return Ok(());
     }
     event_parameters::resolve_time(&policy.event, &mut event, tx.now_us())?;
@@ -129,17 +137,17 @@ fn decide_here(
         &mut buffers.text,
     )?;
     tx.decided(decided.for_counters(&hits));
-    answer(&decided, &mut buffers.text);
+    respond(&decided, &mut buffers.text);
     buffers.reclaim(&mut decided);
     Ok(())
 }
 
-fn decide_everywhere(
+fn decide_multi_partition(
     policy: &Policy,
     tx: &mut MultiTx<'_>,
     parameters: &[u8],
     buffers: &mut Buffers,
-    answer: impl FnOnce(&IdentifiedDecision<'_>, &mut String),
+    respond: impl FnOnce(&IdentifiedDecision<'_>, &mut String),
 ) -> Result<(), Abort> {
     let (mut event, home) = (
         event_parameters::read_event(
@@ -156,8 +164,8 @@ fn decide_everywhere(
         return Err(ParameterError::value(name, home, "must not be NULL".to_string()).into());
     };
     let home = usize::from(home);
-    if let Some(known) = repeated(&policy.event, &mut tx.partition(home), &event)? {
-        answer(&known, &mut buffers.text);
+    if let Some(stored) = check_retry(&policy.event, &mut tx.partition(home), &event)? {
+        respond(&stored, &mut buffers.text);
         return Ok(());
     }
     event_parameters::resolve_time(&policy.event, &mut event, tx.now_us())?;
@@ -170,7 +178,7 @@ fn decide_everywhere(
     drop(all);
     persist(policy, &mut Partitions::all(tx, &policy.sources), &decided, &hits, &mut buffers.text)?;
     tx.decision = decided.for_counters(&hits);
-    answer(&decided, &mut buffers.text);
+    respond(&decided, &mut buffers.text);
     buffers.reclaim(&mut decided);
     Ok(())
 }
@@ -179,60 +187,60 @@ fn decide_everywhere(
 fn id_for(sources: &DataSources, tx: &mut Tx<'_>, event: &Event) -> DecisionId {
     event.id.unwrap_or_else(|| {
         let id = random_id(tx);
-        sources.own_tables.prefetch_decision(tx.store(), &id);
+        sources.system_tables.prefetch_decision(tx.store(), &id);
         id
     })
 }
 
 /// Returns the stored decision if the event is a retry.
 #[inline]
-fn repeated(
+fn check_retry(
     event_table: &EventTable,
     tx: &mut Tx<'_>,
     event: &Event,
 ) -> Result<Option<Box<IdentifiedDecision<'static>>>, Abort> {
-    event.id.map_or(Ok(None), |id| decided_before(event_table, tx, event, id))
+    event.id.map_or(Ok(None), |id| previous_decision(event_table, tx, event, id))
 }
 
-fn decided_before(
+fn previous_decision(
     event_table: &EventTable,
     tx: &mut Tx<'_>,
     event: &Event,
     id: DecisionId,
 ) -> Result<Option<Box<IdentifiedDecision<'static>>>, Abort> {
     let read = tx.read();
-    let Some(known) = read.tollgate_decisions().get(&id) else { return Ok(None) };
-    let mut known = StoredDecision::read(known.decision())?.into_owned();
-    let values = known.event_for(event_table);
+    let Some(stored) = read.tollgate_decisions().get(&id) else { return Ok(None) };
+    let mut stored = StoredDecision::read(stored.decision())?.into_owned();
+    let values = stored.event_for(event_table);
     let given = event_table.parameters.len();
     let differs = |position: &usize| {
-        // A time that nobody gave is that of the first call.
+        // An omitted timestamp defaults to the current time, so it differs on every retry.
         let is_now = || event.values[*position] == Value::Timestamp(tx.now_us());
         values.get(*position) != event.values.get(*position)
-                // The first call may have had it, too, when no column took it yet.
-                && known.had(event_table, *position)
+                // Ignore columns that were added after the original call.
+                && stored.has_column(event_table, *position)
                 && !(event_table.now_values.contains(position) && is_now())
                 // The stored time may be the arrival time instead of the one that was sent.
                 && (*position != event_table.time || event_table.uses_caller_time())
     };
     if let Some(position) = (0..given).find(differs) {
-        let (name, id) = (&event_table.names[position], event_table.id.expect("it is identified"));
+        let (name, id) = (&event_table.names[position], event_table.id.expect("the event has an ID column"));
         let (id_name, id) = (&event_table.names[id], &event.values[id]);
         return Err(Abort::user(format!(
-            "{id_name} {id} was decided before, with another {name}: a new event needs an id of its own"
+            "{id_name} {id} was already decided with a different {name}; use a unique ID for each event"
         )));
     }
-    known.event = values;
-    Ok(Some(Box::new(IdentifiedDecision { id, decision: known })))
+    stored.event = values;
+    Ok(Some(Box::new(IdentifiedDecision { id, decision: stored })))
 }
 
 #[inline(always)]
 fn new_decision<'a>(
     policy: &'a Policy,
     event: Event,
-    judgement: Evaluation<'a>,
-    seen: Vec<u8>,
-    circumstances: DecisionExtras<'a>,
+    evaluation: Evaluation<'a>,
+    observations: Vec<u8>,
+    extras: DecisionExtras<'a>,
     now_us: i64,
 ) -> StoredDecision<'a> {
     StoredDecision {
@@ -243,13 +251,14 @@ fn new_decision<'a>(
         at_us: event.at_us,
         event: event.values,
         columns: Cow::from(&policy.event.columns),
-        seen: seen.into(),
-        judgement,
-        circumstances,
+        observations: observations.into(),
+        evaluation,
+        extras,
     }
 }
 
-/// Evaluates the active and shadow rules without writing. `counted` receives the indexes of unmuted hits.
+/// Evaluates the active and shadow rules without writing. `counted` receives the indexes of the matched rules
+/// that are not muted.
 #[inline(always)]
 fn assess<'p>(
     policy: &'p Policy,
@@ -258,28 +267,28 @@ fn assess<'p>(
     counted: &mut Positions,
     buffers: &mut Buffers,
 ) -> Result<StoredDecision<'p>, Abort> {
-    let (facts, Stores { home, now_us, .. }) =
+    let (inputs, Stores { home, now_us, .. }) =
         (StoreInputs::new(&policy.sources, stores, &event.values), stores);
-    let is_muted = suppression::muting(&policy.event, &policy.sources, home, &event.values, now_us);
-    let (judgement, hits) =
-        evaluation::evaluate(&policy.logic, &event.values, event.at_us, &facts, is_muted, buffers)?;
-    let circumstances = DecisionExtras {
+    let is_muted = suppression::mute_filter(&policy.event, &policy.sources, home, &event.values, now_us);
+    let (evaluation, hits) =
+        evaluation::evaluate(&policy.logic, &event.values, event.at_us, &inputs, is_muted, buffers)?;
+    let extras = DecisionExtras {
         muted: hits.muted.iter().map(|hit| Cow::from(&policy.logic.rules[usize::from(*hit)].name)).collect(),
-        row_values: row_values(&policy.sources, home, &facts),
+        row_values: row_values(&policy.sources, home, &inputs),
         shadow: policy
             .shadow
             .as_ref()
             .map(|shadow| evaluate_shadow(shadow, stores, &event.values, event.at_us)),
     };
-    buffers.seen_bytes.clear();
-    buffers.seen.encode(&mut buffers.seen_bytes);
+    buffers.observation_bytes.clear();
+    buffers.observations.encode(&mut buffers.observation_bytes);
     *counted = hits.counted;
-    Ok(new_decision(policy, event, judgement, take(&mut buffers.seen_bytes), circumstances, now_us))
+    Ok(new_decision(policy, event, evaluation, take(&mut buffers.observation_bytes), extras, now_us))
 }
 
-/// Evaluates a timer or scheduled run, applies its side effects, and returns whether they changed anything.
-/// Hits raise an alert; for a schedule, only if something changed.
-pub(crate) fn judge_unasked(
+/// Evaluates a timer or scheduled run, applies its side effects, and returns whether they changed anything. A
+/// match raises an alert, except in a scheduled run that changed nothing.
+pub(crate) fn evaluate_in_background(
     policy: &Policy,
     partitions: &mut Partitions<'_, '_>,
     id: DecisionId,
@@ -287,25 +296,25 @@ pub(crate) fn judge_unasked(
     at_us: i64,
     outcome: Outcome,
 ) -> Result<bool, Abort> {
-    let (home, all) = (partitions.place_of(&values[policy.event.home]), partitions.stores());
+    let (home, all) = (partitions.index_of(&values[policy.event.home]), partitions.stores());
     let (event, mut hits) = (Event { values, at_us, id: None }, Positions::new());
     let mut decision =
-        assess(policy, partitions.seen_from(home, &all), event, &mut hits, &mut Buffers::default())?;
-    decision.judgement.outcome = outcome;
+        assess(policy, partitions.stores_for(home, &all), event, &mut hits, &mut Buffers::default())?;
+    decision.evaluation.outcome = outcome;
     let decided = IdentifiedDecision { id, decision };
-    let has_changed = side_effects::draw_consequences(policy, partitions, &decided, &hits)?;
+    let has_changed = side_effects::apply(policy, partitions, &decided, &hits)?;
     if !hits.is_empty() && (has_changed || policy.trigger.schedule.is_none()) {
         output_rows::alert(&policy.outputs, &mut partitions.at(home), &decided)?;
     }
     Ok(has_changed)
 }
 
-fn row_values(sources: &DataSources, store: &Store, facts: &impl RuleInputs) -> Vec<(i64, Option<Value>)> {
+fn row_values(sources: &DataSources, store: &Store, inputs: &impl RuleInputs) -> Vec<(i64, Option<Value>)> {
     let mut values = Vec::new();
     for (position, entity) in sources.entities.iter().enumerate() {
         let Some(table) = entity.row.filter(|_| !entity.row_columns.is_empty()) else { continue };
-        let (table, row) = (store.catalog().table(table), facts.row(position));
-        let value = |&(column, mark)| (mark, row.map(|row| column_value(table, row, column)));
+        let (table, row) = (store.catalog().table(table), inputs.row(position));
+        let value = |&(column, hash)| (hash, row.map(|row| column_value(table, row, column)));
         values.extend(entity.row_columns.iter().map(value));
     }
     values
@@ -320,14 +329,14 @@ fn persist(
     scratch: &mut String,
 ) -> Result<(), Abort> {
     let IdentifiedDecision { id, decision } = decided;
-    let home = partitions.place_of(&decision.event[policy.event.home]);
-    let overtaking = late_events::overtaking_decisions(policy, partitions, home, decision)?;
+    let home = partitions.index_of(&decision.event[policy.event.home]);
+    let later_decisions = late_events::later_decisions(policy, partitions, home, decision)?;
     let tx = &mut partitions.at(home);
-    output_rows::insert_row(tx, policy.event.table, &policy.event.fills, decided, scratch)?;
-    if let Some((stream, fills)) = &policy.outputs.publish {
-        output_rows::insert_row(tx, *stream, fills, decided, scratch)?;
+    output_rows::insert_row(tx, policy.event.table, &policy.event.column_sources, decided, scratch)?;
+    if let Some((stream, column_sources)) = &policy.outputs.publish {
+        output_rows::insert_row(tx, *stream, column_sources, decided, scratch)?;
     }
-    policy.sources.own_tables.keep_decision(
+    policy.sources.system_tables.insert_decision(
         tx.store_mut(),
         id,
         decision,
@@ -335,17 +344,17 @@ fn persist(
     )?;
     output_rows::set_timers(policy, tx, id)?;
     output_rows::queue_review(policy, tx, decided)?;
-    late_events::alert_of_changes(policy, partitions, home, overtaking, decided)?;
-    side_effects::draw_consequences(policy, partitions, decided, hits)?;
-    policy.count(&decision.event, decision.decided_us, decision.judgement.outcome, hits);
+    late_events::alert_on_changes(policy, partitions, home, later_decisions, decided)?;
+    side_effects::apply(policy, partitions, decided, hits)?;
+    policy.count(&decision.event, decision.decided_us, decision.evaluation.outcome, hits);
     Ok(())
 }
 
-fn answer_header(event_table: &EventTable, outputs: &Outputs) -> TableHeader {
-    TableHeader::new(outputs.answer_columns().map(|(name, told)| (name, event_table.type_of(told))))
+fn response_header(event_table: &EventTable, outputs: &Outputs) -> TableHeader {
+    TableHeader::new(outputs.response_columns().map(|(name, field)| (name, event_table.type_of(field))))
 }
 
-fn write_answer(
+fn write_response(
     outputs: &Outputs,
     header: &TableHeader,
     decided: &IdentifiedDecision<'_>,
@@ -353,8 +362,8 @@ fn write_answer(
     results: &mut Results<'_>,
 ) {
     results.one_row(header, |row| {
-        for (_, told) in outputs.answer_columns() {
-            match decided.tell(told, ListForm::Json, scratch) {
+        for (_, field) in outputs.response_columns() {
+            match decided.output_cell(field, ListFormat::Json, scratch) {
                 Cell::Text(text) => row.put_str(text),
                 Cell::Value(value) => row.put_value(&value),
             };
@@ -363,14 +372,15 @@ fn write_answer(
 }
 
 impl IdentifiedDecision<'_> {
-    /// `hits`: the positions of the rules that count.
+    /// Summarizes the decision for procedure statistics. `hits` holds the indexes of the matched rules that
+    /// are not muted.
     #[inline(always)]
     fn for_counters(&self, hits: &[u16]) -> Decision {
-        let judgement = &self.decision.judgement;
+        let evaluation = &self.decision.evaluation;
         Decision {
-            outcome: judgement.outcome,
-            // From percent.
-            score: judgement.score.map_or(0, |score| score.max(0) as u16 * 10),
+            outcome: evaluation.outcome,
+            // Convert from percent to per mille.
+            score: evaluation.score.map_or(0, |score| score.max(0) as u16 * 10),
             hits: hits.iter().filter(|hit| usize::from(**hit) < RULES_MAX).map(|hit| 1 << hit).sum(),
         }
     }
@@ -378,11 +388,12 @@ impl IdentifiedDecision<'_> {
 
 impl RuleEvaluator for Policy {
     fn first_hit(&self, tx: &Tx<'_>, event: &[Value], at_us: i64) -> Result<Option<RuleHit>, Abort> {
-        let facts = StoreInputs::new(&self.sources, Stores::of(tx), event);
-        if !self.logic.program.may_hit(at_us, &facts) {
+        let inputs = StoreInputs::new(&self.sources, Stores::of(tx), event);
+        if !self.logic.program.may_match(at_us, &inputs) {
             return Ok(None);
         }
-        let first = budget::limit(budget::EVENT_STEPS, || judge_first_hit(&self.logic, event, at_us, &facts));
+        let first =
+            budget::limit(budget::EVENT_STEPS, || evaluate_first_match(&self.logic, event, at_us, &inputs));
         Ok(first.map_err(|error| Abort::User(error.to_string()))?.map(|rule| {
             let action = self.logic.rules[rule].action.as_ref();
             RuleHit { rule, outcome: action.map_or(Outcome::None, |action| self.logic.outcome(action)) }
@@ -400,13 +411,13 @@ fn evaluate_shadow<'p>(
     event: &[Value],
     at_us: i64,
 ) -> ShadowEvaluation<'p> {
-    let (facts, is_muted) = (
+    let (inputs, is_muted) = (
         StoreInputs::new(&policy.sources, stores, event),
-        suppression::muting(&policy.event, &policy.sources, stores.home, event, stores.now_us),
+        suppression::mute_filter(&policy.event, &policy.sources, stores.home, event, stores.now_us),
     );
     // Shadow rules must never make the live decision fail.
-    let Ok((judgement, _)) =
-        evaluation::evaluate(&policy.logic, event, at_us, &facts, is_muted, &mut Buffers::default())
+    let Ok((evaluation, _)) =
+        evaluation::evaluate(&policy.logic, event, at_us, &inputs, is_muted, &mut Buffers::default())
     else {
         let action = OVER_BUDGET.into();
         return ShadowEvaluation {
@@ -418,8 +429,8 @@ fn evaluate_shadow<'p>(
     };
     ShadowEvaluation {
         ruleset: policy.id.ruleset,
-        outcome: judgement.outcome,
-        action: judgement.action,
-        rules: judgement.rules,
+        outcome: evaluation.outcome,
+        action: evaluation.action,
+        rules: evaluation.rules,
     }
 }

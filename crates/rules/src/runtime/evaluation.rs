@@ -3,7 +3,7 @@
 
 use super::{buffers::Buffers, overflow, precedence};
 use crate::model::{
-    Case, Evaluation, NO_LEVEL, NO_SCORE, Precedence, Rule, RuleLogic, TEXTS_BYTES_MAX, Texts,
+    Evaluation, NO_LEVEL, NO_SCORE, ObservedEvent, Precedence, Rule, RuleLogic, TEXTS_BYTES_MAX, Texts,
 };
 use smallvec::SmallVec;
 use std::{borrow::Cow, mem::take};
@@ -11,29 +11,29 @@ use tollgate_cel::{Observations, RuleInputs, Truth, budget};
 use tollgate_procedures::abort::Abort;
 use tollgate_schema::value::Value;
 
-/// The positions of the rules whose conditions held.
+/// The indexes of the rules that matched.
 #[derive(Default)]
 pub(crate) struct Hits {
     pub(crate) counted: Positions,
-    /// They are suppressed or demoted.
+    /// The matches that have no effect because the rule is suppressed or demoted.
     pub(crate) muted: Vec<u16>,
 }
 
 /// Rule indexes.
 pub(crate) type Positions = SmallVec<[u16; 24]>;
 
-/// Evaluates an event within the budget, and returns the result and the rules that hit. The observations
+/// Evaluates an event within the budget, and returns the result and the rules that matched. The observations
 /// remain in `buffers`.
 #[inline(always)]
 pub(crate) fn evaluate<'p>(
     logic: &'p RuleLogic,
     event: &[Value],
     at_us: i64,
-    facts: &impl RuleInputs,
+    inputs: &impl RuleInputs,
     is_muted: impl FnMut(&Rule) -> bool,
     buffers: &mut Buffers,
 ) -> Result<(Evaluation<'p>, Hits), Abort> {
-    budget::limit(budget::EVENT_STEPS, || evaluate_rules(logic, event, at_us, facts, is_muted, buffers))
+    budget::limit(budget::EVENT_STEPS, || evaluate_rules(logic, event, at_us, inputs, is_muted, buffers))
         .map_err(|error| Abort::User(error.to_string()))
 }
 
@@ -42,50 +42,51 @@ fn evaluate_rules<'p>(
     logic: &'p RuleLogic,
     event: &[Value],
     at_us: i64,
-    facts: &impl RuleInputs,
+    inputs: &impl RuleInputs,
     mut is_muted: impl FnMut(&Rule) -> bool,
     buffers: &mut Buffers,
 ) -> (Evaluation<'p>, Hits) {
-    logic.program.observe_into(&mut buffers.seen, event, at_us, facts);
-    let judged = judge(logic, event, at_us, &buffers.seen, &mut is_muted);
+    logic.program.observe_into(&mut buffers.observations, event, at_us, inputs);
+    let evaluated = evaluate_conditions(logic, event, at_us, &buffers.observations, &mut is_muted);
     let (mut hits, mut decided_table) = (Hits::default(), None);
-    for condition in judged.hits() {
+    for condition in evaluated.hits() {
         let position = logic.rule_position(condition);
         let rule = &logic.rules[position];
-        let first_of = rule.first_of;
-        if first_of.is_none() || first_of != decided_table {
+        let first_hit_table = rule.first_hit_table;
+        if first_hit_table.is_none() || first_hit_table != decided_table {
             match is_muted(rule) && logic.may_mute(rule) {
                 true => hits.muted.push(position as u16),
                 false => hits.counted.push(position as u16),
             }
-            decided_table = first_of.or(decided_table);
+            decided_table = first_hit_table.or(decided_table);
         }
     }
-    let unknown = match judged.unknown().len() {
-        1.. if decided_table.is_some() => overflow::unknown_that_count(logic, &judged),
+    let unknown = match evaluated.unknown().len() {
+        1.. if decided_table.is_some() => overflow::count_relevant_unknown(logic, &evaluated),
         all => all,
     };
-    (conclude(logic, event, at_us, &hits.counted, unknown, buffers), hits)
+    (build_result(logic, event, at_us, &hits.counted, unknown, buffers), hits)
 }
 
-/// Evaluates the conditions. An adverse rule that overflows counts as a hit, so that a huge amount cannot
+/// Evaluates the conditions. An adverse rule that overflows counts as a match, so that a huge amount cannot
 /// bypass a limit.
 #[inline(always)]
-pub(crate) fn judge(
+pub(crate) fn evaluate_conditions(
     logic: &RuleLogic,
     event: &[Value],
     at_us: i64,
-    seen: &Observations,
+    observations: &Observations,
     is_muted: &mut impl FnMut(&Rule) -> bool,
 ) -> tollgate_cel::ConditionResults {
-    let mut judged = logic.program.judge(event, at_us, seen);
-    let case = Case { event, at_us, seen };
-    if let Some(hits) =
-        judged.overflow_suspects().map(|all| overflow::overflow_hits(logic, all, &judged, &case, is_muted))
+    let mut evaluated = logic.program.evaluate(event, at_us, observations);
+    let observed = ObservedEvent { event, at_us, observations };
+    if let Some(hits) = evaluated
+        .overflow_suspects()
+        .map(|all| overflow::overflow_hits(logic, all, &evaluated, &observed, is_muted))
     {
-        judged.assume(hits);
+        evaluated.assume_true(hits);
     }
-    judged
+    evaluated
 }
 
 /// Returns the result for a caller whose deadline has passed.
@@ -105,14 +106,18 @@ pub(crate) fn fallback<'p>(logic: &'p RuleLogic, reason: &str) -> Evaluation<'p>
 }
 
 /// Lists the first few missing values that prevented evaluation.
-fn what_is_missing(logic: &RuleLogic, case: &Case<'_>, hits: &[u16]) -> String {
+fn describe_missing(logic: &RuleLogic, observed: &ObservedEvent<'_>, hits: &[u16]) -> String {
     const NAMED_MAX: usize = 5;
-    let Case { event, at_us, seen } = *case;
-    let counts = |rule: &&Rule| !hits.iter().any(|hit| rule.is_row_behind(&logic.rules[usize::from(*hit)]));
-    let is_unknown = |rule: &&Rule| logic.program.holds(rule.condition, event, at_us, seen) == Truth::Unknown;
+    let ObservedEvent { event, at_us, observations } = *observed;
+    let counts =
+        |rule: &&Rule| !hits.iter().any(|hit| rule.is_later_row_than(&logic.rules[usize::from(*hit)]));
+    let is_unknown =
+        |rule: &&Rule| logic.program.holds(rule.condition, event, at_us, observations) == Truth::Unknown;
     let unknown = logic.rules.iter().filter(is_unknown).filter(counts).map(|rule| rule.condition);
     let mut missing = Texts::default();
-    missing.fill(unknown, |id, out| *out += &logic.program.lacks(id, event, at_us, seen).what);
+    missing.fill(unknown, |id, out| {
+        *out += &logic.program.missing_value(id, event, at_us, observations).expression
+    });
     let mut missing: Vec<&str> = missing.iter().collect();
     if missing.len() > NAMED_MAX {
         missing.splice(NAMED_MAX.., ["and more"]);
@@ -121,7 +126,7 @@ fn what_is_missing(logic: &RuleLogic, case: &Case<'_>, hits: &[u16]) -> String {
 }
 
 #[inline(always)]
-fn conclude<'p>(
+fn build_result<'p>(
     logic: &'p RuleLogic,
     event: &[Value],
     at_us: i64,
@@ -129,12 +134,12 @@ fn conclude<'p>(
     unknown: usize,
     buffers: &mut Buffers,
 ) -> Evaluation<'p> {
-    let Buffers { seen, reasons, advice, .. } = buffers;
-    let case = &Case { event, at_us, seen };
-    let judged = logic.rules.len() - unknown;
-    let coverage = (judged * 100 / logic.rules.len().max(1)) as i8;
+    let Buffers { observations, reasons, advice, .. } = buffers;
+    let observed = &ObservedEvent { event, at_us, observations };
+    let evaluated = logic.rules.len() - unknown;
+    let coverage = (evaluated * 100 / logic.rules.len().max(1)) as i8;
     let hit = || hits.iter().map(|&position| &logic.rules[usize::from(position)]);
-    let text = |id| logic.program.text(id, event, at_us, seen);
+    let text = |id| logic.program.text(id, event, at_us, observations);
     let (mut rules, mut deciding): (Vec<Cow<'_, str>>, Option<&Rule>) = (take(&mut buffers.rules), None);
     let (mut has_customer, mut has_advice) = (false, false);
     rules.extend(hit().map(|rule| {
@@ -143,7 +148,7 @@ fn conclude<'p>(
         has_advice |= rule.advise.is_some();
         Cow::from(&rule.name)
     }));
-    reasons.fill(hit().filter_map(|rule| rule.reason), logic.program.text_writer(event, at_us, seen));
+    reasons.fill(hit().filter_map(|rule| rule.reason), logic.program.text_writer(event, at_us, observations));
     match has_advice {
         true => advice.fill(hit().filter_map(|rule| rule.advise.as_ref()), |text, out| *out += text),
         false => advice.clear(),
@@ -151,14 +156,14 @@ fn conclude<'p>(
     let (mut score, mut level) = (None, None);
     let mut action = deciding.and_then(|rule| rule.action.as_ref()).unwrap_or(&logic.otherwise);
     if let Some(scoring) = &logic.scoring {
-        let known = scoring.score(hit());
-        let reached = scoring.level(i64::from(known));
+        let partial_score = scoring.score(hit());
+        let reached = scoring.level(i64::from(partial_score));
         if i64::from(coverage) >= scoring.coverage_min {
-            (score, level, action) = (Some(known), Some(Cow::from(&reached.level)), &reached.action);
+            (score, level, action) = (Some(partial_score), Some(Cow::from(&reached.level)), &reached.action);
         } else {
             (score, level) = (Some(NO_SCORE), Some(NO_LEVEL.into()));
-            reasons.push(&what_is_missing(logic, case, hits));
-            // Nobody gets past the rules that hit by leaving out what others need.
+            reasons.push(&describe_missing(logic, observed, hits));
+            // A caller must not escape the matched rules by omitting values that other rules need.
             if logic.outcome(&reached.action) as u8 > logic.outcome(action) as u8 {
                 action = &reached.action;
             }
@@ -170,14 +175,14 @@ fn conclude<'p>(
     let customer = match overriding {
         Some(rule) => rule.customer,
         None if has_customer => {
-            let ruling = precedence::ruling(logic, hit(), outcome);
-            hit().find_map(|rule| rule.customer.filter(|_| ruling.speaks_for_it(rule)))
+            let resolution = precedence::resolve(logic, hit(), outcome);
+            hit().find_map(|rule| rule.customer.filter(|_| resolution.explains_outcome(rule)))
         }
         None => None,
     };
     let severity = deciding.and_then(|rule| rule.severity);
     let severity = severity.and_then(|id| {
-        let value = logic.program.value(id, event, at_us, seen).ok()?;
+        let value = logic.program.value(id, event, at_us, observations).ok()?;
         Some(value).filter(|value| *value != Value::Null).map(|value| value.to_string().into())
     });
     Evaluation {
@@ -189,13 +194,13 @@ fn conclude<'p>(
         coverage,
         reasons: take(reasons),
         advice: take(advice),
-        customer: customer.map(|id| cut(text(id), TEXTS_BYTES_MAX)),
+        customer: customer.map(|id| truncate(text(id), TEXTS_BYTES_MAX)),
         rules,
     }
 }
 
 #[inline]
-fn cut(mut text: Cow<'_, str>, bytes: usize) -> Cow<'_, str> {
+fn truncate(mut text: Cow<'_, str>, bytes: usize) -> Cow<'_, str> {
     if text.len() > bytes {
         let end = text.floor_char_boundary(bytes);
         text.to_mut().truncate(end);

@@ -1,6 +1,6 @@
-//! A *guard* watches a new rule for a while, and demotes it if it declines much more than its back-test said.
-//! A demoted rule is still judged and noted, but does not count. Never knows: who looks at the counters, or
-//! when.
+//! Guards for newly deployed rules. A *guard* monitors a new or changed rule for a limited time, and demotes
+//! it if it declines far more events than its backtest predicted. A demoted rule is still evaluated and
+//! recorded, but does not affect decisions.
 
 use crate::model::{Declines, Guard, Policies, Policy, Rule, RuleLogic, words};
 use serde::{Deserialize, Serialize};
@@ -12,41 +12,42 @@ use tollgate_schema::catalog::PackDef;
 
 const FILE: &str = "@guards.json";
 
-/// After so many decisions a watch counts anew, so that a quiet morning hides no bad noon.
+/// The number of decisions in a counting window. Resetting the counts keeps a long quiet period from masking
+/// a spike.
 const DECISIONS_MAX: u64 = 10_000;
 
-/// Something for some rules, by the names of the policy and the rule.
+/// A map keyed by policy name and then rule name.
 pub type ByRule<T> = BTreeMap<String, BTreeMap<String, T>>;
 
-/// The guards that somebody asks for with a deployment.
+/// The guards requested with a deployment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GuardRequest {
-    /// From the moment at which the rules come into force.
+    /// The guard duration, starting when the rules become active.
     pub lasts_us: i64,
     /// See [`Guard::per_million`].
     pub per_million: ByRule<u32>,
 }
 
 impl GuardRequest {
-    /// The guards with the greater share of each rule, if two have asked for the same time and rules, and
-    /// their back-tests are about alike. With made-up figures one of them could else have a rule demoted, or
-    /// leave it unguarded.
-    pub(crate) fn agreement(&self, other: &GuardRequest) -> Option<GuardRequest> {
+    /// Merges the requests of two approvers, taking the higher rate for each rule. Returns `None` unless both
+    /// have the same duration and rules and similar rates. Otherwise, one user could submit false rates to
+    /// get a rule demoted or to disable its guard.
+    pub(crate) fn merge(&self, other: &GuardRequest) -> Option<GuardRequest> {
         const ONE_PERCENT: u32 = 10_000;
         let count = |request: &GuardRequest| request.per_million.values().map(BTreeMap::len).sum::<usize>();
         let mut agreed = self.clone();
         for (policy, rules) in &mut agreed.per_million {
-            for (rule, share) in rules {
+            for (rule, rate) in rules {
                 let theirs = *other.per_million.get(policy)?.get(rule)?;
-                let is_alike = theirs.abs_diff(*share) <= theirs.min(*share).max(ONE_PERCENT);
-                *share = is_alike.then_some(theirs.max(*share))?;
+                let is_similar = theirs.abs_diff(*rate) <= theirs.min(*rate).max(ONE_PERCENT);
+                *rate = is_similar.then_some(theirs.max(*rate))?;
             }
         }
         (self.lasts_us == other.lasts_us && count(self) == count(other)).then_some(agreed)
     }
 
-    /// The guards of a pack that goes from one version to another now, and a warning for each rule that is
-    /// named and can't have one.
+    /// Returns the guards for a deployment from `before` to `after`, and a warning for each requested rule
+    /// that cannot be guarded.
     pub fn grant(
         &self,
         pack: &str,
@@ -55,15 +56,16 @@ impl GuardRequest {
     ) -> (ByRule<Guard>, Vec<String>) {
         let (mut guards, mut warnings): (ByRule<Guard>, _) = (ByRule::new(), Vec::new());
         for (policy, rules) in &self.per_million {
-            let open =
+            let guardable =
                 after.get(pack, policy).map(|policy| guardable_rules(policy, before)).unwrap_or_default();
             for (rule, &per_million) in rules {
-                if open.contains(rule.as_str()) {
+                if guardable.contains(rule.as_str()) {
                     let guard = Guard { per_million, until_us: now_us + self.lasts_us, is_demoted: false };
                     guards.entry(policy.clone()).or_default().insert(rule.clone(), guard);
                 } else {
-                    warnings
-                        .push(format!("{policy}.{rule} gets no guard: it is unchanged, final or not known"));
+                    warnings.push(format!(
+                        "cannot guard {policy}.{rule}: the rule is unchanged, final or unknown"
+                    ));
                 }
             }
         }
@@ -72,7 +74,8 @@ impl GuardRequest {
 }
 
 impl Guard {
-    /// Twice as many as expected, and more than chance adds to that: four standard deviations and ten.
+    /// Returns whether the declines exceed the limit: twice the expected number (or halfway to all decisions,
+    /// if that is lower), plus four standard deviations, plus 10.
     fn is_exceeded(self, declines: u64, decisions: u64) -> bool {
         let expected = decisions * u64::from(self.per_million) / 1_000_000;
         let tolerated = (2 * expected).min(expected.midpoint(decisions));
@@ -80,38 +83,41 @@ impl Guard {
     }
 }
 
-/// The names of the rules that are new, changed or demoted, and not final. Others get no guard: an attack
-/// would demote the very rules that stop it.
-pub(crate) fn guardable_rules<'p>(policy: &'p Policy, in_force: &Policies) -> BTreeSet<&'p str> {
-    let before = in_force.get(&policy.id.pack, &policy.id.name).into_iter().flat_map(|known| {
+/// Returns the names of the rules that are new, changed or demoted, and can be muted. Established rules are
+/// never guarded, because an attack would demote the rules that stop it.
+pub(crate) fn guardable_rules<'p>(policy: &'p Policy, active: &Policies) -> BTreeSet<&'p str> {
+    let before = active.get(&policy.id.pack, &policy.id.name).into_iter().flat_map(|known| {
         known
             .logic
             .rules
             .iter()
             .filter(|rule| !rule.is_demoted())
-            .map(|rule| (&rule.name, gist(&known.logic, rule)))
+            .map(|rule| (&rule.name, signature(&known.logic, rule)))
     });
     let before: BTreeMap<_, _> = before.collect();
-    let is_open = |rule: &&Rule| {
-        policy.logic.may_mute(rule) && before.get(&rule.name) != Some(&gist(&policy.logic, rule))
+    let is_guardable = |rule: &&Rule| {
+        policy.logic.may_mute(rule) && before.get(&rule.name) != Some(&signature(&policy.logic, rule))
     };
-    policy.logic.rules.iter().filter(is_open).map(|rule| rule.name.as_str()).collect()
+    policy.logic.rules.iter().filter(is_guardable).map(|rule| rule.name.as_str()).collect()
 }
 
-/// Its rules that another version has, too, and has demoted: the position of each, and its guard there.
+/// Returns the index and guard of each rule in `logic` that is unchanged from `other` and demoted there.
 pub(crate) fn demoted_in(logic: &RuleLogic, other: &Policy) -> Vec<(usize, Guard)> {
     let demoted = other.logic.rules.iter().filter(|rule| rule.is_demoted());
     demoted.filter_map(|rule| position_of_same(logic, other, rule).zip(rule.guard)).collect()
 }
 
-/// Where it has a rule of another version unchanged.
+/// Returns the index in `logic` of a rule from `other`, if the rule is unchanged.
 fn position_of_same(logic: &RuleLogic, other: &Policy, rule: &Rule) -> Option<usize> {
-    logic.rules.iter().position(|own| own.name == rule.name && gist(logic, own) == gist(&other.logic, rule))
+    logic
+        .rules
+        .iter()
+        .position(|own| own.name == rule.name && signature(logic, own) == signature(&other.logic, rule))
 }
 
-/// What decides how much a rule declines: its points, its action, its condition and the definitions in
-/// that.
-fn gist<'p>(logic: &'p RuleLogic, rule: &'p Rule) -> (i64, Option<&'p str>, Vec<&'p str>) {
+/// Returns the parts of a rule that determine its decline rate: the points, the action, the condition and the
+/// definitions that the condition uses.
+fn signature<'p>(logic: &'p RuleLogic, rule: &'p Rule) -> (i64, Option<&'p str>, Vec<&'p str>) {
     let mut texts = vec![rule.when.as_str()];
     for (name, text) in logic.lets.iter().rev() {
         if texts.iter().flat_map(|known| words(known)).any(|word| word == name) {
@@ -121,8 +127,8 @@ fn gist<'p>(logic: &'p RuleLogic, rule: &'p Rule) -> (i64, Option<&'p str>, Vec<
     (rule.points, rule.action.as_deref(), texts)
 }
 
-/// The guards that go on when a pack is deployed anew: those of the rules that stay as they are. A change of
-/// another rule must not bring back one that was demoted.
+/// Returns the guards that carry over a redeployment because their rules are unchanged. Changing one rule
+/// must not reactivate another rule that was demoted.
 pub fn inherited(pack: &str, [before, after]: [&Policies; 2], now_us: i64) -> ByRule<Guard> {
     let mut guards: ByRule<Guard> = ByRule::new();
     for old in before.of_pack(pack) {
@@ -137,7 +143,7 @@ pub fn inherited(pack: &str, [before, after]: [&Policies; 2], now_us: i64) -> By
     guards
 }
 
-/// The guards of a pack that is in force.
+/// Returns the guards stored in a deployed pack.
 pub fn of(pack: &PackDef) -> ByRule<Guard> {
     read(text(pack))
 }
@@ -150,11 +156,11 @@ pub(crate) fn read(text: Option<&str>) -> ByRule<Guard> {
     text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
 }
 
-/// The pack with these guards.
+/// Returns the pack with its guards replaced.
 pub fn with(mut pack: PackDef, guards: &ByRule<Guard>) -> PackDef {
     pack.files.retain(|(name, _)| name != FILE);
     if !guards.is_empty() {
-        pack.files.push((FILE.to_string(), serde_json::to_string(guards).expect("its keys are texts")));
+        pack.files.push((FILE.to_string(), serde_json::to_string(guards).expect("the map keys are strings")));
         pack.files.sort_unstable();
     }
     pack
@@ -174,10 +180,10 @@ pub struct GuardMonitor {
     /// The policy's decision count at the start of the current counting window.
     decisions: u64,
     /// The decisions in this window that were made by earlier compilations of the policy.
-    former_decisions: u64,
+    carried_decisions: u64,
 }
 
-/// A rule that is to be demoted.
+/// A rule that exceeded its guard and must be demoted.
 #[derive(Debug)]
 pub struct Breach {
     pub rule: String,
@@ -186,16 +192,16 @@ pub struct Breach {
 
 impl GuardMonitor {
     pub fn new(policy: Arc<Policy>) -> GuardMonitor {
-        GuardMonitor { decisions: 0, former_decisions: 0, policy }
+        GuardMonitor { decisions: 0, carried_decisions: 0, policy }
     }
 
-    /// Goes on with the policy as it is now. Any change of the schema compiles it anew, a shadow too, and
-    /// must not spare a rule its guard.
-    pub fn follow(&mut self, policy: Arc<Policy>) {
+    /// Switches to a recompiled policy, and carries the counts over if its rules and guards are unchanged.
+    /// Every schema change or shadow deployment recompiles the policy, and that must not reset a guard.
+    pub fn update_policy(&mut self, policy: Arc<Policy>) {
         if Arc::ptr_eq(&self.policy, &policy) {
             return;
         }
-        let (before, former_decisions) = (&self.policy, self.decisions_counted());
+        let (before, carried_decisions) = (&self.policy, self.decisions_counted());
         let is_same = before.id.ruleset == policy.id.ruleset
             && before.logic.rules.iter().zip(&policy.logic.rules).all(|(old, new)| old.guard == new.guard);
         for (old, new) in before.stats.declines.iter().zip(&policy.stats.declines).filter(|_| is_same) {
@@ -203,18 +209,18 @@ impl GuardMonitor {
             old.iter().for_each(|(customer, count)| *new.entry(*customer).or_default() += count);
         }
         *self = GuardMonitor {
-            former_decisions: if is_same { former_decisions } else { 0 },
+            carried_decisions: if is_same { carried_decisions } else { 0 },
             ..GuardMonitor::new(policy)
         };
     }
 
     fn decisions_counted(&self) -> u64 {
-        self.former_decisions + self.policy.stats.counters.decisions() - self.decisions
+        self.carried_decisions + self.policy.stats.counters.decisions() - self.decisions
     }
 
-    /// The rule that has declined most among those that have exceeded their guards: the others may only have
-    /// hit beside it.
-    pub fn look(&mut self, now_us: i64) -> Option<Breach> {
+    /// Returns the rule with the most declines among those that exceeded their guards. The others may only
+    /// have matched the same events.
+    pub fn check(&mut self, now_us: i64) -> Option<Breach> {
         let policy = &self.policy;
         let declines: Vec<_> = policy.stats.declines.iter().map(Declines::totals).collect();
         let decisions = self.decisions_counted();
@@ -227,13 +233,13 @@ impl GuardMonitor {
         let breach = breaches.max_by_key(|(declined, ..)| *declined).map(|(declined, rule, guard)| {
             let (name, percent) = (&rule.name, f64::from(guard.per_million) / 10_000.0);
             let reason = format!(
-                "{}.{name} declined {declined} of {decisions}; its back-test said {percent} %",
+                "{}.{name} declined {declined} of {decisions} events; its backtest predicted {percent}%",
                 policy.id.name
             );
             Breach { rule: name.clone(), reason }
         });
         if breach.is_none() && decisions >= DECISIONS_MAX {
-            self.decisions += decisions - std::mem::take(&mut self.former_decisions);
+            self.decisions += decisions - std::mem::take(&mut self.carried_decisions);
             self.policy.stats.declines.iter().for_each(|declines| declines.counts().clear());
         }
         breach

@@ -1,7 +1,7 @@
 //! Reads rule inputs from the store: the rows of an event's entities, ledgers and lists.
 
 use super::buffers::with_key;
-use crate::model::{DataSources, EntityPath, HistoryPath, ListUse, MADE, clip, with_text_of};
+use crate::model::{DataSources, EntityPath, HistoryPath, LIST_MARKER, ListUse, clip, with_text_of};
 use tollgate_cel::RuleInputs;
 use tollgate_procedures::{interrupt::Checkpoint, transaction::Tx};
 use tollgate_schema::{
@@ -11,27 +11,27 @@ use tollgate_schema::{
 };
 use tollgate_storage::{History, Store, Timeline, key, typed::Access};
 
-/// What a transaction shows to rules.
+/// The stores that rules can read in a transaction.
 #[derive(Clone, Copy)]
 pub struct Stores<'a> {
     /// The event's partition.
     pub(crate) home: &'a Store,
-    /// All partitions, if entities live in others.
+    /// All partitions, or empty in a single-partition transaction.
     pub(crate) all: &'a [&'a Store],
     pub(crate) now_us: i64,
-    /// It lets the transaction be ended while rules read: histories in each other may take hours.
+    /// The cancellation point for long reads. Nested history scans could otherwise run for hours.
     pub(crate) checkpoint: Checkpoint<'a>,
 }
 
 impl<'a> Stores<'a> {
-    /// Those of a transaction in one partition.
+    /// Returns the stores of a single-partition transaction.
     #[inline(always)]
     pub(crate) fn of(tx: &'a Tx<'_>) -> Stores<'a> {
         Stores { home: tx.store(), all: &[], now_us: tx.now_us(), checkpoint: tx.checkpoint() }
     }
 
-    /// For work that is no transaction.
-    pub fn unwatched(home: &'a Store, all: &'a [&'a Store], now_us: i64) -> Stores<'a> {
+    /// Returns stores for reading outside a transaction, without cancellation.
+    pub fn without_transaction(home: &'a Store, all: &'a [&'a Store], now_us: i64) -> Stores<'a> {
         Stores { home, all, now_us, checkpoint: Checkpoint::NEVER }
     }
 }
@@ -53,17 +53,17 @@ impl<'a> StoreInputs<'a> {
         StoreInputs { sources, home, all, event, now_us, checkpoint }
     }
 
-    /// The partitions that may have rows of an entity.
+    /// Returns the partitions to search for an entity's rows. An empty slice means only the home partition.
     fn stores(&self, entity: &EntityPath) -> &'a [&'a Store] {
         if entity.is_home { &[] } else { self.all }
     }
 
-    /// Whether a list has an entry that matches the text. `key`: an empty buffer.
+    /// Returns whether a list has an unexpired entry that matches `text`. `key` must be an empty buffer.
     fn has_entry(&self, list: &ListUse, text: &str, key: &mut Vec<u8>) -> bool {
         let Some(lists) = self.sources.lists_table else { return false };
         key::push_text(Some(list.name.as_bytes()), key);
         let name_bytes = key.len();
-        let mut is_there = |entry: &str| {
+        let mut contains = |entry: &str| {
             key.truncate(name_bytes);
             key::push_text(Some(entry.as_bytes()), key);
             self.home.find(lists.table, key).is_some_and(|found| {
@@ -71,35 +71,37 @@ impl<'a> StoreInputs<'a> {
                 until_us == NULL_BIGINT || until_us > self.now_us
             })
         };
-        if list.is_provisional && !is_there(MADE) {
-            return list.matching.any_entry(text, |entry| list.first.iter().any(|first| first == entry));
+        if list.is_provisional && !contains(LIST_MARKER) {
+            return list
+                .matching
+                .any_entry(text, |entry| list.initial_entries.iter().any(|first| first == entry));
         }
-        list.matching.any_entry(text, is_there)
+        list.matching.any_entry(text, contains)
     }
 }
 
-/// A number of another kind than a list has, as that kind, if it is one of those too.
+/// Converts a number to `number_type`. Returns `None` if it already has that type or the conversion is lossy.
 #[inline]
-fn same_number(value: &Value, number_type: Type) -> Option<Value> {
-    let own_type = match value {
+fn convert_exact(value: &Value, number_type: Type) -> Option<Value> {
+    let value_type = match value {
         Value::Decimal(_) => Type::Decimal,
         Value::Float(_) => Type::Float,
         other => other.as_integer().map(|_| Type::BigInt)?,
     };
-    (own_type != number_type)
+    (value_type != number_type)
         .then(|| convert(value, number_type).ok())?
         .filter(|it| compare(it, value).is_eq())
 }
 
-/// What the rows of an entity are found by: most keys are numbers, for which there is a quicker way.
+/// The lookup key of an entity. Integer keys are the most common and have a fast path.
 enum Key {
     Integer(i64),
-    /// In the encoding of indexes.
+    /// A string in index key encoding.
     Text(Vec<u8>),
 }
 
 impl Key {
-    /// `None`: the event does not say whom it is about.
+    /// Returns `None` if the event has no key for the entity.
     #[inline(always)]
     fn new(value: &Value, column_type: Type) -> Option<Key> {
         match value {
@@ -110,7 +112,7 @@ impl Key {
     }
 }
 
-/// The encoding of a key, for indexes; empty for NULL.
+/// Returns the index encoding of a key, which is empty for NULL.
 pub(crate) fn encoded(value: &Value, column_type: Type) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(24);
     match value {
@@ -150,7 +152,7 @@ impl RuleInputs for StoreInputs<'_> {
         until_us: i64,
         visit: impl FnMut(RowRef<'a>) -> bool,
     ) {
-        if let Some(rows) = self.rows_together(entity, history, until_us) {
+        if let Some(rows) = self.contiguous_rows(entity, history, until_us) {
             rows.visit(visit);
         } else if let Some(timeline) = self.timeline(entity, history) {
             timeline.visit(until_us, visit);
@@ -158,9 +160,9 @@ impl RuleInputs for StoreInputs<'_> {
     }
 
     #[inline(always)]
-    fn rows_together(&self, entity: usize, history: usize, until_us: i64) -> Option<History<'_>> {
-        // Each walk begins here.
-        self.checkpoint.pass();
+    fn contiguous_rows(&self, entity: usize, history: usize, until_us: i64) -> Option<History<'_>> {
+        // Every history scan starts here, so check for cancellation.
+        self.checkpoint.check_canceled();
         let path = &self.sources.entities[entity];
         let HistoryPath { table, index, is_scattered, .. } = path.histories[history];
         if !self.stores(path).is_empty() || index.is_some() || is_scattered {
@@ -181,24 +183,24 @@ impl RuleInputs for StoreInputs<'_> {
         let path = &self.sources.entities[entity];
         let HistoryPath { table, index, is_scattered, .. } = path.histories[history];
         let stores = if is_scattered { self.all } else { self.stores(path) };
-        // Each partition has all rows of a replicated table, and they count once.
-        let is_here = stores.is_empty() || self.home.catalog().is_replicated(table);
-        let stores = if is_here { std::slice::from_ref(&self.home) } else { stores };
+        // Every partition has a full copy of a replicated table, so read only one.
+        let is_local = stores.is_empty() || self.home.catalog().is_replicated(table);
+        let stores = if is_local { std::slice::from_ref(&self.home) } else { stores };
         Some(Timeline { stores, table, index, key: &self.event[path.value] })
     }
 
     fn is_listed(&self, list: usize, value: &Value) -> bool {
         let list = &self.sources.lists[list];
         let is_listed = |text: &str| with_key(|key| self.has_entry(list, clip(text), key));
-        let converted = list.number_type.and_then(|number_type| same_number(value, number_type));
-        // Where policies differ about a list's type, its entries are as somebody wrote them.
+        let converted = list.number_type.and_then(|number_type| convert_exact(value, number_type));
+        // Try both forms, because entries are not normalized if policies disagree on the list's type.
         with_text_of(value, is_listed) == Some(true)
             || converted.is_some_and(|value| with_text_of(&value, is_listed) == Some(true))
     }
 
     fn balance(&self, entity: usize, ledger: usize) -> Option<i64> {
         let path = &self.sources.entities[entity];
-        // Where nobody has an entry, the key need not be written out.
+        // Skip formatting the key if the ledger table is empty.
         if self.stores(path).is_empty() && self.home.count(path.ledgers[ledger].table) == 0 {
             return self.is_known(entity).then_some(0);
         }

@@ -1,5 +1,6 @@
-//! What became of an event: a chargeback, the issuer's answer, a challenge. A *label* comes later, by the
-//! event's id alone, and is written into a column of its row, where rules see it from then on.
+//! Labels, which record the eventual result of an event, such as a chargeback or the issuer's response. A
+//! label arrives after the decision and refers to the event by ID. It is written to a column of the event's
+//! row, where rules can read it.
 
 use super::{
     ledgers, retention,
@@ -33,28 +34,29 @@ use tollgate_storage::{
 };
 
 message! {
+    /// A label for one event.
     struct EventLabel {
-        /// The event's own id.
+        /// The event ID supplied by the caller.
         id: String,
-        /// `None` takes a label back.
+        /// The label, or `None` to remove it.
         label: Option<String>,
     }
 }
 
 message! {
-    /// The ids whose events got no label.
+    /// The event IDs that could not be labeled.
     struct LabelReport {
         unknown: Vec<String>,
-        /// Events of several customers have each of these.
+        /// The IDs shared by events of multiple customers.
         ambiguous: Vec<String>,
     }
 }
 
-/// Why an ambiguous id gets no label, and what to do, to be read behind the id.
-pub const AMBIGUOUS: &str = "events of several customers have this id, so none is labelled: set the \
-                             column of the one that is meant by an UPDATE";
+/// The error for an ambiguous event ID. Callers prefix it with the ID.
+pub const AMBIGUOUS: &str = "this ID is shared by events of multiple customers, so none was labeled; use UPDATE to set the column \
+     on the intended row";
 
-/// What came of a label.
+/// The result of applying a label.
 enum LabelOutcome {
     Written,
     Unknown,
@@ -65,7 +67,7 @@ system_call! {
     /// Labels events.
     Label("@Label") -> LabelReport {
         policy: PolicyName,
-        /// `None`: the policy's `label`.
+        /// The column to set. Defaults to the policy's `label` column.
         column: Option<String>,
         labels: Vec<EventLabel>,
     }
@@ -87,16 +89,15 @@ pub(crate) fn label(policies: &Policies, tx: &mut MultiTx<'_>, call: Label) -> R
             Ok(LabelOutcome::Written) => {}
             Ok(LabelOutcome::Unknown) => report.unknown.push(id),
             Ok(LabelOutcome::Ambiguous) => report.ambiguous.push(id),
-            Err(Abort::Row(reason)) => return Err(Abort::user(format!("the label of {id}: {reason}"))),
+            Err(Abort::Row(reason)) => return Err(Abort::user(format!("invalid label for {id}: {reason}"))),
             Err(other) => return Err(other),
         }
     }
     Ok(report)
 }
 
-/// The procedure that says later what became of an event, by the event's id alone:
-/// `JudgePayment.label(id, label)`. Answers 1, or 0 if the event is not known. `None`: the policy has no
-/// column for that.
+/// Builds the procedure `<procedure>.label(id, label)`, which returns 1, or 0 if the event is unknown.
+/// Returns `None` if the policy has no ID or label column.
 pub(crate) fn label_procedure(policy: &Arc<Policy>) -> Option<Procedure> {
     let (label, id) = (policy.event.label?, policy.event.id?);
     let name = format!("{}.label", policy.trigger.procedure);
@@ -117,7 +118,8 @@ pub(crate) fn label_procedure(policy: &Arc<Policy>) -> Option<Procedure> {
             return Err(ParameterError::count(&procedure, 2, reader.total()).into());
         }
         let mut text = |position, name: &str| {
-            let raw = reader.next_param().map_err(ParameterError::from)?.expect("they were counted");
+            let raw =
+                reader.next_param().map_err(ParameterError::from)?.expect("the parameter count was checked");
             let read = Option::<String>::from_parameter(&raw);
             read.map_err(|reason| Abort::from(ParameterError::value(name, position, reason)))
         };
@@ -138,15 +140,18 @@ pub(crate) fn label_procedure(policy: &Arc<Policy>) -> Option<Procedure> {
 }
 
 pub(crate) fn label_column(policy: &Policy, name: Option<&str>) -> Result<usize, Abort> {
-    let named = |name| policy.event.later.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
+    let named = |name| policy.event.label_columns.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
     let column = name.map_or(policy.event.label, |name| Some(named(name)?.1));
     column.filter(|_| policy.event.id.is_some()).ok_or_else(|| {
         let key = name.map_or("`label`".to_string(), |name| format!("later = [\"{name}\"]"));
-        Abort::user(format!("{} takes no such labels: its [event] needs `id` and {key}", policy.id.full_name))
+        Abort::user(format!(
+            "cannot label events of {}: its [event] must set `id` and {key}",
+            policy.id.full_name
+        ))
     })
 }
 
-/// What an event's row has in that column, unless that is NULL or its default.
+/// Returns the value of a label column in the event's row, unless it is NULL or the column default.
 pub(crate) fn label_of(
     event_table: &EventTable,
     sources: &DataSources,
@@ -161,7 +166,7 @@ pub(crate) fn label_of(
     Ok(label.filter(|it| !it.is_null() && *it != table.columns[column].default).map(|it| it.to_string()))
 }
 
-pub(crate) fn is_labelled_as_fraud(
+pub(crate) fn is_labeled_as_fraud(
     event_table: &EventTable,
     sources: &DataSources,
     store: &Store,
@@ -171,8 +176,9 @@ pub(crate) fn is_labelled_as_fraud(
     Ok(event_table.is_fraud(label_of(event_table, sources, store, id, column)?.as_deref()))
 }
 
-/// An event of another customer may have that id, too. To call both a fraud would refuse an honest one's
-/// payments and take his rewards for good. A label is taken back from all of them.
+/// Labels the event with this ID. If events in several partitions share the ID, none is labeled: a wrong
+/// fraud label would decline an honest customer's payments and permanently revoke their rewards. Removing a
+/// label applies to all of them.
 fn apply_label(
     policy: &Policy,
     partitions: &mut Partitions<'_, '_>,
@@ -180,8 +186,9 @@ fn apply_label(
     column: usize,
     label: Option<&str>,
 ) -> Result<LabelOutcome, Abort> {
-    let has_it = |partition: &usize| policy.sources.own_tables.has_decision(partitions.store(*partition), id);
-    let homes: SmallVec<[usize; 2]> = (0..partitions.count()).filter(has_it).collect();
+    let has_decision =
+        |partition: &usize| policy.sources.system_tables.has_decision(partitions.store(*partition), id);
+    let homes: SmallVec<[usize; 2]> = (0..partitions.count()).filter(has_decision).collect();
     if homes.len() > 1 && label.is_some() {
         return Ok(LabelOutcome::Ambiguous);
     }
@@ -192,7 +199,7 @@ fn apply_label(
     Ok(if is_known { LabelOutcome::Written } else { LabelOutcome::Unknown })
 }
 
-/// Whether the event is known in that partition, and so has the label now.
+/// Labels an event in one partition. Returns whether the event exists there.
 pub(crate) fn label_in(
     policy: &Policy,
     partitions: &mut Partitions<'_, '_>,
@@ -211,8 +218,8 @@ pub(crate) fn label_in(
     if has_changed != Some(true) {
         return Ok(has_changed.is_some());
     }
-    let mut later = policy.event.later.iter();
-    let (column_name, _) = later.find(|(_, known)| *known == column).expect("it is set later");
+    let mut later = policy.event.label_columns.iter();
+    let (column_name, _) = later.find(|(_, known)| *known == column).expect("the column is a label column");
     let (at, expires) = (partitions.now_us, retention::expiry_us(policy, &known.decision));
     partitions.at(partition).tollgate_labels().upsert(TollgateLabels {
         id,
@@ -227,7 +234,7 @@ pub(crate) fn label_in(
     Ok(true)
 }
 
-/// Whether that has changed the event's row. `None`: the row is gone.
+/// Writes a label to the event's row. Returns whether the row changed, or `None` if it no longer exists.
 pub(crate) fn write_label(
     event_table: &EventTable,
     store: &mut Store,
@@ -249,7 +256,7 @@ pub(crate) fn write_label(
     Ok(Some(true))
 }
 
-/// The event's own row, if it is still there.
+/// Returns the event's row, if it still exists.
 fn event_row(
     event_table: &EventTable,
     store: &Store,
@@ -258,34 +265,34 @@ fn event_row(
     let table = store.catalog().table(event_table.table);
     let value = |position: usize| decision.event.get(position).unwrap_or(&Value::Null);
     let id = event_table.id.and_then(|id| Some((event_table.column_of(id)?, value(id))));
-    let is_it =
+    let has_id =
         |row: RowRef<'_>| id.is_none_or(|(column, id)| record::column_value(table, row, column) == *id);
-    // An UPDATE may have given it another time.
-    let moved = |rows: Timeline<'_>| id.and_then(|_| newest_row(rows, is_it));
+    // An UPDATE may have changed the row's timestamp.
+    let moved = |rows: Timeline<'_>| id.and_then(|_| newest_row(rows, has_id));
     let mut found = None;
     match RowPath::of(event_table, table) {
         Some(RowPath::PrimaryKey(values)) => {
             let key: Vec<Value> = values.into_iter().map(value).cloned().collect();
             dynamic::visit_rows(store, event_table.table, &key, &mut |row| {
-                found = is_it(row).then(|| row.to_buf());
+                found = has_id(row).then(|| row.to_buf());
                 Ok::<(), dynamic::DynamicError>(())
             })?;
         }
         Some(RowPath::Timeline { key, path: HistoryPath { table, index, time_offset, .. } }) => {
             let rows = Timeline { stores: &[store], table, index, key: value(key) };
             rows.visit(decision.at_us, |row| {
-                let is_then = row.integer(time_offset, 8) == decision.at_us;
-                found = (is_then && is_it(row)).then(|| row.to_buf());
-                is_then && found.is_none()
+                let has_time = row.integer(time_offset, 8) == decision.at_us;
+                found = (has_time && has_id(row)).then(|| row.to_buf());
+                has_time && found.is_none()
             });
             found = found.or_else(|| moved(rows));
         }
         Some(RowPath::History { key }) => {
             let rows = Timeline { stores: &[store], table: event_table.table, index: None, key: value(key) };
             let (time, at) = (event_table.column_of(event_table.time), Value::Timestamp(decision.at_us));
-            let is_then =
+            let has_time =
                 |row: RowRef<'_>| time.is_none_or(|time| record::column_value(table, row, time) == at);
-            found = newest_row(rows, |row| is_then(row) && is_it(row)).or_else(|| moved(rows));
+            found = newest_row(rows, |row| has_time(row) && has_id(row)).or_else(|| moved(rows));
         }
         None => {}
     }
@@ -301,24 +308,24 @@ fn newest_row(rows: Timeline<'_>, is_wanted: impl Fn(RowRef<'_>) -> bool) -> Opt
     found
 }
 
-/// How an event's row is found by the event's values, each named by its position.
+/// The access path to an event's row. Key indexes refer to the event's values.
 pub(crate) enum RowPath {
     PrimaryKey(Vec<usize>),
-    /// Among the rows that have this key and the event's time.
+    /// A lookup by key and event timestamp.
     Timeline {
         key: usize,
         path: HistoryPath,
     },
-    /// Among all rows of this key, for they lie in the order of another time.
+    /// A scan of all rows of the key, for history tables that are ordered by a different timestamp.
     History {
         key: usize,
     },
 }
 
 impl RowPath {
-    /// `None`: neither a key nor an index of the table leads there.
+    /// Returns the access path, or `None` if the table has no suitable key or index.
     pub(crate) fn of(event: &EventTable, table: &TableDef) -> Option<RowPath> {
-        let value_of = |column: usize| match event.fills.get(column) {
+        let value_of = |column: usize| match event.column_sources.get(column) {
             Some(&ColumnSource::Value(value)) => Some(value),
             _ => None,
         };

@@ -19,7 +19,7 @@ use tollgate_schema::{
     value::Value,
 };
 
-/// So many of the youngest are judged again: the late event's caller waits for that.
+/// The maximum number of recent decisions to reevaluate. This work adds to the late event's latency.
 const DECISIONS_MAX: usize = 32;
 
 /// A decision on an event that is newer than the late one.
@@ -29,9 +29,10 @@ pub(crate) struct LaterDecision {
     unseen: Vec<RowBuf>,
 }
 
-/// To be asked before the event has its row. Decisions that today's rules and facts would change anyway
-/// are left out: this event is not the reason.
-pub(crate) fn overtaking_decisions(
+/// Returns the decisions on events newer than `late`. Call this before inserting the late event's row.
+/// Decisions that would already differ under the current rules and data are skipped, because the late event
+/// is not the cause.
+pub(crate) fn later_decisions(
     policy: &Policy,
     partitions: &Partitions<'_, '_>,
     home: usize,
@@ -49,10 +50,10 @@ pub(crate) fn overtaking_decisions(
     let key = encoded(&late.event[policy.event.home], policy.sources.entities[0].key_type);
     let rows = store.history_bytes(policy.event.table, &key).take(DECISIONS_MAX);
     let time = |row| value(row, policy.event.time);
-    let is_younger = |row| matches!(time(row), Value::Timestamp(at_us) if at_us > late.at_us);
-    let (younger, mut found) = (Vec::from_iter(rows.take_while(|row| is_younger(*row))), Vec::new());
-    for (place, &row) in younger.iter().enumerate() {
-        let id = value(row, policy.event.id.expect("it was checked"));
+    let is_newer = |row| matches!(time(row), Value::Timestamp(at_us) if at_us > late.at_us);
+    let (newer, mut found) = (Vec::from_iter(rows.take_while(|row| is_newer(*row))), Vec::new());
+    for (index, &row) in newer.iter().enumerate() {
+        let id = value(row, policy.event.id.expect("late-event alerts require an ID column"));
         let Some(decided) = system_tables::decision_in(
             &policy.event,
             &policy.sources,
@@ -62,81 +63,82 @@ pub(crate) fn overtaking_decisions(
         else {
             continue;
         };
-        let unseen = younger[..=place].iter().filter(|other| time(**other) == time(row));
-        let overtaker = LaterDecision { decided, unseen: unseen.map(|row| row.to_buf()).collect() };
-        if judge_again(&policy.logic, &policy.sources, partitions, home, &overtaker)?.action
-            == overtaker.decided.decision.judgement.action
+        let unseen = newer[..=index].iter().filter(|other| time(**other) == time(row));
+        let later = LaterDecision { decided, unseen: unseen.map(|row| row.to_buf()).collect() };
+        if reevaluate(&policy.logic, &policy.sources, partitions, home, &later)?.action
+            == later.decided.decision.evaluation.action
         {
-            found.push(overtaker);
+            found.push(later);
         }
     }
     Ok(found)
 }
 
-/// To be called when the late event has its row.
-pub(crate) fn alert_of_changes(
+/// Raises an alert for each decision that the late event would have changed. Call this after inserting the
+/// late event's row.
+pub(crate) fn alert_on_changes(
     policy: &Policy,
     partitions: &mut Partitions<'_, '_>,
     home: usize,
-    overtakers: Vec<LaterDecision>,
+    candidates: Vec<LaterDecision>,
     late: &IdentifiedDecision<'_>,
 ) -> Result<(), Abort> {
-    for overtaker in overtakers {
-        let mut judgement = judge_again(&policy.logic, &policy.sources, partitions, home, &overtaker)?;
-        let IdentifiedDecision { id, decision } = overtaker.decided;
-        let (was, would) = (&decision.judgement.action, &judgement.action);
-        if was != would {
-            let late = &late.decision.event[policy.event.id.expect("it was checked")];
-            let news = format!("{was} would have been {would} if {late} had come in time");
-            judgement.reasons = std::iter::once(&*news).chain(judgement.reasons.iter()).collect();
+    for later in candidates {
+        let mut evaluation = reevaluate(&policy.logic, &policy.sources, partitions, home, &later)?;
+        let IdentifiedDecision { id, decision } = later.decided;
+        let (original, revised) = (&decision.evaluation.action, &evaluation.action);
+        if original != revised {
+            let late = &late.decision.event[policy.event.id.expect("late-event alerts require an ID column")];
+            let message = format!("{original} would have been {revised} if {late} had arrived on time");
+            evaluation.reasons = std::iter::once(&*message).chain(evaluation.reasons.iter()).collect();
             output_rows::alert(
                 &policy.outputs,
                 &mut partitions.at(home),
-                &IdentifiedDecision { id, decision: StoredDecision { judgement, ..decision } },
+                &IdentifiedDecision { id, decision: StoredDecision { evaluation, ..decision } },
             )?;
         }
     }
     Ok(())
 }
 
-fn judge_again<'p>(
+fn reevaluate<'p>(
     logic: &'p RuleLogic,
     sources: &'p DataSources,
     partitions: &Partitions<'_, '_>,
     home: usize,
-    overtaker: &LaterDecision,
+    later: &LaterDecision,
 ) -> Result<Evaluation<'p>, Abort> {
-    let (stores, decision) = (partitions.stores(), &overtaker.decided.decision);
-    let facts = StoreInputs::new(sources, partitions.seen_from(home, &stores), &decision.event);
-    let facts = WithoutRows { facts, rows: &overtaker.unseen };
-    let (judgement, _) = evaluation::evaluate(
+    let (stores, decision) = (partitions.stores(), &later.decided.decision);
+    let inputs = StoreInputs::new(sources, partitions.stores_for(home, &stores), &decision.event);
+    let inputs = WithoutRows { inputs, rows: &later.unseen };
+    let (evaluation, _) = evaluation::evaluate(
         logic,
         &decision.event,
         decision.at_us,
-        &facts,
+        &inputs,
         |rule| decision.has_muted(&rule.name),
         &mut Buffers::default(),
     )?;
-    Ok(judgement)
+    Ok(evaluation)
 }
 
-/// An event has seen neither itself nor what came after it.
+/// Rule inputs that hide the given rows, so that a reevaluated event sees neither itself nor later arrivals.
 struct WithoutRows<'a> {
-    facts: StoreInputs<'a>,
+    inputs: StoreInputs<'a>,
     rows: &'a [RowBuf],
 }
 
 impl RuleInputs for WithoutRows<'_> {
     fn is_known(&self, entity: usize) -> bool {
-        self.facts.is_known(entity)
+        self.inputs.is_known(entity)
     }
 
     fn row(&self, entity: usize) -> Option<RowRef<'_>> {
-        self.facts.row(entity)
+        self.inputs.row(entity)
     }
 
     fn balance(&self, entity: usize, ledger: usize) -> Option<i64> {
-        self.facts.balance(entity, ledger)
+        self.inputs.balance(entity, ledger)
     }
 
     fn visit_history<'a>(
@@ -147,10 +149,10 @@ impl RuleInputs for WithoutRows<'_> {
         mut visit: impl FnMut(RowRef<'a>) -> bool,
     ) {
         let is_unseen = |row| self.rows.iter().any(|unseen| unseen.as_ref() == row);
-        self.facts.visit_history(entity, history, until_us, |row| is_unseen(row) || visit(row));
+        self.inputs.visit_history(entity, history, until_us, |row| is_unseen(row) || visit(row));
     }
 
     fn is_listed(&self, list: usize, value: &Value) -> bool {
-        self.facts.is_listed(list, value)
+        self.inputs.is_listed(list, value)
     }
 }

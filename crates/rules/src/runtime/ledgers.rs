@@ -1,6 +1,8 @@
-//! Penalties, rewards and tags. A *ledger* has entries for each *holder*, which say until when they count,
-//! why, and by whom or by which decision. A balance is never stored: it is the sum of the entries at the
-//! transaction's time, so decay needs no timer and a revoked entry leaves nothing behind.
+//! Penalties, rewards and tags. A *ledger* stores entries per *holder* (an entity key). Each entry has an
+//! expiry time, a reason, and the user or decision that created it.
+//!
+//! Balances are computed from the entries at transaction time and never stored. Decay therefore needs no
+//! timer, and revoking an entry fully undoes it.
 
 use super::{
     buffers::with_key,
@@ -21,21 +23,22 @@ use tollgate_procedures::{
 use tollgate_schema::{catalog::TableId, suggest::did_you_mean, timestamp::MICROS_PER_DAY};
 use tollgate_storage::{Store, key, typed::Access};
 
-/// The highest cap. An entry has a point at least, so the cap also bounds how many a rule reads.
+/// The highest allowed cap. Each entry has at least one point, so this also bounds the entries that a rule
+/// reads.
 pub(crate) const POINTS_MAX: i64 = 10_000;
 
-/// Entries of one answer.
+/// The maximum number of entries in a response.
 pub(crate) const SHOWN_MAX: usize = 200;
 
-/// The table's indexes.
-const OF_HOLDER: usize = 0;
+/// The index numbers of the ledger table.
+const BY_HOLDER: usize = 0;
 const BY_STATE: usize = 1;
 
 message! {
-    /// Rows keep its number.
+    /// The state of a ledger entry. The discriminant is stored in rows.
     enum EntryState {
         Given,
-        /// It counts until somebody rules on it.
+        /// Under appeal. The entry stays active while the appeal is pending.
         Appealed,
         Upheld,
         Revoked,
@@ -49,7 +52,7 @@ pub(crate) struct NewEntry<'a> {
     pub(crate) id: DecisionId,
     pub(crate) holder: &'a str,
     pub(crate) points: i64,
-    pub(crate) lasts_us: i64,
+    pub(crate) duration_us: i64,
     pub(crate) decision: Option<&'a DecisionId>,
     pub(crate) rule: Option<&'a str>,
     pub(crate) counterpart: Option<&'a str>,
@@ -65,7 +68,7 @@ impl NewEntry<'_> {
             ledger,
             holder: clip(self.holder),
             at,
-            until: at + self.lasts_us,
+            until: at + self.duration_us,
             points: self.points,
             decision: self.decision.map(|id| &id[..]),
             rule_name: self.rule.map(clip),
@@ -81,31 +84,32 @@ impl NewEntry<'_> {
     }
 }
 
-/// A holder's entries that last beyond a moment, revoked ones too.
+/// Returns a holder's entries that expire after `after_us`, including revoked ones.
 pub(crate) fn entries<'s>(
     store: &'s Store,
     table: TableId,
     ledger: &str,
     holder: &str,
-    beyond_us: i64,
+    after_us: i64,
 ) -> impl Iterator<Item = TollgateLedgersRef<'s>> + use<'s> {
     IndexKey::of(ledger)
         .text(clip(holder))
-        .rows(store, table, OF_HOLDER, beyond_us)
+        .rows(store, table, BY_HOLDER, after_us)
         .map(TollgateLedgersRef::from)
 }
 
-/// False if a holder has no entry, as most have not. That is far quicker to tell than what [`entries`] does.
+/// Returns `false` only if the holder has no entries, which is the common case. This is much faster than
+/// [`entries`].
 #[inline]
 pub(crate) fn may_have_entries(store: &Store, table: TableId, ledger: &str, holder: &str) -> bool {
     with_key(|key| {
         key::push_text(Some(ledger.as_bytes()), key);
         key::push_text(Some(clip(holder).as_bytes()), key);
-        store.index_may_have(table, OF_HOLDER, key)
+        store.index_may_have(table, BY_HOLDER, key)
     })
 }
 
-/// The entries of all holders that are in a state, the oldest first.
+/// Returns all entries of a ledger that are in `state`, oldest first.
 pub(crate) fn entries_in_state<'s>(
     store: &'s Store,
     table: TableId,
@@ -115,12 +119,13 @@ pub(crate) fn entries_in_state<'s>(
     IndexKey::of(ledger).state(state as i8).rows(store, table, BY_STATE, 0).map(TollgateLedgersRef::from)
 }
 
-/// A back-test has entries that were revoked later than its time.
-pub(crate) fn counts(entry: &TollgateLedgersRef<'_>, now_us: i64) -> bool {
+/// Returns whether an entry is neither expired nor revoked at `now_us`. In a backtest, the revocation can be
+/// in the future.
+pub(crate) fn is_active(entry: &TollgateLedgersRef<'_>, now_us: i64) -> bool {
     now_us < entry.until() && entry.revoked_at().is_none_or(|revoked_us| now_us < revoked_us)
 }
 
-/// Revokes all that counts of a holder's entries.
+/// Revokes all active entries of a holder.
 pub(crate) fn revoke_all(
     tx: &mut Tx<'_>,
     ledger: &str,
@@ -129,8 +134,8 @@ pub(crate) fn revoke_all(
     author: Option<&str>,
 ) -> Result<(), Abort> {
     let (table, now_us) = (tx.tables()[usize::from(TollgateLedgers::ID)], tx.now_us());
-    let counting = entries(tx.store(), table, ledger, holder, now_us).filter(|entry| counts(entry, now_us));
-    let ids: Vec<_> = counting.map(|entry| id_of(entry.id())).collect();
+    let active = entries(tx.store(), table, ledger, holder, now_us).filter(|entry| is_active(entry, now_us));
+    let ids: Vec<_> = active.map(|entry| id_of(entry.id())).collect();
     ids.iter().try_for_each(|id| set_state(tx, id, EntryState::Revoked, reason, author))
 }
 
@@ -156,7 +161,7 @@ pub(crate) fn set_state(
 }
 
 impl Ledger {
-    /// What its pack declares of it.
+    /// Returns the ledger's declaration as JSON.
     pub(crate) fn describe(&self, pack: &str) -> Json {
         let kind = match self.kind {
             LedgerKind::Penalty => "penalty",
@@ -168,9 +173,9 @@ impl Ledger {
             "ledger": self.name,
             "kind": kind,
             "of": self.entity,
-            "lasts_s": self.lasts_us / 1_000_000,
+            "lasts_s": self.duration_us / 1_000_000,
             "decays": self.decays,
-            "most": self.most,
+            "most": self.max_points,
         })
     }
 
@@ -180,14 +185,14 @@ impl Ledger {
         }
         let mut entries = entries(store, self.table, &self.full_name, holder, now_us);
         match self.kind {
-            LedgerKind::Tag => entries.any(|entry| counts(&entry, now_us)).into(),
-            _ => entries.map(|entry| self.worth(&entry, now_us)).sum::<i64>().min(self.most),
+            LedgerKind::Tag => entries.any(|entry| is_active(&entry, now_us)).into(),
+            _ => entries.map(|entry| self.current_points(&entry, now_us)).sum::<i64>().min(self.max_points),
         }
     }
 
-    /// Decay rounds up: an entry is worth something as long as it lasts.
-    fn worth(&self, entry: &TollgateLedgersRef<'_>, now_us: i64) -> i64 {
-        match (counts(entry, now_us), self.decays) {
+    /// Returns an entry's points after decay. Rounds up, so an active entry always has at least one point.
+    fn current_points(&self, entry: &TollgateLedgersRef<'_>, now_us: i64) -> i64 {
+        match (is_active(entry, now_us), self.decays) {
             (false, _) => 0,
             (true, false) => entry.points(),
             (true, true) => {
@@ -198,40 +203,43 @@ impl Ledger {
         }
     }
 
-    /// Gives as much as the caps allow. Whether that was anything.
+    /// Adds an entry with as many of its points as the caps allow. Returns whether an entry was added.
     pub(crate) fn give(&self, tx: &mut Tx<'_>, mut new: NewEntry<'_>) -> Result<bool, Abort> {
         let (store, now_us) = (tx.store(), tx.now_us());
-        let beyond = |time_us| entries(store, self.table, &self.full_name, new.holder, time_us);
+        let expiring_after = |time_us| entries(store, self.table, &self.full_name, new.holder, time_us);
         let is_farmed = new.counterpart.is_some_and(|other| {
             let letters = |text| str::trim(text).chars().flat_map(char::to_lowercase);
             let is_same = |known| letters(known).eq(letters(clip(other)));
             is_same("")
                 || is_same(new.holder)
-                || beyond(now_us).any(|entry| entry.counterpart().is_some_and(is_same))
+                || expiring_after(now_us).any(|entry| entry.counterpart().is_some_and(is_same))
         });
-        let room = match self.kind {
-            // A tag is renewed once a hundredth of its time has passed: a flood must not fill the ledger.
-            LedgerKind::Tag => {
-                i64::from(!beyond(now_us + new.lasts_us / 100 * 99).any(|entry| counts(&entry, now_us)))
-            }
-            // Entries that will soon be gone leave room, or what happens meanwhile would be forgotten with
-            // them.
+        let headroom = match self.kind {
+            // Renew a tag only after 1% of its lifetime, so that a flood of events cannot fill the ledger.
+            LedgerKind::Tag => i64::from(
+                !expiring_after(now_us + new.duration_us / 100 * 99).any(|entry| is_active(&entry, now_us)),
+            ),
+            // Entries that expire soon do not count toward the cap. Otherwise, a new offense would go
+            // unrecorded, and the balance would drop to zero when they expire.
             LedgerKind::Penalty => {
-                self.most
-                    - beyond(now_us + new.lasts_us / 2).map(|entry| self.worth(&entry, now_us)).sum::<i64>()
+                self.max_points
+                    - expiring_after(now_us + new.duration_us / 2)
+                        .map(|entry| self.current_points(&entry, now_us))
+                        .sum::<i64>()
             }
-            LedgerKind::Reward => self.most - self.balance(store, new.holder, now_us),
+            LedgerKind::Reward => self.max_points - self.balance(store, new.holder, now_us),
         };
-        let room_today = self.most_a_day.map_or(room, |most| {
-            let today = beyond(now_us - MICROS_PER_DAY).filter(|entry| entry.at() > now_us - MICROS_PER_DAY);
-            // A reward that was revoked must not be earned again; a penalty that was forgiven must not spare
-            // the next offence.
-            let takes_room = |entry: &TollgateLedgersRef<'_>| {
+        let headroom_today = self.max_points_per_day.map_or(headroom, |most| {
+            let today =
+                expiring_after(now_us - MICROS_PER_DAY).filter(|entry| entry.at() > now_us - MICROS_PER_DAY);
+            // Revoked rewards count toward the daily cap, so they cannot be earned again. Revoked penalties
+            // do not, so the next offense is still penalized.
+            let counts_toward_cap = |entry: &TollgateLedgersRef<'_>| {
                 self.kind == LedgerKind::Reward || entry.revoked_at().is_none_or(|at_us| now_us < at_us)
             };
-            most - today.filter(takes_room).map(|entry| entry.points()).sum::<i64>()
+            most - today.filter(counts_toward_cap).map(|entry| entry.points()).sum::<i64>()
         });
-        new.points = new.points.min(room).min(room_today);
+        new.points = new.points.min(headroom).min(headroom_today);
         if is_farmed || new.points <= 0 || tx.read().tollgate_ledgers().find(&new.id).is_some() {
             return Ok(false);
         }
@@ -242,18 +250,18 @@ impl Ledger {
         let (store, now_us) = (tx.store(), tx.now_us());
         let all: Vec<_> = entries(store, self.table, &self.full_name, holder, 0).collect();
         let latest: Vec<Json> =
-            all.iter().rev().take(SHOWN_MAX).map(|entry| self.show(entry, now_us)).collect();
+            all.iter().rev().take(SHOWN_MAX).map(|entry| self.entry_json(entry, now_us)).collect();
         json!({ "holder": holder, "balance": self.balance(store, holder, now_us), "entries": latest })
     }
 
-    fn show(&self, entry: &TollgateLedgersRef<'_>, now_us: i64) -> Json {
+    fn entry_json(&self, entry: &TollgateLedgersRef<'_>, now_us: i64) -> Json {
         json!({
             "entry": hex(&id_of(entry.id())),
             "holder": entry.holder(),
             "at": iso(entry.at()),
             "until": iso(entry.until()),
             "points": entry.points(),
-            "worth": self.worth(entry, now_us),
+            "worth": self.current_points(entry, now_us),
             "decision": entry.decision().map(|id| hex(&id_of(id))),
             "rule": entry.rule_name(),
             "reason": entry.reason(),
@@ -266,7 +274,7 @@ impl Ledger {
     }
 }
 
-/// An event has turned out to be fraud: whom it was about loses all rewards.
+/// Revokes all rewards of the entities in an event that was labeled as fraud.
 pub(crate) fn revoke_rewards(
     sources: &DataSources,
     partitions: &mut Partitions<'_, '_>,
@@ -276,7 +284,7 @@ pub(crate) fn revoke_rewards(
         let key = &fraud.decision.event[entity.value];
         for ledger in entity.ledgers.iter().filter(|ledger| ledger.kind == LedgerKind::Reward) {
             let Some(holder) = text_of(key) else { continue };
-            let reason = format!("decision {} was about fraud", hex(&fraud.id));
+            let reason = format!("decision {} was labeled as fraud", hex(&fraud.id));
             revoke_all(&mut partitions.of(key), &ledger.full_name, &holder, Some(&reason), None)?;
         }
     }
@@ -284,7 +292,7 @@ pub(crate) fn revoke_rewards(
 }
 
 message! {
-    /// One holder in one ledger.
+    /// A reference to a holder's account in a ledger.
     #[derive(serde::Deserialize)]
     struct Holding {
         pack: String,
@@ -294,14 +302,14 @@ message! {
 }
 
 system_call! {
-    /// A holder's balance and latest entries.
+    /// Returns a holder's statement: the balance and the latest entries.
     LedgerStatement("@LedgerStatement") -> Json {
         holding: Holding,
     }
 }
 
 system_call! {
-    /// The oldest entries whose appeals wait for a ruling.
+    /// Returns the oldest entries with a pending appeal.
     LedgerAppeals("@LedgerAppeals") -> Json {
         pack: String,
         ledger: String,
@@ -309,24 +317,24 @@ system_call! {
 }
 
 system_call! {
-    /// Makes an entry by hand. Answers the statement.
+    /// Adds a manual entry and returns the holder's statement.
     LedgerGive("@LedgerGive") -> Json {
         holding: Holding,
         points: u32,
-        /// `None`: as long as the ledger says.
+        /// The entry's lifetime. Defaults to the ledger's.
         lasts_us: Option<i64>,
         reason: Option<String>,
         author: Option<String>,
-        /// With one, the same call makes its entry only once.
+        /// A key that keeps a retry from adding a second entry.
         idempotency_key: Option<String>,
     }
 }
 
 system_call! {
-    /// Appeals against entries, upholds them, or revokes them. Answers the statement.
+    /// Appeals, upholds or revokes entries, and returns the holder's statement.
     LedgerDispute("@LedgerDispute") -> Json {
         holding: Holding,
-        /// `None`: all that count.
+        /// The entry ID, or `None` for all active or appealed entries.
         entry: Option<String>,
         state: EntryState,
         reason: Option<String>,
@@ -340,12 +348,12 @@ fn find<'p>(policies: &'p Policies, pack: &str, name: &str) -> Result<(&'p Entit
     let name = format!("{pack}.{name}");
     all().find(|(_, ledger)| ledger.full_name == name).ok_or_else(|| {
         let hint = did_you_mean(&name, all().map(|(_, ledger)| ledger.full_name.as_str()));
-        Abort::user(format!("there is no penalty, reward or tag {name}{hint}"))
+        Abort::user(format!("unknown penalty, reward or tag {name}{hint}"))
     })
 }
 
 impl Holding {
-    /// Does something in the holder's partition, and answers the statement after it.
+    /// Runs `work` in the holder's partition and returns the updated statement.
     fn change(
         &self,
         policies: &Policies,
@@ -376,7 +384,7 @@ pub(crate) fn appeals(policies: &Policies, tx: &mut MultiTx<'_>, call: LedgerApp
     let mut waiting: Vec<_> = waiting.collect();
     waiting.sort_by_key(|entry| entry.at());
     Ok(
-        json!({ "entries": waiting.iter().take(SHOWN_MAX).map(|entry| ledger.show(entry, now_us)).collect::<Json>() }),
+        json!({ "entries": waiting.iter().take(SHOWN_MAX).map(|entry| ledger.entry_json(entry, now_us)).collect::<Json>() }),
     )
 }
 
@@ -384,7 +392,7 @@ const HALF_ID: usize = size_of::<DecisionId>() / 2;
 
 pub(crate) fn give(policies: &Policies, tx: &mut MultiTx<'_>, call: LedgerGive) -> Result<Json, Abort> {
     call.holding.change(policies, tx, |tx, ledger, holder| {
-        // The first half of the id stands for the key, and the second for what was asked with it.
+        // The first half of the ID hashes the idempotency key, and the second half hashes the request.
         let id = call.idempotency_key.as_ref().map(|key| {
             let [mut id, body] = [json!([key, holder]), json!([call.points, call.lasts_us, call.reason])]
                 .map(|part| decision_id(&ledger.full_name, &part.to_string()));
@@ -397,7 +405,8 @@ pub(crate) fn give(policies: &Policies, tx: &mut MultiTx<'_>, call: LedgerGive) 
                 Some(entry) if *entry.id() == id => return Ok(()),
                 Some(_) => {
                     return Err(Abort::user(
-                        "the Idempotency-Key was used with other points, duration or reason: take a new one",
+                        "the Idempotency-Key was already used with different points, duration or reason; \
+                         use a new key",
                     ));
                 }
                 None => {}
@@ -407,7 +416,7 @@ pub(crate) fn give(policies: &Policies, tx: &mut MultiTx<'_>, call: LedgerGive) 
             id: id.unwrap_or_else(|| random_id(tx)),
             holder,
             points: call.points.into(),
-            lasts_us: call.lasts_us.unwrap_or(ledger.lasts_us),
+            duration_us: call.lasts_us.unwrap_or(ledger.duration_us),
             reason: call.reason.as_deref(),
             author: call.author.as_deref(),
             ..NewEntry::default()
@@ -415,33 +424,35 @@ pub(crate) fn give(policies: &Policies, tx: &mut MultiTx<'_>, call: LedgerGive) 
         if ledger.give(tx, entry)? {
             return Ok(());
         }
-        let or_today = if ledger.most_a_day.is_some() { ", in all or by `most_a_day`" } else { "" };
-        Err(Abort::user(format!("{holder} has as much of {} as it allows{or_today}", ledger.full_name)))
+        let daily_cap_note =
+            if ledger.max_points_per_day.is_some() { " (total or `most_a_day`)" } else { "" };
+        Err(Abort::user(format!("{holder} has reached the limit of {}{daily_cap_note}", ledger.full_name)))
     })
 }
 
 pub(crate) fn dispute(policies: &Policies, tx: &mut MultiTx<'_>, call: LedgerDispute) -> Result<Json, Abort> {
     use EntryState::{Appealed, Given, Revoked, Upheld};
     let (from, hint): (&[EntryState], _) = match call.state {
-        Given => (&[], "none can"),
-        Appealed => (&[Given], "each can be appealed once"),
-        Upheld => (&[Appealed], "no appeal waits"),
-        Revoked => (&[Given, Appealed, Upheld], "it is revoked already"),
+        Given => (&[], "an entry cannot return to this state"),
+        Appealed => (&[Given], "an entry can be appealed only once"),
+        Upheld => (&[Appealed], "no appeal is pending"),
+        Revoked => (&[Given, Appealed, Upheld], "the entry is already revoked"),
     };
     call.holding.change(policies, tx, |tx, ledger, holder| {
-        let is_meant = |entry: &TollgateLedgersRef<'_>| match &call.entry {
+        let is_selected = |entry: &TollgateLedgersRef<'_>| match &call.entry {
             Some(id) => parse_id(id) == Some(id_of(entry.id())),
-            None => counts(entry, tx.now_us()) || entry.state() == Appealed as i8,
+            None => is_active(entry, tx.now_us()) || entry.state() == Appealed as i8,
         };
-        let mut meant =
-            entries(tx.store(), ledger.table, &ledger.full_name, holder, 0).filter(is_meant).peekable();
-        let hint = if meant.peek().is_some() { hint } else { "none is there, or none counts any more" };
-        let open = meant.filter(|entry| from.iter().any(|state| *state as i8 == entry.state()));
-        let ids: Vec<_> = open.map(|entry| id_of(entry.id())).collect();
+        let mut selected =
+            entries(tx.store(), ledger.table, &ledger.full_name, holder, 0).filter(is_selected).peekable();
+        let hint =
+            if selected.peek().is_some() { hint } else { "the entry does not exist or is no longer active" };
+        let eligible = selected.filter(|entry| from.iter().any(|state| *state as i8 == entry.state()));
+        let ids: Vec<_> = eligible.map(|entry| id_of(entry.id())).collect();
         if ids.is_empty() {
             let state = STATES[call.state as usize];
             return Err(Abort::user(format!(
-                "{holder} has no such entry in {} that can be {state}: {hint}",
+                "{holder} has no matching entry in {} that can be {state}: {hint}",
                 ledger.full_name
             )));
         }

@@ -1,11 +1,11 @@
-//! Lists that rules ask: who is blocked, which countries are risky. They are rows, the same in every
-//! partition, and change at any time without a deployment. A pack makes those that it names and that are not
-//! there.
+//! Lists that rules look up, such as blocked customers or high-risk countries. Entries are stored in a
+//! replicated table and can change without a deployment. Deploying a pack creates any missing lists that it
+//! declares.
 
 use super::system_tables::Partitions;
 use crate::{
-    formats::tokens::{NO_NUMBER, TokenKey},
-    model::{DecisionId, ListUse, MADE, Policies, hex, parse_id},
+    formats::tokens::{INVALID_NUMBER, TokenKey},
+    model::{DecisionId, LIST_MARKER, ListUse, Policies, hex, parse_id},
 };
 use serde::de::{Deserialize, Deserializer, Visitor};
 use std::{fmt, ops::Bound};
@@ -20,31 +20,32 @@ use tollgate_schema::{suggest::did_you_mean, value::Value};
 use tollgate_storage::{Store, dynamic, key, typed::Access};
 
 /// The index by list and entry.
-const IN_ORDER: usize = 0;
+const BY_LIST_AND_ENTRY: usize = 0;
 
-/// Entries of one change or answer.
+/// The maximum number of entries in one change or response.
 pub const ENTRIES_MAX: usize = 10_000;
 
-/// The author of an entry that a rule made is its decision.
+/// The author prefix of entries added by a rule. The decision ID follows it.
 const BY_DECISION: &str = "decision ";
 
-/// The decision that an entry's author is.
+/// Returns the ID of the decision that added an entry, given the entry's author.
 pub(crate) fn decision_of(author: Option<&str>) -> Option<DecisionId> {
     parse_id(author?.strip_prefix(BY_DECISION)?)
 }
 
-/// Puts an entry on a list for a decision, unless it is there for as long. Whether it did.
-pub(crate) fn put_for(
+/// Adds an entry on behalf of a decision, unless it is already listed for at least as long. Returns whether
+/// the list changed.
+pub(crate) fn add_for_decision(
     partitions: &mut Partitions<'_, '_>,
     id: &DecisionId,
     row: TollgateLists<'_>,
 ) -> Result<bool, Abort> {
     let first = &mut partitions.at(0);
-    let known = first.read().tollgate_lists().get(row.list, row.entry).map(|known| known.until());
-    if known.is_some_and(|until| until.is_none() || until >= row.until) {
+    let existing = first.read().tollgate_lists().get(row.list, row.entry).map(|existing| existing.until());
+    if existing.is_some_and(|until| until.is_none() || until >= row.until) {
         return Ok(false);
     }
-    remember(first, row.list, row.entry, false)?;
+    archive_entry(first, row.list, row.entry, false)?;
     let author = format!("{BY_DECISION}{}", hex(id));
     for partition in 0..partitions.count() {
         partitions.at(partition).tollgate_lists().upsert(TollgateLists { author: Some(&author), ..row })?;
@@ -52,11 +53,11 @@ pub(crate) fn put_for(
     Ok(true)
 }
 
-/// Keeps an entry that is about to go, so that back-tests see the list as it was.
-fn remember(tx: &mut Tx<'_>, list: &str, entry: &str, is_removed: bool) -> Result<(), Abort> {
+/// Archives an entry before it is replaced or removed, so that backtests can reconstruct the list.
+fn archive_entry(tx: &mut Tx<'_>, list: &str, entry: &str, is_removed: bool) -> Result<(), Abort> {
     let (read, ended_at) = (tx.read(), tx.now_us());
     let Some(row) =
-        read.tollgate_lists().get(list, entry).filter(|row| entry != MADE && row.at() != ended_at)
+        read.tollgate_lists().get(list, entry).filter(|row| entry != LIST_MARKER && row.at() != ended_at)
     else {
         return Ok(());
     };
@@ -74,7 +75,7 @@ fn remember(tx: &mut Tx<'_>, list: &str, entry: &str, is_removed: bool) -> Resul
     Ok(())
 }
 
-/// An entry as somebody writes it in JSON or TOML: a text, or an integer that stands for its digits.
+/// A list entry in JSON or TOML. Accepts a string or an integer.
 #[derive(Debug)]
 pub struct EntryText(pub String);
 
@@ -85,7 +86,7 @@ impl<'de> Deserialize<'de> for EntryText {
             type Value = String;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an integer, or an entry in quotes")
+                f.write_str("a string or an integer")
             }
 
             fn visit_str<E>(self, text: &str) -> Result<String, E> {
@@ -105,19 +106,20 @@ impl<'de> Deserialize<'de> for EntryText {
 }
 
 message! {
+    /// A list entry and its metadata.
     struct ListEntry {
         entry: String,
-        /// `None`: for good. In microseconds since 1970.
+        /// The expiry time in microseconds since the Unix epoch, or `None` if the entry is permanent.
         until_us: Option<i64>,
         reason: Option<String>,
-        /// Who put it there.
+        /// The user or decision that added the entry.
         author: Option<String>,
         at_us: i64,
     }
 }
 
 system_call! {
-    /// Puts entries on a list, or changes them, and takes others off it: how many there were to take off.
+    /// Upserts and removes list entries. Returns the number of entries removed.
     ListChange("@ListChange") -> i64 {
         list: String,
         put: Vec<ListEntry>,
@@ -126,7 +128,7 @@ system_call! {
 }
 
 system_call! {
-    /// Entries of a list in their order, those behind `after`. `None`: there is no such list.
+    /// Returns the entries that sort after `after`, in order, or `None` if the list does not exist.
     ListRead("@List") -> Option<Vec<ListEntry>> {
         list: String,
         after: String,
@@ -135,26 +137,28 @@ system_call! {
 }
 
 system_call! {
-    /// The names of all lists.
+    /// Returns the names of all lists.
     ListNames("@Lists") -> Vec<String> {}
 }
 
-/// The procedures that change and read lists.
+/// Returns the system procedures that change and read lists.
 pub(crate) fn procedures() -> Vec<Procedure> {
     vec![
-        Procedure::own_everywhere(change),
-        Procedure::own(read).read_only(),
-        Procedure::own(names).read_only(),
+        Procedure::system_multi(change),
+        Procedure::system(read).read_only(),
+        Procedure::system(names).read_only(),
     ]
 }
 
-/// Makes the lists that are not there, in one partition. A list that several policies name gets the first
-/// entries of them all.
-pub fn make(store: &mut Store, lists: &[ListUse], now_us: i64) -> Result<(), Abort> {
+/// Creates the missing lists in one partition. A list declared by several policies gets the initial entries
+/// of all of them.
+pub fn create_missing(store: &mut Store, lists: &[ListUse], now_us: i64) -> Result<(), Abort> {
     let Some(table) = store.catalog().find("TOLLGATE_LISTS") else { return Ok(()) };
     let mut missing = Vec::new();
     for list in lists {
-        if dynamic::find(store, table, &[Value::from(list.name.as_str()), Value::from(MADE)])?.is_none() {
+        if dynamic::find(store, table, &[Value::from(list.name.as_str()), Value::from(LIST_MARKER)])?
+            .is_none()
+        {
             missing.push(list);
         }
     }
@@ -163,7 +167,7 @@ pub fn make(store: &mut Store, lists: &[ListUse], now_us: i64) -> Result<(), Abo
             let (list, entry) = (Value::from(list.name.as_str()), Value::from(entry));
             [list, entry, Value::Null, Value::Null, Value::Null, Value::Timestamp(now_us)]
         };
-        for entry in std::iter::once(MADE).chain(list.first.iter().map(String::as_str)) {
+        for entry in std::iter::once(LIST_MARKER).chain(list.initial_entries.iter().map(String::as_str)) {
             dynamic::upsert(store, table, &row(entry), &[], now_us)?;
         }
     }
@@ -172,22 +176,22 @@ pub fn make(store: &mut Store, lists: &[ListUse], now_us: i64) -> Result<(), Abo
 
 fn change(tx: &mut MultiTx<'_>, call: ListChange) -> Result<i64, Abort> {
     let ListChange { list, put, remove } = call;
-    if tx.partition(0).read().tollgate_lists().get(&list, MADE).is_none() {
+    if tx.partition(0).read().tollgate_lists().get(&list, LIST_MARKER).is_none() {
         let names = names(&mut tx.partition(0), ListNames {})?;
         let hint = did_you_mean(&list, names.iter().map(String::as_str));
-        return Err(Abort::user(format!("no policy has a list {list} in its [lists]{hint}")));
+        return Err(Abort::user(format!("list {list} is not declared in the [lists] of any policy{hint}")));
     }
     let now_us = tx.now_us();
-    put.iter().try_for_each(|put| remember(&mut tx.partition(0), &list, &put.entry, false))?;
-    remove.iter().try_for_each(|entry| remember(&mut tx.partition(0), &list, entry, true))?;
+    put.iter().try_for_each(|put| archive_entry(&mut tx.partition(0), &list, &put.entry, false))?;
+    remove.iter().try_for_each(|entry| archive_entry(&mut tx.partition(0), &list, entry, true))?;
     let mut removed = 0;
     for partition in 0..tx.partitions() {
         let mut tx = tx.partition(partition);
         removed = 0;
-        for entry in remove.iter().filter(|entry| *entry != MADE) {
+        for entry in remove.iter().filter(|entry| *entry != LIST_MARKER) {
             removed += i64::from(tx.tollgate_lists().delete(&list, entry)?);
         }
-        for entry in put.iter().filter(|entry| entry.entry != MADE) {
+        for entry in put.iter().filter(|entry| entry.entry != LIST_MARKER) {
             tx.tollgate_lists().upsert(TollgateLists {
                 list: &list,
                 entry: &entry.entry,
@@ -204,10 +208,10 @@ fn change(tx: &mut MultiTx<'_>, call: ListChange) -> Result<i64, Abort> {
 fn read(tx: &mut Tx<'_>, ListRead { list, after, limit }: ListRead) -> Result<Option<Vec<ListEntry>>, Abort> {
     let read = tx.read();
     let lists = read.tollgate_lists();
-    if lists.get(&list, MADE).is_none() {
+    if lists.get(&list, LIST_MARKER).is_none() {
         return Ok(None);
     }
-    let of_list = |entry: Option<&str>| {
+    let encode_key = |entry: Option<&str>| {
         let mut bytes = Vec::new();
         key::push_text(Some(list.as_bytes()), &mut bytes);
         if let Some(entry) = entry {
@@ -215,9 +219,9 @@ fn read(tx: &mut Tx<'_>, ListRead { list, after, limit }: ListRead) -> Result<Op
         }
         bytes
     };
-    let (from, to) = (of_list(Some(&after)), of_list(None));
+    let (from, to) = (encode_key(Some(&after)), encode_key(None));
     let table = tx.tables()[usize::from(TollgateLists::ID)];
-    let rows = tx.store().index_range(table, IN_ORDER, Bound::Excluded(&from), Bound::Included(&to));
+    let rows = tx.store().index_range(table, BY_LIST_AND_ENTRY, Bound::Excluded(&from), Bound::Included(&to));
     let rows = rows.map(TollgateListsRef::from).take(usize::try_from(limit).unwrap_or(0).min(ENTRIES_MAX));
     let entries = rows.map(|row| ListEntry {
         entry: row.entry().to_string(),
@@ -231,23 +235,23 @@ fn read(tx: &mut Tx<'_>, ListRead { list, after, limit }: ListRead) -> Result<Op
 
 fn names(tx: &mut Tx<'_>, _: ListNames) -> Result<Vec<String>, Abort> {
     let read = tx.read();
-    let made = read.tollgate_lists().scan().filter(|row| row.entry() == MADE);
-    let mut names: Vec<String> = made.map(|row| row.list().to_string()).collect();
+    let markers = read.tollgate_lists().scan().filter(|row| row.entry() == LIST_MARKER);
+    let mut names: Vec<String> = markers.map(|row| row.list().to_string()).collect();
     names.sort_unstable();
     Ok(names)
 }
 
-/// What puts an entry of a list into the one form in which rules find it. Its error: none would.
-/// `key` makes those of a list of tokens.
-pub fn entry_form<'k>(
+/// Returns a function that converts an entry to the canonical form that rules look up, or fails if the entry
+/// could never match. Entries of a tokenized list are tokenized with `key`.
+pub fn entry_normalizer<'k>(
     policies: &Policies,
     list: &str,
     key: Option<&'k TokenKey>,
 ) -> impl Fn(&str) -> Result<String, String> + use<'k> {
-    let (matching, number_type) = policies.list_form(list).unwrap_or_default();
-    let key = key.filter(|_| policies.has_tokens_on(list));
+    let (matching, number_type) = policies.list_format(list).unwrap_or_default();
+    let key = key.filter(|_| policies.is_list_tokenized(list));
     move |entry| match key {
-        Some(key) => key.token(entry).ok_or_else(|| NO_NUMBER.to_string()),
+        Some(key) => key.token(entry).ok_or_else(|| INVALID_NUMBER.to_string()),
         None => matching.typed_entry(entry, number_type),
     }
 }

@@ -1,6 +1,6 @@
 //! Writes the rows that follow from a decision: events, stream rows, alerts, timers and reviews.
 
-use super::{cells::ListForm, retention, stored_decision::IdentifiedDecision};
+use super::{cells::ListFormat, retention, stored_decision::IdentifiedDecision};
 use crate::model::{ColumnSource, DecisionId, FollowUp, Outputs, Policy, ReviewState};
 use tollgate_procedures::{
     abort::Abort,
@@ -14,25 +14,24 @@ pub(crate) fn alert(
     tx: &mut Tx<'_>,
     decided: &IdentifiedDecision<'_>,
 ) -> Result<(), Abort> {
-    outputs
-        .alerts
-        .iter()
-        .try_for_each(|(stream, fills)| insert_row(tx, *stream, fills, decided, &mut String::new()))
+    outputs.alerts.iter().try_for_each(|(stream, column_sources)| {
+        insert_row(tx, *stream, column_sources, decided, &mut String::new())
+    })
 }
 
 pub(crate) fn insert_row(
     tx: &mut Tx<'_>,
     table: u16,
-    fills: &[ColumnSource],
+    column_sources: &[ColumnSource],
     decided: &IdentifiedDecision<'_>,
     scratch: &mut String,
 ) -> Result<(), Abort> {
     let now_us = tx.now_us();
     Ok(dynamic::insert_columns(tx.store_mut(), table, now_us, |position, column| {
-        match fills.get(position) {
+        match column_sources.get(position) {
             Some(ColumnSource::Value(value)) => column.put_value(&decided.decision.event[*value]),
-            Some(ColumnSource::Told(told)) => {
-                decided.tell(*told, ListForm::Text, scratch).put_into(*told, column)
+            Some(ColumnSource::Output(field)) => {
+                decided.output_cell(*field, ListFormat::Text, scratch).put_into(*field, column)
             }
             Some(ColumnSource::Default) | None => column.put_default(now_us),
         }
@@ -52,7 +51,7 @@ pub(crate) fn queue_review(
     tx: &mut Tx<'_>,
     IdentifiedDecision { id, decision }: &IdentifiedDecision<'_>,
 ) -> Result<(), Abort> {
-    if !policy.outputs.is_reviewed(decision.judgement.outcome) {
+    if !policy.outputs.is_reviewed(decision.evaluation.outcome) {
         return Ok(());
     }
     tx.tollgate_reviews().upsert(TollgateReviews {

@@ -1,34 +1,35 @@
-//! What becomes of rules that hit and disagree: whose action counts, and who loses. A rule loses in one of
-//! two ways. It is *overruled* if it wanted another outcome than the decision has, and *waived* if it is
-//! against an event that an allowing rule lets past it. Decisions, what they write and their explanations all
-//! ask here. Never knows: why a rule hit.
+//! Resolves conflicts between matched rules, for decisions, side effects and explanations.
+//!
+//! A matched rule can be overridden in two ways. It is *overruled* if its action has a different outcome than
+//! the decision. It is *waived* if it is adverse and an `allow` rule matched.
 
 use crate::model::{Precedence, Rule, RuleLogic};
 use tollgate_procedures::transaction::Outcome;
 
-/// How a decision came out, as far as that says who has lost.
+/// The properties of a decision that determine which rules were overridden.
 #[derive(Clone, Copy)]
-pub(crate) struct Ruling<'a> {
+pub(crate) struct Resolution<'a> {
     logic: &'a RuleLogic,
     outcome: Outcome,
-    /// Among the rules that hit.
+    /// The highest precedence among the matched rules.
     strongest: Precedence,
 }
 
-impl Ruling<'_> {
-    /// Whether a rule that hit has lost, in either way.
-    pub(crate) fn has_lost(self, rule: &Rule) -> bool {
+impl Resolution<'_> {
+    /// Returns whether a matched rule was overruled or waived.
+    pub(crate) fn is_overridden(self, rule: &Rule) -> bool {
         self.is_overruled(rule) || self.outcome == Outcome::Accept && self.is_waived(rule)
     }
 
-    /// Whether a rule may stand for the decision. One that is not against the event explains no refusal.
-    pub(crate) fn speaks_for_it(self, rule: &Rule) -> bool {
-        !self.has_lost(rule) && (self.outcome == Outcome::Accept || self.logic.is_against(rule))
+    /// Returns whether a rule can be cited as a reason for the outcome. Only adverse rules can explain a
+    /// decline.
+    pub(crate) fn explains_outcome(self, rule: &Rule) -> bool {
+        !self.is_overridden(rule) && (self.outcome == Outcome::Accept || self.logic.is_adverse(rule))
     }
 
-    /// Whether a rule that hit writes what it says. Who is allowed past a rule is not punished by it, and
-    /// whom a final rule stops gains nothing; a plain rule that another one overrules still writes.
-    pub(crate) fn lets_write(self, rule: &Rule) -> bool {
+    /// Returns whether a matched rule's side effects apply. They are skipped for waived rules, and for
+    /// `allow` rules that a final rule overrules. They still apply for a plain rule that is only overruled.
+    pub(crate) fn allows_side_effects(self, rule: &Rule) -> bool {
         match rule.precedence {
             Precedence::Plain => !self.is_waived(rule),
             Precedence::Allow => self.strongest != Precedence::Final || !self.is_overruled(rule),
@@ -41,15 +42,15 @@ impl Ruling<'_> {
     }
 
     fn is_waived(self, rule: &Rule) -> bool {
-        self.strongest == Precedence::Allow && self.logic.is_against(rule)
+        self.strongest == Precedence::Allow && self.logic.is_adverse(rule)
     }
 }
 
-/// Of a decision with that outcome, in which those rules have hit.
-pub(crate) fn ruling<'p, 'r>(
+/// Returns the resolution for a decision with the given matched rules and outcome.
+pub(crate) fn resolve<'p, 'r>(
     logic: &'p RuleLogic,
     hits: impl Iterator<Item = &'r Rule>,
     outcome: Outcome,
-) -> Ruling<'p> {
-    Ruling { logic, outcome, strongest: hits.map(|rule| rule.precedence).max().unwrap_or_default() }
+) -> Resolution<'p> {
+    Resolution { logic, outcome, strongest: hits.map(|rule| rule.precedence).max().unwrap_or_default() }
 }

@@ -1,7 +1,8 @@
-//! Policies that run `every` so often, for each entity. A frozen view says which entities there are; short
-//! transactions judge them, so that nothing is written by what is no longer true. A run that was cut short
-//! goes on behind its last transaction: rules that read what they write must not judge an entity twice.
-//! Never knows: what time it is.
+//! Scheduled policies, which run periodically for each entity.
+//!
+//! The entity keys come from a read snapshot. The rules then run in short transactions, so writes are never
+//! based on stale data. An interrupted run resumes after its last transaction, because rules that read their
+//! own writes must not evaluate an entity twice.
 
 use super::{decide, system_tables::Partitions};
 use crate::model::{Policies, Policy, PolicyId, PolicyName, Schedule, decision_id, text_of};
@@ -16,20 +17,20 @@ use tollgate_schema::{record::column_value, value::Value};
 use tollgate_storage::ReadSnapshot;
 
 system_call! {
-    /// Judges some entities. Answers for how many of them something has changed.
+    /// Evaluates a batch of entities. Returns the number of entities for which something changed.
     ScheduleStep("@ScheduleStep") -> u64 {
         policy: PolicyName,
         period_us: i64,
         keys: Vec<String>,
-        /// The clock has begun the run, and these keys are one of its [steps]. Else somebody
-        /// has asked for it, and all are judged.
+        /// Whether the scheduler started the run, in which case `keys` is one batch from [`steps`] and
+        /// progress is recorded. A manual run evaluates all of `keys`.
         is_due: bool,
     }
 }
 
 system_call! {
-    /// Answers whether the run of that period is still to be done. A policy that is new, or whose
-    /// times have changed, waits for its next period.
+    /// Returns whether the run for a period is still pending, or records its completion if `is_done` is set.
+    /// A new or rescheduled policy waits for its next period.
     ScheduleRecord("@ScheduleRecord") -> bool {
         policy: PolicyName,
         period_us: i64,
@@ -37,29 +38,29 @@ system_call! {
     }
 }
 
-/// The entities that have a row, or events or entries of ledgers that the rules read. `views`: of this
-/// policy's catalogue. `pause` is called for each row.
+/// Returns the keys of all entities that have a row, or that have events or ledger entries that the rules
+/// read. `snapshots` must use the policy's catalog. `pause` is called for each row.
 pub fn entity_keys(
     policy: &Policy,
-    views: &[ReadSnapshot],
+    snapshots: &[ReadSnapshot],
     pause: &mut dyn FnMut(),
 ) -> Result<Vec<String>, Abort> {
-    own_schedule(policy)?;
+    require_schedule(policy)?;
     let read = policy.sources.entities[0].histories_read(0, &policy.logic.program);
     let tables: FxHashSet<_> = read.map(|history| history.table).chain([policy.event.table]).collect();
     let mut keys = FxHashSet::default();
-    for (view, &id) in views.iter().flat_map(|view| tables.iter().map(move |id| (view, id))) {
-        let table = view.catalog().table(id);
-        let column = table.column(&policy.event.names[0]).expect("the table is the entity's");
-        for row in view.scan(id) {
+    for (snapshot, &id) in snapshots.iter().flat_map(|snapshot| tables.iter().map(move |id| (snapshot, id))) {
+        let table = snapshot.catalog().table(id);
+        let column = table.column(&policy.event.names[0]).expect("the table has the entity's key column");
+        for row in snapshot.scan(id) {
             pause();
             keys.extend(text_of(&column_value(table, row.row(), column)).map(String::from));
         }
     }
     if policy.logic.reads_ledgers_of(0) {
         let (table, ledgers) =
-            (policy.sources.own_tables.number(TollgateLedgers::ID), &policy.sources.entities[0].ledgers);
-        for row in views.iter().flat_map(|view| view.scan(table)) {
+            (policy.sources.system_tables.table_id(TollgateLedgers::ID), &policy.sources.entities[0].ledgers);
+        for row in snapshots.iter().flat_map(|snapshot| snapshot.scan(table)) {
             pause();
             let entry = TollgateLedgersRef::from(row.row());
             if ledgers.iter().any(|ledger| ledger.full_name == entry.ledger()) {
@@ -70,9 +71,10 @@ pub fn entity_keys(
     Ok(keys.into_iter().collect())
 }
 
-/// The keys in the order of their turns, in steps of about that size. Keys of one turn stay together.
+/// Sorts the keys into processing order and splits them into batches of about `size`. Keys with the same
+/// `Schedule::turn_us` stay in one batch.
 pub fn steps(policy: &Policy, keys: Vec<String>, size: usize) -> Result<Vec<Vec<String>>, Abort> {
-    let schedule = own_schedule(policy)?;
+    let schedule = require_schedule(policy)?;
     let mut turns = Vec::from_iter(keys.into_iter().map(|key| (schedule.turn_us(0, &key), key)));
     turns.sort_unstable_by_key(|(turn_us, _)| *turn_us);
     let (mut steps, mut last_us) = (Vec::<Vec<String>>::new(), None);
@@ -86,26 +88,30 @@ pub fn steps(policy: &Policy, keys: Vec<String>, size: usize) -> Result<Vec<Vec<
     Ok(steps)
 }
 
-fn own_schedule(policy: &Policy) -> Result<&Schedule, Abort> {
-    let refusal = || Abort::user(format!("{} has no `every`: events run it", policy.id.full_name));
-    policy.trigger.schedule.as_ref().ok_or_else(refusal)
+fn require_schedule(policy: &Policy) -> Result<&Schedule, Abort> {
+    let error =
+        || Abort::user(format!("{} is not a scheduled policy: it does not set `every`", policy.id.full_name));
+    policy.trigger.schedule.as_ref().ok_or_else(error)
 }
 
-/// What the row is called that has the last turn of its unfinished run.
+/// Returns the key of the row that records the progress of an unfinished run.
 fn progress_name(policy_id: &PolicyId) -> String {
     format!("{} so far", policy_id.full_name)
 }
 
 pub(crate) fn step(policies: &Policies, tx: &mut MultiTx<'_>, mut call: ScheduleStep) -> Result<u64, Abort> {
     let policy = policies.find(&call.policy)?;
-    let schedule = own_schedule(policy)?;
+    let schedule = require_schedule(policy)?;
     if call.is_due {
         let (name, tx) = (&progress_name(&policy.id), &mut tx.partition(0));
         let turns_us = Vec::from_iter(call.keys.iter().map(|key| schedule.turn_us(call.period_us, key)));
         if !turns_us.is_sorted() {
-            return Err(Abort::user(format!("{} got another `every` while it ran", policy.id.full_name)));
+            return Err(Abort::user(format!(
+                "the `every` setting of {} changed during the run",
+                policy.id.full_name
+            )));
         }
-        // One beyond the period is that of a longer one, which the policy had before.
+        // Progress past the end of the period was recorded under an earlier, longer schedule.
         let done_us = tx.read().tollgate_runs().get(name).map(|run| run.period_start());
         let done_us = done_us.filter(|done_us| *done_us < call.period_us + schedule.every_us);
         call.keys.drain(..turns_us.partition_point(|turn_us| Some(*turn_us) <= done_us));
@@ -115,29 +121,37 @@ pub(crate) fn step(policies: &Policies, tx: &mut MultiTx<'_>, mut call: Schedule
     }
     let (now_us, mut changed) = (tx.now_us(), 0);
     for key in &call.keys {
-        let id = decision_id(&policy.id.full_name, &format!("{} {} {key}", schedule.times, call.period_us));
-        // A history may take wider keys than the entity's row does.
+        let id =
+            decision_id(&policy.id.full_name, &format!("{} {} {key}", schedule.description, call.period_us));
+        // A history table may have a wider key type than the entity table.
         let Ok(key) = policy.sources.entities[0].key(key) else { continue };
         let (partitions, values) =
             (&mut Partitions::all(tx, &policy.sources), vec![key, Value::Timestamp(now_us)]);
-        changed += u64::from(decide::judge_unasked(policy, partitions, id, values, now_us, Outcome::Accept)?);
+        changed += u64::from(decide::evaluate_in_background(
+            policy,
+            partitions,
+            id,
+            values,
+            now_us,
+            Outcome::Accept,
+        )?);
     }
     Ok(changed)
 }
 
 pub(crate) fn record(policies: &Policies, tx: &mut MultiTx<'_>, call: ScheduleRecord) -> Result<bool, Abort> {
     let (policy, tx) = (policies.find(&call.policy)?, &mut tx.partition(0));
-    let schedule = own_schedule(policy)?;
-    let name = &format!("{} {}", policy.id.full_name, schedule.times);
+    let schedule = require_schedule(policy)?;
+    let name = &format!("{} {}", policy.id.full_name, schedule.description);
     let last_run = |name: &str| tx.read().tollgate_runs().get(name).map(|run| run.period_start());
-    // An earlier release has kept no times, and all periods by the zone's clocks.
+    // Earlier releases keyed runs by policy name only, and measured all periods in local time.
     let last_us = last_run(name).or_else(|| last_run(&policy.id.full_name).filter(|_| !schedule.is_short()));
     if !call.is_done && last_us.is_some() {
         return Ok(last_us < Some(call.period_us));
     }
-    let is_its = |row: &&str| row.split(' ').next() == Some(&policy.id.full_name);
+    let belongs_to_policy = |row: &&str| row.split(' ').next() == Some(&policy.id.full_name);
     let rows = Vec::from_iter(
-        tx.read().tollgate_runs().scan().map(|run| run.policy()).filter(is_its).map(String::from),
+        tx.read().tollgate_runs().scan().map(|run| run.policy()).filter(belongs_to_policy).map(String::from),
     );
     for row in rows {
         tx.tollgate_runs().delete(&row)?;

@@ -1,5 +1,5 @@
-//! Applies the side effects of rule hits in the decision's transaction: points, tags, list entries and entity
-//! column updates. Explanations use the same rule selection to report them.
+//! Applies the side effects of matched rules in the decision's transaction: points, tags, list entries and
+//! entity column updates. Explanations use the same rule selection to report them.
 
 use super::{
     ledgers::NewEntry, lists, precedence, stored_decision::IdentifiedDecision, system_tables::Partitions,
@@ -9,7 +9,7 @@ use crate::model::{
 };
 use smallvec::SmallVec;
 use std::{borrow::Cow, cmp::Reverse};
-use tollgate_cel::{Observations, span_text};
+use tollgate_cel::{Observations, format_duration};
 use tollgate_procedures::{
     abort::Abort,
     builtin::tables::{Tables, TollgateLists},
@@ -18,53 +18,53 @@ use tollgate_procedures::{
 use tollgate_schema::{catalog::TableId, record::default_value, value::Value};
 use tollgate_storage::{Store, dynamic, typed::Access};
 
-/// Does what the rules at these positions say. Whether that has changed anything.
+/// Applies the side effects of the rules in `hits`. Returns whether anything changed.
 #[inline]
-pub(crate) fn draw_consequences(
+pub(crate) fn apply(
     policy: &Policy,
     partitions: &mut Partitions<'_, '_>,
     decided: &IdentifiedDecision<'_>,
     hits: &[u16],
 ) -> Result<bool, Abort> {
     // Most rules write nothing.
-    let has_some = match hits {
-        [] => !policy.logic.otherwise_consequences.is_empty(),
-        hits => hits.iter().any(|hit| !policy.logic.rules[usize::from(*hit)].consequences.is_empty()),
+    let has_effects = match hits {
+        [] => !policy.logic.otherwise_side_effects.is_empty(),
+        hits => hits.iter().any(|hit| !policy.logic.rules[usize::from(*hit)].side_effects.is_empty()),
     };
-    if has_some { draw_all(policy, partitions, decided, hits) } else { Ok(false) }
+    if has_effects { apply_all(policy, partitions, decided, hits) } else { Ok(false) }
 }
 
-fn draw_all(
+fn apply_all(
     policy: &Policy,
     partitions: &mut Partitions<'_, '_>,
     decided: &IdentifiedDecision<'_>,
     hits: &[u16],
 ) -> Result<bool, Abort> {
     let mut has_changed = false;
-    for (rule, consequence) in consequences_of(&policy.logic, hits, decided.decision.judgement.outcome) {
-        has_changed |= draw(policy, partitions, decided, rule, consequence)?;
+    for (rule, effect) in select_effects(&policy.logic, hits, decided.decision.evaluation.outcome) {
+        has_changed |= apply_one(policy, partitions, decided, rule, effect)?;
     }
     Ok(has_changed)
 }
 
-/// What is written if the rules at these positions hit, each with its rule; `None` is `[otherwise]`.
-fn consequences_of<'p>(
+/// Returns the side effects to apply for `hits`, each with its rule. The rule is `None` for `[otherwise]`.
+fn select_effects<'p>(
     logic: &'p RuleLogic,
     hits: &[u16],
     outcome: Outcome,
 ) -> impl Iterator<Item = (Option<&'p Rule>, &'p SideEffect)> {
     let rules = hits.iter().map(|hit| &logic.rules[usize::from(*hit)]);
-    let ruling = precedence::ruling(logic, rules.clone(), outcome);
-    // Of the rules that set a column, the first of the strongest counts.
+    let resolution = precedence::resolve(logic, rules.clone(), outcome);
+    // If several rules set a column, the first one with the highest precedence wins.
     let mut writing: SmallVec<[&Rule; 8]> =
-        rules.filter(|rule| !rule.consequences.is_empty() && ruling.lets_write(rule)).collect();
+        rules.filter(|rule| !rule.side_effects.is_empty() && resolution.allows_side_effects(rule)).collect();
     writing.sort_by_key(|rule| Reverse(rule.precedence));
-    let of_rules =
-        writing.into_iter().flat_map(|rule| rule.consequences.iter().map(move |one| (Some(rule), one)));
-    let otherwise = logic.otherwise_consequences.iter().filter(|_| hits.is_empty()).map(|one| (None, one));
+    let from_rules =
+        writing.into_iter().flat_map(|rule| rule.side_effects.iter().map(move |one| (Some(rule), one)));
+    let otherwise = logic.otherwise_side_effects.iter().filter(|_| hits.is_empty()).map(|one| (None, one));
     let mut columns = Vec::new();
-    of_rules.chain(otherwise).filter(move |(_, consequence)| match **consequence {
-        SideEffect::Give { .. } => outcome == Outcome::Accept || !consequence.is_reward(),
+    from_rules.chain(otherwise).filter(move |(_, effect)| match **effect {
+        SideEffect::Give { .. } => outcome == Outcome::Accept || !effect.is_reward(),
         SideEffect::List { .. } => true,
         SideEffect::Set { entity, column, .. } => {
             let is_first = !columns.contains(&(entity, column));
@@ -74,52 +74,52 @@ fn consequences_of<'p>(
     })
 }
 
-/// The same in sentences. How much room a ledger had is not kept with a decision, so they don't say that.
-pub(crate) fn tell_consequences(
-    policy: &Policy,
-    hits: &[u16],
-    outcome: Outcome,
-    event: &[Value],
-) -> Vec<String> {
-    let tell = |(rule, consequence): (Option<&Rule>, &SideEffect)| {
-        let key = text_of(&event[consequence.key(&policy.sources.entities)])?;
-        let what = match consequence {
+/// Describes each side effect in a sentence. Points are shown before capping, because the decision does not
+/// record the capped amount.
+pub(crate) fn describe(policy: &Policy, hits: &[u16], outcome: Outcome, event: &[Value]) -> Vec<String> {
+    let describe_one = |(rule, effect): (Option<&Rule>, &SideEffect)| {
+        let key = text_of(&event[effect.key(&policy.sources.entities)])?;
+        let description = match effect {
             SideEffect::Give { entity, ledger, points, .. } => {
                 let holder = &policy.sources.entities[*entity];
                 let ledger = &holder.ledgers[*ledger];
-                let (holder, name, lasts) = (&holder.name, &ledger.name, span_text(ledger.lasts_us));
+                let (holder, name, duration) =
+                    (&holder.name, &ledger.name, format_duration(ledger.duration_us));
                 match ledger.kind {
-                    LedgerKind::Tag => format!("tags this {holder} as {name} for {lasts}"),
+                    LedgerKind::Tag => format!("tags this {holder} as {name} for {duration}"),
                     _ => {
-                        format!("gives this {holder} {points} {name} for {lasts}, as far as its limits allow")
+                        format!(
+                            "gives this {holder} {points} {name} for {duration}, subject to the ledger's \
+                             limits"
+                        )
                     }
                 }
             }
-            SideEffect::List { list, value, lasts_us } => {
+            SideEffect::List { list, value, duration_us } => {
                 let (column, list) = (&policy.event.names[*value], &policy.sources.lists[*list]);
                 list.matching.entry_of_event(&key)?;
-                format!("puts this {column} on the list {} for {}", list.name, span_text(*lasts_us))
+                format!("adds this {column} to list {} for {}", list.name, format_duration(*duration_us))
             }
             SideEffect::Set { name, value, .. } => format!("sets {name} to {value}"),
         };
-        Some(format!("{} {what}.", rule.map_or("[otherwise]", |rule| &rule.name)))
+        Some(format!("{} {description}.", rule.map_or("[otherwise]", |rule| &rule.name)))
     };
-    consequences_of(&policy.logic, hits, outcome).filter_map(tell).collect()
+    select_effects(&policy.logic, hits, outcome).filter_map(describe_one).collect()
 }
 
-fn draw(
+fn apply_one(
     policy: &Policy,
     partitions: &mut Partitions<'_, '_>,
     decided: &IdentifiedDecision<'_>,
     rule: Option<&Rule>,
-    consequence: &SideEffect,
+    effect: &SideEffect,
 ) -> Result<bool, Abort> {
     let (event, now_us) = (&decided.decision.event, partitions.now_us);
-    let key = &event[consequence.key(&policy.sources.entities)];
+    let key = &event[effect.key(&policy.sources.entities)];
     let Some(holder) = text_of(key) else { return Ok(false) };
     let (name, reason) =
         (rule.map_or("", |rule| &rule.name), rule.and_then(|rule| rule_reason(&policy.logic, rule, decided)));
-    match *consequence {
+    match *effect {
         SideEffect::Give { entity, ledger, points, counterpart, .. } => {
             let ledger = &policy.sources.entities[entity].ledgers[ledger];
             let counterpart = counterpart.map(|value| text_of(&event[value]).unwrap_or_default());
@@ -127,7 +127,7 @@ fn draw(
                 id: entry_id(policy, partitions, decided, name, entity, ledger)?,
                 holder: &holder,
                 points,
-                lasts_us: ledger.lasts_us,
+                duration_us: ledger.duration_us,
                 decision: policy.trigger.schedule.is_none().then_some(&decided.id),
                 rule: Some(name),
                 counterpart: counterpart.as_deref(),
@@ -136,21 +136,23 @@ fn draw(
             };
             ledger.give(&mut partitions.of(key), entry)
         }
-        SideEffect::List { list, lasts_us, .. } => {
+        SideEffect::List { list, duration_us, .. } => {
             let list = &policy.sources.lists[list];
             let Some(entry) = &list.matching.entry_of_event(&holder) else { return Ok(false) };
-            let (until, reason) = (Some(now_us + lasts_us), Some(clip(reason.as_deref().unwrap_or(name))));
+            let (until, reason) = (Some(now_us + duration_us), Some(clip(reason.as_deref().unwrap_or(name))));
             let row = TollgateLists { list: &list.name, entry, until, reason, author: None, at: now_us };
-            lists::put_for(partitions, &decided.id, row)
+            lists::add_for_decision(partitions, &decided.id, row)
         }
         SideEffect::Set { entity, column, ref value, .. } => {
-            let table = policy.sources.entities[entity].row.expect("it was checked");
+            let table = policy.sources.entities[entity]
+                .row
+                .expect("the compiler checked that the entity has a row table");
             set_columns(partitions.of(key).store_mut(), table, key, [(column, value)], now_us)
         }
     }
 }
 
-/// The same cause makes the same entry, and so makes it once.
+/// Derives a ledger entry ID from the decision and rule, which makes the write idempotent.
 fn entry_id(
     policy: &Policy,
     partitions: &mut Partitions<'_, '_>,
@@ -159,10 +161,10 @@ fn entry_id(
     entity: usize,
     ledger: &Ledger,
 ) -> Result<DecisionId, Abort> {
-    // Events of several customers may have one id, but not in one partition; and by a customer's key in
-    // it, whoever reads the ledger of a shop could try who that was.
+    // Event IDs are unique only within a partition, so the hash needs a qualifier. Other entities use the
+    // partition number, because a reader of a merchant's ledger could brute-force a customer key.
     let (entity, customer) = (&policy.sources.entities[entity], &decision.event[policy.event.home]);
-    let home = partitions.place_of(customer);
+    let home = partitions.index_of(customer);
     let cause = match entity.is_home {
         true => format!("{} {rule} {customer}", hex(id)),
         false => format!("{} {rule} in {home}", hex(id)),
@@ -171,11 +173,11 @@ fn entry_id(
     let given_us =
         partitions.of(&decision.event[entity.value]).read().tollgate_ledgers().get(&entry).map(|it| it.at());
     let Some(given_us) = given_us.filter(|_| policy.trigger.schedule.is_none()) else { return Ok(entry) };
-    // Entries outlive their events, so an earlier one may have had this id.
-    let kept = policy.sources.own_tables.decision(partitions.store(home), id)?;
-    let decided_us = kept.map_or(decision.decided_us, |kept| kept.decided_us);
-    let is_of_this_event = decided_us <= given_us;
-    Ok(if is_of_this_event {
+    // Entries outlive their events, so the existing entry may belong to an earlier event with the same ID.
+    let stored = policy.sources.system_tables.decision(partitions.store(home), id)?;
+    let decided_us = stored.map_or(decision.decided_us, |stored| stored.decided_us);
+    let is_same_event = decided_us <= given_us;
+    Ok(if is_same_event {
         entry
     } else {
         decision_id(&ledger.full_name, &format!("{cause} at {decided_us}"))
@@ -187,12 +189,13 @@ fn rule_reason<'p>(
     rule: &Rule,
     IdentifiedDecision { decision, .. }: &IdentifiedDecision<'_>,
 ) -> Option<Cow<'p, str>> {
-    let (reason, seen) = (rule.reason?, Observations::decode(&logic.program, &decision.seen).ok()?);
-    Some(logic.program.text(reason, &decision.event, decision.at_us, &seen))
+    let (reason, observations) =
+        (rule.reason?, Observations::decode(&logic.program, &decision.observations).ok()?);
+    Some(logic.program.text(reason, &decision.event, decision.at_us, &observations))
 }
 
-/// Sets columns of an entity's row. No row is made that would hold nothing but defaults. Whether anything has
-/// changed.
+/// Sets columns of an entity's row and returns whether anything changed. A missing row is created unless it
+/// would contain only defaults.
 pub(crate) fn set_columns<'v>(
     store: &mut Store,
     table: TableId,

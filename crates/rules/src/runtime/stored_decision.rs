@@ -13,38 +13,40 @@ use tollgate_schema::{
     value::{Value, convert},
 };
 
-/// What is kept of a decision.
+/// The persistent record of a decision.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StoredDecision<'a> {
     pub policy: Cow<'a, str>,
     pub pack: Cow<'a, str>,
     pub ruleset: Ruleset,
-    /// When it was decided, and the event's own time.
+    /// The decision time, in microseconds since the Unix epoch.
     pub decided_us: i64,
+    /// The event time, in microseconds since the Unix epoch.
     pub at_us: i64,
     /// The event's values.
     pub event: Vec<Value>,
-    /// Which columns they are of: see [`marks`].
+    /// The concatenated 4-byte hashes of the column names, parallel to `event`.
     pub columns: Cow<'a, [u8]>,
-    /// What the rules saw of the store, as the language writes it.
-    pub seen: Cow<'a, [u8]>,
-    pub judgement: Evaluation<'a>,
-    pub circumstances: DecisionExtras<'a>,
+    /// The encoded values that the rules read from the store.
+    pub observations: Cow<'a, [u8]>,
+    pub evaluation: Evaluation<'a>,
+    pub extras: DecisionExtras<'a>,
 }
 
 const VERSION: i8 = 1;
 
-/// Stands for the circumstances among the event's columns.
-const CIRCUMSTANCES: [u8; MARK_BYTES] = [0; MARK_BYTES];
+/// The reserved column hash that identifies the extras among the event's values.
+const EXTRAS_HASH: [u8; HASH_BYTES] = [0; HASH_BYTES];
 
 /// Optional data that most decisions lack. It is encoded as an extra event value, which older servers skip
 /// like a dropped column, so an upgrade can be rolled back.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DecisionExtras<'a> {
-    /// Rules that hit but had no effect, because they were suppressed or demoted.
+    /// Rules that matched but had no effect, because they were suppressed or demoted.
     pub muted: Vec<Cow<'a, str>>,
-    /// The values that rules read from entity rows, keyed by [`row_mark`]; `None` if the row did not exist.
-    /// Any writer can modify those rows, so this is the only record of their values at the time.
+    /// The values that rules read from entity rows, keyed by `row_column_hash`. A value is `None` if the row
+    /// did not exist. Any writer can modify those rows, so this is the only record of their values at the
+    /// time.
     pub row_values: Vec<(i64, Option<Value>)>,
     pub shadow: Option<ShadowEvaluation<'a>>,
 }
@@ -58,107 +60,110 @@ pub struct ShadowEvaluation<'a> {
     pub rules: Vec<Cow<'a, str>>,
 }
 
-/// Stands for a column of an entity's row.
-pub(crate) fn row_mark(entity: &str, column: &str) -> i64 {
-    marks(&[format!("{entity}.{column}")]).iter().fold(0, |mark, byte| mark << 8 | i64::from(*byte))
+/// Returns the hash that identifies a column of an entity's row.
+pub(crate) fn row_column_hash(entity: &str, column: &str) -> i64 {
+    column_hashes(&[format!("{entity}.{column}")]).iter().fold(0, |hash, byte| hash << 8 | i64::from(*byte))
 }
 
-/// Stands for the names of columns in a decision, which outlives their order: so many bytes of each name's
-/// hash.
-const MARK_BYTES: usize = 4;
+/// The length of a column name hash. Decisions identify columns by hash because the column order can change.
+const HASH_BYTES: usize = 4;
 
-pub(crate) fn marks(names: &[String]) -> Vec<u8> {
-    names.iter().flat_map(|name| Sha256::digest(name).into_iter().take(MARK_BYTES)).collect()
+pub(crate) fn column_hashes(names: &[String]) -> Vec<u8> {
+    names.iter().flat_map(|name| Sha256::digest(name).into_iter().take(HASH_BYTES)).collect()
 }
 
 /// The error for bytes that cannot be decoded as a decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a stored decision can't be read: it is damaged, or of a newer version")]
+#[error("cannot decode stored decision: it is corrupt or was written by a newer version")]
 pub struct DecisionDecodeError;
 
 impl StoredDecision<'_> {
-    /// The event's values as a policy has them whose table may have got, lost or moved columns since. Those
-    /// that were not there have their defaults.
+    /// Returns the event's values in the current column layout of `table`. Columns added since the decision
+    /// get their defaults.
     pub fn event_for(&self, table: &EventTable) -> Vec<Value> {
-        let value = |(position, mark): (usize, &[u8])| {
-            let wanted = table.parameters.get(position).map(|parameter| parameter.column_type);
-            match self.value_of(mark) {
-                Some(value) => wanted
-                    .map_or_else(|| value.clone(), |wanted| convert(value, wanted).unwrap_or(Value::Null)),
+        let value = |(position, hash): (usize, &[u8])| {
+            let target_type = table.parameters.get(position).map(|parameter| parameter.column_type);
+            match self.value_of(hash) {
+                Some(value) => target_type.map_or_else(
+                    || value.clone(),
+                    |target_type| convert(value, target_type).unwrap_or(Value::Null),
+                ),
                 None if position == table.time => Value::Timestamp(self.at_us),
                 None if table.now_values.contains(&position) => Value::Timestamp(self.decided_us),
                 None => table.defaults[position].clone(),
             }
         };
-        table.columns.chunks(MARK_BYTES).enumerate().map(value).collect()
+        table.columns.chunks(HASH_BYTES).enumerate().map(value).collect()
     }
 
     pub(crate) fn has_muted(&self, rule: &str) -> bool {
-        self.circumstances.muted.iter().any(|muted| muted == rule)
+        self.extras.muted.iter().any(|muted| muted == rule)
     }
 
-    /// Gives the event the columns that a policy has now.
-    pub fn fit(&mut self, table: &EventTable) {
-        // Nearly always nothing has changed, and nothing has to be copied.
-        let is_as_wanted = |(value, parameter): (&Value, &Parameter)| match (value, parameter.column_type) {
+    /// Converts the event to the current column layout of `table`.
+    pub fn adapt_to(&mut self, table: &EventTable) {
+        // The layout is almost always unchanged, so avoid the copy.
+        let matches_type = |(value, parameter): (&Value, &Parameter)| match (value, parameter.column_type) {
             (Value::Varchar(text), Type::Varchar { max, .. }) => text.len() <= max as usize,
             (Value::Varbinary(bytes), Type::Varbinary { max }) => bytes.len() <= max as usize,
-            (value, wanted) => is_of_type(value, wanted),
+            (value, target_type) => is_of_type(value, target_type),
         };
-        let has_them = *self.columns == table.columns && self.event.len() == table.names.len();
-        if !(has_them && self.event.iter().zip(&table.parameters).all(is_as_wanted)) {
+        let has_same_columns = *self.columns == table.columns && self.event.len() == table.names.len();
+        if !(has_same_columns && self.event.iter().zip(&table.parameters).all(matches_type)) {
             (self.event, self.columns) = (self.event_for(table), table.columns.clone().into());
         }
     }
 
-    /// Whether the event had a value of that column, of those that a policy has.
-    pub fn had(&self, table: &EventTable, position: usize) -> bool {
-        table.columns.chunks(MARK_BYTES).nth(position).and_then(|mark| self.value_of(mark)).is_some()
+    /// Returns whether the stored event includes the value at `position` in the current layout of `table`.
+    pub fn has_column(&self, table: &EventTable, position: usize) -> bool {
+        table.columns.chunks(HASH_BYTES).nth(position).and_then(|hash| self.value_of(hash)).is_some()
     }
 
-    fn value_of(&self, mark: &[u8]) -> Option<&Value> {
-        self.event.get(column_place(&self.columns, mark)?)
+    fn value_of(&self, hash: &[u8]) -> Option<&Value> {
+        self.event.get(column_index(&self.columns, hash)?)
     }
 
+    /// Appends the encoded decision to `out`.
     pub fn write(&self, out: &mut Vec<u8>) {
-        let judgement = &self.judgement;
+        let evaluation = &self.evaluation;
         let mut writer = ParamWriter::new(out);
         writer.put_i8(VERSION).put_str(&self.pack).put_str(&self.policy);
         writer.put_i64(self.ruleset.0).put_i64(self.decided_us).put_i64(self.at_us);
-        let has_circumstances = !self.circumstances.is_empty();
-        writer.put_i16(self.event.len() as i16 + i16::from(has_circumstances));
+        let has_extras = !self.extras.is_empty();
+        writer.put_i16(self.event.len() as i16 + i16::from(has_extras));
         for value in &self.event {
             writer.put_value(value);
         }
-        match has_circumstances {
+        match has_extras {
             true => writer
-                .put_bytes(&self.circumstances.to_bytes())
-                .put_bytes(&[&self.columns[..], &CIRCUMSTANCES].concat()),
+                .put_bytes(&self.extras.to_bytes())
+                .put_bytes(&[&self.columns[..], &EXTRAS_HASH].concat()),
             false => writer.put_bytes(&self.columns),
         };
-        writer.put_bytes(&self.seen);
-        writer.put_i8(judgement.outcome as i8).put_str(&judgement.action);
-        match judgement.score {
+        writer.put_bytes(&self.observations);
+        writer.put_i8(evaluation.outcome as i8).put_str(&evaluation.action);
+        match evaluation.score {
             Some(score) => writer.put_i16(score),
             None => writer.put_null(),
         };
-        for text in [&judgement.level, &judgement.severity, &judgement.customer] {
+        for text in [&evaluation.level, &evaluation.severity, &evaluation.customer] {
             match text {
                 Some(text) => writer.put_str(text),
                 None => writer.put_null(),
             };
         }
-        writer.put_i8(judgement.coverage);
-        write_texts(&mut writer, judgement.rules.iter());
-        write_texts(&mut writer, judgement.reasons.iter());
-        write_texts(&mut writer, judgement.advice.iter());
+        writer.put_i8(evaluation.coverage);
+        write_texts(&mut writer, evaluation.rules.iter());
+        write_texts(&mut writer, evaluation.reasons.iter());
+        write_texts(&mut writer, evaluation.advice.iter());
         writer.finish();
     }
 
     pub fn into_owned(self) -> StoredDecision<'static> {
         let own = |text: Cow<'_, str>| Cow::from(text.into_owned());
         let all = |texts: Vec<Cow<'_, str>>| texts.into_iter().map(own).collect();
-        let StoredDecision { policy, pack, ruleset, decided_us, at_us, event, columns, seen, .. } = self;
+        let StoredDecision { policy, pack, ruleset, decided_us, at_us, event, columns, observations, .. } =
+            self;
         let Evaluation {
             outcome,
             action,
@@ -170,8 +175,8 @@ impl StoredDecision<'_> {
             reasons,
             advice,
             customer,
-        } = self.judgement;
-        let DecisionExtras { muted, row_values, shadow } = self.circumstances;
+        } = self.evaluation;
+        let DecisionExtras { muted, row_values, shadow } = self.extras;
         let [policy, pack, action] = [policy, pack, action].map(own);
         let [level, severity, customer] = [level, severity, customer].map(|text| text.map(own));
         let [rules, muted] = [rules, muted].map(all);
@@ -181,7 +186,7 @@ impl StoredDecision<'_> {
             action: own(action),
             rules: all(rules),
         });
-        let judgement = Evaluation {
+        let evaluation = Evaluation {
             outcome,
             action,
             score,
@@ -193,8 +198,8 @@ impl StoredDecision<'_> {
             advice,
             customer,
         };
-        let [columns, seen] = [columns, seen].map(|bytes| Cow::from(bytes.into_owned()));
-        let circumstances = DecisionExtras { muted, row_values, shadow };
+        let [columns, observations] = [columns, observations].map(|bytes| Cow::from(bytes.into_owned()));
+        let extras = DecisionExtras { muted, row_values, shadow };
         StoredDecision {
             policy,
             pack,
@@ -203,13 +208,14 @@ impl StoredDecision<'_> {
             at_us,
             event,
             columns,
-            seen,
-            judgement,
-            circumstances,
+            observations,
+            evaluation,
+            extras,
         }
     }
 
-    /// Its texts stay where they are: back-tests and reports read millions.
+    /// Decodes a decision. Strings borrow from `bytes` where possible, because backtests and reports decode
+    /// millions of decisions.
     pub fn read(bytes: &[u8]) -> Result<StoredDecision<'_>, DecisionDecodeError> {
         DecisionHeader::read(bytes)?.into_decision().ok_or(DecisionDecodeError)
     }
@@ -232,24 +238,25 @@ pub struct DecisionHeader<'a> {
 impl<'a> DecisionHeader<'a> {
     #[inline(always)]
     pub fn read(bytes: &'a [u8]) -> Result<DecisionHeader<'a>, DecisionDecodeError> {
-        Values::new(bytes).and_then(Values::head).ok_or(DecisionDecodeError)
+        Values::new(bytes).and_then(Values::header).ok_or(DecisionDecodeError)
     }
 
-    /// The event's value of a column that a policy has, of the type that it had then. NULL if it had none.
+    /// Returns the event value at `position` in the current layout of `table`, without type conversion.
+    /// Returns NULL if the stored event lacks the column.
     pub fn value_at(&self, table: &EventTable, position: usize) -> Result<Value, DecisionDecodeError> {
         let columns = self
-            .beginning_at(self.count)
+            .values_from(self.count)
             .and_then(|mut rest| rest.0.take_bytes())
             .ok_or(DecisionDecodeError)?;
-        match table.columns.chunks(MARK_BYTES).nth(position).and_then(|mark| column_place(columns, mark)) {
-            Some(place) => {
-                self.beginning_at(place).and_then(|mut rest| rest.value()).ok_or(DecisionDecodeError)
+        match table.columns.chunks(HASH_BYTES).nth(position).and_then(|hash| column_index(columns, hash)) {
+            Some(index) => {
+                self.values_from(index).and_then(|mut rest| rest.value()).ok_or(DecisionDecodeError)
             }
             None => Ok(Value::Null),
         }
     }
 
-    /// Reads what comes after it.
+    /// Decodes the rest of the decision.
     #[inline(always)]
     fn into_decision(self) -> Option<StoredDecision<'a>> {
         let DecisionHeader { pack, policy, ruleset, decided_us, at_us, count, mut rest } = self;
@@ -261,24 +268,24 @@ impl<'a> DecisionHeader<'a> {
                 None => rest.value_into(value)?,
             }
         }
-        let (columns, seen) = (rest.0.take_bytes()?, rest.0.take_bytes()?);
+        let (columns, observations) = (rest.0.take_bytes()?, rest.0.take_bytes()?);
         let (outcome, action) = (rest.outcome()?, rest.text()?);
         let score = if rest.0.take_null() { None } else { Some(i16::try_from(rest.integer()?).ok()?) };
         let (level, severity, customer) = (rest.optional()?, rest.optional()?, rest.optional()?);
         let coverage = i8::try_from(rest.integer()?).ok()?;
         let rules = rest.list(Values::text)?;
         let (reasons, advice) = (rest.texts()?, rest.texts()?);
-        let (columns, circumstances) = match (columns.strip_suffix(&CIRCUMSTANCES), last) {
+        let (columns, extras) = match (columns.strip_suffix(&EXTRAS_HASH), last) {
             (Some(columns), Some(bytes)) => {
                 event.pop();
-                (columns, Values::new(bytes)?.circumstances()?)
+                (columns, Values::new(bytes)?.extras()?)
             }
             _ => (columns, DecisionExtras::default()),
         };
         if rest.0.position() != rest.0.total() || rest.0.finish().is_err() {
             return None;
         }
-        let judgement = Evaluation {
+        let evaluation = Evaluation {
             outcome,
             action,
             score,
@@ -290,7 +297,7 @@ impl<'a> DecisionHeader<'a> {
             advice,
             customer,
         };
-        let (columns, seen) = (columns.into(), seen.into());
+        let (columns, observations) = (columns.into(), observations.into());
         Some(StoredDecision {
             policy,
             pack,
@@ -299,17 +306,17 @@ impl<'a> DecisionHeader<'a> {
             at_us,
             event,
             columns,
-            seen,
-            judgement,
-            circumstances,
+            observations,
+            evaluation,
+            extras,
         })
     }
 
-    /// The event's values from that one on, and all that follows them.
+    /// Returns a reader positioned at the event value with this index.
     #[inline(always)]
-    fn beginning_at(&self, place: usize) -> Option<Values<'a>> {
+    fn values_from(&self, index: usize) -> Option<Values<'a>> {
         let mut values = self.rest.0;
-        for _ in 0..place {
+        for _ in 0..index {
             if values.take_integer().is_none() && values.take_timestamp().is_none() {
                 values.next_param().ok()??;
             }
@@ -318,9 +325,9 @@ impl<'a> DecisionHeader<'a> {
     }
 }
 
-/// Where a column is among those of a decision.
-fn column_place(columns: &[u8], mark: &[u8]) -> Option<usize> {
-    columns.as_chunks::<MARK_BYTES>().0.iter().position(|known| known == mark)
+/// Returns the index of a column hash in `columns`.
+fn column_index(columns: &[u8], hash: &[u8]) -> Option<usize> {
+    columns.as_chunks::<HASH_BYTES>().0.iter().position(|known| known == hash)
 }
 
 impl DecisionExtras<'_> {
@@ -333,8 +340,8 @@ impl DecisionExtras<'_> {
         let mut writer = ParamWriter::new(&mut bytes);
         write_texts(&mut writer, self.muted.iter());
         writer.put_i16(self.row_values.len() as i16);
-        for (mark, value) in &self.row_values {
-            writer.put_i64(*mark).put_i8(value.is_some().into());
+        for (hash, value) in &self.row_values {
+            writer.put_i64(*hash).put_i8(value.is_some().into());
             if let Some(value) = value {
                 writer.put_value(value);
             }
@@ -363,7 +370,7 @@ impl From<DecisionDecodeError> for Abort {
     }
 }
 
-/// The values of a parameter set, one after another.
+/// A sequential reader over a parameter set.
 #[derive(Clone, Copy)]
 struct Values<'a>(ParamReader<'a>);
 
@@ -373,7 +380,7 @@ impl<'a> Values<'a> {
     }
 
     #[inline(always)]
-    fn head(mut self) -> Option<DecisionHeader<'a>> {
+    fn header(mut self) -> Option<DecisionHeader<'a>> {
         self.integer().filter(|version| *version == i64::from(VERSION))?;
         let (pack, policy) = (self.text()?, self.text()?);
         let ruleset = Ruleset(self.integer()?);
@@ -381,10 +388,10 @@ impl<'a> Values<'a> {
         Some(DecisionHeader { pack, policy, ruleset, decided_us, at_us, count, rest: self })
     }
 
-    fn circumstances(&mut self) -> Option<DecisionExtras<'a>> {
+    fn extras(&mut self) -> Option<DecisionExtras<'a>> {
         let muted = self.list(Values::text)?;
-        let row_values = self.list(|values| Some((values.integer()?, values.if_there(Values::value)?)))?;
-        let shadow = self.if_there(|values| {
+        let row_values = self.list(|values| Some((values.integer()?, values.if_present(Values::value)?)))?;
+        let shadow = self.if_present(|values| {
             let (ruleset, outcome) = (Ruleset(values.integer()?), values.outcome()?);
             Some(ShadowEvaluation {
                 ruleset,
@@ -401,7 +408,7 @@ impl<'a> Values<'a> {
         Outcome::ALL.get(usize::try_from(self.integer()?).ok()?).copied()
     }
 
-    fn if_there<T>(&mut self, item: impl FnOnce(&mut Self) -> Option<T>) -> Option<Option<T>> {
+    fn if_present<T>(&mut self, item: impl FnOnce(&mut Self) -> Option<T>) -> Option<Option<T>> {
         if self.integer()? == 0 { Some(None) } else { item(self).map(Some) }
     }
 
@@ -411,7 +418,7 @@ impl<'a> Values<'a> {
         self.value_into(&mut value).map(|()| value)
     }
 
-    /// A value that is made elsewhere and moved costs several times as much as one made in its place.
+    /// Decodes a value in place, which is several times faster than constructing and moving it.
     #[inline(always)]
     fn value_into(&mut self, value: &mut Value) -> Option<()> {
         let code = self.0.rest().first()?.cast_signed();
@@ -427,7 +434,7 @@ impl<'a> Values<'a> {
         } else if let Some(text) = self.0.take_str() {
             *value = Value::Varchar(text.to_owned());
         } else {
-            // Only a copy is lent out, so that the reader itself can stay in registers.
+            // Borrow a copy, so that the reader itself can stay in registers.
             let mut reader = self.0;
             *value = reader.next_param().ok()??.to_value()?;
             self.0 = reader;
@@ -460,8 +467,8 @@ impl<'a> Values<'a> {
         if self.0.take_null() { Some(None) } else { self.text().map(Some) }
     }
 
-    /// Of the items of a list. Each takes at least a byte, so one that lies is refused before it costs
-    /// memory.
+    /// Reads a list length. Each item takes at least one byte, so a corrupt length is rejected before
+    /// anything is allocated.
     #[inline(always)]
     fn count(&mut self) -> Option<usize> {
         usize::try_from(self.integer()?).ok().filter(|count| *count <= self.0.rest().len())
@@ -497,9 +504,9 @@ mod tests {
             decided_us: 2,
             at_us: 1,
             event: vec![Value::from("u1"), Value::Null, Value::from(5i32)],
-            columns: marks(&["user_id", "device_id", "amount"].map(str::to_string)).into(),
-            seen: vec![1, 2, 3].into(),
-            circumstances: DecisionExtras {
+            columns: column_hashes(&["user_id", "device_id", "amount"].map(str::to_string)).into(),
+            observations: vec![1, 2, 3].into(),
+            extras: DecisionExtras {
                 muted: vec!["rooted".into()],
                 row_values: vec![(7, None), (8, Some(Value::from(2i8)))],
                 shadow: Some(ShadowEvaluation {
@@ -509,7 +516,7 @@ mod tests {
                     rules: vec!["new".into()],
                 }),
             },
-            judgement: Evaluation {
+            evaluation: Evaluation {
                 outcome: Outcome::Block,
                 action: "REJECT".into(),
                 score: Some(-1),
@@ -525,7 +532,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn round_trips_and_rejects_wrong_length() {
         let mut bytes = Vec::new();
         decision().write(&mut bytes);
         assert_eq!(StoredDecision::read(&bytes).map(StoredDecision::into_owned), Ok(decision()));
@@ -537,7 +544,7 @@ mod tests {
     }
 
     #[test]
-    fn values_of_every_type_are_found_and_read_as_they_were() {
+    fn all_value_types_round_trip() {
         use Value::{BigInt, Float, Integer, Null, SmallInt, Timestamp, TinyInt, Varbinary};
         let event = vec![
             TinyInt(1),
@@ -552,21 +559,21 @@ mod tests {
         ];
         let (decision, mut bytes) = (StoredDecision { event, ..decision() }, Vec::new());
         decision.write(&mut bytes);
-        let head = DecisionHeader::read(&bytes).unwrap();
-        let found: Option<Vec<_>> = (0..9).map(|place| head.beginning_at(place)?.value()).collect();
+        let header = DecisionHeader::read(&bytes).unwrap();
+        let found: Option<Vec<_>> = (0..9).map(|index| header.values_from(index)?.value()).collect();
         assert_eq!(found.as_ref(), Some(&decision.event));
         assert_eq!(StoredDecision::read(&bytes), Ok(decision));
     }
 
     proptest! {
         #[test]
-        fn any_bytes(place in 0usize..400, byte in any::<u8>()) {
+        fn corrupt_bytes_do_not_panic(index in 0usize..400, byte in any::<u8>()) {
             let mut bytes = Vec::new();
             decision().write(&mut bytes);
-            let place = place % bytes.len();
-            bytes[place] = byte;
+            let index = index % bytes.len();
+            bytes[index] = byte;
             let _ = StoredDecision::read(&bytes);
-            let _ = DecisionHeader::read(&bytes).map(|head| head.beginning_at(head.count));
+            let _ = DecisionHeader::read(&bytes).map(|header| header.values_from(header.count));
         }
     }
 }

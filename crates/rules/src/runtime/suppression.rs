@@ -1,5 +1,5 @@
-//! Lets one customer past rules until a time, so that the second try after a false alarm passes. A
-//! suppression is an entry in a ledger that each policy has for its first entity.
+//! Suppressions, which temporarily exempt one customer from rules so that a retry after a false positive
+//! succeeds. Each policy stores them in a ledger of its first entity.
 
 use super::{
     ledgers::{self, EntryState, NewEntry},
@@ -17,11 +17,11 @@ use tollgate_schema::{suggest::did_you_mean, value::Value};
 use tollgate_storage::{Store, typed::Access};
 
 system_call! {
-    /// Takes the place of the suppression that the holder had, and answers the rules for which that ends one.
+    /// Replaces the holder's suppressions. The response lists the rules that are no longer suppressed.
     Suppress("@Suppress") -> Json {
         policy: PolicyName,
         holder: String,
-        /// None: all that can be.
+        /// The rules to suppress. If empty, all suppressible rules are suppressed.
         rules: Vec<String>,
         lasts_us: i64,
         reason: Option<String>,
@@ -30,10 +30,10 @@ system_call! {
 }
 
 system_call! {
-    /// How many suppressions are in force, and those that last longest.
+    /// Returns the number of active suppressions, and lists those that expire last.
     SuppressionsList("@SuppressionsList") -> Json {
         policy: PolicyName,
-        /// `None`: everybody's.
+        /// The holder to filter by, if any.
         holder: Option<String>,
     }
 }
@@ -41,20 +41,20 @@ system_call! {
 pub(crate) fn list(policies: &Policies, tx: &mut MultiTx<'_>, call: SuppressionsList) -> Result<Json, Abort> {
     let (policy, now_us) = (policies.find(&call.policy)?, tx.now_us());
     let (table, ledger) =
-        (policy.sources.own_tables.number(TollgateLedgers::ID), &policy.sources.suppressions);
+        (policy.sources.system_tables.table_id(TollgateLedgers::ID), &policy.sources.suppressions);
     let key =
         call.holder.as_ref().zip(policy.sources.entities.first()).map(|(holder, entity)| entity.key(holder));
     let holder = key.transpose()?.map(|key| key.to_string());
-    let mut in_force = Vec::new();
+    let mut active = Vec::new();
     for store in tx.stores() {
         match &holder {
-            Some(holder) => in_force.extend(ledgers::entries(store, table, ledger, holder, now_us)),
-            None => in_force.extend(ledgers::entries_in_state(store, table, ledger, EntryState::Given)),
+            Some(holder) => active.extend(ledgers::entries(store, table, ledger, holder, now_us)),
+            None => active.extend(ledgers::entries_in_state(store, table, ledger, EntryState::Given)),
         }
     }
-    in_force.retain(|entry| ledgers::counts(entry, now_us));
-    in_force.sort_by_key(|entry| entry.until());
-    let shown = in_force.iter().rev().take(ledgers::SHOWN_MAX).map(|entry| {
+    active.retain(|entry| ledgers::is_active(entry, now_us));
+    active.sort_by_key(|entry| entry.until());
+    let shown = active.iter().rev().take(ledgers::SHOWN_MAX).map(|entry| {
         json!({
             "holder": entry.holder(),
             "rule": entry.rule_name(),
@@ -64,14 +64,15 @@ pub(crate) fn list(policies: &Policies, tx: &mut MultiTx<'_>, call: Suppressions
             "reason": entry.reason(),
         })
     });
-    Ok(json!({ "count": in_force.len(), "suppressions": shown.collect::<Json>() }))
+    Ok(json!({ "count": active.len(), "suppressions": shown.collect::<Json>() }))
 }
 
 pub(crate) fn suppress(policies: &Policies, tx: &mut MultiTx<'_>, call: Suppress) -> Result<Json, Abort> {
     let policy = policies.find(&call.policy)?;
-    let entity = policy.sources.entities.first().filter(|_| !policy.trigger.is_asked).ok_or_else(|| {
+    let entity = policy.sources.entities.first().filter(|_| !policy.trigger.is_custom_procedure).ok_or_else(|| {
         Abort::user(format!(
-            "{} has no entity, or a compiled procedure asks it: let its rules ask a list",
+            "cannot suppress rules of {}: it has no entity or is called by a custom procedure; use a list \
+             in its rules instead",
             policy.id.full_name
         ))
     })?;
@@ -83,34 +84,42 @@ pub(crate) fn suppress(policies: &Policies, tx: &mut MultiTx<'_>, call: Suppress
         };
         if !policy.logic.may_mute(rule) {
             return Err(Abort::user(format!(
-                "{name} can't be suppressed: it is final, or in the customer's favour"
+                "cannot suppress rule {name}: it is final or favors the customer"
             )));
         }
     }
     let key = entity.key(&call.holder)?;
     let (holder, tx, ledger) = (&key.to_string(), &mut tx.partition_of(key), &policy.sources.suppressions);
     let (lasts_us, reason, author) = (call.lasts_us, call.reason.as_deref(), call.author.as_deref());
-    let goes_on = |rule: Option<&str>| {
+    let stays_suppressed = |rule: Option<&str>| {
         lasts_us > 0 && (call.rules.is_empty() || call.rules.iter().any(|name| Some(name.as_str()) == rule))
     };
-    let (table, now_us) = (policy.sources.own_tables.number(TollgateLedgers::ID), tx.now_us());
+    let (table, now_us) = (policy.sources.system_tables.table_id(TollgateLedgers::ID), tx.now_us());
     let ended: Json = ledgers::entries(tx.store(), table, ledger, holder, now_us)
-        .filter(|entry| ledgers::counts(entry, now_us) && !goes_on(entry.rule_name()))
+        .filter(|entry| ledgers::is_active(entry, now_us) && !stays_suppressed(entry.rule_name()))
         .map(|entry| entry.rule_name())
         .collect();
     ledgers::revoke_all(tx, ledger, holder, reason, author)?;
     let named = rules().filter(|rule| call.rules.contains(&rule.name)).map(|rule| Some(rule.name.as_str()));
     for rule in named.chain(call.rules.is_empty().then_some(None)) {
-        NewEntry { id: random_id(tx), holder, lasts_us, rule, reason, author, ..NewEntry::default() }
-            .write(tx, ledger)?;
+        NewEntry {
+            id: random_id(tx),
+            holder,
+            duration_us: lasts_us,
+            rule,
+            reason,
+            author,
+            ..NewEntry::default()
+        }
+        .write(tx, ledger)?;
     }
     let (at, until) = (iso(now_us), iso(now_us + lasts_us));
     Ok(json!({ "holder": holder, "rules": call.rules, "at": at, "until": until, "ended": ended }))
 }
 
-/// Says of a rule that hits whether it is demoted, or suppressed for whom the event is about. The ledger
-/// is read at the first hit: most events have none.
-pub(crate) fn muting(
+/// Returns a predicate that tests whether a rule is demoted, or suppressed for the event's first entity. The
+/// ledger is read lazily, because most events match no rule.
+pub(crate) fn mute_filter(
     event_table: &EventTable,
     sources: &DataSources,
     home: &Store,
@@ -125,7 +134,7 @@ pub(crate) fn muting(
     }
 }
 
-/// Those of a holder that are in force.
+/// Returns a holder's active suppressions.
 #[inline(never)]
 fn suppressions_of<'s>(
     sources: &DataSources,
@@ -133,21 +142,21 @@ fn suppressions_of<'s>(
     holder: &Value,
     now_us: i64,
 ) -> Vec<TollgateLedgersRef<'s>> {
-    let table = sources.own_tables.number(TollgateLedgers::ID);
+    let table = sources.system_tables.table_id(TollgateLedgers::ID);
     if home.count(table) == 0 {
         return Vec::new();
     }
-    let of_holder = |holder: &str| {
+    let lookup = |holder: &str| {
         if !ledgers::may_have_entries(home, table, &sources.suppressions, holder) {
             return Vec::new();
         }
         let entries = ledgers::entries(home, table, &sources.suppressions, holder, now_us);
-        entries.filter(|entry| ledgers::counts(entry, now_us)).collect()
+        entries.filter(|entry| ledgers::is_active(entry, now_us)).collect()
     };
-    with_text_of(holder, of_holder).unwrap_or_else(|| of_holder(""))
+    with_text_of(holder, lookup).unwrap_or_else(|| lookup(""))
 }
 
-/// An entry without a rule's name is for all rules.
+/// Returns whether any entry suppresses `rule`. An entry without a rule name applies to all rules.
 #[inline(never)]
 fn suppresses(entries: &[TollgateLedgersRef<'_>], rule: &Rule) -> bool {
     entries.iter().any(|entry| entry.rule_name().is_none_or(|name| name == rule.name))

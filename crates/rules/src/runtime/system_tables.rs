@@ -18,24 +18,25 @@ use tollgate_schema::{catalog::TableId, ring::Ring, row::RowRef, types::Type, va
 use tollgate_storage::{KeyTag, Store, dynamic, key};
 
 impl SystemTables {
-    /// Asks for the place of a decision that will be kept: ids are spread over all of memory.
+    /// Prefetches the index slot for a new decision. IDs are random, so the insert would otherwise miss the
+    /// cache.
     pub(crate) fn prefetch_decision(&self, store: &Store, id: &DecisionId) {
         let tag = with_key(|key| {
             key::push_text(Some(id), key);
             KeyTag::of_encoded(key)
         });
-        store.prefetch_key(self.number(TollgateDecisions::ID), tag);
+        store.prefetch_key(self.table_id(TollgateDecisions::ID), tag);
     }
 
-    /// The decision is written straight into its row: the generated type would copy it twice on the way.
-    pub(crate) fn keep_decision(
+    /// Encodes a decision directly into its row. The generated row type would copy it twice.
+    pub(crate) fn insert_decision(
         &self,
         store: &mut Store,
         id: &DecisionId,
         decision: &StoredDecision<'_>,
         expires_us: i64,
     ) -> Result<(), Abort> {
-        let (table, now_us) = (self.number(TollgateDecisions::ID), decision.decided_us);
+        let (table, now_us) = (self.table_id(TollgateDecisions::ID), decision.decided_us);
         Ok(dynamic::insert_columns(store, table, now_us, |position, writer| {
             debug_assert_eq!(writer.column.name, ["ID", "AT", "EXPIRES", "DECISION"][position.min(3)]);
             match position {
@@ -49,7 +50,7 @@ impl SystemTables {
     }
 
     pub(crate) fn has_decision(&self, store: &Store, id: &DecisionId) -> bool {
-        IndexKey::of(id).find(store, self.number(TollgateDecisions::ID)).is_some()
+        IndexKey::of(id).find(store, self.table_id(TollgateDecisions::ID)).is_some()
     }
 
     pub(crate) fn decision(
@@ -57,7 +58,7 @@ impl SystemTables {
         store: &Store,
         id: &DecisionId,
     ) -> Result<Option<StoredDecision<'static>>, Abort> {
-        let table = self.number(TollgateDecisions::ID);
+        let table = self.table_id(TollgateDecisions::ID);
         let Some(row) = IndexKey::of(id).find(store, table) else { return Ok(None) };
         Ok(Some(StoredDecision::read(TollgateDecisionsRef::from(row).decision())?.into_owned()))
     }
@@ -66,7 +67,7 @@ impl SystemTables {
 /// The partitions of a transaction.
 pub(crate) struct Partitions<'a, 's> {
     stores: &'a mut [&'s mut Store],
-    /// `None`: there is one store, and every key that is asked for belongs there.
+    /// The hash ring, or `None` if there is a single store that holds all keys.
     ring: Option<&'a Ring>,
     tables: &'a SystemTables,
     pub(crate) now_us: i64,
@@ -80,7 +81,7 @@ impl<'a, 's> Partitions<'a, 's> {
         now_us: i64,
         checkpoint: Checkpoint<'a>,
     ) -> Self {
-        Partitions { stores: store, ring: None, tables: &sources.own_tables, now_us, checkpoint }
+        Partitions { stores: store, ring: None, tables: &sources.system_tables, now_us, checkpoint }
     }
 
     pub(crate) fn all(tx: &'a mut MultiTx<'s>, sources: &'a DataSources) -> Self {
@@ -89,7 +90,7 @@ impl<'a, 's> Partitions<'a, 's> {
             checkpoint: tx.checkpoint(),
             ring: Some(tx.ring()),
             stores: tx.stores(),
-            tables: &sources.own_tables,
+            tables: &sources.system_tables,
         }
     }
 
@@ -97,29 +98,30 @@ impl<'a, 's> Partitions<'a, 's> {
         self.stores.len()
     }
 
-    /// Which of them a key belongs to.
-    pub(crate) fn place_of(&self, key: &Value) -> usize {
+    /// Returns the index of the partition that owns a key.
+    pub(crate) fn index_of(&self, key: &Value) -> usize {
         self.ring.and_then(|ring| ring.partition_of_value(key)).map_or(0, usize::from)
     }
 
-    pub(crate) fn at(&mut self, place: usize) -> Tx<'_> {
-        self.tables.tx(self.stores[place], self.now_us)
+    pub(crate) fn at(&mut self, partition: usize) -> Tx<'_> {
+        self.tables.tx(self.stores[partition], self.now_us)
     }
 
     pub(crate) fn of(&mut self, key: &Value) -> Tx<'_> {
-        self.at(self.place_of(key))
+        self.at(self.index_of(key))
     }
 
-    pub(crate) fn store(&self, place: usize) -> &Store {
-        self.stores[place]
+    pub(crate) fn store(&self, partition: usize) -> &Store {
+        self.stores[partition]
     }
 
-    pub(crate) fn store_mut(&mut self, place: usize) -> &mut Store {
-        self.stores[place]
+    pub(crate) fn store_mut(&mut self, partition: usize) -> &mut Store {
+        self.stores[partition]
     }
 
-    /// What rules see of an event at that place. `all`: its [`Partitions::stores`].
-    pub(crate) fn seen_from<'v>(&'v self, home: usize, all: &'v [&'v Store]) -> Stores<'v> {
+    /// Returns the stores for evaluating an event in partition `home`. `all` must come from
+    /// [`Partitions::stores`].
+    pub(crate) fn stores_for<'v>(&'v self, home: usize, all: &'v [&'v Store]) -> Stores<'v> {
         Stores { home: all[home], all, now_us: self.now_us, checkpoint: self.checkpoint }
     }
 
@@ -127,8 +129,8 @@ impl<'a, 's> Partitions<'a, 's> {
         self.stores.iter().map(|store| &**store).collect()
     }
 
-    /// Does all of some work or, after an error, nothing of it; the transaction goes on.
-    pub(crate) fn attempt<T>(
+    /// Runs `work` and rolls back its writes if it fails. The transaction continues either way.
+    pub(crate) fn with_savepoint<T>(
         &mut self,
         work: impl FnOnce(&mut Self) -> Result<T, Abort>,
     ) -> Result<T, Abort> {
@@ -141,7 +143,7 @@ impl<'a, 's> Partitions<'a, 's> {
     }
 }
 
-/// The first columns of an index.
+/// An encoded prefix of an index key.
 pub(crate) struct IndexKey(Vec<u8>);
 
 impl IndexKey {
@@ -159,12 +161,12 @@ impl IndexKey {
         self
     }
 
-    /// The row that has this primary key.
+    /// Returns the row with this primary key.
     pub(crate) fn find(self, store: &Store, table: TableId) -> Option<RowRef<'_>> {
         store.find(table, &self.0).map(|row| store.row(table, row))
     }
 
-    /// The rows that begin so, and whose next column, a time or a BIGINT, is greater than `after`.
+    /// Returns the rows with this prefix whose next column, a TIMESTAMP or BIGINT, is greater than `after`.
     pub(crate) fn rows(
         mut self,
         store: &Store,
@@ -178,23 +180,23 @@ impl IndexKey {
     }
 }
 
-/// The id in a column of theirs.
+/// Converts the ID column of a system table to a decision ID.
 pub(crate) fn id_of(bytes: &[u8]) -> DecisionId {
-    bytes.try_into().expect("an id has sixteen bytes")
+    bytes.try_into().expect("an ID is 16 bytes long")
 }
 
 pub(crate) fn random_id(tx: &mut Tx<'_>) -> DecisionId {
     (u128::from(tx.random()) << 64 | u128::from(tx.random())).to_be_bytes()
 }
 
-/// The decision of that id, if the partition has it, with the columns that the event has now.
+/// Looks up a decision in one partition, and converts its event to the current column layout.
 pub fn decision_in(
     event_table: &EventTable,
     sources: &DataSources,
     store: &Store,
     id: &DecisionId,
 ) -> Result<Option<IdentifiedDecision<'static>>, Abort> {
-    let Some(mut decision) = sources.own_tables.decision(store, id)? else { return Ok(None) };
-    decision.fit(event_table);
+    let Some(mut decision) = sources.system_tables.decision(store, id)? else { return Ok(None) };
+    decision.adapt_to(event_table);
     Ok(Some(IdentifiedDecision { id: *id, decision }))
 }

@@ -1,6 +1,7 @@
-//! Rules that run some time `after` a decision. The decision writes a *timer*, and one transaction deletes it
-//! and writes what its rules find: so no kill loses a finding or tells it twice. Only one whose rules take
-//! longer than a call may is given up. Never knows: who calls, or when.
+//! Delayed rules, which run some time `after` a decision.
+//!
+//! The decision inserts a *timer*. A later transaction deletes the timer and writes the findings, so a crash
+//! can neither lose nor duplicate a finding. A timer is discarded if its rules exceed the call time limit.
 
 use super::{
     decide, labels,
@@ -16,18 +17,18 @@ use tollgate_procedures::{
 };
 use tollgate_schema::value::Value;
 
-/// Timers of one transaction. All partitions wait for it.
+/// The maximum number of timers per transaction, which blocks all partitions while it runs.
 const TIMERS_MAX: usize = 128;
 
 message! {
-    /// Which of the timers that are due a call takes.
+    /// The due timers that a call processes.
     #[derive(Default)]
     enum TimerStep {
         #[default]
         FireMany,
         FireOldest,
-        /// It is deleted, and its rules are not run.
-        GiveUpOldest,
+        /// Deletes the oldest timer without running its rules.
+        DiscardOldest,
     }
 }
 
@@ -39,39 +40,42 @@ system_call! {
     }
 }
 
-/// Finds the timer whose rules take longer than a call may: it would else be tried for ever, and hold up all
-/// partitions each time. After a call that was ended, timers fire one by one, and one that is ended by itself
-/// is given up.
+/// A state machine that isolates a timer whose rules exceed the call time limit. Such a timer would otherwise
+/// be retried forever and block all partitions each time. After a canceled call, timers fire one at a time,
+/// and a timer that is canceled again is discarded.
 #[derive(Default)]
 pub struct TimerPace {
     singles_left: usize,
-    gives_up: bool,
+    discards_next: bool,
 }
 
 impl TimerPace {
     pub fn next_call(&self) -> TimersFire {
         let step = match self {
-            TimerPace { gives_up: true, .. } => TimerStep::GiveUpOldest,
+            TimerPace { discards_next: true, .. } => TimerStep::DiscardOldest,
             TimerPace { singles_left: 1.., .. } => TimerStep::FireOldest,
             _ => TimerStep::FireMany,
         };
         TimersFire { step }
     }
 
-    pub fn note_answer(&mut self) {
-        *self = TimerPace { singles_left: self.singles_left.saturating_sub(1), gives_up: false };
+    /// Records that the last call completed.
+    pub fn record_success(&mut self) {
+        *self = TimerPace { singles_left: self.singles_left.saturating_sub(1), discards_next: false };
     }
 
-    pub fn note_interruption(&mut self) {
-        *self = TimerPace { singles_left: TIMERS_MAX, gives_up: self.singles_left > 0 };
+    /// Records that the last call was canceled.
+    pub fn record_cancellation(&mut self) {
+        *self = TimerPace { singles_left: TIMERS_MAX, discards_next: self.singles_left > 0 };
     }
 }
 
 message! {
+    /// The result of firing timers.
     struct TimerReport {
-        /// When the next one is due, or was.
+        /// The due time of the next timer, which may be in the past.
         next_us: Option<i64>,
-        /// Findings that could not be written. Their timers are gone, or they would hold up all others.
+        /// The errors of failed timers. Those timers are deleted so that they do not block the others.
         failures: Vec<String>,
     }
 }
@@ -81,13 +85,13 @@ pub(crate) fn fire(
     tx: &mut MultiTx<'_>,
     call: TimersFire,
 ) -> Result<TimerReport, Abort> {
-    let known = policies.iter().next().map(|policy| policy.sources.own_tables.clone());
+    let known = policies.iter().next().map(|policy| policy.sources.system_tables.clone());
     let (tables, now_us) =
         (known.unwrap_or_else(|| SystemTables::new(tx.stores()[0].catalog())), tx.now_us());
     let mut timers = Vec::new();
     for (partition, store) in tx.stores().iter().enumerate() {
         let oldest =
-            store.index_range(tables.number(TollgateTimers::ID), 0, Bound::Unbounded, Bound::Unbounded);
+            store.index_range(tables.table_id(TollgateTimers::ID), 0, Bound::Unbounded, Bound::Unbounded);
         for timer in oldest.take(TIMERS_MAX + 1).map(TollgateTimersRef::from) {
             timers.push((timer.due(), partition, id_of(timer.id()), timer.delay_us()));
             if timer.due() > now_us {
@@ -96,37 +100,39 @@ pub(crate) fn fire(
         }
     }
     timers.sort_unstable();
-    let most = if call.step == TimerStep::FireMany { TIMERS_MAX } else { 1 };
-    let due = timers.partition_point(|(due_us, ..)| *due_us <= now_us).min(most);
+    let limit = if call.step == TimerStep::FireMany { TIMERS_MAX } else { 1 };
+    let due = timers.partition_point(|(due_us, ..)| *due_us <= now_us).min(limit);
     let mut report =
         TimerReport { next_us: timers.get(due).map(|(due_us, ..)| *due_us), failures: Vec::new() };
     for &(_, partition, id, delay_us) in &timers[..due] {
         tx.partition(partition).tollgate_timers().delete(&id, delay_us)?;
-        // The event may have been erased since, or the rules taken out.
+        // The event may have been erased, or the rules removed, since the timer was set.
         let Some(decision) = tables.decision(tx.stores()[partition], &id)? else { continue };
         let Some(policy) = policies.get(&decision.pack, &decision.policy) else { continue };
         let Some(FollowUp { rules, .. }) = policy.follow_ups.iter().find(|known| known.delay_us == delay_us)
         else {
             continue;
         };
-        let (mut values, judgement) = (decision.event_for(&rules.event), &decision.judgement);
-        values.push(Value::from(&*judgement.action));
+        let (mut values, evaluation) = (decision.event_for(&rules.event), &decision.evaluation);
+        values.push(Value::from(&*evaluation.action));
         let at_us = decision.at_us.saturating_add(delay_us);
-        // What has turned out to be fraud meanwhile earns as little as what was refused.
+        // An event that has since been labeled as fraud earns no rewards, just like a rejected one.
         let is_fraud = rules.logic.gives_rewards()
-            && labels::is_labelled_as_fraud(&policy.event, &policy.sources, tx.stores()[partition], &id)?;
-        let outcome = if is_fraud { Outcome::Reject } else { judgement.outcome };
-        let done = match call.step {
-            TimerStep::GiveUpOldest => {
+            && labels::is_labeled_as_fraud(&policy.event, &policy.sources, tx.stores()[partition], &id)?;
+        let outcome = if is_fraud { Outcome::Reject } else { evaluation.outcome };
+        let result = match call.step {
+            TimerStep::DiscardOldest => {
                 let names =
                     Vec::from_iter(rules.logic.rules.iter().map(|rule| rule.name.as_str())).join(" or ");
-                Err(Abort::user(format!("{names} took longer than a call may")))
+                Err(Abort::user(format!("rule {names} exceeded the call time limit")))
             }
             TimerStep::FireMany | TimerStep::FireOldest => Partitions::all(tx, &rules.sources)
-                .attempt(|partitions| decide::judge_unasked(rules, partitions, id, values, at_us, outcome)),
+                .with_savepoint(|partitions| {
+                    decide::evaluate_in_background(rules, partitions, id, values, at_us, outcome)
+                }),
         };
         report.failures.extend(
-            done.err().map(|error| format!("{} after decision {}: {error}", rules.id.full_name, hex(&id))),
+            result.err().map(|error| format!("{} after decision {}: {error}", rules.id.full_name, hex(&id))),
         );
     }
     Ok(report)

@@ -1,4 +1,5 @@
-//! One backup: which files it has, and the pieces they are kept in ("Backup" in docs/internals/storage-format.md). Pure.
+//! The backup manifest, which lists the files of one backup and the pieces they are stored in. See "Backup"
+//! in docs/internals/storage-format.md.
 
 use super::{
     protocol::{FileState, Offer},
@@ -9,43 +10,45 @@ use serde::{Deserialize, Serialize};
 use tollgate_cluster::{log, snapshot};
 
 const VERSION: u32 = 1;
-const FOLDER: &str = "backups";
+const DIRECTORY: &str = "backups";
 const HEADER: &str = "# A backup of a Tollgate node: `tollgate restore` makes a data directory of it.\n";
-/// Begins the last line, which has the checksum of all before it.
+/// Prefix of the last line, which holds the checksum of the preceding text.
 const FOOTER: &str = "# crc32c ";
 
-/// What a backup holds, as it is written beside its pieces.
+/// The description of one backup, stored as a TOML file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Manifest {
     version: u32,
-    /// Everything that was answered by then is in it; microseconds since 1970.
+    /// The backup contains every transaction acknowledged up to this time, in microseconds since the Unix
+    /// epoch.
     pub taken_us: i64,
-    /// How long older backups are kept beside it, in seconds.
+    /// Retention period for older backups, in seconds.
     pub keep_s: u64,
-    /// The member of its cluster that made it, continuously; `None`: `tollgate backup` did.
+    /// The cluster member that took this continuous backup, or `None` if `tollgate backup` took it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<u64>,
     pub partitions: u16,
     pub cluster_start_ms: i64,
-    /// The text of `identity.toml`, and of `schema.sql`.
+    /// The contents of `identity.toml`.
     pub identity: String,
+    /// The contents of `schema.sql`, or empty if the data directory has none.
     pub schema: String,
-    /// Segments of the log, oldest first, then snapshots.
+    /// Log segments, oldest first, followed by snapshots.
     pub files: Vec<StoredFile>,
 }
 
-/// A file of the node's directory.
+/// A log segment or snapshot in a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StoredFile {
     pub name: String,
-    /// Of the whole of it: [`super::protocol::mark`].
+    /// The file's fingerprint, computed by `protocol::fingerprint`.
     pub mark: u32,
     pub pieces: Vec<Piece>,
 }
 
-/// A part of a file: a file of its own, that never changes.
+/// A contiguous part of a file, stored as a separate immutable object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Piece {
@@ -58,7 +61,7 @@ impl StoredFile {
         self.pieces.iter().map(|piece| piece.bytes).sum()
     }
 
-    /// The pieces in their order, with the names they are kept under.
+    /// Returns the pieces in order, with their object names.
     pub fn named_pieces(&self) -> impl Iterator<Item = (String, Piece)> {
         let mut offset = 0;
         self.pieces.iter().map(move |piece| {
@@ -68,22 +71,22 @@ impl StoredFile {
         })
     }
 
-    /// The piece that begins at an offset.
+    /// Returns the piece that starts at `offset`.
     pub fn piece_at(&self, offset: u64) -> Option<Piece> {
         let mut end = 0;
-        let mut begins_there = |piece: &Piece| {
+        let mut starts_at_offset = |piece: &Piece| {
             end += piece.bytes;
             piece.bytes > 0 && end - piece.bytes == offset
         };
-        self.pieces.iter().copied().find(|piece| begins_there(piece))
+        self.pieces.iter().copied().find(|piece| starts_at_offset(piece))
     }
 
-    /// The number of the segment it is, if it is one.
+    /// Returns the segment number if this file is a log segment.
     pub fn segment(&self) -> Option<u64> {
         log::segment_of_file(&self.name)
     }
 
-    /// Whether the other one is this file, or was before it grew.
+    /// Returns whether `other` is the same file or a prefix of it.
     pub fn continues(&self, other: &StoredFile) -> bool {
         self.name == other.name && self.pieces.starts_with(&other.pieces)
     }
@@ -93,32 +96,34 @@ impl StoredFile {
     }
 }
 
-/// Of a part of a file that begins at `offset`. The checksum keeps files of different pasts apart.
+/// Returns the object name of the piece of `file` at `offset`. The checksum distinguishes files that have the
+/// same name but diverging contents.
 pub fn piece_name(file: &str, offset: u64, crc: u32) -> String {
     format!("pieces/{file}-{offset:016x}-{crc:08x}")
 }
 
-/// File, offset and checksum of a piece, from its name.
+/// Parses an object name into the file name, offset and checksum.
 pub fn parse_piece_name(name: &str) -> Option<(&str, u64, u32)> {
     let mut parts = name.strip_prefix("pieces/")?.rsplitn(3, '-');
     let crc = u32::from_str_radix(parts.next()?, 16).ok()?;
     let offset = u64::from_str_radix(parts.next()?, 16).ok()?;
-    let file = parts.next().filter(|file| is_file_name(file))?;
+    let file = parts.next().filter(|file| is_data_file_name(file))?;
     (piece_name(file, offset, crc) == name).then_some((file, offset, crc))
 }
 
-/// A manifest's text with the checksum behind it.
-pub fn seal(text: &str) -> String {
+/// Returns the manifest text followed by its checksum line.
+pub fn append_checksum(text: &str) -> String {
     format!("{text}{FOOTER}{:08x}\n", crc32c::crc32c(text.as_bytes()))
 }
 
-/// Whether a file of a data directory has such a name: nothing else gets into one.
-pub fn is_file_name(name: &str) -> bool {
-    log::segment_of_file(name).is_some() || snapshot::of_file_name(name).is_some()
+/// Returns whether `name` is a valid segment or snapshot file name. This check prevents a manifest from
+/// making a restore write to arbitrary paths.
+pub fn is_data_file_name(name: &str) -> bool {
+    log::segment_of_file(name).is_some() || snapshot::parse_file_name(name).is_some()
 }
 
 impl Manifest {
-    /// Of what a node offered. `files`: without pieces yet.
+    /// Creates a manifest with the metadata of `offer` and an empty file list.
     pub fn new(offer: &Offer, keep_s: u64) -> Manifest {
         Manifest {
             version: VERSION,
@@ -133,19 +138,19 @@ impl Manifest {
         }
     }
 
-    /// Refuses to put a backup of another database beside this one.
-    pub(super) fn ensure_same_data(&self, offer: &Offer, target: &dyn Target) -> Result<()> {
+    /// Fails if `offer` comes from a different database than this backup.
+    pub(super) fn ensure_same_database(&self, offer: &Offer, target: &dyn Target) -> Result<()> {
         ensure!(
             (self.partitions, self.cluster_start_ms) == (offer.partitions, offer.cluster_start_ms),
-            "{} has backups of another node's data: name another directory or prefix",
+            "{} contains backups of another database; use a different directory or prefix",
             target.describe()
         );
         Ok(())
     }
 
-    /// Names are in the order of the backups.
+    /// Returns the manifest's object name. Names sort chronologically.
     pub fn name(&self) -> String {
-        format!("{FOLDER}/{:020}.toml", self.taken_us)
+        format!("{DIRECTORY}/{:020}.toml", self.taken_us)
     }
 
     pub fn segments(&self) -> impl Iterator<Item = &StoredFile> {
@@ -156,30 +161,31 @@ impl Manifest {
         self.files.iter().filter(|file| file.segment().is_none())
     }
 
+    /// Serializes the manifest, including its header and checksum.
     pub fn render(&self) -> String {
-        let text = toml::to_string(self).expect("a manifest is texts and numbers below 2^63");
-        seal(&format!("{HEADER}{text}"))
+        let text = toml::to_string(self).expect("a manifest contains only strings and integers below 2^63");
+        append_checksum(&format!("{HEADER}{text}"))
     }
 
-    /// Reads a manifest's file; the error says what is wrong with it.
+    /// Parses and validates a manifest file.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file is truncated or corrupt, has an unsupported version, or lists an invalid file.
     pub fn parse(bytes: &[u8]) -> Result<Manifest> {
-        let text = std::str::from_utf8(bytes).context("it is no text")?;
-        let at = text.rfind(FOOTER).context("it has no checksum: it was cut short")?;
-        ensure!(text == seal(&text[..at]), "its checksum does not match");
+        let text = std::str::from_utf8(bytes).context("invalid UTF-8")?;
+        let at = text.rfind(FOOTER).context("the checksum is missing; the file is truncated")?;
+        ensure!(text == append_checksum(&text[..at]), "checksum mismatch");
         let manifest: Manifest = toml::from_str(text)?;
         let version = manifest.version;
         ensure!(
             version == VERSION,
-            "its version is {version}, this program reads {VERSION}: use a newer one"
+            "unsupported manifest version {version} (expected {VERSION}); use a newer version of tollgate"
         );
         for file in &manifest.files {
-            ensure!(
-                is_file_name(&file.name),
-                "it names the file {:?}, which no data directory has",
-                file.name
-            );
+            ensure!(is_data_file_name(&file.name), "invalid data file name {:?}", file.name);
             let bytes = file.pieces.iter().try_fold(0u64, |sum, piece| sum.checked_add(piece.bytes));
-            ensure!(bytes.is_some(), "{} is longer than any file", file.name);
+            ensure!(bytes.is_some(), "the size of {} is out of range", file.name);
         }
         Ok(manifest)
     }
@@ -208,7 +214,7 @@ pub(super) mod tests {
         }
     }
 
-    fn some() -> Manifest {
+    fn sample() -> Manifest {
         let files = [
             ("0000000000000007.log", &[(70, 1), (4, 2)][..]),
             ("00000001-00000000000000ff.snapshot", &[(9, 3)]),
@@ -217,16 +223,16 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_manifest_of_version_1_is_read_and_written() {
-        let text = some().render();
+    fn version_1_manifest_round_trips() {
+        let text = sample().render();
         expect_test::expect_file!["../../../../tests/golden/backup-v1.toml"].assert_eq(&text);
-        assert_eq!(Manifest::parse(text.as_bytes()).unwrap(), some());
-        assert_eq!(some().name(), "backups/00001700000000000001.toml");
+        assert_eq!(Manifest::parse(text.as_bytes()).unwrap(), sample());
+        assert_eq!(sample().name(), "backups/00001700000000000001.toml");
     }
 
     #[test]
-    fn a_flipped_bit_or_a_missing_end_is_found() {
-        let text = some().render().into_bytes();
+    fn bit_flips_and_truncation_are_detected() {
+        let text = sample().render().into_bytes();
         for at in 0..text.len() {
             let mut flipped = text.clone();
             flipped[at] ^= 1 << (at % 8);
@@ -236,18 +242,18 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn no_manifest_names_a_file_of_another_directory() {
+    fn invalid_file_names_are_rejected() {
         for name in ["../0000000000000007.log", "/etc/passwd", "identity.toml", ""] {
             let text = manifest(1, vec![file(name, &[])]).render();
             assert!(
-                Manifest::parse(text.as_bytes()).unwrap_err().to_string().contains("no data directory"),
+                Manifest::parse(text.as_bytes()).unwrap_err().to_string().contains("invalid data file name"),
                 "{name}"
             );
         }
     }
 
     #[test]
-    fn pieces_are_found_by_their_names() {
+    fn piece_names_round_trip() {
         let snapshot = "00000001-00000000000000ff.snapshot";
         let names: Vec<String> =
             file(snapshot, &[(16, 1), (4, 2)]).named_pieces().map(|(name, _)| name).collect();

@@ -28,16 +28,17 @@ pub(crate) mod timeline;
 use std::fmt;
 use tollgate_schema::value::timestamp;
 
-/// Is told how far a backup or a restore is.
+/// A receiver of progress updates from a backup or restore.
 pub trait Progress {
-    /// So many bytes are to be copied, checked or written next.
-    fn begin(&mut self, what: &'static str, bytes: u64);
+    /// Starts a phase, such as "copying", that will process `bytes` bytes.
+    fn begin(&mut self, phase: &'static str, bytes: u64);
+    /// Reports that `bytes` more bytes have been processed.
     fn add(&mut self, bytes: u64);
 }
 
-/// Nobody looks.
+/// Discards progress updates.
 impl Progress for () {
-    fn begin(&mut self, _what: &'static str, _bytes: u64) {}
+    fn begin(&mut self, _phase: &'static str, _bytes: u64) {}
 
     fn add(&mut self, _bytes: u64) {}
 }

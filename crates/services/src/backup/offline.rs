@@ -10,18 +10,21 @@ use tollgate_node::runtime::{
 use tollgate_registry::schema_change::SchemaChange;
 use tollgate_schema::{catalog::TableId, fingerprint::LegacyCatalogs};
 
-/// What a directory has.
+/// Row and table counts of a data directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Contents {
-    /// Of tables and streams, but for the server's own. A replicated table's rows count once.
+    /// Rows in tables and streams, excluding system tables. Rows of a replicated table are counted once.
     pub rows: u64,
-    /// Tables and streams that have any.
+    /// Number of non-empty tables and streams.
     pub tables: usize,
 }
 
-/// Recovers the directory of a node alone, all of whose log is committed. One of layout 1 is upgraded.
-/// Also rebuilds the marker for `compiled_schemas = "auto"`, which backups do not contain.
-pub fn look(data_dir: &Path, partitions: u16) -> Result<Contents> {
+/// Recovers the data directory of a standalone node, treating its entire log as committed, and counts the
+/// rows.
+///
+/// Also upgrades a layout 1 directory and rebuilds the marker for `compiled_schemas = "auto"`, which backups
+/// do not contain.
+pub fn recover_and_count(data_dir: &Path, partitions: u16) -> Result<Contents> {
     let legacy = Arc::new(LegacyCatalogs::new(directory::legacy_schema(data_dir)));
     let snapshots = SnapshotDirectory {
         disk: Arc::new(RealDisk),

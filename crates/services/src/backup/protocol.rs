@@ -1,115 +1,127 @@
-//! What `tollgate backup` and its node say to each other over `POST /api/v1/admin/backup`: the request says
-//! which files are there already, the answer is frames. The first frame is the [`Offer`], the others are what
-//! is missing of the offered files, in their order. Pure.
+//! The protocol between `tollgate backup` and a node, over `POST /api/v1/admin/backup`.
+//!
+//! The request lists the files that are already backed up. The response is a sequence of length-prefixed
+//! frames: first the [`Offer`], then the missing data of each offered file, in order.
 
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read};
 use tollgate_cluster::log;
 
-/// Of the offer and all behind it.
+/// Version of the backup protocol.
 pub const VERSION: u32 = 1;
 
-/// A file of a node's directory, the log's or a snapshot, up to a length.
+/// A description of the first `bytes` bytes of a log segment or snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileState {
-    /// Without a directory: the names of segments and snapshots differ.
+    /// The file name. No directory is needed because segment and snapshot names never collide.
     pub name: String,
     pub bytes: u64,
-    /// See [`mark`].
+    /// The checksum computed by `fingerprint`.
     pub mark: u32,
 }
 
 impl FileState {
-    /// Of the log; all others are snapshots.
+    /// Returns `true` for a log segment and `false` for a snapshot.
     pub fn is_segment(&self) -> bool {
         log::segment_of_file(&self.name).is_some()
     }
 }
 
-/// What a backup has already.
+/// A backup request, which lists the data that the target already has.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Request {
     pub files: Vec<FileState>,
 }
 
-/// A file that the node sends from a place on.
+/// A file in an [`Offer`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OfferedFile {
     pub file: FileState,
-    /// The backup has what is before it.
+    /// The offset from which the node sends the file. The target already has the preceding bytes.
     pub from: u64,
 }
 
-/// What the node has: one consistent state of all partitions.
+/// A node's list of the files that form a consistent state of all partitions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offer {
     pub version: u32,
-    /// Everything that was answered by then is in it; microseconds since 1970.
+    /// The files contain every transaction acknowledged up to this time, in microseconds since the Unix
+    /// epoch.
     pub taken_us: i64,
     pub partitions: u16,
     pub cluster_start_ms: i64,
-    /// The text of `identity.toml`, and of `schema.sql`.
+    /// The contents of `identity.toml`.
     pub identity: String,
+    /// The contents of `schema.sql`, or empty if the data directory has none.
     pub schema: String,
     pub files: Vec<OfferedFile>,
 }
 
-/// How much of a file's beginning and of its end goes into its mark.
-const MARK_BYTES: u64 = 4096;
+/// Number of bytes at each end of a file that its fingerprint covers.
+const FINGERPRINT_BYTES: u64 = 4096;
 
-/// Tells files of one name and length apart without reading them: the checksum of the beginning and the end.
-/// Both ends of a snapshot and of a segment have checksums and times of what is between, which no other node
-/// and no other past has.
-pub fn mark(bytes: u64, read_at: &mut dyn FnMut(u64, &mut [u8]) -> io::Result<()>) -> io::Result<u32> {
-    let mut ends = vec![0; 2 * bytes.min(MARK_BYTES) as usize];
-    let (first, last) = ends.split_at_mut(bytes.min(MARK_BYTES) as usize);
+/// Returns the checksum of both ends of a file of length `bytes`.
+///
+/// This distinguishes files with the same name and length without reading them in full. The ends of snapshots
+/// and segments contain checksums and timestamps, so they differ between nodes and between diverging
+/// histories.
+pub fn fingerprint(bytes: u64, read_at: &mut dyn FnMut(u64, &mut [u8]) -> io::Result<()>) -> io::Result<u32> {
+    let mut ends = vec![0; 2 * bytes.min(FINGERPRINT_BYTES) as usize];
+    let (first, last) = ends.split_at_mut(bytes.min(FINGERPRINT_BYTES) as usize);
     read_at(0, first)?;
     read_at(bytes - last.len() as u64, last)?;
     Ok(crc32c::crc32c(&ends))
 }
 
-/// Stands in the place of a frame's length: the rest of the answer says why there is no more.
+/// A reserved frame length indicating that the rest of the response is an error message.
 const FAILED: u32 = u32::MAX;
 
-/// A frame; an empty one says that all is there.
+/// Encodes a frame. An empty frame marks the successful end of the response.
 pub fn frame(content: &[u8]) -> Vec<u8> {
     let length = u32::try_from(content.len()).ok().filter(|&length| length != FAILED);
-    let length = length.expect("a frame is a chunk of a file, or an offer that fits a request's size");
+    let length = length.expect("file chunks and offers are smaller than 4 GiB");
     [&length.to_le_bytes(), content].concat()
 }
 
-/// Why the node ends before all is there.
+/// Encodes an error that ends the response early.
 pub fn failure(reason: &str) -> Vec<u8> {
     [&FAILED.to_le_bytes(), reason.as_bytes()].concat()
 }
 
-/// The longest reason that is read.
+/// Maximum number of bytes read from an error message.
 const REASON_BYTES_MAX: u64 = 4096;
 
-/// Reads the next frame, of at most so many bytes.
-pub fn read_frame(answer: &mut dyn Read, bytes_max: usize) -> io::Result<Vec<u8>> {
+/// Reads the next frame.
+///
+/// # Errors
+///
+/// Fails if the node reports an error, the frame exceeds `bytes_max` or the connection closes.
+pub fn read_frame(response: &mut dyn Read, bytes_max: usize) -> io::Result<Vec<u8>> {
     let mut length = [0; 4];
-    fill(answer, &mut length)?;
+    fill(response, &mut length)?;
     let length = u32::from_le_bytes(length);
     if length == FAILED {
         let mut reason = Vec::new();
-        answer.take(REASON_BYTES_MAX).read_to_end(&mut reason)?;
-        return Err(io::Error::other(format!("the node says: {}", String::from_utf8_lossy(&reason))));
+        response.take(REASON_BYTES_MAX).read_to_end(&mut reason)?;
+        return Err(io::Error::other(format!(
+            "the node reported an error: {}",
+            String::from_utf8_lossy(&reason)
+        )));
     }
     if length as usize > bytes_max {
-        let text = format!("a frame of {length} bytes, expected were at most {bytes_max}");
+        let text = format!("frame too large: {length} bytes, expected at most {bytes_max}");
         return Err(io::Error::new(io::ErrorKind::InvalidData, text));
     }
     let mut content = vec![0; length as usize];
-    fill(answer, &mut content)?;
+    fill(response, &mut content)?;
     Ok(content)
 }
 
-fn fill(answer: &mut dyn Read, buffer: &mut [u8]) -> io::Result<()> {
-    answer.read_exact(buffer).map_err(|error| match error.kind() {
+fn fill(response: &mut dyn Read, buffer: &mut [u8]) -> io::Result<()> {
+    response.read_exact(buffer).map_err(|error| match error.kind() {
         kind @ (io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => {
-            io::Error::new(kind, "the connection ended before the backup was whole")
+            io::Error::new(kind, "the connection closed before the backup was complete")
         }
         _ => error,
     })
@@ -120,36 +132,39 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_read_back_and_failures_say_why() {
+    fn frames_and_failures_round_trip() {
         let sent = [frame(b"first"), frame(b""), failure("the disk is gone")].concat();
-        let mut answer = &sent[..];
-        assert_eq!(read_frame(&mut answer, 5).unwrap(), b"first");
-        assert_eq!(read_frame(&mut answer, 5).unwrap(), b"");
-        assert!(read_frame(&mut answer, 5).unwrap_err().to_string().contains("the disk is gone"));
+        let mut response = &sent[..];
+        assert_eq!(read_frame(&mut response, 5).unwrap(), b"first");
+        assert_eq!(read_frame(&mut response, 5).unwrap(), b"");
+        assert!(read_frame(&mut response, 5).unwrap_err().to_string().contains("the disk is gone"));
         assert!(read_frame(&mut &sent[..], 4).unwrap_err().to_string().contains("at most 4"));
         for ended in [0, 3, 7] {
             let error = read_frame(&mut &sent[..ended], 5).unwrap_err().to_string();
-            assert!(error.contains("the connection ended before the backup was whole"), "{ended}: {error}");
+            assert!(
+                error.contains("the connection closed before the backup was complete"),
+                "{ended}: {error}"
+            );
         }
     }
 
     #[test]
-    fn a_mark_goes_by_both_ends() {
+    fn fingerprint_covers_both_ends() {
         let file: Vec<u8> = (0..10_000u32).map(|n| (n % 251) as u8).collect();
-        let of = |file: &[u8]| {
+        let fingerprint_of = |file: &[u8]| {
             let mut read_at = |at: u64, buffer: &mut [u8]| {
                 buffer.copy_from_slice(&file[at as usize..at as usize + buffer.len()]);
                 Ok(())
             };
-            mark(file.len() as u64, &mut read_at).unwrap()
+            fingerprint(file.len() as u64, &mut read_at).unwrap()
         };
         let changed = |at: usize| {
             let mut other = file.clone();
             other[at] ^= 1;
-            of(&other)
+            fingerprint_of(&other)
         };
-        assert!(changed(0) != of(&file) && changed(9_999) != of(&file));
-        assert_ne!(of(&file[..9_000]), of(&file));
-        assert_eq!(of(&[]), of(&[]));
+        assert!(changed(0) != fingerprint_of(&file) && changed(9_999) != fingerprint_of(&file));
+        assert_ne!(fingerprint_of(&file[..9_000]), fingerprint_of(&file));
+        assert_eq!(fingerprint_of(&[]), fingerprint_of(&[]));
     }
 }

@@ -1,13 +1,14 @@
-//! A data directory from a backup. Everything that is used is verified first. The log is written anew: from
-//! the newest snapshots that have nothing later in them to the end of the moment, so that nothing else is in
-//! it.
+//! Restores a data directory from a backup, after verifying all required files.
+//!
+//! The restore uses the newest snapshots that do not go past the target time. The log is rewritten to contain
+//! only the entries between those snapshots and the target time.
 
 use super::{
     PointInTime, Progress,
     archive::{Archive, PieceError, RestoreSource},
     manifest::StoredFile,
     offline::{self, Contents},
-    target::{ROOT_ENTRY, ensure_apart, make_directory},
+    target::{LOST_AND_FOUND, ensure_not_nested, make_directory},
     timeline::{Plan, Timeline, TimelineError},
 };
 use anyhow::{Context, Result, bail, ensure};
@@ -25,51 +26,60 @@ use tollgate_cluster::{
 };
 use tollgate_node::runtime::directory::{NO_COMPILED_SCHEMAS, RESTORED};
 
-/// A state that can be restored: all that it needs was read and verified.
+/// A restore plan whose files have all been read and verified.
 pub struct Restorable<'a> {
     archive: &'a Archive<'a>,
-    chosen: RestoreSource<'a>,
+    source: RestoreSource<'a>,
     pub plan: Plan,
-    /// Snapshots that are damaged; older ones and more of the log are used instead.
-    pub damaged: Vec<String>,
+    /// Error messages for unusable snapshots. The plan uses older snapshots and a longer log instead.
+    pub corrupt: Vec<String>,
 }
 
 impl<'a> Restorable<'a> {
-    /// Reads and verifies what a moment needs; without one, the newest backup.
+    /// Reads and verifies the files needed to restore to `until_us`, or to the end of the newest backup if it
+    /// is `None`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no backup covers that time, or if required data is corrupt or unavailable.
     pub fn verify(
         archive: &'a Archive<'a>,
         until_us: Option<i64>,
         progress: &mut dyn Progress,
     ) -> Result<Restorable<'a>> {
-        let chosen = archive.choose(until_us)?;
-        let (plan, damaged) = plan(archive, &chosen, until_us, progress)?;
-        let plan = plan.map_err(|refusal| explain(refusal, archive, &chosen, progress))?;
-        Ok(Restorable { archive, chosen, plan, damaged })
+        let source = archive.choose(until_us)?;
+        let (plan, corrupt) = plan(archive, &source, until_us, progress)?;
+        let plan = plan.map_err(|timeline_error| explain(timeline_error, archive, &source, progress))?;
+        Ok(Restorable { archive, source, plan, corrupt })
     }
 
-    /// Up to when the moments go that this backup has.
+    /// Returns the latest point in time that the selected backup covers.
     pub fn latest_us(&self) -> i64 {
-        self.chosen.backup.taken_us
+        self.source.backup.taken_us
     }
 
     pub fn partitions(&self) -> u16 {
-        self.chosen.backup.partitions
+        self.source.backup.partitions
     }
 
-    /// Writes the data directory, which must be empty or missing, and opens it as a server with the schema of
-    /// the data would. After a failure it is as it was.
+    /// Writes the data directory and verifies it by running recovery.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `data_dir` exists and is not empty, or if writing or recovery fails. Any files written so far
+    /// are removed.
     pub fn write(&self, data_dir: &Path, progress: &mut dyn Progress) -> Result<Contents> {
-        ensure_apart(data_dir)?;
+        ensure_not_nested(data_dir)?;
         ensure_empty(data_dir)?;
         let is_new = !data_dir.exists();
         make_directory(data_dir)?;
         let written = self.write_files(data_dir, progress).and_then(|()| {
-            let contents = offline::look(data_dir, self.chosen.backup.partitions);
-            contents.context("what was restored cannot be opened, so it was removed again")
+            let contents = offline::recover_and_count(data_dir, self.source.backup.partitions);
+            contents.context("cannot open the restored data, so it was removed")
         });
         if written.is_err() {
             for name in ["log", "snapshots"] {
-                // What went wrong is told; what cannot be removed is seen by the next attempt.
+                // Ignore cleanup errors in favor of the original one. The next attempt reports any leftovers.
                 let _ = fs::remove_dir_all(data_dir.join(name));
             }
             let _ = fs::remove_file(data_dir.join("schema.sql"));
@@ -85,7 +95,7 @@ impl<'a> Restorable<'a> {
 
     fn write_files(&self, data_dir: &Path, progress: &mut dyn Progress) -> Result<()> {
         let files: Vec<&StoredFile> = self.used_snapshots().collect();
-        let log_bytes: u64 = self.chosen.segments.iter().map(|file| file.bytes()).sum();
+        let log_bytes: u64 = self.source.segments.iter().map(|file| file.bytes()).sum();
         progress.begin("writing", files.iter().map(|file| file.bytes()).sum::<u64>() + log_bytes);
         let snapshots = data_dir.join("snapshots");
         make_directory(&snapshots)?;
@@ -96,13 +106,13 @@ impl<'a> Restorable<'a> {
                 io::copy(&mut self.archive.read(file), &mut new)?;
                 new.sync_all()
             };
-            copy().with_context(|| format!("{} could not be written", path.display()))?;
+            copy().with_context(|| format!("cannot write {}", path.display()))?;
             progress.add(file.bytes());
         }
         self.write_log(&data_dir.join("log"), progress)?;
-        let backup = self.chosen.backup;
+        let backup = self.source.backup;
         create(&data_dir.join(RESTORED)).and_then(|_| File::open(data_dir)?.sync_all())?;
-        // The identity last: without it no server starts on the directory.
+        // Write the identity file last, so that a server cannot start on a partial restore.
         let texts = [("schema.sql", &backup.schema), ("identity.toml", &backup.identity)];
         for (name, text) in texts.into_iter().filter(|(_, text)| !text.is_empty()) {
             let path = data_dir.join(name);
@@ -113,7 +123,7 @@ impl<'a> Restorable<'a> {
                 File::open(&snapshots)?.sync_all()?;
                 File::open(data_dir)?.sync_all()
             };
-            write().with_context(|| format!("{} could not be written", path.display()))?;
+            write().with_context(|| format!("cannot write {}", path.display()))?;
         }
         Ok(())
     }
@@ -123,7 +133,7 @@ impl<'a> Restorable<'a> {
             .zip(&self.plan.bases)
             .filter_map(|(group, base)| Some(snapshot::file_name(group, base.snapshot.as_ref()?.index)));
         let used: Vec<String> = used.collect();
-        self.chosen.snapshots.iter().copied().filter(move |file| used.contains(&file.name))
+        self.source.snapshots.iter().copied().filter(move |file| used.contains(&file.name))
     }
 
     fn write_log(&self, directory: &Path, progress: &mut dyn Progress) -> Result<()> {
@@ -132,10 +142,10 @@ impl<'a> Restorable<'a> {
         let config =
             LogConfig { durability: log::Durability::Async, spares_at_open: 0, ..LogConfig::default() };
         let mut writer = log::open(disk, directory, config)?.writer;
-        let beginnings = self.plan.beginnings();
-        writer.append(&LogBatch { groups: beginnings.clone() })?;
+        let start_records = self.plan.start_records();
+        writer.append(&LogBatch { groups: start_records.clone() })?;
         let (mut log, mut outcome, mut reached) = (CopiedLog::default(), Ok(()), 0);
-        for file in &self.chosen.segments {
+        for file in &self.source.segments {
             let mut visit = |sequence, parts: Vec<GroupAppend>| {
                 reached = sequence;
                 if !(self.plan.first_sequence..=self.plan.last_sequence).contains(&sequence)
@@ -143,11 +153,11 @@ impl<'a> Restorable<'a> {
                 {
                     return;
                 }
-                outcome = writer.append(&LogBatch { groups: self.plan.entries(&beginnings, &parts) });
+                outcome = writer.append(&LogBatch { groups: self.plan.entries(&start_records, &parts) });
             };
             let read = read_segment(self.archive, file, &mut log, &mut visit);
             progress.add(file.bytes());
-            // Behind the end it may be damaged.
+            // Corruption after the last required record does not matter.
             if reached >= self.plan.last_sequence {
                 break;
             }
@@ -162,48 +172,49 @@ impl<'a> Restorable<'a> {
     }
 }
 
-/// Reads and verifies chosen files: how to make a state of them, and which snapshots are damaged.
+/// Reads and verifies the selected files. Returns the restore plan and an error message for each unusable
+/// snapshot.
 fn plan(
     archive: &Archive<'_>,
-    chosen: &RestoreSource<'_>,
+    source: &RestoreSource<'_>,
     until_us: Option<i64>,
     progress: &mut dyn Progress,
 ) -> Result<(Result<Plan, TimelineError>, Vec<String>)> {
-    let files = chosen.segments.iter().chain(&chosen.snapshots);
+    let files = source.segments.iter().chain(&source.snapshots);
     progress.begin("checking", files.map(|file| file.bytes()).sum());
-    let (mut snapshots, mut damaged, mut unavailable) = (Vec::new(), Vec::new(), None);
-    for file in &chosen.snapshots {
+    let (mut snapshots, mut corrupt, mut unavailable) = (Vec::new(), Vec::new(), None);
+    for file in &source.snapshots {
         match snapshot::check(&mut archive.read(file)) {
             Ok(Ok(head)) => snapshots.push(head),
-            Ok(Err(reason)) => damaged.push(format!("{} is damaged: {reason}", file.name)),
+            Ok(Err(reason)) => corrupt.push(format!("{} is corrupt: {reason}", file.name)),
             Err(error) => {
-                damaged.push(error.to_string());
+                corrupt.push(error.to_string());
                 unavailable = unavailable.or((error.kind() != io::ErrorKind::InvalidData).then_some(error));
             }
         }
         progress.add(file.bytes());
     }
-    let made_us = chosen.backup.cluster_start_ms.saturating_mul(1000);
-    let mut timeline = Timeline::new(chosen.backup.partitions, snapshots, made_us, until_us);
+    let created_us = source.backup.cluster_start_ms.saturating_mul(1000);
+    let mut timeline = Timeline::new(source.backup.partitions, snapshots, created_us, until_us);
     let mut log = CopiedLog::default();
-    for file in &chosen.segments {
+    for file in &source.segments {
         let mut visit = |sequence, parts: Vec<GroupAppend>| timeline.record(sequence, &parts);
         let read = read_segment(archive, file, &mut log, &mut visit);
-        // What comes later may be damaged, or is not looked at.
-        if timeline.is_settled() {
+        // The rest of the log is not needed, so any corruption in it is ignored.
+        if timeline.is_resolved() {
             break;
         }
         read.map_err(|error| match error {
             PieceError::Corrupt(_) => anyhow::Error::new(error)
-                .context(damaged_log_advice(timeline.seen_us(), chosen.backup.taken_us)),
+                .context(corrupt_log_hint(timeline.seen_us(), source.backup.taken_us)),
             PieceError::Unavailable(_) => error.into(),
         })?;
         progress.add(file.bytes());
     }
     match (timeline.finish(), unavailable) {
-        // The snapshot that could not be fetched may be the one that is lacking.
+        // Planning may have failed only because a snapshot could not be fetched.
         (Err(_), Some(error)) => Err(error.into()),
-        (plan, _) => Ok((plan, damaged)),
+        (plan, _) => Ok((plan, corrupt)),
     }
 }
 
@@ -213,40 +224,41 @@ fn read_segment(
     log: &mut CopiedLog,
     visit: &mut dyn FnMut(u64, Vec<GroupAppend>),
 ) -> Result<(), PieceError> {
-    let (segment, damage) = archive.read_segment(file);
+    let (segment, corruption) = archive.read_segment(file);
     let read = log.read(&segment, visit);
-    match damage {
-        Some(damage) => Err(damage),
-        None => read.map_err(|reason| PieceError::Corrupt(format!("{} is damaged: {reason}", file.name))),
+    match corruption {
+        Some(corruption) => Err(corruption),
+        None => read.map_err(|reason| PieceError::Corrupt(format!("{} is corrupt: {reason}", file.name))),
     }
 }
 
-/// `last_us`: time of the last change before the damage. Just before that, it does not matter what follows.
-fn damaged_log_advice(last_us: Option<i64>, taken_us: i64) -> String {
+/// Returns the error message for a corrupt log. `last_us` is the time of the last change before the
+/// corruption. A restore to just before that time does not need the corrupt data.
+fn corrupt_log_hint(last_us: Option<i64>, taken_us: i64) -> String {
     let taken = PointInTime(taken_us);
     match last_us {
         Some(last_us) => format!(
-            "the backup of {taken} is damaged. Its log is whole for a while: try --until {}",
+            "the backup taken at {taken} is corrupt; to restore the intact part of its log, try --until {}",
             PointInTime(last_us - 1)
         ),
-        None => format!("the backup of {taken} is damaged: restore an earlier one with --until"),
+        None => format!("the backup taken at {taken} is corrupt; restore an earlier one with --until"),
     }
 }
 
-/// Says what can be restored instead.
+/// Converts a planning error for display. If the target time is too early, lists the restorable time ranges.
 fn explain(
-    refusal: TimelineError,
+    timeline_error: TimelineError,
     archive: &Archive<'_>,
-    chosen: &RestoreSource<'_>,
+    source: &RestoreSource<'_>,
     progress: &mut dyn Progress,
 ) -> anyhow::Error {
-    let TimelineError::TooEarly { earliest_us } = refusal else { return refusal.into() };
+    let TimelineError::TooEarly { earliest_us } = timeline_error else { return timeline_error.into() };
     let mut ranges = Vec::new();
-    for (first, last) in archive.rows() {
-        let earliest_us = if first.taken_us == chosen.backup.taken_us {
+    for (first, last) in archive.chains() {
+        let earliest_us = if first.taken_us == source.backup.taken_us {
             Some(earliest_us)
         } else {
-            match earliest_moment(archive, first.taken_us, progress) {
+            match earliest_restorable_us(archive, first.taken_us, progress) {
                 Ok(earliest_us) => earliest_us,
                 Err(error) if matches!(error.downcast_ref(), Some(PieceError::Corrupt(_))) => None,
                 Err(error) => return error,
@@ -256,13 +268,17 @@ fn explain(
             |earliest_us| format!("from {} to {}", PointInTime(earliest_us), PointInTime(last.taken_us));
         ranges.extend(earliest_us.map(range));
     }
-    anyhow::anyhow!("the backups lack that moment; there is every moment {}", ranges.join(", and "))
+    anyhow::anyhow!("no backup covers the requested time; available ranges: {}", ranges.join(", and "))
 }
 
-/// Of a backup that no other goes before; `None`: it is damaged.
-fn earliest_moment(archive: &Archive<'_>, taken_us: i64, progress: &mut dyn Progress) -> Result<Option<i64>> {
-    let chosen = archive.choose(Some(taken_us))?;
-    let (plan, _) = plan(archive, &chosen, Some(taken_us), progress)?;
+/// Returns the earliest restorable time of the first backup in a chain, or `None` if that backup is corrupt.
+fn earliest_restorable_us(
+    archive: &Archive<'_>,
+    taken_us: i64,
+    progress: &mut dyn Progress,
+) -> Result<Option<i64>> {
+    let source = archive.choose(Some(taken_us))?;
+    let (plan, _) = plan(archive, &source, Some(taken_us), progress)?;
     Ok(plan.ok().map(|plan| plan.earliest_us))
 }
 
@@ -274,15 +290,16 @@ fn ensure_empty(data_dir: &Path) -> Result<()> {
     let shown = data_dir.display();
     match fs::read_dir(data_dir) {
         Ok(mut entries) => {
-            let is_other =
-                |entry: io::Result<fs::DirEntry>| entry.is_ok_and(|entry| entry.file_name() != ROOT_ENTRY);
+            let is_other = |entry: io::Result<fs::DirEntry>| {
+                entry.is_ok_and(|entry| entry.file_name() != LOST_AND_FOUND)
+            };
             ensure!(
                 !entries.any(is_other),
-                "{shown} is not empty: name a new directory, or remove what is there"
+                "{shown} is not empty; specify a new directory or remove its contents"
             );
             Ok(())
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(error) => bail!("{shown} could not be looked at: {error}"),
+        Err(error) => bail!("cannot read directory {shown}: {error}"),
     }
 }

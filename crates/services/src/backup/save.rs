@@ -1,11 +1,13 @@
-//! A new backup: asks the node for what is not there yet, puts it down in pieces, verifies it, and lists it
-//! last. Until then the backup before is the newest, and what was copied is there for the next attempt.
-//! What it takes over from the backup before is verified first: what is damaged is copied again.
+//! Takes an incremental backup for `tollgate backup`.
+//!
+//! Existing pieces are verified first, and missing or corrupt data is requested from the node. The new data
+//! is stored in pieces and verified, and the manifest is written last. An interrupted run therefore leaves
+//! the previous backup intact, and the next run reuses the pieces already copied.
 
 use super::{
     Progress,
     archive::Archive,
-    manifest::{Manifest, Piece, StoredFile, is_file_name, piece_name},
+    manifest::{Manifest, Piece, StoredFile, is_data_file_name, piece_name},
     protocol::{self, Offer, OfferedFile, Request, read_frame},
     target::Target,
 };
@@ -17,12 +19,12 @@ use std::{
 use tollgate_cluster::{log::CopiedLog, snapshot};
 use tollgate_config::limits;
 
-/// A piece is at most so long: small enough to be lost when a connection ends, and for the node
-/// not to think that nobody listens while one is written.
+/// Maximum piece size. It limits the work lost on an interruption, and keeps each write short enough that the
+/// node does not time out the connection.
 pub(super) const PIECE_BYTES: u64 = 8 << 20;
-/// With more files than any node has.
+/// Size limit of an offer, large enough for any realistic number of files.
 const OFFER_BYTES_MAX: usize = 64 << 20;
-/// So many fit in a request's body; what else there is, is copied again.
+/// Maximum number of files that fit in a request body. Any further files are copied again.
 const REQUEST_FILES_MAX: usize = 16_000;
 
 /// The result of taking a backup.
@@ -37,122 +39,134 @@ pub struct BackupSummary {
     pub backups: usize,
     pub oldest_us: i64,
     /// The missing or corrupt parts of the previous backup, and how each was handled.
-    pub damaged: Vec<String>,
+    pub corrupt: Vec<String>,
 }
 
-/// Makes a backup. `keep_s`: how long older ones stay, in seconds; without it, as long as the last one said.
-/// `ask` brings the node's answer to a request.
+/// Takes a backup. `send_request` sends the request to the node and returns the response body.
+///
+/// `keep_s` is the retention period for older backups, in seconds. It defaults to that of the previous
+/// backup.
+///
+/// # Errors
+///
+/// Fails if the target belongs to another database or to continuous backup, if the transfer is interrupted,
+/// or if the copied data is corrupt.
 pub fn run(
     target: &dyn Target,
     keep_s: Option<u64>,
-    ask: &mut dyn FnMut(&Request) -> Result<Box<dyn Read>>,
+    send_request: &mut dyn FnMut(&Request) -> Result<Box<dyn Read>>,
     progress: &mut dyn Progress,
 ) -> Result<BackupSummary> {
     let mut archive = Archive::open(target)?;
-    archive.ensure_sound()?;
-    // Each would remove the pieces that the other is about to list.
+    archive.ensure_valid_manifests()?;
+    // Manual and continuous backups would delete each other's not-yet-referenced pieces.
     ensure!(
         archive.backups().last().is_none_or(|newest| newest.member.is_none()),
-        "{} has the continuous backup of a node's [backup]: name another directory or prefix",
+        "{} is used for a node's continuous backup ([backup]); use a different directory or prefix",
         target.describe()
     );
-    let held = archive.held(progress)?;
-    let files = held.files.iter().rev().take(REQUEST_FILES_MAX).map(StoredFile::state).collect();
-    let mut answer = ask(&Request { files })?;
-    let offer =
-        read_frame(&mut *answer, OFFER_BYTES_MAX).context("there is no new backup. Run the command again")?;
-    let offer: Offer =
-        serde_json::from_slice(&offer).context("the node's answer is none that is known here")?;
+    let reusable = archive.reusable_files(progress)?;
+    let files = reusable.files.iter().rev().take(REQUEST_FILES_MAX).map(StoredFile::state).collect();
+    let mut response = send_request(&Request { files })?;
+    let offer = read_frame(&mut *response, OFFER_BYTES_MAX)
+        .context("no backup was created; run the command again")?;
+    let offer: Offer = serde_json::from_slice(&offer).context("cannot parse the node's response")?;
     let newest = archive.backups().last();
-    check(&offer, newest, target)?;
+    validate_offer(&offer, newest, target)?;
     let keep_s = keep_s.or(newest.map(|newest| newest.keep_s)).unwrap_or(0);
     let mut backup = Manifest::new(&offer, keep_s);
-    // In the order of the backups, whatever the clock did.
+    // Timestamps must increase even if the clock has gone backward.
     backup.taken_us = newest.map_or(offer.taken_us, |newest| offer.taken_us.max(newest.taken_us + 1));
     let new_bytes = offer.files.iter().map(|offered| offered.file.bytes - offered.from).sum();
     progress.begin("copying", new_bytes);
     let known = archive.newest_files();
-    let mut copy =
-        FileCopier { target, held: &held.files, known, answer: &mut *answer, ahead: Vec::new(), progress };
+    let mut copy = FileCopier {
+        target,
+        reusable: &reusable.files,
+        known,
+        response: &mut *response,
+        buffered: Vec::new(),
+        progress,
+    };
     for offered in &offer.files {
         let stored = copy.file(offered);
         backup.files.push(stored.with_context(|| {
-            format!(
-                "the backup was cut off at {}. Run the command again: it goes on from there",
-                offered.file.name
-            )
+            format!("the backup was interrupted at {}; run the command again to resume", offered.file.name)
         })?);
     }
-    let end = read_frame(copy.answer, 0);
-    end.context("the node's answer has no end. Run the command again: it goes on from there")?;
+    let end = read_frame(copy.response, 0);
+    end.context("the node's response is incomplete; run the command again to resume")?;
     verify(&archive, &backup, &offer, progress)?;
     let (taken_us, bytes) = (backup.taken_us, backup.files.iter().map(StoredFile::bytes).sum());
     archive.add(backup)?;
     let (backups, oldest_us) = (archive.backups().len(), archive.backups()[0].taken_us);
-    let damaged = outcomes(&archive, &held.damaged);
-    Ok(BackupSummary { taken_us, bytes, new_bytes, backups, oldest_us, damaged })
+    let corrupt = describe_repairs(&archive, &reusable.corrupt);
+    Ok(BackupSummary { taken_us, bytes, new_bytes, backups, oldest_us, corrupt })
 }
 
-/// What became of damaged pieces, now that there is a new backup.
-fn outcomes(archive: &Archive<'_>, damaged: &BTreeMap<String, String>) -> Vec<String> {
+/// Describes how the new backup handled each corrupt piece.
+fn describe_repairs(archive: &Archive<'_>, corrupt: &BTreeMap<String, String>) -> Vec<String> {
     let new: BTreeSet<String> =
         archive.newest_files().iter().flat_map(StoredFile::named_pieces).map(|(name, _)| name).collect();
-    let listed = archive.listed_pieces();
+    let listed = archive.referenced_pieces();
     let outcome = |name: &String| match () {
         () if new.contains(name) => "it was copied again from the node",
         () if listed.contains(name) => {
-            "the node does not have it any more, so moments before this backup may be missing"
+            "the node no longer has it, so points in time before this backup may not be restorable"
         }
-        () => "it is not needed any more",
+        () => "it is no longer needed",
     };
-    damaged.iter().map(|(name, damage)| format!("{damage}; {}", outcome(name))).collect()
+    corrupt.iter().map(|(name, corruption)| format!("{corruption}; {}", outcome(name))).collect()
 }
 
-/// Whether the offer makes sense, and is of the node whose backups there are.
-fn check(offer: &Offer, newest: Option<&Manifest>, target: &dyn Target) -> Result<()> {
+/// Checks that the offer is well formed and belongs to the same database as the existing backups.
+fn validate_offer(offer: &Offer, newest: Option<&Manifest>, target: &dyn Target) -> Result<()> {
     let (version, known) = (offer.version, protocol::VERSION);
     ensure!(
         version == known,
-        "the node offers version {version}, this program reads {known}: use the node's own"
+        "the node uses backup protocol version {version}, but this binary supports {known}; use the same \
+         tollgate version as the node"
     );
     for OfferedFile { file, from } in &offer.files {
         ensure!(
-            is_file_name(&file.name) && *from <= file.bytes && i64::try_from(file.bytes).is_ok(),
-            "the node offers {file:?} from {from}, which makes no sense"
+            is_data_file_name(&file.name) && *from <= file.bytes && i64::try_from(file.bytes).is_ok(),
+            "invalid file in the node's response: {file:?} from offset {from}"
         );
     }
-    newest.map_or(Ok(()), |newest| newest.ensure_same_data(offer, target))
+    newest.map_or(Ok(()), |newest| newest.ensure_same_database(offer, target))
 }
 
 /// The state for copying files sequentially to the target.
 struct FileCopier<'a> {
     target: &'a dyn Target,
-    held: &'a [StoredFile],
+    reusable: &'a [StoredFile],
     /// The files of the previous backup.
     known: &'a [StoredFile],
-    answer: &'a mut dyn Read,
+    response: &'a mut dyn Read,
     /// Bytes already received that belong to the next piece.
-    ahead: Vec<u8>,
+    buffered: Vec<u8>,
     progress: &'a mut dyn Progress,
 }
 
 impl FileCopier<'_> {
     fn file(&mut self, offered: &OfferedFile) -> Result<StoredFile> {
         let (file, from) = (&offered.file, offered.from);
-        let held = self.held.iter().find(|held| held.name == file.name && held.bytes() == from);
-        let pieces = match held {
+        let reusable =
+            self.reusable.iter().find(|reusable| reusable.name == file.name && reusable.bytes() == from);
+        let pieces = match reusable {
             _ if from == 0 => Vec::new(),
-            Some(held) => held.pieces.clone(),
-            None => bail!("the node believes that {from} bytes of it are here"),
+            Some(reusable) => reusable.pieces.clone(),
+            None => bail!("the node skipped the first {from} bytes, which are not in the backup"),
         };
         let mut stored = StoredFile { name: file.name.clone(), mark: file.mark, pieces };
         let known = self.known.iter().find(|known| known.name == file.name);
         let mut offset = from;
         while offset < file.bytes {
-            // What is copied again takes the place of the damaged piece, in all backups that have it.
+            // Reuse the old piece boundaries, so that copying a corrupt piece again repairs every backup that
+            // references it.
             let known = known.and_then(|known| known.piece_at(offset)).map(|piece| piece.bytes);
             let (content, outcome) = self.piece(known.unwrap_or(PIECE_BYTES), file.bytes - offset);
-            // Also what came before a connection was lost.
+            // Store partial data even if the connection was lost, so that the next run can resume after it.
             if !content.is_empty() {
                 let piece = Piece { bytes: content.len() as u64, crc: crc32c::crc32c(&content) };
                 self.target.put(&piece_name(&file.name, offset, piece.crc), &content)?;
@@ -164,15 +178,16 @@ impl FileCopier<'_> {
         Ok(stored)
     }
 
-    /// What comes next, at most so much, of a file that lacks so many bytes.
+    /// Reads up to `piece_bytes` of a file that has `missing` bytes left. On failure, returns the partial
+    /// data along with the error.
     fn piece(&mut self, piece_bytes: u64, missing: u64) -> (Vec<u8>, Result<()>) {
         let piece_bytes = piece_bytes.min(missing) as usize;
-        let mut content = std::mem::take(&mut self.ahead);
+        let mut content = std::mem::take(&mut self.buffered);
         while content.len() < piece_bytes {
-            let most = (missing - content.len() as u64).min(limits::BACKUP_CHUNK_BYTES as u64);
-            match read_frame(self.answer, most as usize) {
+            let bytes_max = (missing - content.len() as u64).min(limits::BACKUP_CHUNK_BYTES as u64);
+            match read_frame(self.response, bytes_max as usize) {
                 Ok(chunk) if chunk.is_empty() => {
-                    return (content, Err(anyhow::anyhow!("the node sent too little")));
+                    return (content, Err(anyhow::anyhow!("the node sent less data than expected")));
                 }
                 Ok(chunk) => {
                     self.progress.add(chunk.len() as u64);
@@ -181,12 +196,12 @@ impl FileCopier<'_> {
                 Err(error) => return (content, Err(error.into())),
             }
         }
-        self.ahead = content.split_off(piece_bytes);
+        self.buffered = content.split_off(piece_bytes);
         (content, Ok(()))
     }
 }
 
-/// Reads back what was copied, now or by a backup that was cut off, and checks that it is what it should be.
+/// Reads back and validates the files copied by this run or by an interrupted earlier run.
 fn verify(
     archive: &Archive<'_>,
     backup: &Manifest,
@@ -207,15 +222,15 @@ fn verify(
         let outcome = match file.segment() {
             Some(_) => match archive.read_segment(file) {
                 (segment, None) => Ok(log.read(&segment, &mut |_, _| ())),
-                (_, Some(damage)) => Err(std::io::Error::other(damage)),
+                (_, Some(corruption)) => Err(std::io::Error::other(corruption)),
             },
             None => snapshot::check(&mut archive.read(file)).map(|checked| checked.map(drop)),
         };
-        if let Err(reason) = outcome.with_context(|| format!("{} could not be read back", file.name))? {
-            archive.forget(file)?;
+        if let Err(reason) = outcome.with_context(|| format!("cannot read back {}", file.name))? {
+            archive.discard_unreferenced(file)?;
             bail!(
-                "{} is damaged: {reason}. There is no new backup. If that happens again, the node's own file is damaged: have \
-                 its disk checked, and take a new snapshot (POST /api/v1/admin/snapshot)",
+                "{} is corrupt: {reason}; no backup was created. If this happens again, the file is \
+                 corrupt on the node: check its disk and take a new snapshot (POST /api/v1/admin/snapshot)",
                 file.name
             );
         }

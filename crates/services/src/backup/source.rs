@@ -1,10 +1,9 @@
-//! The node's side of a backup: opens a consistent set of its own files at one moment and reads them at
-//! leisure.
+//! The node's side of a backup. It opens a consistent set of snapshots and log segments, then streams them on
+//! a dedicated low-priority thread.
 //!
-//! An open file outlives its name, and the log does not write a lent one anew. So snapshots and the log go on
-//! meanwhile, and what is replaced takes room on the disk until the backup is done.
-//!
-//! Runs on: a thread of its own, with low priority.
+//! Open files remain readable after deletion, and the log does not recycle segments that a backup has
+//! borrowed. Logging and snapshots can therefore continue, but the disk space of obsolete files is not freed
+//! until the backup ends.
 
 use super::protocol::{self, FileState, Offer, OfferedFile, Request};
 use anyhow::{Context, Result, bail};
@@ -26,12 +25,14 @@ use tollgate_config::limits;
 use tollgate_node::runtime::{directory, log_thread, replication::Replication};
 use tollgate_sys::clock;
 
-/// The log thread answers between two rounds; a disk that takes longer to sync does not work.
-const LEND_MAX: Duration = Duration::from_secs(30);
-/// Two snapshots have to be finished between two operations for the files not to fit together.
+/// Timeout for borrowing the segments. The log thread responds between rounds, so only a failing disk takes
+/// this long.
+const BORROW_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum number of attempts to open a consistent set of files. An attempt fails only if two snapshots
+/// complete between opening the snapshots and borrowing the log.
 const ATTEMPTS_MAX: u32 = 10;
 
-/// What is to be sent: see the module.
+/// A consistent set of open files, ready to be backed up.
 pub struct Source {
     pub offer: Offer,
     files: Vec<Arc<dyn DiskFile>>,
@@ -48,7 +49,8 @@ struct SnapshotFile {
 }
 
 impl Source {
-    /// Opens everything. What was answered before this was called is in it. `request`: what need not be sent.
+    /// Opens files that contain every transaction acknowledged before this call. `request` lists the data
+    /// that does not need to be sent.
     pub fn open(
         data_dir: &Path,
         partitions: u16,
@@ -58,14 +60,15 @@ impl Source {
         request: &Request,
     ) -> Result<Source> {
         let identity = directory::identity_for_backup(data_dir)?;
-        // Only old data has one beside it.
+        // Only legacy data directories have a separate schema file.
         let schema = std::fs::read_to_string(data_dir.join("schema.sql")).unwrap_or_default();
-        let held: ExistingFiles<'_> = request.files.iter().map(|file| (file.name.as_str(), file)).collect();
+        let existing: ExistingFiles<'_> =
+            request.files.iter().map(|file| (file.name.as_str(), file)).collect();
         for _ in 0..ATTEMPTS_MAX {
             let taken_us = clock::wall_us();
-            // Snapshots first: none is ahead of the log (invariant 24).
+            // Open the snapshots first, so that none is ahead of the log (invariant 24).
             let snapshots = open_snapshots(disk, &data_dir.join("snapshots"))?;
-            let log = lend_log(replication)?;
+            let log = borrow_log(replication)?;
             let positions: Vec<_> = snapshots.iter().map(|found| (found.group, found.index)).collect();
             let start = log.starts.iter().find(|(group, _)| *group == GROUP).map_or(0, |&(_, index)| index);
             if !covers(start, partitions, &positions) {
@@ -74,11 +77,11 @@ impl Source {
             let (mut offered, mut files) = (Vec::new(), Vec::new());
             for segment in &log.segments {
                 let name = log::segment_file_name(segment.number);
-                offered.push(offer(name, &segment.file, segment.bytes, &held)?);
+                offered.push(offer(name, &segment.file, segment.bytes, &existing)?);
                 files.push(segment.file.clone());
             }
             for SnapshotFile { group, index, file } in snapshots {
-                offered.push(offer(snapshot::file_name(group, index), &file, file.len()?, &held)?);
+                offered.push(offer(snapshot::file_name(group, index), &file, file.len()?, &existing)?);
                 files.push(file);
             }
             let offer = Offer {
@@ -92,43 +95,43 @@ impl Source {
             };
             return Ok(Source { offer, files, _log: log });
         }
-        bail!("snapshots follow each other too quickly for a backup: raise snapshot.log_bytes")
+        bail!("snapshots are too frequent to take a consistent backup; increase snapshot.log_bytes")
     }
 
-    /// The offered file of that name.
+    /// Returns the offered file with this name.
     pub(super) fn file(&self, name: &str) -> Option<&dyn DiskFile> {
-        let place = self.offer.files.iter().position(|offered| offered.file.name == name)?;
-        Some(&*self.files[place])
+        let index = self.offer.files.iter().position(|offered| offered.file.name == name)?;
+        Some(&*self.files[index])
     }
 
-    /// Sends all of it, at most so many bytes a second (0: no limit). `send` waits until there is room;
-    /// false: nobody listens any more.
+    /// Sends the offer and the file data at up to `bytes_per_second` (0 means unlimited). `send` may block
+    /// for backpressure, and returns `false` if the client has disconnected.
     pub fn send(self, bytes_per_second: u64, send: &mut dyn FnMut(Vec<u8>) -> bool) {
-        let offer = serde_json::to_vec(&self.offer).expect("an offer is texts and numbers");
+        let offer = serde_json::to_vec(&self.offer).expect("an offer contains only strings and numbers");
         if !send(protocol::frame(&offer)) {
             return;
         }
-        let mut pace = RateLimiter::new(bytes_per_second);
+        let mut limiter = RateLimiter::new(bytes_per_second);
         for (file, offered) in self.files.iter().zip(&self.offer.files) {
             let mut from = offered.from;
             while from < offered.file.bytes {
                 let bytes = (offered.file.bytes - from).min(limits::BACKUP_CHUNK_BYTES as u64);
                 let mut chunk = vec![0; bytes as usize];
                 if let Err(error) = file.read_at(from, &mut chunk) {
-                    tracing::error!(%error, "a backup was ended: {} could not be read", offered.file.name);
-                    send(protocol::failure(&format!("{} could not be read: {error}", offered.file.name)));
+                    tracing::error!(%error, "backup aborted: cannot read {}", offered.file.name);
+                    send(protocol::failure(&format!("cannot read {}: {error}", offered.file.name)));
                     return;
                 }
                 if !send(protocol::frame(&chunk)) {
                     return;
                 }
                 from += bytes;
-                pace.spend(bytes);
+                limiter.spend(bytes);
             }
         }
         if send(protocol::frame(&[])) {
-            let ms = pace.started.elapsed().as_millis() as u64;
-            tracing::info!(bytes = pace.spent, ms, "a backup was sent");
+            let ms = limiter.started.elapsed().as_millis() as u64;
+            tracing::info!(bytes = limiter.spent, ms, "backup sent");
         }
     }
 }
@@ -141,42 +144,42 @@ fn open_snapshots(disk: &dyn Disk, directory: &Path) -> Result<Vec<SnapshotFile>
         Err(error) => return Err(error).with_context(|| format!("{}", directory.display())),
     };
     for name in names {
-        let Some((group, index)) = snapshot::of_file_name(&name) else { continue };
+        let Some((group, index)) = snapshot::parse_file_name(&name) else { continue };
         match disk.open(&directory.join(&name)) {
             Ok(file) => found.push(SnapshotFile { group, index, file }),
-            // A newer one took its place; whether the rest is enough is seen later.
+            // A newer snapshot replaced it. The caller checks whether the remaining ones suffice.
             Err(error) if error.kind() == ErrorKind::NotFound => {}
-            Err(error) => return Err(error).with_context(|| format!("{name} could not be opened")),
+            Err(error) => return Err(error).with_context(|| format!("cannot open {name}")),
         }
     }
     Ok(found)
 }
 
-fn lend_log(replication: &Replication) -> Result<LogFiles> {
+fn borrow_log(replication: &Replication) -> Result<LogFiles> {
     let (sender, files) = crossbeam::channel::bounded(1);
-    replication.ask_log(log_thread::Request::Lend(sender));
-    files.recv_timeout(LEND_MAX).context("the log did not answer in time")
+    replication.send_to_log(log_thread::Request::Lend(sender));
+    files.recv_timeout(BORROW_TIMEOUT).context("timed out waiting for the log thread")
 }
 
-/// Whether each partition has a snapshot that reaches the start of a log that was cut.
+/// Returns whether the log is complete or every partition has a snapshot at or after the log's `start` index.
 fn covers(start: u64, partitions: u16, snapshots: &[(u32, u64)]) -> bool {
-    let reaches = |partition| snapshots.iter().any(|&(of, index)| of == partition && index >= start);
+    let reaches = |partition| snapshots.iter().any(|&(group, index)| group == partition && index >= start);
     start <= FOUNDING_INDEX || (0..u32::from(partitions)).all(reaches)
 }
 
-/// A file, from where the backup's own copy of it ends, if it has one.
+/// Builds the offer entry for a file, skipping any prefix that the backup already has.
 fn offer(
     name: String,
     file: &Arc<dyn DiskFile>,
     bytes: u64,
-    held: &ExistingFiles<'_>,
+    existing: &ExistingFiles<'_>,
 ) -> Result<OfferedFile> {
-    let mark = |bytes| protocol::mark(bytes, &mut |at, buffer| file.read_at(at, buffer));
+    let mark = |bytes| protocol::fingerprint(bytes, &mut |at, buffer| file.read_at(at, buffer));
     let mut from = 0;
-    if let Some(held) = held.get(name.as_str()).filter(|held| held.bytes <= bytes)
-        && mark(held.bytes)? == held.mark
+    if let Some(existing) = existing.get(name.as_str()).filter(|existing| existing.bytes <= bytes)
+        && mark(existing.bytes)? == existing.mark
     {
-        from = held.bytes;
+        from = existing.bytes;
     }
     Ok(OfferedFile { file: FileState { mark: mark(bytes)?, name, bytes }, from })
 }
@@ -189,11 +192,12 @@ pub(super) struct RateLimiter {
 }
 
 impl RateLimiter {
-    /// 0: no limit.
+    /// Creates a limiter. A rate of 0 means unlimited.
     pub(super) fn new(bytes_per_second: u64) -> RateLimiter {
         RateLimiter { bytes_per_second, started: clock::now(), spent: 0 }
     }
 
+    /// Accounts for `bytes` and sleeps if the rate has been exceeded.
     pub(super) fn spend(&mut self, bytes: u64) {
         self.spent += bytes;
         if self.bytes_per_second == 0 {
@@ -211,10 +215,10 @@ mod tests {
     use super::covers;
 
     #[test]
-    fn a_log_that_was_cut_needs_a_snapshot_of_each_partition() {
-        assert!(covers(1, 2, &[]), "the log has all of it");
+    fn compacted_log_requires_a_snapshot_of_each_partition() {
+        assert!(covers(1, 2, &[]), "a complete log needs no snapshots");
         assert!(covers(7, 2, &[(0, 7), (1, 8)]));
         assert!(covers(7, 1, &[(0, 3), (0, 9)]));
-        assert!(!covers(7, 2, &[(0, 6), (1, 9)]), "it was cut for one that was finished since");
+        assert!(!covers(7, 2, &[(0, 6), (1, 9)]), "the log was compacted past the snapshot of partition 0");
     }
 }

@@ -1,5 +1,5 @@
-//! Where backups are kept: named files that are written once, whole or not at all. A directory is one such
-//! place, a bucket of an object store the other.
+//! Backup storage. A target is a directory or an object store bucket that holds immutable, atomically written
+//! files.
 
 use super::s3::Bucket;
 use anyhow::{Context, Result, bail, ensure};
@@ -15,45 +15,46 @@ use tollgate_config::{S3Config, StorageLocation};
 
 /// The store's confirmation that a file does not exist. Other errors imply nothing about the file.
 #[derive(Debug, thiserror::Error)]
-#[error("it is missing")]
+#[error("the file is missing")]
 pub struct NotFound;
 
-/// A place for backups. Names are `folder/file`, in ASCII; a file is at most some megabytes.
+/// A storage backend for backups. Names are ASCII strings of the form `directory/file`, and files are at most
+/// a few megabytes.
 pub trait Target: Sync {
-    /// Writes a file. When this returns it is there, whole, and survives a power cut; it was not there
-    /// before, or was damaged, or had the same content.
+    /// Writes a file atomically and durably. Callers overwrite a file only if it is corrupt or has identical
+    /// content.
     fn put(&self, name: &str, content: &[u8]) -> Result<()>;
     /// Reads a file. The error wraps [`NotFound`] if the file does not exist.
     fn get(&self, name: &str) -> Result<Bytes>;
-    /// Names and lengths of a folder's files, in order; none if there is no such folder.
-    fn list(&self, folder: &str) -> Result<Vec<(String, u64)>>;
-    /// Removes a file, if it is there.
+    /// Returns the names and sizes of the files in a directory, sorted by name.
+    fn list(&self, subdirectory: &str) -> Result<Vec<(String, u64)>>;
+    /// Deletes a file if it exists.
     fn delete(&self, name: &str) -> Result<()>;
-    /// For people.
+    /// Returns the location for use in messages.
     fn describe(&self) -> String;
-    /// How many files are best read or written at once.
+    /// Returns the preferred number of concurrent requests.
     fn parallel_requests(&self) -> usize {
         1
     }
 }
 
-/// Opens a place to restore from.
-pub fn to_read(place: &StorageLocation, s3: &S3Config) -> Result<Box<dyn Target>> {
-    match place {
-        StorageLocation::Directory(path) => Ok(Box::new(Directory::to_read(path)?)),
+/// Opens a target for restoring.
+pub fn open_for_read(location: &StorageLocation, s3: &S3Config) -> Result<Box<dyn Target>> {
+    match location {
+        StorageLocation::Directory(path) => Ok(Box::new(Directory::open_for_read(path)?)),
         StorageLocation::Bucket { name, prefix } => Ok(Box::new(Bucket::new(name, prefix, s3)?)),
     }
 }
 
-/// Opens a place to write backups to.
-pub fn to_write(place: &StorageLocation, s3: &S3Config) -> Result<Box<dyn Target>> {
-    match place {
-        StorageLocation::Directory(path) => Ok(Box::new(Directory::to_write(path)?)),
-        StorageLocation::Bucket { .. } => to_read(place, s3),
+/// Opens a target for writing backups.
+pub fn open_for_write(location: &StorageLocation, s3: &S3Config) -> Result<Box<dyn Target>> {
+    match location {
+        StorageLocation::Directory(path) => Ok(Box::new(Directory::open_for_write(path)?)),
+        StorageLocation::Bucket { .. } => open_for_read(location, s3),
     }
 }
 
-/// Makes a request for each item, as many at once as the target likes; the outcomes are in their order.
+/// Runs `request` for each item at the target's preferred concurrency. Returns the results in input order.
 pub(super) fn in_parallel<I: Sync, O: Send>(
     target: &dyn Target,
     items: &[I],
@@ -70,53 +71,62 @@ pub(super) fn in_parallel<I: Sync, O: Send>(
     outcomes
 }
 
-/// Folders of a place for backups.
-pub const FOLDERS: [&str; 2] = ["backups", "pieces"];
-/// A file that is being written.
+/// The subdirectories of a backup target.
+pub const SUBDIRECTORIES: [&str; 2] = ["backups", "pieces"];
+/// Name of the temporary file used for atomic writes.
 const UNFINISHED: &str = "unfinished";
-/// What else may be there: what [`RealDisk::lock`] makes, and what a file system has in its root.
-const KNOWN: [&str; 2] = ["LOCK", ROOT_ENTRY];
-/// A disk of its own for backups or for data is empty but for this.
-pub(super) const ROOT_ENTRY: &str = "lost+found";
+/// Other entries allowed in a backup directory: the file created by [`RealDisk::lock`], and `lost+found`.
+const IGNORED_ENTRIES: [&str; 2] = ["LOCK", LOST_AND_FOUND];
+/// The only entry in the root of an otherwise empty file system.
+pub(super) const LOST_AND_FOUND: &str = "lost+found";
 
-/// Backups in a directory. Only its owner can read them.
+/// A backup target in a local directory, readable only by its owner.
 pub struct Directory {
     path: PathBuf,
-    /// While backups are written: only one command at a time.
+    /// The lock that excludes other writers, or `None` if opened for reading.
     _lock: Option<DirectoryLock>,
 }
 
 impl Directory {
-    /// To restore from.
-    pub fn to_read(path: &Path) -> Result<Directory> {
-        ensure!(path.is_dir(), "{} is no directory", path.display());
-        let is_backup = path.join(FOLDERS[0]).is_dir();
-        ensure!(is_backup, "there is no backup in {}: `tollgate backup DIR` makes one", path.display());
+    /// Opens an existing backup directory for restoring.
+    pub fn open_for_read(path: &Path) -> Result<Directory> {
+        ensure!(path.is_dir(), "{} is not a directory", path.display());
+        let is_backup = path.join(SUBDIRECTORIES[0]).is_dir();
+        ensure!(is_backup, "no backup found in {}; create one with `tollgate backup DIR`", path.display());
         Ok(Directory { path: path.to_path_buf(), _lock: None })
     }
 
-    /// To write backups to; it is made if it is missing. One that has other files is left alone.
-    pub fn to_write(path: &Path) -> Result<Directory> {
+    /// Opens and locks a directory for writing backups, creating it if necessary.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory is locked, contains unrelated files, or is inside a data directory or another
+    /// backup directory.
+    pub fn open_for_write(path: &Path) -> Result<Directory> {
         let shown = path.display();
-        ensure_apart(path)?;
+        ensure_not_nested(path)?;
         make_directory(path)?;
         for entry in fs::read_dir(path).with_context(|| format!("{shown}"))? {
             let name = entry.with_context(|| format!("{shown}"))?.file_name();
-            let ours = FOLDERS.iter().chain(&KNOWN).chain(&[UNFINISHED]).any(|known| name == *known);
+            let is_expected = SUBDIRECTORIES
+                .iter()
+                .chain(&IGNORED_ENTRIES)
+                .chain(&[UNFINISHED])
+                .any(|known| name == *known);
             ensure!(
-                ours,
-                "{shown} has other files ({}): name a directory for backups alone",
+                is_expected,
+                "{shown} contains unrelated files ({}); use a dedicated directory for backups",
                 Path::new(&name).display()
             );
         }
         let lock = match RealDisk::lock(path) {
             Ok(lock) => lock,
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                bail!("another `tollgate backup`, or a node, writes to {shown}: wait for it")
+                bail!("{shown} is locked by a node or another `tollgate backup`; wait for it to finish")
             }
-            Err(error) => return Err(error).with_context(|| format!("{shown} could not be locked")),
+            Err(error) => return Err(error).with_context(|| format!("cannot lock {shown}")),
         };
-        FOLDERS.iter().try_for_each(|folder| make_directory(&path.join(folder)))?;
+        SUBDIRECTORIES.iter().try_for_each(|subdirectory| make_directory(&path.join(subdirectory)))?;
         Ok(Directory { path: path.to_path_buf(), _lock: Some(lock) })
     }
 
@@ -128,39 +138,40 @@ impl Directory {
         file.sync_all()?;
         let path = self.path.join(name);
         fs::rename(&unfinished, &path)?;
-        File::open(path.parent().expect("a name has a folder"))?.sync_all()
+        File::open(path.parent().expect("file names include a subdirectory"))?.sync_all()
     }
 }
 
-/// Refuses a directory in a node's data directory, or in one of backups: it would go with them, and neither
-/// has a place for it.
-pub(super) fn ensure_apart(path: &Path) -> Result<()> {
+/// Rejects a path inside a data directory or backup directory. Neither allows foreign files, and the nested
+/// data would be lost along with its parent.
+pub(super) fn ensure_not_nested(path: &Path) -> Result<()> {
     let shown = path.display();
-    let real = real_path(path).with_context(|| format!("{shown} could not be looked for"))?;
-    for above in real.ancestors().skip(1) {
-        let is_data = above.join("identity.toml").exists();
+    let real = real_path(path).with_context(|| format!("cannot resolve path {shown}"))?;
+    for ancestor in real.ancestors().skip(1) {
+        let is_data = ancestor.join("identity.toml").exists();
         ensure!(
             !is_data,
-            "{shown} is in the data directory {}: name a directory elsewhere, best on another disk",
-            above.display()
+            "{shown} is inside the data directory {}; choose a different directory, preferably on another \
+             disk",
+            ancestor.display()
         );
-        let has_backups = FOLDERS.iter().all(|folder| above.join(folder).is_dir());
+        let has_backups = SUBDIRECTORIES.iter().all(|subdirectory| ancestor.join(subdirectory).is_dir());
         ensure!(
             !has_backups,
-            "{shown} is in the directory of backups {}: name a directory elsewhere",
-            above.display()
+            "{shown} is inside the backup directory {}; choose a different directory",
+            ancestor.display()
         );
     }
     Ok(())
 }
 
-/// Without symbolic links, also if the end of it is not there yet.
+/// Resolves symbolic links in a path whose last components may not exist yet.
 fn real_path(path: &Path) -> std::io::Result<PathBuf> {
     let absolute = std::path::absolute(path)?;
-    for above in absolute.ancestors() {
-        match above.canonicalize() {
+    for ancestor in absolute.ancestors() {
+        match ancestor.canonicalize() {
             Ok(real) => {
-                let missing = absolute.strip_prefix(above).expect("it is above");
+                let missing = absolute.strip_prefix(ancestor).expect("an ancestor is a prefix of the path");
                 return Ok(real.join(missing));
             }
             Err(error) if error.kind() == ErrorKind::NotFound => {}
@@ -170,38 +181,37 @@ fn real_path(path: &Path) -> std::io::Result<PathBuf> {
     Ok(absolute)
 }
 
-/// Makes a directory and those above it, for their owner only.
+/// Creates a directory and its missing parents, accessible only to the owner.
 pub(super) fn make_directory(path: &Path) -> Result<()> {
-    let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
-    made.with_context(|| format!("{} could not be made", path.display()))
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
+    created.with_context(|| format!("cannot create directory {}", path.display()))
 }
 
 impl Target for Directory {
     fn put(&self, name: &str, content: &[u8]) -> Result<()> {
-        self.write(name, content)
-            .with_context(|| format!("{} could not be written", self.path.join(name).display()))
+        self.write(name, content).with_context(|| format!("cannot write {}", self.path.join(name).display()))
     }
 
     fn get(&self, name: &str) -> Result<Bytes> {
         let path = self.path.join(name);
         let content = fs::read(&path).map_err(|error| match error.kind() {
-            // If the whole folder is gone, the volume is probably not mounted.
+            // If the parent directory is missing too, the volume is probably not mounted.
             ErrorKind::NotFound if path.parent().is_some_and(Path::is_dir) => anyhow::Error::new(NotFound),
             _ => error.into(),
         });
-        content.map(Bytes::from).with_context(|| format!("{} could not be read", path.display()))
+        content.map(Bytes::from).with_context(|| format!("cannot read {}", path.display()))
     }
 
-    fn list(&self, folder: &str) -> Result<Vec<(String, u64)>> {
-        let path = self.path.join(folder);
+    fn list(&self, subdirectory: &str) -> Result<Vec<(String, u64)>> {
+        let path = self.path.join(subdirectory);
         let read = || -> std::io::Result<Vec<(String, u64)>> {
             let mut found = Vec::new();
             for entry in fs::read_dir(&path)? {
                 let entry = entry?;
                 let Ok(name) = entry.file_name().into_string() else { continue };
                 match entry.metadata() {
-                    Ok(metadata) => found.push((format!("{folder}/{name}"), metadata.len())),
-                    // A node that backs up continuously has just removed it.
+                    Ok(metadata) => found.push((format!("{subdirectory}/{name}"), metadata.len())),
+                    // Continuous backup deleted the file during the listing.
                     Err(error) if error.kind() == ErrorKind::NotFound => {}
                     Err(error) => return Err(error),
                 }
@@ -209,14 +219,14 @@ impl Target for Directory {
             found.sort_unstable();
             Ok(found)
         };
-        read().with_context(|| format!("{} could not be listed", path.display()))
+        read().with_context(|| format!("cannot list {}", path.display()))
     }
 
     fn delete(&self, name: &str) -> Result<()> {
         let path = self.path.join(name);
         match fs::remove_file(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            removed => removed.with_context(|| format!("{} could not be removed", path.display())),
+            removed => removed.with_context(|| format!("cannot delete {}", path.display())),
         }
     }
 
@@ -231,11 +241,11 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
-    fn a_directory_for_backups_alone_and_for_its_owner() {
+    fn backup_directory_is_dedicated_locked_and_private() {
         let temporary = tempfile::tempdir().unwrap();
         let path = temporary.path().join("new/backups");
-        let directory = Directory::to_write(&path).unwrap();
-        let error = Directory::to_write(&path).err().unwrap().to_string();
+        let directory = Directory::open_for_write(&path).unwrap();
+        let error = Directory::open_for_write(&path).err().unwrap().to_string();
         assert!(error.contains("wait for it"), "{error}");
         directory.put("pieces/a", b"first").unwrap();
         directory.put("pieces/b", b"").unwrap();
@@ -252,21 +262,21 @@ mod tests {
         directory.delete("pieces/a").unwrap();
         assert!(directory.get("pieces/a").unwrap_err().to_string().contains("pieces/a"));
         drop(directory);
-        Directory::to_write(&path).unwrap();
+        Directory::open_for_write(&path).unwrap();
 
-        let error = ensure_apart(&path.join("pieces/x")).unwrap_err().to_string();
-        assert!(error.contains("is in the directory of backups"), "{error}");
+        let error = ensure_not_nested(&path.join("pieces/x")).unwrap_err().to_string();
+        assert!(error.contains("is inside the backup directory"), "{error}");
         let link = temporary.path().join("link");
         std::os::unix::fs::symlink(&path, &link).unwrap();
-        assert!(ensure_apart(&link.join("x/y")).is_err(), "the real path counts");
-        ensure_apart(&path.with_file_name("restored")).unwrap();
+        assert!(ensure_not_nested(&link.join("x/y")).is_err(), "symbolic links must be resolved");
+        ensure_not_nested(&path.with_file_name("restored")).unwrap();
 
-        // Such as a data directory.
+        // A directory with unrelated files, such as a data directory, is rejected.
         fs::write(path.join("identity.toml"), "").unwrap();
-        let error = Directory::to_write(&path).err().unwrap().to_string();
+        let error = Directory::open_for_write(&path).err().unwrap().to_string();
         assert!(error.contains("identity.toml"), "{error}");
-        let error = Directory::to_write(&path.join("copies")).err().unwrap().to_string();
-        assert!(error.contains("is in the data directory") && !path.join("copies").exists(), "{error}");
-        assert!(Directory::to_read(temporary.path()).is_err(), "there are no backups");
+        let error = Directory::open_for_write(&path.join("copies")).err().unwrap().to_string();
+        assert!(error.contains("is inside the data directory") && !path.join("copies").exists(), "{error}");
+        assert!(Directory::open_for_read(temporary.path()).is_err(), "there are no backups");
     }
 }

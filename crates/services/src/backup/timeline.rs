@@ -1,9 +1,13 @@
-//! Which moments a log and its snapshots can go back to, and where the log has to end for one of them. Pure.
+//! Point-in-time recovery planning: finds the earliest restorable time, and the snapshots and log range for a
+//! target time. This module performs no I/O.
 //!
-//! The log has the changes of all partitions in one order, and a transaction over several of them in one
-//! record. So every beginning of it is a state that there was: that of a moment ends before the first change
-//! that came later. In a log of layout 1 each partition has a group of its own; since then all follow one.
-//! There the log ends at an entry, for a member that catches up writes minutes of them into one record.
+//! The log totally orders the changes of all partitions, and a multi-partition transaction is a single
+//! record. Every log prefix is therefore a consistent state. A restore stops before the first change after
+//! the target time.
+//!
+//! In layout 1, each partition has its own Raft group and the log is cut between records. In later layouts,
+//! all partitions share one group and the log is cut between entries, because a member that is catching up
+//! can write minutes of entries in one record.
 
 use super::PointInTime;
 use bytes::Bytes;
@@ -18,34 +22,34 @@ use tollgate_engine::{block, round};
 /// The reason a point in time cannot be restored.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub(crate) enum TimelineError {
-    #[error("the log and the snapshots go back to {}", PointInTime(*.earliest_us))]
+    #[error("the earliest restorable time is {}", PointInTime(*.earliest_us))]
     TooEarly { earliest_us: i64 },
-    #[error("there is no usable snapshot of partition {0}, and the log does not go back to its beginning")]
+    #[error("partition {0} has no usable snapshot, and the start of the log is no longer available")]
     NoSnapshot(u32),
-    #[error("record {0} of the log has what is no block: {1}")]
+    #[error("log record {0} contains an invalid block: {1}")]
     Block(u64, block::BlockError),
-    #[error("record {0} of the log: {1}")]
+    #[error("log record {0}: {1}")]
     Round(u64, round::RoundError),
 }
 
-/// Reads the log once, record by record.
+/// A builder that derives a [`Plan`] from a single pass over the log records.
 pub(crate) struct Timeline {
     until_us: i64,
     /// Time of the last change so far, at or before `until_us`.
-    moment_us: Option<i64>,
-    /// The record at which the log of all partitions began last; 0 in layout 1.
+    last_change_us: Option<i64>,
+    /// Sequence number of the record at which the shared log last started or was reset; 0 in layout 1.
     first_sequence: u64,
     last_sequence: u64,
-    /// A later change was seen.
+    /// Whether a change after `until_us` has been seen.
     ended: bool,
     /// See [`Plan::end_index`].
     end_index: u64,
     /// Time of the latest change so far.
     seen_us: Option<i64>,
-    /// When the first partition was made, empty.
-    made_us: i64,
+    /// The creation time of the database.
+    created_us: i64,
     partitions: Vec<PartitionTimeline>,
-    refusal: Option<TimelineError>,
+    failure: Option<TimelineError>,
 }
 
 /// The snapshots and log range available for one partition.
@@ -58,103 +62,109 @@ struct PartitionTimeline {
     start_index: u64,
     /// The index of the first available entry.
     first_index: Option<u64>,
-    /// The last entry before the end.
+    /// The index of the last entry to restore.
     last_index: u64,
     vote: GroupAppend,
     /// The earliest restorable time.
     from_us: Option<i64>,
 }
 
-/// How to make the state of a moment.
+/// The snapshots and log range that reproduce the state at a point in time.
 #[derive(Debug)]
 pub struct Plan {
-    /// Time of the last change in it.
-    pub moment_us: i64,
+    /// Timestamp of the last restored change.
+    pub last_change_us: i64,
+    /// The earliest time that can be restored from the same files.
     pub earliest_us: i64,
-    /// The first and the last record of the log that are in it.
+    /// Sequence number of the first log record to restore.
     pub first_sequence: u64,
+    /// Sequence number of the last log record to restore.
     pub last_sequence: u64,
-    /// The first entry that is too late. Earlier records may have entries from there on, which it replaced.
+    /// Index of the first entry after the target time. Earlier records may contain overwritten entries at or
+    /// above this index, which are also excluded.
     end_index: u64,
-    /// By partition.
+    /// The starting point of each partition.
     pub bases: Vec<Base>,
 }
 
 impl Plan {
-    /// The entries of a record that are in it. `beginnings`: its own.
-    pub fn entries(&self, beginnings: &[GroupAppend], parts: &[GroupAppend]) -> Vec<GroupAppend> {
+    /// Returns the entries of a log record that the restore includes. `start_records` is the result of the
+    /// method of the same name.
+    pub fn entries(&self, start_records: &[GroupAppend], parts: &[GroupAppend]) -> Vec<GroupAppend> {
         let within = |part: &GroupAppend| {
-            let start = beginnings.iter().find(|beginning| beginning.group == part.group)?.start()?;
+            let start =
+                start_records.iter().find(|start_record| start_record.group == part.group)?.start()?;
             part.between(start.index, self.end_index)
         };
         parts.iter().filter_map(within).collect()
     }
 
-    /// What the log of each group begins with: it goes back as far as any of its partitions needs.
-    pub fn beginnings(&self) -> Vec<GroupAppend> {
-        let mut parts: Vec<_> = self.bases.iter().map(|base| base.beginning.clone()).collect();
+    /// Returns the initial record of each group's log, positioned at the lowest index that any of its
+    /// partitions needs.
+    pub fn start_records(&self) -> Vec<GroupAppend> {
+        let mut parts: Vec<_> = self.bases.iter().map(|base| base.start_record.clone()).collect();
         parts.sort_by_key(|part| (part.group, part.start().map(|start| start.index)));
         parts.dedup_by_key(|part| part.group);
         parts
     }
 }
 
-/// What a partition begins from.
+/// The starting point for restoring one partition.
 #[derive(Debug)]
 pub struct Base {
     pub snapshot: Option<SnapshotMeta>,
-    /// What its log begins with.
-    pub beginning: GroupAppend,
+    /// The initial record of the partition's log.
+    pub start_record: GroupAppend,
 }
 
 impl Timeline {
-    /// `snapshots`: all that are whole, of any partition. `made_us`: when the data began, with nothing.
-    /// `until_us`: changes up to then are wanted.
+    /// Creates a timeline for restoring to `until_us`, or to the end of the log if it is `None`. `snapshots`
+    /// holds the intact snapshots of all partitions, and `created_us` is the database's creation time.
     pub(crate) fn new(
         partitions: u16,
         snapshots: Vec<SnapshotHeader>,
-        made_us: i64,
+        created_us: i64,
         until_us: Option<i64>,
     ) -> Timeline {
-        let course = |group: u32| {
+        let timeline = |group: u32| {
             let mut snapshots: Vec<_> =
-                snapshots.iter().filter(|head| head.group == group).cloned().collect();
-            snapshots.sort_by_key(|head| head.meta.index);
+                snapshots.iter().filter(|header| header.group == group).cloned().collect();
+            snapshots.sort_by_key(|header| header.meta.index);
             PartitionTimeline { snapshots, ..PartitionTimeline::default() }
         };
         Timeline {
             until_us: until_us.unwrap_or(i64::MAX),
-            moment_us: None,
+            last_change_us: None,
             first_sequence: 0,
             last_sequence: 0,
             ended: false,
             end_index: u64::MAX,
             seen_us: None,
-            made_us,
-            partitions: (0..u32::from(partitions)).map(course).collect(),
-            refusal: None,
+            created_us,
+            partitions: (0..u32::from(partitions)).map(timeline).collect(),
+            failure: None,
         }
     }
 
-    /// The next record.
+    /// Processes the next log record.
     pub(crate) fn record(&mut self, sequence: u64, parts: &[GroupAppend]) {
-        if self.is_settled() {
+        if self.is_resolved() {
             return;
         }
         for part in parts {
             for (index, data) in part.blocks() {
-                if let Err(refusal) = self.see(sequence, part.group, data) {
-                    self.refusal.get_or_insert(refusal);
+                if let Err(failure) = self.track_timestamps(sequence, part.group, data) {
+                    self.failure.get_or_insert(failure);
                 }
                 match self.seen_us > Some(self.until_us) {
                     _ if self.ended || part.group != GROUP => {}
                     true => self.end_index = self.end_index.min(index),
-                    false => self.moment_us = self.seen_us,
+                    false => self.last_change_us = self.seen_us,
                 }
             }
         }
         let is_late = self.seen_us > Some(self.until_us);
-        // The last entry of this record that counts, if any does.
+        // The highest index to restore from this record, or `None` if the record is excluded.
         let last_index =
             (!self.ended && (!is_late || self.end_index < u64::MAX)).then_some(self.end_index - 1);
         self.ended |= is_late;
@@ -162,30 +172,30 @@ impl Timeline {
             self.last_sequence = sequence;
         }
         if !self.ended {
-            self.moment_us = self.seen_us;
+            self.last_change_us = self.seen_us;
         }
         for part in parts {
-            // The log begins anew behind an upgrade, and behind snapshots of another node.
-            let is_anew = self.first_sequence == 0 || part.start().is_some_and(|start| start.reset);
-            if part.group == GROUP && is_anew {
+            // The log is reset after a layout upgrade and after installing snapshots from another node.
+            let is_reset = self.first_sequence == 0 || part.start().is_some_and(|start| start.reset);
+            if part.group == GROUP && is_reset {
                 self.first_sequence = sequence;
-                for course in &mut self.partitions {
-                    *course = PartitionTimeline {
-                        snapshots: std::mem::take(&mut course.snapshots),
+                for timeline in &mut self.partitions {
+                    *timeline = PartitionTimeline {
+                        snapshots: std::mem::take(&mut timeline.snapshots),
                         ..PartitionTimeline::default()
                     };
                 }
             }
-            for (partition, course) in (0..).zip(&mut self.partitions) {
+            for (partition, timeline) in (0..).zip(&mut self.partitions) {
                 if part.group == if self.first_sequence == 0 { partition } else { GROUP } {
-                    course.part(part, last_index, self.seen_us);
+                    timeline.part(part, last_index, self.seen_us);
                 }
             }
         }
     }
 
-    /// Notes the times of the blocks in an entry.
-    fn see(&mut self, sequence: u64, group: u32, data: &Bytes) -> Result<(), TimelineError> {
+    /// Advances `seen_us` to the latest block timestamp in an entry.
+    fn track_timestamps(&mut self, sequence: u64, group: u32, data: &Bytes) -> Result<(), TimelineError> {
         let blocks = if group == GROUP {
             let parts = round::decode(data, self.partitions.len() as u16);
             parts
@@ -203,42 +213,42 @@ impl Timeline {
         Ok(())
     }
 
-    /// Time of the latest change that was read.
+    /// Returns the time of the latest change read so far.
     pub(crate) fn seen_us(&self) -> Option<i64> {
         self.seen_us
     }
 
-    /// Whether the rest of the log changes nothing.
-    pub(crate) fn is_settled(&self) -> bool {
-        let is_settled =
-            |course: &PartitionTimeline| course.from_us.is_some() || course.is_from_the_founding();
-        self.ended && self.partitions.iter().all(is_settled)
+    /// Returns whether the plan is determined, so that the rest of the log can be skipped.
+    pub(crate) fn is_resolved(&self) -> bool {
+        let is_resolved =
+            |timeline: &PartitionTimeline| timeline.from_us.is_some() || timeline.has_complete_log();
+        self.ended && self.partitions.iter().all(is_resolved)
     }
 
-    /// All of the log was read, or enough.
+    /// Builds the plan. Call this at the end of the log or once `is_resolved` returns `true`.
     pub(crate) fn finish(mut self) -> Result<Plan, TimelineError> {
-        if let Some(refusal) = self.refusal {
-            return Err(refusal);
+        if let Some(failure) = self.failure {
+            return Err(failure);
         }
         let mut earliest_us = i64::MIN;
-        for (group, course) in (0..).zip(&mut self.partitions) {
-            let from_us = course.finish(self.made_us).ok_or(TimelineError::NoSnapshot(group))?;
+        for (group, timeline) in (0..).zip(&mut self.partitions) {
+            let from_us = timeline.finish(self.created_us).ok_or(TimelineError::NoSnapshot(group))?;
             earliest_us = earliest_us.max(from_us);
         }
         if self.until_us < earliest_us {
             return Err(TimelineError::TooEarly { earliest_us });
         }
         let until_us = self.until_us;
-        let bases: Vec<_> = self.partitions.iter().map(|course| course.base(until_us)).collect();
-        let newest = |(course, base): (&PartitionTimeline, &Base)| {
+        let bases: Vec<_> = self.partitions.iter().map(|timeline| timeline.base(until_us)).collect();
+        let newest = |(timeline, base): (&PartitionTimeline, &Base)| {
             let index = base.snapshot.as_ref()?.index;
-            course.snapshots.iter().find(|head| head.meta.index == index).map(|head| head.state_us)
+            timeline.snapshots.iter().find(|header| header.meta.index == index).map(|header| header.state_us)
         };
-        // Without a change behind them, the snapshots are what there is.
+        // If no change follows the snapshots, they determine the restored time.
         let snapshots_us = self.partitions.iter().zip(&bases).filter_map(newest).max();
-        let moment_us = self.moment_us.max(snapshots_us).unwrap_or(earliest_us);
+        let last_change_us = self.last_change_us.max(snapshots_us).unwrap_or(earliest_us);
         Ok(Plan {
-            moment_us,
+            last_change_us,
             earliest_us,
             first_sequence: self.first_sequence,
             last_sequence: self.last_sequence,
@@ -254,9 +264,9 @@ impl PartitionTimeline {
             self.origin.get_or_insert_with(|| start.clone());
             self.start_index = self.start_index.max(start.index);
         }
-        // A later vote is as good: terms only grow.
+        // A vote from after the target time is safe to use because terms only increase.
         if part.has_vote() {
-            self.vote = part.beginning(LogStart::default());
+            self.vote = part.reset_keeping_vote(LogStart::default());
         }
         let Some((first, last)) = part.span() else { return };
         if self.first_index.is_none() {
@@ -274,47 +284,47 @@ impl PartitionTimeline {
         }
     }
 
-    /// The oldest snapshot with all of the log behind it.
+    /// Returns the oldest snapshot from which the log continues without a gap.
     fn oldest(&self) -> Option<&SnapshotHeader> {
         let first = self.first_index?;
-        self.snapshots.iter().find(|head| head.meta.index + 1 >= first)
+        self.snapshots.iter().find(|header| header.meta.index + 1 >= first)
     }
 
-    /// Whether the log has all there ever was.
-    fn is_from_the_founding(&self) -> bool {
+    /// Returns whether the log goes back to the creation of the database.
+    fn has_complete_log(&self) -> bool {
         let first = self.first_index;
         self.origin
             .as_ref()
             .is_some_and(|origin| origin.index <= FOUNDING_INDEX && first == Some(origin.index + 1))
     }
 
-    /// The earliest moment it can go back to, if to any.
-    fn finish(&mut self, made_us: i64) -> Option<i64> {
+    /// Returns the partition's earliest restorable time, if there is one.
+    fn finish(&mut self, created_us: i64) -> Option<i64> {
         if self.first_index.is_none() {
-            // Nothing was changed since the snapshot that the log was cut for.
+            // There have been no changes since the log was compacted.
             self.first_index = Some(self.start_index + 1);
             self.last_index = self.start_index;
             self.from_us = self.oldest().map(|oldest| oldest.state_us);
         }
-        if self.is_from_the_founding() { Some(made_us) } else { self.from_us }
+        if self.has_complete_log() { Some(created_us) } else { self.from_us }
     }
 
-    /// From the newest snapshot that has nothing later in it.
+    /// Returns the starting point, using the newest snapshot that has no changes after `until_us`.
     fn base(&self, until_us: i64) -> Base {
-        let first = self.first_index.expect("it was set when the log ended");
-        let usable = |head: &&SnapshotHeader| {
-            let index = head.meta.index;
-            index + 1 >= first && index <= self.last_index && head.state_us <= until_us
+        let first = self.first_index.expect("`finish` sets first_index");
+        let usable = |header: &&SnapshotHeader| {
+            let index = header.meta.index;
+            index + 1 >= first && index <= self.last_index && header.state_us <= until_us
         };
-        let snapshot = self.snapshots.iter().rev().find(usable).map(|head| head.meta.clone());
+        let snapshot = self.snapshots.iter().rev().find(usable).map(|header| header.meta.clone());
         let (index, term) = match (&snapshot, &self.origin) {
             (Some(meta), _) => (meta.index, meta.term),
             (None, Some(origin)) => (origin.index, origin.term),
-            (None, None) => unreachable!("without a snapshot the log has its beginning"),
+            (None, None) => unreachable!("a partition without a snapshot has a complete log"),
         };
-        // What is restored is a node alone, whatever cluster wrote it.
-        let start = LogStart { reset: true, index, term, members: Membership::of_voters(&[FOUNDER]) };
-        Base { snapshot, beginning: self.vote.beginning(start) }
+        // The restored node is always standalone, even if the backup came from a cluster.
+        let start = LogStart { reset: true, index, term, members: Membership::from_voters(&[FOUNDER]) };
+        Base { snapshot, start_record: self.vote.reset_keeping_vote(start) }
     }
 }
 

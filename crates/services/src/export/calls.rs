@@ -1,5 +1,4 @@
-//! Calls of the server's own procedures from a thread that may wait, each in a partition that is named.
-//! Never knows: what they are for.
+//! Blocking system procedure calls and stream reads for export threads. Each targets one partition.
 
 use super::source::SourceNode;
 use std::time::Duration;
@@ -18,26 +17,26 @@ use tollgate_procedures::system_call::{Message, SystemCall};
 use tollgate_schema::catalog::TableId;
 use tollgate_storage::StreamSlice;
 
-/// Why a call has no answer.
+/// The reason a call or stream read failed.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub(super) enum CallError {
     #[error(transparent)]
     Refused(#[from] AdmissionError),
     #[error("{procedure} in partition {partition}: {failure}")]
     Failed { procedure: &'static str, partition: PartitionId, failure: Failure },
-    #[error("{procedure} in partition {partition} was not answered in {}s", ANSWER_MAX.as_secs())]
-    Late { procedure: &'static str, partition: PartitionId },
-    #[error("rows of stream {stream} in partition {partition} did not come in {}s", ANSWER_MAX.as_secs())]
-    LateRows { stream: TableId, partition: PartitionId },
+    #[error("{procedure} in partition {partition} timed out after {}s", CALL_TIMEOUT.as_secs())]
+    TimedOut { procedure: &'static str, partition: PartitionId },
+    #[error("reading stream {stream} in partition {partition} timed out after {}s", CALL_TIMEOUT.as_secs())]
+    ReadTimedOut { stream: TableId, partition: PartitionId },
 }
 
-/// A partition that takes longer has a disk that hangs; the export says so and asks again.
-const ANSWER_MAX: Duration = Duration::from_secs(30);
+/// Call timeout. Exceeding it suggests a stalled disk; the export reports the error and retries.
+const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Makes the calls of one thread.
+/// One export thread's blocking interface to the node.
 pub(super) struct Caller {
     pub(super) node: SourceNode,
-    /// To wait for executors, or for a schema registry.
+    /// The runtime for awaiting executors and the schema registry.
     runtime: Runtime,
 }
 
@@ -46,34 +45,34 @@ impl Caller {
         Ok(Caller { node, runtime: tokio::runtime::Builder::new_current_thread().enable_all().build()? })
     }
 
-    /// Waits for something that is not of librdkafka.
-    pub(super) fn wait_for<F: Future>(&self, future: F) -> F::Output {
+    /// Runs a future to completion on this thread.
+    pub(super) fn block_on<F: Future>(&self, future: F) -> F::Output {
         self.runtime.block_on(future)
     }
 
-    /// Hands a call over; waits only for room.
+    /// Submits a call without waiting for its result. Blocks only for admission.
     pub(super) fn start<C: SystemCall>(
         &self,
         partition: PartitionId,
         call: &C,
     ) -> Result<Pending<C::Answer>, CallError> {
-        let mut calls = SystemCalls::in_need(&self.node.router);
-        let place = calls.add(Some(partition), call)?;
-        let pending = self.wait_for(calls.submit(RunOn::Owner))?;
-        Ok(Pending { procedure: C::NAME, partition, pending, place })
+        let mut calls = SystemCalls::essential(&self.node.router);
+        let handle = calls.add(Some(partition), call)?;
+        let pending = self.block_on(calls.submit(RunOn::Owner))?;
+        Ok(Pending { procedure: C::NAME, partition, pending, handle })
     }
 
-    /// Asks for rows of a stream.
-    pub(super) fn rows(&self, wanted: SliceRange) -> Result<PendingRows, CallError> {
-        let SliceRange { stream, partition, .. } = wanted;
+    /// Starts reading a range of stream rows.
+    pub(super) fn rows(&self, range: SliceRange) -> Result<PendingRows, CallError> {
+        let SliceRange { stream, partition, .. } = range;
         Ok(PendingRows {
             stream,
             partition,
-            pending: stream_read::start(&self.node.executors, wanted, RunOn::Owner)?,
+            pending: stream_read::start(&self.node.executors, range, RunOn::Owner)?,
         })
     }
 
-    /// Makes a call and waits for its answer.
+    /// Submits a call and waits for its result.
     pub(super) fn call<C: SystemCall>(
         &self,
         partition: PartitionId,
@@ -83,34 +82,36 @@ impl Caller {
     }
 }
 
-/// A call on its way.
+/// An in-flight call.
 pub(super) struct Pending<A> {
     procedure: &'static str,
     partition: PartitionId,
     pending: system::Pending,
-    place: CallHandle<A>,
+    handle: CallHandle<A>,
 }
 
 impl<A: Message> Pending<A> {
     pub(super) fn wait(self, caller: &Caller) -> Result<A, CallError> {
-        let Pending { procedure, partition, pending, place } = self;
-        match caller.wait_for(async { tokio::time::timeout(ANSWER_MAX, pending.answers()).await }) {
-            Ok(answers) => answer(procedure, partition, answers?.take(place)),
-            Err(_) => Err(CallError::Late { procedure, partition }),
+        let Pending { procedure, partition, pending, handle } = self;
+        match caller.block_on(async { tokio::time::timeout(CALL_TIMEOUT, pending.results()).await }) {
+            Ok(results) => with_call_context(procedure, partition, results?.take(handle)),
+            Err(_) => Err(CallError::TimedOut { procedure, partition }),
         }
     }
 
-    /// The answer, if it is there; else the call is still on its way.
+    /// Returns the result if it is ready, or `Err(self)` if the call is still in flight.
     pub(super) fn poll(mut self) -> Result<Result<A, CallError>, Pending<A>> {
         match self.pending.poll() {
-            Some(Ok(mut answers)) => Ok(answer(self.procedure, self.partition, answers.take(self.place))),
-            Some(Err(refusal)) => Ok(Err(refusal.into())),
+            Some(Ok(mut results)) => {
+                Ok(with_call_context(self.procedure, self.partition, results.take(self.handle)))
+            }
+            Some(Err(rejection)) => Ok(Err(rejection.into())),
             None => Err(self),
         }
     }
 }
 
-/// Rows on their way.
+/// An in-flight stream read.
 pub(super) struct PendingRows {
     stream: TableId,
     partition: PartitionId,
@@ -120,20 +121,20 @@ pub(super) struct PendingRows {
 impl PendingRows {
     pub(super) fn wait(self, caller: &Caller) -> Result<StreamSlice, CallError> {
         let PendingRows { stream, partition, pending } = self;
-        match caller.wait_for(async { tokio::time::timeout(ANSWER_MAX, pending.slice()).await }) {
+        match caller.block_on(async { tokio::time::timeout(CALL_TIMEOUT, pending.slice()).await }) {
             Ok(slice) => Ok(slice?),
-            Err(_) => Err(CallError::LateRows { stream, partition }),
+            Err(_) => Err(CallError::ReadTimedOut { stream, partition }),
         }
     }
 }
 
-fn answer<A>(
+fn with_call_context<A>(
     procedure: &'static str,
     partition: PartitionId,
-    answer: Result<A, calls::CallError>,
+    result: Result<A, calls::CallError>,
 ) -> Result<A, CallError> {
-    answer.map_err(|error| match error {
-        calls::CallError::Refused(refusal) => refusal.into(),
+    result.map_err(|error| match error {
+        calls::CallError::Refused(rejection) => rejection.into(),
         calls::CallError::Failed(failure) => CallError::Failed { procedure, partition, failure },
     })
 }

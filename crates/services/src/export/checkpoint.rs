@@ -3,7 +3,7 @@
 
 use super::{
     error::ExportError,
-    target::{DeliveryContext, PROGRESS_TOPIC, REQUEST_MAX},
+    target::{DeliveryContext, PROGRESS_TOPIC, REQUEST_TIMEOUT},
 };
 use rdkafka::{
     ClientConfig, Message, Offset, TopicPartitionList,
@@ -17,7 +17,7 @@ use tollgate_sys::{clock, stop::StopSignal};
 
 impl ConsumerContext for DeliveryContext {}
 
-/// How long to wait for a record.
+/// Consumer poll timeout.
 const POLL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,40 +25,42 @@ struct Checkpoint {
     next_offset: u64,
 }
 
-/// A record's value: all rows before it are there.
-pub(super) fn note(next_offset: u64) -> String {
-    serde_json::to_string(&Checkpoint { next_offset }).expect("a number is JSON")
+/// Encodes a checkpoint stating that all rows before `next_offset` have been delivered.
+pub(super) fn encode(next_offset: u64) -> String {
+    serde_json::to_string(&Checkpoint { next_offset }).expect("a checkpoint always serializes")
 }
 
 fn consumer(config: &ClientConfig, isolation: &str) -> Result<BaseConsumer<DeliveryContext>, ExportError> {
     let mut config = config.clone();
     config.set("isolation.level", isolation);
-    // Nothing is committed under it; the library wants a name.
+    // librdkafka requires a group ID, although this consumer never commits offsets.
     config.set("group.id", "tollgate-export").set("enable.auto.commit", "false");
     config.set("enable.partition.eof", "true").set("auto.offset.reset", "earliest");
     BaseConsumer::from_config_and_context(&config, DeliveryContext::default())
-        .map_err(ExportError::while_("making a consumer"))
+        .map_err(ExportError::kafka("creating a consumer"))
 }
 
-fn end(consumer: &BaseConsumer<DeliveryContext>) -> Result<i64, ExportError> {
-    let doing = "asking where what is remembered ends";
-    let (_, high) =
-        consumer.fetch_watermarks(PROGRESS_TOPIC, 0, REQUEST_MAX).map_err(ExportError::while_(doing))?;
+fn end_offset(consumer: &BaseConsumer<DeliveryContext>) -> Result<i64, ExportError> {
+    let operation = "fetching the end offset of the checkpoint topic";
+    let (_, high) = consumer
+        .fetch_watermarks(PROGRESS_TOPIC, 0, REQUEST_TIMEOUT)
+        .map_err(ExportError::kafka(operation))?;
     Ok(high)
 }
 
-/// What is remembered under that key, by now. `None`: told to stop before it was known.
+/// Reads the latest checkpoint for `key`. Returns `Some(None)` if there is none, and `None` if the export is
+/// stopped first.
 ///
-/// Others write to the same topic. What they have begun hides what lies behind it, so first it is waited for
-/// until all that is there now is decided: that takes as long as a transaction.
+/// Other exporters share the topic, and their open transactions hide later records from a `read_committed`
+/// consumer. This function therefore first waits for those transactions to commit or abort.
 pub(super) fn read(
     config: &ClientConfig,
     key: &str,
     stop: &StopSignal,
 ) -> Result<Option<Option<u64>>, ExportError> {
-    let written = end(&consumer(config, "read_uncommitted")?)?;
+    let written = end_offset(&consumer(config, "read_uncommitted")?)?;
     let consumer = consumer(config, "read_committed")?;
-    while end(&consumer)? < written {
+    while end_offset(&consumer)? < written {
         if stop.wait_until(clock::now() + POLL) {
             return Ok(None);
         }
@@ -67,18 +69,19 @@ pub(super) fn read(
     let added = assignment.add_partition_offset(PROGRESS_TOPIC, 0, Offset::Beginning);
     added
         .and_then(|()| consumer.assign(&assignment))
-        .map_err(ExportError::while_("reading what is remembered"))?;
+        .map_err(ExportError::kafka("reading the checkpoint topic"))?;
     let mut found = None;
     while !stop.is_stopped() {
         match consumer.poll(POLL) {
             None => {}
             Some(Err(KafkaError::PartitionEOF(_))) => return Ok(Some(found)),
             Some(Err(error)) => {
-                return Err(ExportError::Kafka { doing: "reading what is remembered", error });
+                return Err(ExportError::Kafka { operation: "reading the checkpoint topic", error });
             }
             Some(Ok(message)) if message.key() == Some(key.as_bytes()) => {
-                let note = serde_json::from_slice::<Checkpoint>(message.payload().unwrap_or_default());
-                found = Some(note.map_err(|error| ExportError::Memory(error.to_string()))?.next_offset);
+                let checkpoint = serde_json::from_slice::<Checkpoint>(message.payload().unwrap_or_default());
+                found =
+                    Some(checkpoint.map_err(|error| ExportError::Checkpoint(error.to_string()))?.next_offset);
             }
             Some(Ok(_)) => {}
         }
@@ -91,9 +94,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_note_is_json() {
-        assert_eq!(note(7), r#"{"next_offset":7}"#);
-        let read: Checkpoint = serde_json::from_str(&note(u64::MAX)).unwrap();
+    fn checkpoint_round_trips_as_json() {
+        assert_eq!(encode(7), r#"{"next_offset":7}"#);
+        let read: Checkpoint = serde_json::from_str(&encode(u64::MAX)).unwrap();
         assert_eq!(read, Checkpoint { next_offset: u64::MAX });
     }
 }

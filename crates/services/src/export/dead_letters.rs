@@ -1,5 +1,5 @@
-//! Rows that a target refuses for what they are: kept in a log of the partition, with the reason. Never
-//! knows: targets.
+//! Dead letters: rows that the target permanently rejects. They are appended to the stream's export error
+//! topic, in the same partition, together with the reason.
 
 use super::calls::{CallError, Caller};
 use tollgate_engine::call::PartitionId;
@@ -7,7 +7,7 @@ use tollgate_formats::topic_identity::{declared_id, export_errors_of, number_of}
 use tollgate_procedures::builtin::logs::LogAppend;
 use tollgate_protocol::kafka::records::{BatchWriter, Compression, NewRecord};
 
-/// A row and why it did not leave.
+/// A row that could not be exported, and the reason.
 pub(super) struct DeadLetter<'a> {
     pub(super) stream: &'a str,
     pub(super) partition: PartitionId,
@@ -19,12 +19,13 @@ pub(super) struct DeadLetter<'a> {
     pub(super) value: &'a [u8],
 }
 
-/// A batch has a bound; what is longer is not kept twice, the stream has it.
-const KEPT_BYTES_MAX: usize = 900 << 10;
+/// Maximum combined key and value size that fits in a record batch. A larger row is recorded with headers
+/// only and can still be read from the stream.
+const PAYLOAD_BYTES_MAX: usize = 900 << 10;
 const REASON_BYTES_MAX: usize = 2 << 10;
 
-/// Appends it and waits until it is durable.
-pub(super) fn keep(caller: &Caller, letter: &DeadLetter<'_>) -> Result<(), CallError> {
+/// Appends a dead letter and waits until it is durable.
+pub(super) fn append(caller: &Caller, letter: &DeadLetter<'_>) -> Result<(), CallError> {
     let batch = batch_of(letter);
     let topic = number_of(&declared_id(&export_errors_of(letter.stream)));
     let partition = letter.partition;
@@ -44,7 +45,7 @@ pub(super) fn keep(caller: &Caller, letter: &DeadLetter<'_>) -> Result<(), CallE
 fn batch_of(letter: &DeadLetter<'_>) -> Vec<u8> {
     let (partition, offset) = (letter.partition.to_string(), letter.offset.to_string());
     let reason = &letter.reason[..letter.reason.floor_char_boundary(REASON_BYTES_MAX)];
-    let is_kept = letter.value.len() + letter.key.map_or(0, <[u8]>::len) <= KEPT_BYTES_MAX;
+    let fits = letter.value.len() + letter.key.map_or(0, <[u8]>::len) <= PAYLOAD_BYTES_MAX;
     let headers: [(&str, Option<&[u8]>); 5] = [
         ("tollgate.error", Some(reason.as_bytes())),
         ("tollgate.export", Some(letter.export.as_bytes())),
@@ -55,11 +56,11 @@ fn batch_of(letter: &DeadLetter<'_>) -> Vec<u8> {
     let mut writer = BatchWriter::new();
     writer.push(&NewRecord {
         timestamp_ms: letter.time_us.div_euclid(1000),
-        key: letter.key.filter(|_| is_kept),
-        value: Some(letter.value).filter(|_| is_kept),
+        key: letter.key.filter(|_| fits),
+        value: Some(letter.value).filter(|_| fits),
         headers: &headers,
     });
-    writer.finish(Compression::None, None).expect("nothing is compressed").to_vec()
+    writer.finish(Compression::None, None).expect("an uncompressed batch always encodes").to_vec()
 }
 
 #[cfg(test)]
@@ -68,8 +69,8 @@ mod tests {
     use tollgate_procedures::builtin::logs::BATCH_BYTES_MAX;
 
     #[test]
-    fn a_row_of_any_size_has_room() {
-        for bytes in [0, 10, KEPT_BYTES_MAX, KEPT_BYTES_MAX + 1, 5 << 20] {
+    fn dead_letter_fits_in_a_batch_for_any_row_size() {
+        for bytes in [0, 10, PAYLOAD_BYTES_MAX, PAYLOAD_BYTES_MAX + 1, 5 << 20] {
             let reason = "é".repeat(3_000);
             let letter = DeadLetter {
                 stream: "S",
@@ -83,12 +84,12 @@ mod tests {
             };
             let batch = batch_of(&letter);
             assert!(batch.len() < BATCH_BYTES_MAX, "{bytes}");
-            assert_eq!(batch.len() > bytes, bytes <= KEPT_BYTES_MAX);
+            assert_eq!(batch.len() > bytes, bytes <= PAYLOAD_BYTES_MAX);
         }
     }
 
     #[test]
-    fn numbers_are_those_of_declared_topics() {
+    fn error_topics_have_distinct_positive_numbers() {
         let [one, other] = ["S", "T"].map(|stream| number_of(&declared_id(&export_errors_of(stream))));
         assert!(one > 0);
         assert_ne!(one, other);

@@ -7,31 +7,32 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 pub(super) enum ExportError {
     #[error(transparent)]
     Call(#[from] CallError),
-    #[error("{doing}: {error}")]
-    Kafka { doing: &'static str, error: KafkaError },
-    #[error("row {offset} was not taken: {code}")]
+    #[error("{operation}: {error}")]
+    Kafka { operation: &'static str, error: KafkaError },
+    #[error("cannot deliver row {offset}: {code}")]
     Row { offset: u64, code: RDKafkaErrorCode },
-    #[error("the target has no topic {0}")]
+    #[error("topic {0} does not exist in the target cluster")]
     NoTopic(String),
-    #[error("{0}; the target has no topic {1}")]
-    NotMade(String, String),
+    #[error("{0}; topic {1} does not exist in the target cluster")]
+    TopicCreation(String, String),
     #[error(transparent)]
-    NoBeginning(#[from] ResumeError),
+    Resume(#[from] ResumeError),
     #[error("another exporter has taken over: {0}")]
     Fenced(KafkaError),
-    #[error("schemas: {0}")]
+    #[error("schema registry: {0}")]
     Schemas(String),
-    #[error("what the target remembers could not be read: {0}")]
-    Memory(String),
+    #[error("invalid checkpoint in the target cluster: {0}")]
+    Checkpoint(String),
 }
 
 impl ExportError {
-    pub(super) fn while_(doing: &'static str) -> impl Fn(KafkaError) -> ExportError {
-        move |error| ExportError::Kafka { doing, error }
+    /// Returns a function that wraps a Kafka error with the name of the failed operation.
+    pub(super) fn kafka(operation: &'static str) -> impl Fn(KafkaError) -> ExportError {
+        move |error| ExportError::Kafka { operation, error }
     }
 
-    /// Nothing gets better by trying again.
-    pub(super) fn is_final(&self) -> bool {
-        matches!(self, ExportError::NoBeginning(_) | ExportError::Fenced(_))
+    /// Returns whether retrying cannot help.
+    pub(super) fn is_fatal(&self) -> bool {
+        matches!(self, ExportError::Resume(_) | ExportError::Fenced(_))
     }
 }

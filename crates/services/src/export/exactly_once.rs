@@ -1,9 +1,8 @@
-//! An export that sends each row exactly once: for each partition of a stream one thread and one
-//! transactional producer. What is remembered of it lies in the target, written by the same transactions as
-//! the rows.
+//! Exactly-once export to Kafka, with one thread and one transactional producer per stream partition. The
+//! checkpoint is written to the target cluster in the same transaction as the rows.
 //!
-//! The order matters. First the producer fences whoever wrote under its name before and ends what that one
-//! had begun; only then is read what is remembered, for until then it could still change.
+//! A new producer first fences its predecessor, which resolves any open transaction. It must not read the
+//! checkpoint before that, because the predecessor could still change it.
 
 use super::{
     at_least_once::now_ms,
@@ -13,7 +12,7 @@ use super::{
     partition_export::{PartitionExport, untag},
     progress::WINDOW_ROWS,
     retry::{self, Backoff, RetryAction},
-    target::{self, PROGRESS_TOPIC, Producer, REQUEST_MAX, TRANSACTION_MAX},
+    target::{self, PROGRESS_TOPIC, Producer, REQUEST_TIMEOUT, TRANSACTION_TIMEOUT},
     topics::Topics,
 };
 use rdkafka::{
@@ -24,14 +23,16 @@ use std::time::{Duration, Instant};
 use tollgate_config::export::ExportConfig;
 use tollgate_sys::{clock, stop::StopSignal};
 
-/// A transaction is committed after this time, or with so many rows.
-const COMMIT_EVERY: Duration = Duration::from_millis(100);
+/// Time after which a transaction is committed.
+const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
+/// Number of rows after which a transaction is committed.
 const COMMIT_ROWS: usize = WINDOW_ROWS;
-/// How long to wait for rows or for reports.
-const BUSY: Duration = Duration::from_millis(1);
-const IDLE: Duration = Duration::from_millis(10);
-/// The record that says how far it is, among a transaction's.
-const PROGRESS_TAG: usize = usize::MAX;
+/// Poll timeout during a transaction.
+const BUSY_POLL: Duration = Duration::from_millis(1);
+/// Poll timeout while there is nothing to send.
+const IDLE_POLL: Duration = Duration::from_millis(10);
+/// The delivery tag of a checkpoint record.
+const CHECKPOINT_TAG: usize = usize::MAX;
 
 /// The export of one partition of a stream by one transactional producer.
 pub(super) struct ExactlyOnce {
@@ -57,9 +58,9 @@ impl ExactlyOnce {
         caller: Caller,
         partition_export: PartitionExport,
     ) -> ExactlyOnce {
-        let facts = &partition_export.facts;
+        let stats = &partition_export.stats;
         let cluster = caller.node.cluster_start_ms;
-        let id = format!("tollgate-{cluster:016x}-{}-{}-{}", export.name, facts.stream_name, facts.partition);
+        let id = format!("tollgate-{cluster:016x}-{}-{}-{}", export.name, stats.stream_name, stats.partition);
         ExactlyOnce {
             export,
             caller,
@@ -70,38 +71,44 @@ impl ExactlyOnce {
         }
     }
 
-    /// Until told to stop, or until it may not go on.
+    /// Runs the export until it is stopped or a fatal error occurs.
     pub(super) fn run(mut self, stop: &StopSignal) {
         while !stop.is_stopped() {
-            let Err(trouble) = self.session(stop) else { break };
+            let Err(cause) = self.session(stop) else { break };
             self.partition_export.restart();
-            // A leader that was paused may fence its successor before it learns that it has one.
-            let is_passing = self.caller.node.is_in_cluster && matches!(trouble, ExportError::Fenced(_));
-            if trouble.is_final() && !is_passing {
-                return self.partition_export.facts.stops(&trouble.to_string());
+            // A stalled former leader may fence this node before it notices that it was deposed.
+            let is_transient = self.caller.node.is_in_cluster && matches!(cause, ExportError::Fenced(_));
+            if cause.is_fatal() && !is_transient {
+                return self.partition_export.stats.mark_stopped(&cause.to_string());
             }
-            self.wait_after(&trouble, stop);
+            self.back_off(&cause, stop);
         }
-        if let Some(position) = self.partition_export.progress.unkept() {
-            // A hint only: what holds is in the target.
-            let _ = self.partition_export.keep_now(&self.caller, position, now_ms());
+        if let Some(position) = self.partition_export.progress.unsaved_position() {
+            // The local position is only a hint. The checkpoint in the target is authoritative.
+            let _ = self.partition_export.save_position(&self.caller, position, now_ms());
         }
     }
 
-    fn wait_after(&mut self, trouble: &ExportError, stop: &StopSignal) {
-        self.partition_export.facts.waits(&trouble.to_string());
+    fn back_off(&mut self, cause: &ExportError, stop: &StopSignal) {
+        self.partition_export.stats.record_error(&cause.to_string());
         let wait = Duration::from_millis(self.backoff.failed());
         stop.wait_until(clock::now() + wait);
     }
 
-    /// One producer's life.
+    /// Creates a producer and uses it until the export stops or the producer fails.
     fn session(&mut self, stop: &StopSignal) -> Result<(), ExportError> {
         let producer =
             target::producer(&target::transactional_config(&self.export, 2 * COMMIT_ROWS, &self.id))?;
         let partition_exports = std::slice::from_mut(&mut self.partition_export);
-        self.topics.find(&self.export, &self.caller, &producer, partition_exports, Some(PROGRESS_TOPIC))?;
-        // Only a leader is answered: one that was deposed is not to fence its successor.
-        self.partition_export.learn_position(&self.caller)?;
+        self.topics.prepare(
+            &self.export,
+            &self.caller,
+            &producer,
+            partition_exports,
+            Some(PROGRESS_TOPIC),
+        )?;
+        // This call succeeds only on the leader, which keeps a deposed leader from fencing its successor.
+        self.partition_export.load_position(&self.caller)?;
         if !self.fence(&producer, stop)? {
             return Ok(());
         }
@@ -110,92 +117,103 @@ impl ExactlyOnce {
         };
         let (first, end) = self.partition_export.bounds(&self.caller)?;
         let (position, reset) = (self.partition_export.position, self.export.reset);
-        let begin = retry::beginning(progress, position, (first, end), reset)?;
+        let begin = retry::resume_offset(progress, position, (first, end), reset)?;
         self.partition_export.progress = super::progress::Progress::new(begin);
-        self.partition_export.tell();
-        self.partition_export.facts.runs();
-        let mut is_remembered = progress == Some(begin);
+        self.partition_export.publish_position();
+        self.partition_export.stats.mark_running();
+        let mut has_checkpoint = progress == Some(begin);
         while !stop.is_stopped() {
-            let may_commit = !is_remembered || self.wait_for_rows(&producer, stop)?;
+            let may_commit = !has_checkpoint || self.wait_for_rows(&producer, stop)?;
             if !may_commit {
                 continue;
             }
             match self.transaction(&producer, stop) {
-                Ok(true) => is_remembered = true,
+                Ok(true) => has_checkpoint = true,
                 Ok(false) => break,
-                Err(TransactionFailure::Lost(trouble)) => return Err(trouble),
-                Err(TransactionFailure::Aborted(trouble)) => {
+                Err(TransactionFailure::Lost(cause)) => return Err(cause),
+                Err(TransactionFailure::Aborted(cause)) => {
                     self.partition_export.restart();
-                    self.wait_after(&trouble, stop);
+                    self.back_off(&cause, stop);
                 }
             }
         }
         Ok(())
     }
 
-    /// Takes the name over from whoever had it. False: told to stop.
+    /// Fences earlier producers with the same transactional ID. Returns `false` if the export is stopped
+    /// first.
     fn fence(&self, producer: &Producer, stop: &StopSignal) -> Result<bool, ExportError> {
         while !stop.is_stopped() {
-            match producer.init_transactions(REQUEST_MAX) {
+            match producer.init_transactions(REQUEST_TIMEOUT) {
                 Ok(()) => return Ok(true),
-                Err(error) => match retry::of_transaction(&error, false) {
+                Err(error) => match retry::classify_transaction_error(&error, false) {
                     RetryAction::Retry => {
-                        let text = format!("beginning: {error}");
-                        self.partition_export.facts.waits(&producer.context().trouble().unwrap_or(text));
+                        let text = format!("initializing transactions: {error}");
+                        self.partition_export
+                            .stats
+                            .record_error(&producer.context().take_error().unwrap_or(text));
                     }
-                    // Nobody can have taken over what nobody had.
-                    _ => return Err(ExportError::Kafka { doing: "taking over", error }),
+                    // This producer has no epoch yet, so the error cannot mean that it was fenced.
+                    _ => {
+                        return Err(ExportError::Kafka { operation: "fencing the previous producer", error });
+                    }
                 },
             }
         }
         Ok(false)
     }
 
-    /// Whether there are rows.
+    /// Waits until rows are available. Returns `false` if the export is stopped first.
     fn wait_for_rows(&mut self, producer: &Producer, stop: &StopSignal) -> Result<bool, ExportError> {
         while !stop.is_stopped() {
-            self.partition_export.keep_when_due(&self.caller, now_ms())?;
+            self.partition_export.save_position_if_due(&self.caller, now_ms())?;
             if self.partition_export.wants_rows(&self.caller) {
                 return Ok(true);
             }
-            producer.poll(IDLE);
+            producer.poll(IDLE_POLL);
         }
         Ok(false)
     }
 
-    /// Rows, how far they reach, and both are there or none is. False: told to stop before that.
+    /// Atomically commits a batch of rows and its checkpoint. Returns `false` if the export is stopped before
+    /// the outcome is known.
     fn transaction(&mut self, producer: &Producer, stop: &StopSignal) -> Result<bool, TransactionFailure> {
         let began = clock::now();
-        producer.begin_transaction().map_err(|error| self.undone(producer, began, "beginning", error))?;
-        if let Err(trouble) = self.fill(producer, began, stop) {
-            return Err(match trouble {
-                ExportError::Kafka { doing, error } => self.undone(producer, began, doing, error),
+        producer
+            .begin_transaction()
+            .map_err(|error| self.handle_error(producer, began, "beginning a transaction", error))?;
+        if let Err(cause) = self.fill(producer, began, stop) {
+            return Err(match cause {
+                ExportError::Kafka { operation, error } => {
+                    self.handle_error(producer, began, operation, error)
+                }
                 other => self.abort(producer, began, other),
             });
         }
-        self.note(producer).map_err(|error| self.undone(producer, began, "noting how far it is", error))?;
+        self.send_checkpoint(producer)
+            .map_err(|error| self.handle_error(producer, began, "writing the checkpoint", error))?;
         if !self.commit(producer, began, stop)? {
             return Ok(false);
         }
         let rows = self.partition_export.progress.in_flight_rows() as u64;
         self.partition_export.progress.all_delivered();
-        self.partition_export.facts.arrived(rows);
-        self.partition_export.tell();
+        self.partition_export.stats.record_delivered(rows);
+        self.partition_export.publish_position();
         self.backoff.succeeded();
         let now_ms = now_ms();
-        let kept = match self.partition_export.position {
-            Some(_) => self.partition_export.keep_when_due(&self.caller, now_ms),
-            None => self.partition_export.keep_now(
+        let saved = match self.partition_export.position {
+            Some(_) => self.partition_export.save_position_if_due(&self.caller, now_ms),
+            None => self.partition_export.save_position(
                 &self.caller,
                 self.partition_export.progress.acknowledged(),
                 now_ms,
             ),
         };
-        kept.map_err(|error| TransactionFailure::Lost(error.into()))?;
+        saved.map_err(|error| TransactionFailure::Lost(error.into()))?;
         Ok(true)
     }
 
-    /// Sends rows for as long as a transaction lasts.
+    /// Sends rows until the transaction reaches its size or time limit.
     fn fill(&mut self, producer: &Producer, began: Instant, stop: &StopSignal) -> Result<(), ExportError> {
         loop {
             let mut has_read = false;
@@ -205,28 +223,28 @@ impl ExactlyOnce {
                 self.partition_export.send(&self.caller, producer, 0, &slice)?;
                 has_read = self.partition_export.progress.next() > before;
             }
-            producer.poll(if has_read { Duration::ZERO } else { BUSY });
-            self.check(producer)?;
+            producer.poll(if has_read { Duration::ZERO } else { BUSY_POLL });
+            self.check_deliveries(producer)?;
             let rows = self.partition_export.progress.in_flight_rows();
-            let is_full = rows >= COMMIT_ROWS || !self.partition_export.progress.has_room();
-            let is_over = clock::now().duration_since(began) >= COMMIT_EVERY;
-            if is_full || is_over || stop.is_stopped() {
+            let is_full = rows >= COMMIT_ROWS || !self.partition_export.progress.has_capacity();
+            let is_due = clock::now().duration_since(began) >= COMMIT_INTERVAL;
+            if is_full || is_due || stop.is_stopped() {
                 return Ok(());
             }
         }
     }
 
-    /// Whether a row failed.
-    fn check(&mut self, producer: &Producer) -> Result<(), ExportError> {
+    /// Processes delivery reports and returns an error if any record failed.
+    fn check_deliveries(&mut self, producer: &Producer) -> Result<(), ExportError> {
         let mut failed = Ok(());
-        for report in producer.context().reports() {
+        for report in producer.context().take_reports() {
             let Some(code) = report.failure else { continue };
-            if report.tag != PROGRESS_TAG {
-                self.partition_export.progress.failed(untag(report.tag).1, retry::of_row(code));
+            if report.tag != CHECKPOINT_TAG {
+                self.partition_export.progress.failed(untag(report.tag).1, retry::classify_row_error(code));
             }
             if failed.is_ok() {
                 failed = Err(ExportError::Kafka {
-                    doing: "sending rows",
+                    operation: "sending rows",
                     error: KafkaError::MessageProduction(code),
                 });
             }
@@ -234,81 +252,86 @@ impl ExactlyOnce {
         failed
     }
 
-    fn note(&self, producer: &Producer) -> Result<(), KafkaError> {
-        let value = checkpoint::note(self.partition_export.progress.next());
-        let record = BaseRecord::with_opaque_to(PROGRESS_TOPIC, PROGRESS_TAG)
+    fn send_checkpoint(&self, producer: &Producer) -> Result<(), KafkaError> {
+        let value = checkpoint::encode(self.partition_export.progress.next());
+        let record = BaseRecord::with_opaque_to(PROGRESS_TOPIC, CHECKPOINT_TAG)
             .partition(0)
             .key(self.id.as_bytes())
             .payload(value.as_bytes());
         producer.send(record).map_err(|(error, _)| error)
     }
 
-    /// False: told to stop before it was certain.
+    /// Commits the transaction, retrying transient errors. Returns `false` if the export is stopped before
+    /// the outcome is known.
     fn commit(
         &mut self,
         producer: &Producer,
         began: Instant,
         stop: &StopSignal,
     ) -> Result<bool, TransactionFailure> {
-        while !stop.is_stopped() || clock::now().duration_since(began) < REQUEST_MAX {
-            let outcome = producer.commit_transaction(REQUEST_MAX);
-            if let Err(trouble) = self.check(producer) {
-                return Err(match trouble {
-                    ExportError::Kafka { doing, error } => self.undone(producer, began, doing, error),
+        while !stop.is_stopped() || clock::now().duration_since(began) < REQUEST_TIMEOUT {
+            let outcome = producer.commit_transaction(REQUEST_TIMEOUT);
+            if let Err(cause) = self.check_deliveries(producer) {
+                return Err(match cause {
+                    ExportError::Kafka { operation, error } => {
+                        self.handle_error(producer, began, operation, error)
+                    }
                     other => self.abort(producer, began, other),
                 });
             }
             let Err(error) = outcome else { return Ok(true) };
-            if self.verdict(&error, began) != RetryAction::Retry {
-                return Err(self.undone(producer, began, "committing", error));
+            if self.classify(&error, began) != RetryAction::Retry {
+                return Err(self.handle_error(producer, began, "committing", error));
             }
-            let text = producer.context().trouble().unwrap_or_else(|| format!("committing: {error}"));
-            self.partition_export.facts.waits(&text);
+            let text = producer.context().take_error().unwrap_or_else(|| format!("committing: {error}"));
+            self.partition_export.stats.record_error(&text);
         }
         Ok(false)
     }
 
-    fn verdict(&self, error: &KafkaError, began: Instant) -> RetryAction {
-        // The target's clock may have begun a little later.
-        let is_expired = clock::now().duration_since(began) + Duration::from_secs(1) >= TRANSACTION_MAX;
-        retry::of_transaction(error, is_expired)
+    fn classify(&self, error: &KafkaError, began: Instant) -> RetryAction {
+        // Allow a margin, because the broker's transaction timer is not synchronized with this one.
+        let is_expired = clock::now().duration_since(began) + Duration::from_secs(1) >= TRANSACTION_TIMEOUT;
+        retry::classify_transaction_error(error, is_expired)
     }
 
-    /// What becomes of the transaction after an error. What ended the producer says more than what it did to
-    /// rows and calls.
-    fn undone(
+    /// Aborts the transaction or gives up the producer, depending on the error. A fatal producer error takes
+    /// precedence over `error`, because it is the root cause.
+    fn handle_error(
         &self,
         producer: &Producer,
         began: Instant,
-        doing: &'static str,
+        operation: &'static str,
         error: KafkaError,
     ) -> TransactionFailure {
         let fatal = producer.client().fatal_error();
-        let is_row = fatal.is_none() && matches!(error, KafkaError::MessageProduction(_));
+        let is_row_error = fatal.is_none() && matches!(error, KafkaError::MessageProduction(_));
         let error = fatal.map_or(error, |(code, _)| KafkaError::Global(code));
-        match self.verdict(&error, began) {
+        match self.classify(&error, began) {
             RetryAction::Fenced => TransactionFailure::Lost(ExportError::Fenced(error)),
-            RetryAction::Recreate if !is_row => TransactionFailure::Lost(ExportError::Kafka { doing, error }),
-            _ => self.abort(producer, began, ExportError::Kafka { doing, error }),
+            RetryAction::Recreate if !is_row_error => {
+                TransactionFailure::Lost(ExportError::Kafka { operation, error })
+            }
+            _ => self.abort(producer, began, ExportError::Kafka { operation, error }),
         }
     }
 
-    /// Takes back what was sent. A producer that can't is of no more use, and what it began ends with the
-    /// next.
-    fn abort(&self, producer: &Producer, began: Instant, trouble: ExportError) -> TransactionFailure {
+    /// Aborts the transaction. If that fails, the producer is discarded and its successor aborts the
+    /// transaction during fencing.
+    fn abort(&self, producer: &Producer, began: Instant, cause: ExportError) -> TransactionFailure {
         producer.purge(PurgeConfig::default().queue().inflight());
-        let deadline = clock::now() + REQUEST_MAX;
+        let deadline = clock::now() + REQUEST_TIMEOUT;
         while producer.in_flight_count() > 0 && clock::now() < deadline {
-            producer.poll(BUSY);
+            producer.poll(BUSY_POLL);
         }
-        let aborted = producer.abort_transaction(REQUEST_MAX);
-        // What these rows came to is known.
-        drop(producer.context().reports());
-        let Err(error) = aborted else { return TransactionFailure::Aborted(trouble) };
+        let aborted = producer.abort_transaction(REQUEST_TIMEOUT);
+        // Discard the delivery reports of the aborted rows.
+        drop(producer.context().take_reports());
+        let Err(error) = aborted else { return TransactionFailure::Aborted(cause) };
         let error = producer.client().fatal_error().map_or(error, |(code, _)| KafkaError::Global(code));
-        match self.verdict(&error, began) {
+        match self.classify(&error, began) {
             RetryAction::Fenced => TransactionFailure::Lost(ExportError::Fenced(error)),
-            _ => TransactionFailure::Lost(trouble),
+            _ => TransactionFailure::Lost(cause),
         }
     }
 }

@@ -54,7 +54,11 @@ use tollgate_sys::stop::StopSignal;
 
 pub use target::check_features;
 
-/// Checks the exports against the schema and the library; the error names the key.
+/// Validates the exports against the schema and librdkafka's configuration rules.
+///
+/// # Errors
+///
+/// Returns an error that names the invalid export and key.
 pub fn check(exports: &[ExportConfig], catalog: &Catalog) -> Result<()> {
     for export in exports {
         if export.is_lake() {
@@ -70,7 +74,8 @@ pub fn check(exports: &[ExportConfig], catalog: &Catalog) -> Result<()> {
 }
 
 fn encoder(export: &ExportConfig, def: &TableDef) -> Result<Encoder> {
-    let format = export.format().of_messages().context("Parquet is no format of messages")?;
+    let format =
+        export.format().message_format().context("Parquet cannot be used as a Kafka message format")?;
     let options = Options { value_format: format, key_format: format, ..Options::default() };
     let key: &[usize] = match &def.kind {
         TableKind::Stream { key, .. } => key,
@@ -79,34 +84,34 @@ fn encoder(export: &ExportConfig, def: &TableDef) -> Result<Encoder> {
     Encoder::new(def, key, &options).with_context(|| format!("export {}: streams: {}", export.name, def.name))
 }
 
-/// The streams and tables that the configuration exports stay while the server runs.
+/// A schema change check that rejects changes that would break a configured export.
 pub struct ExportedStreams(pub Arc<ReplicatedConfig>);
 
 impl SchemaDependent for ExportedStreams {
     fn check(&self, registry: &Registry) -> Result<(), String> {
         let checked = check(&self.0.exports(), registry.catalog());
-        checked.map_err(|error| format!("the configuration exports it, and after this change {error:#}"))?;
-        // This node's file may lack the target of an export whose rows wait for another leader.
+        checked.map_err(|error| format!("this change would break a configured export: {error:#}"))?;
+        // This node's configuration may lack the target of an export that another leader would run.
         match self.0.exported_tables().iter().find(|name| registry.catalog().find(name).is_none()) {
             Some(name) => {
-                Err(format!("the configuration exports {name}: take it out of all nodes' files first"))
+                Err(format!("{name} is exported; remove it from the configuration of all nodes first"))
             }
             None => Ok(()),
         }
     }
 
-    fn follow(&self, _registry: &Registry) {}
+    fn on_schema_change(&self, _registry: &Registry) {}
 }
 
-/// The exports that run.
+/// A handle to the running export threads.
 pub struct Exports {
     stop: Arc<StopSignal>,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl Exports {
-    /// Starts one thread for each that sends at least once, and one for each partition of each stream of the
-    /// others.
+    /// Starts one thread per at-least-once export, one per stream partition of an exactly-once export, and up
+    /// to two per Parquet export.
     pub fn start(configured: &[ExportConfig], node: &SourceNode) -> Result<Exports> {
         let mut exports = Exports { stop: Arc::default(), threads: Vec::new() };
         for export in configured {
@@ -115,24 +120,24 @@ impl Exports {
                 continue;
             }
             let mut partition_exports = Vec::new();
-            for facts in &node.facts.of(&export.name) {
-                partition_exports.push(partition_export(node, export, facts)?);
+            for stats in &node.stats.for_export(&export.name) {
+                partition_exports.push(partition_export(node, export, stats)?);
             }
             match export.mode() {
                 ExportMode::AtLeastOnce => {
-                    let facts = partition_exports
+                    let stats = partition_exports
                         .iter()
-                        .map(|partition_export| partition_export.facts.clone())
+                        .map(|partition_export| partition_export.stats.clone())
                         .collect();
                     let run = AtLeastOnce::new(export.clone(), Caller::new(node.clone())?, partition_exports);
-                    exports.spawn(facts, move |stop| run.run(stop))?;
+                    exports.spawn(stats, move |stop| run.run(stop))?;
                 }
                 ExportMode::ExactlyOnce => {
                     for partition_export in partition_exports {
-                        let facts = vec![partition_export.facts.clone()];
+                        let stats = vec![partition_export.stats.clone()];
                         let run =
                             ExactlyOnce::new(export.clone(), Caller::new(node.clone())?, partition_export);
-                        exports.spawn(facts, move |stop| run.run(stop))?;
+                        exports.spawn(stats, move |stop| run.run(stop))?;
                     }
                 }
             }
@@ -140,10 +145,11 @@ impl Exports {
         Ok(exports)
     }
 
-    /// Streams and tables have a thread each, so that no row waits for a large picture.
+    /// Starts separate threads for streams and tables, so that a large table export does not delay stream
+    /// rows.
     fn start_lake(&mut self, export: &ExportConfig, node: &SourceNode) -> Result<()> {
         let (tables, streams): (Vec<_>, Vec<_>) =
-            node.facts.of(&export.name).into_iter().partition(|facts| facts.mode.is_none());
+            node.stats.for_export(&export.name).into_iter().partition(|stats| stats.mode.is_none());
         if !streams.is_empty() {
             let run = StreamExport::new(export.clone(), Caller::new(node.clone())?, &streams);
             self.spawn(streams, move |stop| run.run(stop))?;
@@ -155,25 +161,27 @@ impl Exports {
         Ok(())
     }
 
-    /// Nothing depends on an export: one that panics is shown as stopped, and the node goes on.
+    /// Spawns an export thread. A panic marks the export as stopped and does not affect the rest of the node.
     fn spawn(
         &mut self,
-        facts: Vec<Arc<PartitionExportStats>>,
+        stats: Vec<Arc<PartitionExportStats>>,
         work: impl FnOnce(&StopSignal) + Send + 'static,
     ) -> Result<()> {
         let stop = self.stop.clone();
         let guarded = move || {
             if catch_unwind(AssertUnwindSafe(|| work(&stop))).is_err() {
-                facts.iter().for_each(|facts| facts.stops("its thread panicked; the log says where"));
+                stats
+                    .iter()
+                    .for_each(|stats| stats.mark_stopped("the export thread panicked; see the server log"));
             }
         };
         let thread = std::thread::Builder::new().name("export".to_string());
-        let thread = thread.spawn(guarded).context("an export's thread could not be started")?;
+        let thread = thread.spawn(guarded).context("cannot start an export thread")?;
         self.threads.push(thread);
         Ok(())
     }
 
-    /// Sends no more rows, and keeps how far it came.
+    /// Stops all exports and waits until `deadline` for them to save their positions.
     pub fn stop(self, deadline: Instant) {
         self.stop.stop();
         self.threads.into_iter().for_each(|thread| join(thread, deadline));
@@ -183,8 +191,8 @@ impl Exports {
 fn partition_export(
     node: &SourceNode,
     export: &ExportConfig,
-    facts: &Arc<PartitionExportStats>,
+    stats: &Arc<PartitionExportStats>,
 ) -> Result<PartitionExport> {
-    let encoder = encoder(export, node.router.registry().catalog().table(facts.stream))?;
-    Ok(PartitionExport::new(facts.clone(), encoder, node.cluster_start_ms))
+    let encoder = encoder(export, node.router.registry().catalog().table(stats.stream))?;
+    Ok(PartitionExport::new(stats.clone(), encoder, node.cluster_start_ms))
 }

@@ -1,6 +1,5 @@
-//! One partition of a stream on its way: its rows are read from the partition, turned into messages and
-//! handed to a producer; its position is kept in the partition; rows that the target refuses are kept among
-//! the dead letters. Never knows: which promise is kept.
+//! The Kafka export of one stream partition, shared by both delivery guarantees. It reads and encodes rows,
+//! passes them to a producer, saves the export position, and records rejected rows as dead letters.
 
 use super::{
     calls::{CallError, Caller, Pending, PendingRows},
@@ -19,37 +18,37 @@ use rdkafka::{
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 use tollgate_formats::Encoder;
 use tollgate_node::calls::stream_read::SliceRange;
-use tollgate_procedures::builtin::exports::{ExportKeep, ExportList, ExportPosition};
+use tollgate_procedures::builtin::exports::{ExportCommit, ExportList, ExportPosition};
 use tollgate_schema::row::RowRef;
 use tollgate_storage::StreamSlice;
 
-/// Of rows that are read at once.
+/// Maximum size of one stream read.
 const READ_BYTES: usize = 1 << 20;
-/// What goes with each row takes about so many bytes more.
+/// Approximate per-message overhead of headers and framing.
 const ROW_OVERHEAD_BYTES: usize = 200;
-/// In what a row is sent as, the offset has so many bits.
+/// Number of low bits in a delivery tag that hold the offset.
 const OFFSET_BITS: u32 = 48;
 
-/// What both kinds of export share for one partition: its position, its encoder and its dead letters.
+/// The position, encoder and buffers for exporting one stream partition.
 pub(super) struct PartitionExport {
-    pub(super) facts: Arc<PartitionExportStats>,
+    pub(super) stats: Arc<PartitionExportStats>,
     pub(super) progress: Progress,
-    /// What was kept when it was last asked for; `None`: nothing ever was.
+    /// The stored position as of the last load or synchronous save, or `None` if none was ever stored.
     pub(super) position: Option<u64>,
-    /// Of the target's topic.
+    /// The partition of the target topic that receives the rows.
     pub(super) target_partition: i32,
     encoder: Encoder,
-    /// The encoder knows the numbers of its schemas, or has none.
+    /// Whether the encoder has its schema IDs or does not need any.
     is_registered: bool,
     headers: CommonHeaders,
-    /// The last read reached the stream's end.
+    /// Whether the last read reached the end of the stream.
     is_at_end: bool,
-    keeping: Option<(u64, Pending<()>)>,
+    pending_save: Option<(u64, Pending<()>)>,
     value: Vec<u8>,
     key: Vec<u8>,
 }
 
-/// What stands on each row of a partition's export.
+/// The header values shared by all messages of a partition.
 #[derive(Clone, Debug)]
 struct CommonHeaders {
     cluster: String,
@@ -57,29 +56,29 @@ struct CommonHeaders {
     partition: String,
 }
 
-/// What became of an attempt to send rows.
+/// The result of an attempt to send rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SendOutcome {
-    /// All of them.
+    /// All rows were sent.
     All,
-    /// There was no room for more.
-    Some,
+    /// Sending stopped early and must wait for in-flight rows.
+    Partial,
 }
 
 impl PartitionExport {
     pub(super) fn new(
-        facts: Arc<PartitionExportStats>,
+        stats: Arc<PartitionExportStats>,
         encoder: Encoder,
         cluster_start_ms: i64,
     ) -> PartitionExport {
         let headers = CommonHeaders {
             cluster: format!("{cluster_start_ms:016x}"),
-            stream: facts.stream_name.clone(),
-            partition: facts.partition.to_string(),
+            stream: stats.stream_name.clone(),
+            partition: stats.partition.to_string(),
         };
         let is_registered = !encoder.has_schemas();
         PartitionExport {
-            facts,
+            stats,
             progress: Progress::new(0),
             position: None,
             target_partition: 0,
@@ -87,130 +86,136 @@ impl PartitionExport {
             is_registered,
             headers,
             is_at_end: false,
-            keeping: None,
+            pending_save: None,
             value: Vec::new(),
             key: Vec::new(),
         }
     }
 
-    /// Asks the partition how far the export came.
-    pub(super) fn learn_position(&mut self, caller: &Caller) -> Result<(), CallError> {
-        self.keeping = None;
-        let kept = caller.call(self.facts.partition, &ExportList {})?;
-        let is_mine = |kept: &&ExportPosition| {
-            kept.export == self.facts.export && kept.stream == self.facts.stream_name
+    /// Loads the stored export position from the partition.
+    pub(super) fn load_position(&mut self, caller: &Caller) -> Result<(), CallError> {
+        self.pending_save = None;
+        let saved = caller.call(self.stats.partition, &ExportList {})?;
+        let is_mine = |saved: &&ExportPosition| {
+            saved.export == self.stats.export && saved.stream == self.stats.stream_name
         };
-        self.position = kept.iter().find(is_mine).map(|kept| kept.next_offset as u64);
+        self.position = saved.iter().find(is_mine).map(|saved| saved.next_offset as u64);
         self.is_at_end = false;
         Ok(())
     }
 
-    /// Rows in Avro name their schemas.
+    /// Registers the encoder's Avro schemas, whose IDs are embedded in each message.
     pub(super) fn register_schemas(&mut self, caller: &Caller) -> Result<(), ExportError> {
         if self.is_registered {
             return Ok(());
         }
-        let numbered = caller.node.schemas.numbered(&self.facts.topic, &self.encoder);
-        let numbered = caller.wait_for(numbered);
-        self.encoder = numbered.map_err(|error| ExportError::Schemas(error.to_string()))?;
+        let registered = caller.node.schemas.register_encoder(&self.stats.topic, &self.encoder);
+        let registered = caller.block_on(registered);
+        self.encoder = registered.map_err(|error| ExportError::Schemas(error.to_string()))?;
         self.is_registered = true;
         Ok(())
     }
 
-    /// Whoever carried its rows is gone.
+    /// Discards the in-flight state after a producer was dropped or a transaction was aborted.
     pub(super) fn restart(&mut self) {
         self.progress.restart();
         self.is_at_end = false;
     }
 
-    /// The stream's first and next offset.
+    /// Returns the stream's first and next offsets.
     pub(super) fn bounds(&mut self, caller: &Caller) -> Result<(u64, u64), CallError> {
         let slice = self.read(caller, 0)?.wait(caller)?;
-        Ok(self.take_bounds(&slice))
+        Ok(self.record_bounds(&slice))
     }
 
-    /// Keeps a position and waits until it is durable.
-    pub(super) fn keep_now(&mut self, caller: &Caller, position: u64, now_ms: u64) -> Result<(), CallError> {
-        self.keep(caller, position)?.wait(caller)?;
+    /// Saves a position and waits until it is durable.
+    pub(super) fn save_position(
+        &mut self,
+        caller: &Caller,
+        position: u64,
+        now_ms: u64,
+    ) -> Result<(), CallError> {
+        self.start_save(caller, position)?.wait(caller)?;
         self.position = Some(position);
-        self.progress.kept(position, now_ms);
+        self.progress.mark_saved(position, now_ms);
         Ok(())
     }
 
-    /// Keeps the position if it is time, and waits for nothing.
-    pub(super) fn keep_when_due(&mut self, caller: &Caller, now_ms: u64) -> Result<(), CallError> {
-        if let Some((position, pending)) = self.keeping.take() {
+    /// Polls the pending save, and starts a new one if it is due. Does not wait for it to complete.
+    pub(super) fn save_position_if_due(&mut self, caller: &Caller, now_ms: u64) -> Result<(), CallError> {
+        if let Some((position, pending)) = self.pending_save.take() {
             match pending.poll() {
-                Ok(kept) => kept?,
+                Ok(saved) => saved?,
                 Err(pending) => {
-                    self.keeping = Some((position, pending));
+                    self.pending_save = Some((position, pending));
                     return Ok(());
                 }
             }
-            self.progress.kept(position, now_ms);
+            self.progress.mark_saved(position, now_ms);
         }
-        if let Some(position) = self.progress.keep_due(now_ms) {
-            self.keeping = Some((position, self.keep(caller, position)?));
+        if let Some(position) = self.progress.position_due(now_ms) {
+            self.pending_save = Some((position, self.start_save(caller, position)?));
         }
         Ok(())
     }
 
-    fn keep(&self, caller: &Caller, position: u64) -> Result<Pending<()>, CallError> {
-        let PartitionExportStats { export, stream_name, partition, .. } = &*self.facts;
+    fn start_save(&self, caller: &Caller, position: u64) -> Result<Pending<()>, CallError> {
+        let PartitionExportStats { export, stream_name, partition, .. } = &*self.stats;
         let (export, stream) = (export.clone(), stream_name.clone());
-        caller.start(*partition, &ExportKeep { export, stream, next_offset: position as i64 })
+        caller.start(*partition, &ExportCommit { export, stream, next_offset: position as i64 })
     }
 
-    /// Whether there is something to be read, and room for it.
+    /// Returns whether the send window has capacity and there may be unread rows.
     pub(super) fn wants_rows(&self, caller: &Caller) -> bool {
-        self.progress.has_room()
+        self.progress.has_capacity()
             && (!self.is_at_end
-                || caller.node.high_watermarks.end(self.facts.stream, self.facts.partition)
+                || caller.node.high_watermarks.end(self.stats.stream, self.stats.partition)
                     > self.progress.next())
     }
 
-    /// Asks for the next rows.
+    /// Starts reading the next rows.
     pub(super) fn start_reading(&self, caller: &Caller) -> Result<PendingRows, CallError> {
-        self.read(caller, if self.progress.goes_alone() { 0 } else { READ_BYTES })
+        self.read(caller, if self.progress.is_isolating() { 0 } else { READ_BYTES })
     }
 
     fn read(&self, caller: &Caller, bytes: usize) -> Result<PendingRows, CallError> {
-        let PartitionExportStats { stream, partition, .. } = *self.facts;
+        let PartitionExportStats { stream, partition, .. } = *self.stats;
         caller.rows(SliceRange { stream, partition, from: self.progress.next(), bytes })
     }
 
-    fn take_bounds(&mut self, slice: &StreamSlice) -> (u64, u64) {
+    fn record_bounds(&mut self, slice: &StreamSlice) -> (u64, u64) {
         let (first, next) = slice.bounds();
-        self.facts.first.store(first, Relaxed);
-        self.facts.end.store(next, Relaxed);
+        self.stats.first.store(first, Relaxed);
+        self.stats.end.store(next, Relaxed);
         (first, next)
     }
 
-    /// Sends rows that were read, as many as there is room for.
+    /// Sends as many rows of `slice` as the window allows. `index` identifies this partition export in
+    /// delivery reports.
     pub(super) fn send(
         &mut self,
         caller: &Caller,
         producer: &Producer,
-        number: usize,
+        index: usize,
         slice: &StreamSlice,
     ) -> Result<SendOutcome, ExportError> {
-        let (first, end) = self.take_bounds(slice);
-        match self.progress.lost(first) {
+        let (first, end) = self.record_bounds(slice);
+        match self.progress.skip_trimmed(first) {
             Some(0) => {}
-            Some(lost) => self.facts.loses(lost, first),
-            None => return Ok(SendOutcome::Some),
+            Some(lost) => self.stats.record_lost(lost, first),
+            None => return Ok(SendOutcome::Partial),
         }
         for (_, time_us, row) in slice.rows() {
-            if !self.progress.has_room() {
-                return Ok(SendOutcome::Some);
+            if !self.progress.has_capacity() {
+                return Ok(SendOutcome::Partial);
             }
             let (value, key) = (std::mem::take(&mut self.value), std::mem::take(&mut self.key));
             let mut message = Message { time_us, value, key, has_key: false };
             message.write(&self.encoder, row);
-            let went = self.send_one(caller, producer, number, &message);
+            let outcome = self.send_one(caller, producer, index, &message);
             (self.value, self.key) = (message.value, message.key);
-            if went? == SendOutcome::Some {
-                return Ok(SendOutcome::Some);
+            if outcome? == SendOutcome::Partial {
+                return Ok(SendOutcome::Partial);
             }
         }
         self.is_at_end = self.progress.next() >= end;
@@ -221,37 +226,37 @@ impl PartitionExport {
         &mut self,
         caller: &Caller,
         producer: &Producer,
-        number: usize,
+        index: usize,
         message: &Message,
     ) -> Result<SendOutcome, ExportError> {
         let offset = self.progress.next();
         if self.progress.is_poison() {
-            self.bury(caller, message, "the target refused it")?;
+            self.dead_letter(caller, message, "the target rejected the row")?;
             return Ok(SendOutcome::All);
         }
-        let record = BaseRecord::with_opaque_to(&self.facts.topic, tag(number, offset))
+        let record = BaseRecord::with_opaque_to(&self.stats.topic, tag(index, offset))
             .partition(self.target_partition)
             .payload(message.value.as_slice())
             .timestamp(message.time_us.div_euclid(1000))
-            .headers(self.headers.with(offset));
+            .headers(self.headers.with_offset(offset));
         let record = if message.has_key { record.key(message.key.as_slice()) } else { record };
         match producer.send(record) {
             Ok(()) => {
                 self.progress.sent(message.value.len() + message.key.len() + ROW_OVERHEAD_BYTES);
                 Ok(SendOutcome::All)
             }
-            Err((KafkaError::MessageProduction(Code::QueueFull), _)) => Ok(SendOutcome::Some),
+            Err((KafkaError::MessageProduction(Code::QueueFull), _)) => Ok(SendOutcome::Partial),
             Err((error, _)) if retry::is_too_large(&error) => {
-                self.bury(caller, message, &error.to_string())?;
+                self.dead_letter(caller, message, &error.to_string())?;
                 Ok(SendOutcome::All)
             }
-            Err((error, _)) => Err(ExportError::Kafka { doing: "sending a row", error }),
+            Err((error, _)) => Err(ExportError::Kafka { operation: "sending a row", error }),
         }
     }
 
-    /// Keeps the next row among the dead letters instead of sending it.
-    fn bury(&mut self, caller: &Caller, message: &Message, reason: &str) -> Result<(), CallError> {
-        let PartitionExportStats { stream_name, partition, export, .. } = &*self.facts;
+    /// Records the next row as a dead letter instead of sending it.
+    fn dead_letter(&mut self, caller: &Caller, message: &Message, reason: &str) -> Result<(), CallError> {
+        let PartitionExportStats { stream_name, partition, export, .. } = &*self.stats;
         let offset = self.progress.next();
         let letter = DeadLetter {
             stream: stream_name,
@@ -263,21 +268,27 @@ impl PartitionExport {
             key: message.has_key.then_some(&message.key[..]),
             value: &message.value,
         };
-        dead_letters::keep(caller, &letter)?;
-        tracing::warn!(export, stream = stream_name, partition, offset, "a row is a dead letter: {reason}");
-        self.facts.dead_letters.fetch_add(1, Relaxed);
-        self.progress.buried();
-        self.tell();
+        dead_letters::append(caller, &letter)?;
+        tracing::warn!(
+            export,
+            stream = stream_name,
+            partition,
+            offset,
+            "row recorded as a dead letter: {reason}"
+        );
+        self.stats.dead_letters.fetch_add(1, Relaxed);
+        self.progress.dead_lettered();
+        self.publish_position();
         Ok(())
     }
 
-    /// Shows how far it came.
-    pub(super) fn tell(&self) {
-        self.facts.acknowledged.store(self.progress.acknowledged(), Relaxed);
+    /// Publishes the acknowledged offset to the stats.
+    pub(super) fn publish_position(&self) {
+        self.stats.acknowledged.store(self.progress.acknowledged(), Relaxed);
     }
 }
 
-/// A row as it leaves.
+/// An encoded row.
 struct Message {
     time_us: i64,
     value: Vec<u8>,
@@ -295,8 +306,8 @@ impl Message {
 }
 
 impl CommonHeaders {
-    /// With the row's offset, big endian.
-    fn with(&self, offset: u64) -> OwnedHeaders {
+    /// Returns the headers for one row. The offset is encoded as a big-endian integer.
+    fn with_offset(&self, offset: u64) -> OwnedHeaders {
         OwnedHeaders::new_with_capacity(4)
             .insert(Header { key: "tollgate-cluster", value: Some(&self.cluster) })
             .insert(Header { key: "tollgate-stream", value: Some(&self.stream) })
@@ -305,13 +316,14 @@ impl CommonHeaders {
     }
 }
 
-/// What a row is sent as: a partition export's number and the offset.
-fn tag(number: usize, offset: u64) -> usize {
-    assert!(number < 1 << 16 && offset < 1 << OFFSET_BITS, "50,000 rows a second for 178 years");
-    number << OFFSET_BITS | offset as usize
+/// Packs a partition export's index and a row offset into a delivery tag. The offset bits last for 178 years
+/// at 50,000 rows per second.
+fn tag(index: usize, offset: u64) -> usize {
+    assert!(index < 1 << 16 && offset < 1 << OFFSET_BITS, "delivery tag overflow");
+    index << OFFSET_BITS | offset as usize
 }
 
-/// The partition export's number and the row's offset.
+/// Unpacks a delivery tag into the partition export's index and the row offset.
 pub(super) fn untag(tag: usize) -> (usize, u64) {
     (tag >> OFFSET_BITS, tag as u64 & ((1 << OFFSET_BITS) - 1))
 }
@@ -321,9 +333,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tag_says_partition_export_and_offset() {
-        for (number, offset) in [(0, 0), (1, 7), (65_535, (1 << 48) - 1)] {
-            assert_eq!(untag(tag(number, offset)), (number, offset));
+    fn delivery_tags_round_trip() {
+        for (index, offset) in [(0, 0), (1, 7), (65_535, (1 << 48) - 1)] {
+            assert_eq!(untag(tag(index, offset)), (index, offset));
         }
     }
 }

@@ -1,40 +1,40 @@
-//! How far one partition of a stream has come on its way to a target. Decides what is sent next, what is sent
-//! again, when a row is given up as poison, and when the position is to be kept. Never knows: clocks, what
-//! is in a row, who carries it.
+//! The send window of one exported stream partition. It decides which rows to send or resend, identifies
+//! poison rows, and schedules position saves. It performs no I/O and reads no clock.
 //!
-//! Rows are sent in order, many at a time. The target confirms them in any order; what counts is the
-//! watermark below which there is no gap. A failure ends the run: whoever carries the rows promises that
-//! nothing behind a row that failed gets there, so sending again from the watermark repeats rows and leaves
-//! none out. A consumer that drops the offsets it has seen then has each row once, in order.
+//! Rows are sent in order and acknowledged in any order. The watermark is the offset below which all rows are
+//! acknowledged. The producer guarantees that no row after a failed one is delivered, so resending from the
+//! watermark can cause duplicates but no gaps. A consumer that skips offsets it has already seen receives
+//! each row once, in order.
 
 use std::collections::VecDeque;
 
-/// Rows of one partition that were sent and are not confirmed yet.
+/// Maximum number of unacknowledged rows per partition.
 pub(super) const WINDOW_ROWS: usize = 20_000;
-/// The same in bytes.
+/// Maximum size of the unacknowledged rows per partition.
 pub(super) const WINDOW_BYTES: usize = 16 << 20;
-/// The position is kept when it is that old, or that far behind.
-pub(super) const KEEP_EVERY_MS: u64 = 100;
-pub(super) const KEEP_EVERY_ROWS: u64 = 10_000;
+/// Interval at which a changed position is saved.
+pub(super) const SAVE_INTERVAL_MS: u64 = 100;
+/// Number of acknowledged rows after which the position is saved regardless of the interval.
+pub(super) const SAVE_INTERVAL_ROWS: u64 = 10_000;
 
-/// The rows of one partition that were sent, confirmed or refused, and so the offset to go on from.
+/// The delivery state of one partition's rows.
 #[derive(Debug)]
 pub(super) struct Progress {
-    /// Every row before it is done: confirmed, or given up and kept elsewhere.
+    /// The watermark. Every row before it has been delivered or dead-lettered.
     acknowledged: u64,
-    /// What was sent from there on.
+    /// The state of each sent row, starting at the watermark.
     window: VecDeque<Sent>,
     in_flight_rows: usize,
     in_flight_bytes: usize,
-    /// A row failed: nothing is sent until [`Progress::restart`].
-    broken: bool,
-    /// Rows before it are sent one at a time: one of them was refused, together with others.
-    alone_before: u64,
-    /// The target refuses this row, alone.
+    /// Whether a row has failed. If so, nothing is sent until [`Progress::restart`].
+    has_failed: bool,
+    /// Rows before this offset are sent one at a time, to find the row that caused a batch to be rejected.
+    isolate_before: u64,
+    /// The offset of a row that the target rejected even in isolation.
     poison: Option<u64>,
-    /// What was kept last, and when.
-    kept: u64,
-    kept_at_ms: u64,
+    /// The last saved position.
+    saved: u64,
+    saved_at_ms: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,37 +43,37 @@ enum Sent {
     Done,
 }
 
-/// What became of a row, or of the batch it was in.
+/// The kind of delivery failure of a row or its batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Failure {
-    /// For a reason that has nothing to do with the row.
-    Passing,
-    /// The target does not want what was sent, now or later.
-    Refused,
+    /// The failure is unrelated to the data, so a retry may succeed.
+    Transient,
+    /// The target rejected the data itself.
+    Permanent,
 }
 
 impl Progress {
-    /// All rows before `position` are done.
+    /// Creates an empty window that starts at `position`.
     pub(super) fn new(position: u64) -> Progress {
         Progress {
             acknowledged: position,
             window: VecDeque::new(),
             in_flight_rows: 0,
             in_flight_bytes: 0,
-            broken: false,
-            alone_before: 0,
+            has_failed: false,
+            isolate_before: 0,
             poison: None,
-            kept: position,
-            kept_at_ms: 0,
+            saved: position,
+            saved_at_ms: 0,
         }
     }
 
-    /// Every row before it is done.
+    /// Returns the watermark.
     pub(super) fn acknowledged(&self) -> u64 {
         self.acknowledged
     }
 
-    /// The row to be sent next.
+    /// Returns the offset of the next row to send.
     pub(super) fn next(&self) -> u64 {
         self.acknowledged + self.window.len() as u64
     }
@@ -82,83 +82,83 @@ impl Progress {
         self.in_flight_rows
     }
 
-    /// Whether the next row goes alone: with no other of this partition, nor of any that shares its way, so
-    /// that a refusal means this row.
-    pub(super) fn goes_alone(&self) -> bool {
-        self.acknowledged < self.alone_before
+    /// Returns whether the next row must be the producer's only in-flight row, so that a rejection can be
+    /// attributed to it.
+    pub(super) fn is_isolating(&self) -> bool {
+        self.acknowledged < self.isolate_before
     }
 
-    /// Whether another row may be sent.
-    pub(super) fn has_room(&self) -> bool {
-        let limit = if self.goes_alone() { 1 } else { WINDOW_ROWS };
-        !self.broken
+    /// Returns whether another row may be sent.
+    pub(super) fn has_capacity(&self) -> bool {
+        let limit = if self.is_isolating() { 1 } else { WINDOW_ROWS };
+        !self.has_failed
             && self.in_flight_rows < limit
             && self.in_flight_bytes < WINDOW_BYTES
             && self.window.len() < 2 * WINDOW_ROWS
     }
 
-    /// Whether the next row is to be kept elsewhere instead of being sent.
+    /// Returns whether the next row must be dead-lettered instead of sent.
     pub(super) fn is_poison(&self) -> bool {
         self.poison == Some(self.next())
     }
 
-    /// The next row is on its way.
+    /// Records that the next row was sent.
     pub(super) fn sent(&mut self, bytes: usize) {
         self.window.push_back(Sent::InFlight { bytes });
         self.in_flight_rows += 1;
         self.in_flight_bytes += bytes;
     }
 
-    /// The next row is done without being sent: it is kept among the dead letters.
-    pub(super) fn buried(&mut self) {
+    /// Records that the next row was dead-lettered.
+    pub(super) fn dead_lettered(&mut self) {
         self.window.push_back(Sent::Done);
         self.advance();
     }
 
-    /// The target has the row. False: that was not asked, or is known.
+    /// Records the delivery of a row. Returns `false` if the row was not in flight.
     pub(super) fn delivered(&mut self, offset: u64) -> bool {
         let Some(bytes) = self.in_flight(offset) else { return false };
-        self.landed(bytes);
-        *self.place(offset).expect("it was just found") = Sent::Done;
+        self.release(bytes);
+        *self.slot(offset).expect("an in-flight row is in the window") = Sent::Done;
         self.advance();
         true
     }
 
-    /// All that was sent is done: a transaction was committed.
+    /// Marks all sent rows as delivered after a transaction commit.
     pub(super) fn all_delivered(&mut self) {
         self.acknowledged = self.next();
         self.clear();
     }
 
-    /// The row was not taken. Nothing more is sent before [`Progress::restart`].
+    /// Records a failed row and blocks sending until [`Progress::restart`].
     pub(super) fn failed(&mut self, offset: u64, failure: Failure) {
         let Some(bytes) = self.in_flight(offset) else { return };
-        self.landed(bytes);
-        self.broken = true;
-        if failure == Failure::Refused {
-            if offset < self.alone_before {
+        self.release(bytes);
+        self.has_failed = true;
+        if failure == Failure::Permanent {
+            if offset < self.isolate_before {
                 self.poison = Some(offset);
             }
-            self.alone_before = self.alone_before.max(offset + 1);
+            self.isolate_before = self.isolate_before.max(offset + 1);
         }
     }
 
-    /// Whoever carried the rows is gone, and brings none of them from now on: all that is not known to have
-    /// arrived is sent again, by another.
+    /// Clears the window so that sending resumes from the watermark. The previously in-flight rows must no
+    /// longer be deliverable.
     pub(super) fn restart(&mut self) {
         self.clear();
-        self.broken = false;
+        self.has_failed = false;
     }
 
-    /// Another position holds, for somebody else went on, or this node knows better now. Never back.
+    /// Restarts from a stored position. The watermark never moves backward.
     pub(super) fn resume(&mut self, position: u64) {
         self.restart();
         self.acknowledged = self.acknowledged.max(position);
     }
 
-    /// The stream begins at `first`: the rows before it are gone. How many of them were never sent; `None`
-    /// while rows are on their way, for they may still arrive.
-    pub(super) fn lost(&mut self, first: u64) -> Option<u64> {
+    /// Skips rows that were trimmed from the stream, which now starts at `first`. Returns the number of rows
+    /// lost, or `None` if the window must drain first.
+    pub(super) fn skip_trimmed(&mut self, first: u64) -> Option<u64> {
         if first <= self.next() {
             return Some(0);
         }
@@ -170,37 +170,38 @@ impl Progress {
         Some(lost)
     }
 
-    /// The position to be kept now, if it is time.
-    pub(super) fn keep_due(&self, now_ms: u64) -> Option<u64> {
-        let rows = self.acknowledged.saturating_sub(self.kept);
-        let is_due = rows >= KEEP_EVERY_ROWS || now_ms.saturating_sub(self.kept_at_ms) >= KEEP_EVERY_MS;
+    /// Returns the position to save if a save is due.
+    pub(super) fn position_due(&self, now_ms: u64) -> Option<u64> {
+        let rows = self.acknowledged.saturating_sub(self.saved);
+        let is_due =
+            rows >= SAVE_INTERVAL_ROWS || now_ms.saturating_sub(self.saved_at_ms) >= SAVE_INTERVAL_MS;
         (rows > 0 && is_due).then_some(self.acknowledged)
     }
 
-    /// A position to be kept whether or not it is time.
-    pub(super) fn unkept(&self) -> Option<u64> {
-        (self.acknowledged > self.kept).then_some(self.acknowledged)
+    /// Returns the position if it has advanced since the last save.
+    pub(super) fn unsaved_position(&self) -> Option<u64> {
+        (self.acknowledged > self.saved).then_some(self.acknowledged)
     }
 
-    /// That position is kept.
-    pub(super) fn kept(&mut self, position: u64, now_ms: u64) {
-        self.kept = self.kept.max(position);
-        self.kept_at_ms = now_ms;
+    /// Records that `position` has been saved.
+    pub(super) fn mark_saved(&mut self, position: u64, now_ms: u64) {
+        self.saved = self.saved.max(position);
+        self.saved_at_ms = now_ms;
     }
 
-    fn place(&mut self, offset: u64) -> Option<&mut Sent> {
-        let place = usize::try_from(offset.checked_sub(self.acknowledged)?).ok()?;
-        self.window.get_mut(place)
+    fn slot(&mut self, offset: u64) -> Option<&mut Sent> {
+        let index = usize::try_from(offset.checked_sub(self.acknowledged)?).ok()?;
+        self.window.get_mut(index)
     }
 
     fn in_flight(&mut self, offset: u64) -> Option<usize> {
-        match self.place(offset)? {
+        match self.slot(offset)? {
             Sent::InFlight { bytes } => Some(*bytes),
             Sent::Done => None,
         }
     }
 
-    fn landed(&mut self, bytes: usize) {
+    fn release(&mut self, bytes: usize) {
         self.in_flight_rows -= 1;
         self.in_flight_bytes -= bytes;
     }
@@ -232,19 +233,19 @@ mod tests {
 
     const ROWS: u64 = 400;
 
-    /// A stream, whoever carries its rows, and a target that does not want some of them.
+    /// A simulation of a stream, a producer and a target that rejects some rows.
     struct World {
         rng: SmallRng,
         progress: Progress,
-        /// On their way, in order.
-        carried: VecDeque<u64>,
-        /// They arrived, and nobody here knows yet.
+        /// Rows sent but not yet delivered, in order.
+        in_transit: VecDeque<u64>,
+        /// Rows delivered but not yet reported.
         reports: Vec<u64>,
         arrived: Vec<u64>,
         poison: BTreeSet<u64>,
-        buried: BTreeSet<u64>,
-        kept: u64,
-        repeats_allowed: u64,
+        dead_lettered: BTreeSet<u64>,
+        saved: u64,
+        duplicates_allowed: u64,
         now_ms: u64,
     }
 
@@ -255,13 +256,13 @@ mod tests {
             World {
                 rng,
                 progress: Progress::new(0),
-                carried: VecDeque::new(),
+                in_transit: VecDeque::new(),
                 reports: Vec::new(),
                 arrived: Vec::new(),
                 poison,
-                buried: BTreeSet::new(),
-                kept: 0,
-                repeats_allowed: 0,
+                dead_lettered: BTreeSet::new(),
+                saved: 0,
+                duplicates_allowed: 0,
                 now_ms: 0,
             }
         }
@@ -269,34 +270,34 @@ mod tests {
         fn send(&mut self) {
             for _ in 0..self.rng.random_range(0..12) {
                 let next = self.progress.next();
-                if next == ROWS || !self.progress.has_room() {
+                if next == ROWS || !self.progress.has_capacity() {
                     return;
                 }
                 if self.progress.is_poison() {
-                    self.buried.insert(next);
-                    self.progress.buried();
+                    self.dead_lettered.insert(next);
+                    self.progress.dead_lettered();
                 } else {
                     self.progress.sent(10);
-                    self.carried.push_back(next);
+                    self.in_transit.push_back(next);
                 }
             }
         }
 
-        /// A batch arrives, or is refused whole, or is lost with all that is behind it.
-        fn carry(&mut self) {
-            if self.carried.is_empty() || self.progress.broken {
+        /// Processes one batch, which is delivered, rejected, or lost along with all later rows.
+        fn deliver(&mut self) {
+            if self.in_transit.is_empty() || self.progress.has_failed {
                 return;
             }
-            let count = self.rng.random_range(1..=self.carried.len().min(8));
-            let batch: Vec<u64> = self.carried.drain(..count).collect();
+            let count = self.rng.random_range(1..=self.in_transit.len().min(8));
+            let batch: Vec<u64> = self.in_transit.drain(..count).collect();
             if batch.iter().any(|offset| self.poison.contains(offset)) {
-                self.fail(&batch, Failure::Refused);
+                self.fail(&batch, Failure::Permanent);
             } else if self.rng.random_ratio(1, 20) {
-                // It may have arrived, for all that is known.
+                // A batch that is reported as failed may still have arrived.
                 if self.rng.random() {
                     self.arrived.extend(&batch);
                 }
-                self.fail(&batch, Failure::Passing);
+                self.fail(&batch, Failure::Transient);
             } else {
                 self.arrived.extend(&batch);
                 self.reports.extend(&batch);
@@ -307,8 +308,8 @@ mod tests {
             for &offset in batch {
                 self.progress.failed(offset, failure);
             }
-            for offset in std::mem::take(&mut self.carried) {
-                self.progress.failed(offset, Failure::Passing);
+            for offset in std::mem::take(&mut self.in_transit) {
+                self.progress.failed(offset, Failure::Transient);
             }
         }
 
@@ -319,31 +320,31 @@ mod tests {
                 }
                 let at = self.rng.random_range(0..self.reports.len());
                 let offset = self.reports.swap_remove(at);
-                assert!(self.progress.delivered(offset), "it was sent");
-                assert!(!self.progress.delivered(offset), "once is enough");
+                assert!(self.progress.delivered(offset), "the row was in flight");
+                assert!(!self.progress.delivered(offset), "duplicate reports are ignored");
             }
         }
 
-        fn keep(&mut self) {
+        fn save(&mut self) {
             self.now_ms += self.rng.random_range(0..40);
-            if let Some(position) = self.progress.keep_due(self.now_ms) {
-                assert!(position > self.kept, "a position never goes back");
-                self.kept = position;
-                self.progress.kept(position, self.now_ms);
+            if let Some(position) = self.progress.position_due(self.now_ms) {
+                assert!(position > self.saved, "the position must increase");
+                self.saved = position;
+                self.progress.mark_saved(position, self.now_ms);
             }
         }
 
         fn crash(&mut self) {
-            self.repeats_allowed += self.progress.next() - self.kept;
-            self.carried.clear();
+            self.duplicates_allowed += self.progress.next() - self.saved;
+            self.in_transit.clear();
             self.reports.clear();
-            self.progress = Progress::new(self.kept);
+            self.progress = Progress::new(self.saved);
         }
 
         fn recover(&mut self) {
-            if self.progress.broken {
+            if self.progress.has_failed {
                 self.report();
-                self.repeats_allowed += self.progress.next() - self.progress.acknowledged();
+                self.duplicates_allowed += self.progress.next() - self.progress.acknowledged();
                 self.reports.clear();
                 self.progress.restart();
             }
@@ -351,34 +352,38 @@ mod tests {
 
         fn check(&self) {
             let mut highest = None;
-            let mut first_times = BTreeSet::new();
+            let mut deduplicated = BTreeSet::new();
             for &offset in &self.arrived {
                 if highest.is_none_or(|highest| offset > highest) {
                     highest = Some(offset);
-                    first_times.insert(offset);
+                    deduplicated.insert(offset);
                 }
             }
             let all: BTreeSet<u64> = (0..ROWS).collect();
             let wanted: BTreeSet<u64> = all.difference(&self.poison).copied().collect();
-            assert_eq!(first_times, wanted, "whoever drops what it has seen has each row, in order");
-            assert_eq!(self.buried, self.poison, "and the others are kept elsewhere");
+            assert_eq!(deduplicated, wanted, "a deduplicating consumer must see each row in order");
+            assert_eq!(self.dead_lettered, self.poison, "exactly the poison rows must be dead-lettered");
             let repeats = self.arrived.len() - wanted.len();
-            assert!(repeats as u64 <= self.repeats_allowed, "{repeats} repeats, {}", self.repeats_allowed);
+            assert!(
+                repeats as u64 <= self.duplicates_allowed,
+                "{repeats} duplicates, {} allowed",
+                self.duplicates_allowed
+            );
         }
     }
 
     #[test]
-    fn no_row_is_left_out_whatever_fails_and_repeats_have_a_bound() {
+    fn random_failures_cause_no_gaps_and_bounded_duplicates() {
         let mut repeats = 0;
         for seed in 0..300 {
             let mut world = World::new(seed);
             for step in 0.. {
-                assert!(step < 100_000, "seed {seed} comes to an end");
+                assert!(step < 100_000, "seed {seed} does not terminate");
                 match world.rng.random_range(0..100) {
                     0..40 => world.send(),
-                    40..70 => world.carry(),
+                    40..70 => world.deliver(),
                     70..90 => world.report(),
-                    90..99 => world.keep(),
+                    90..99 => world.save(),
                     _ if step < 3_000 => world.crash(),
                     _ => {}
                 }
@@ -390,51 +395,62 @@ mod tests {
             world.check();
             repeats += world.arrived.len() + world.poison.len() - ROWS as usize;
         }
-        assert!(repeats > 300, "things went wrong, {repeats} times");
+        assert!(repeats > 300, "the simulation produced only {repeats} duplicates");
     }
 
     #[test]
-    fn the_window_has_bounds() {
+    fn window_is_bounded_by_rows_and_bytes() {
         let mut progress = Progress::new(7);
-        while progress.has_room() {
+        while progress.has_capacity() {
             progress.sent(1);
         }
         assert_eq!(progress.next(), 7 + WINDOW_ROWS as u64);
         assert!(progress.delivered(9) && !progress.delivered(6) && !progress.delivered(1 << 40));
-        assert_eq!(progress.acknowledged(), 7, "two rows before it are not confirmed");
+        assert_eq!(progress.acknowledged(), 7, "rows 7 and 8 are not acknowledged");
         let mut progress = Progress::new(0);
         progress.sent(WINDOW_BYTES);
-        assert!(!progress.has_room());
-        assert!(progress.delivered(0) && progress.has_room());
+        assert!(!progress.has_capacity());
+        assert!(progress.delivered(0) && progress.has_capacity());
     }
 
     #[test]
-    fn positions_are_kept_now_and_then() {
+    fn position_is_saved_by_interval_or_row_count() {
         let mut progress = Progress::new(0);
-        assert_eq!((progress.keep_due(1_000), progress.unkept()), (None, None), "nothing is new");
+        assert_eq!(
+            (progress.position_due(1_000), progress.unsaved_position()),
+            (None, None),
+            "there is nothing to save"
+        );
         progress.sent(1);
         progress.delivered(0);
-        assert_eq!(progress.keep_due(1_000), Some(1));
-        progress.kept(1, 1_000);
+        assert_eq!(progress.position_due(1_000), Some(1));
+        progress.mark_saved(1, 1_000);
         progress.sent(1);
         progress.delivered(1);
-        assert_eq!((progress.keep_due(1_000 + KEEP_EVERY_MS - 1), progress.unkept()), (None, Some(2)));
-        assert_eq!(progress.keep_due(1_000 + KEEP_EVERY_MS), Some(2));
-        for offset in 2..KEEP_EVERY_ROWS + 1 {
+        assert_eq!(
+            (progress.position_due(1_000 + SAVE_INTERVAL_MS - 1), progress.unsaved_position()),
+            (None, Some(2))
+        );
+        assert_eq!(progress.position_due(1_000 + SAVE_INTERVAL_MS), Some(2));
+        for offset in 2..SAVE_INTERVAL_ROWS + 1 {
             progress.sent(1);
             progress.delivered(offset);
         }
-        assert_eq!(progress.keep_due(1_000), Some(KEEP_EVERY_ROWS + 1), "that many rows do not wait");
+        assert_eq!(
+            progress.position_due(1_000),
+            Some(SAVE_INTERVAL_ROWS + 1),
+            "the row count triggers an early save"
+        );
     }
 
     #[test]
-    fn rows_that_are_trimmed_are_counted_once() {
+    fn trimmed_rows_are_counted_once() {
         let mut progress = Progress::new(5);
-        assert_eq!((progress.lost(3), progress.lost(5)), (Some(0), Some(0)));
+        assert_eq!((progress.skip_trimmed(3), progress.skip_trimmed(5)), (Some(0), Some(0)));
         progress.sent(1);
-        assert_eq!(progress.lost(9), None, "it may still arrive");
+        assert_eq!(progress.skip_trimmed(9), None, "a row is still in flight");
         progress.delivered(5);
-        assert_eq!((progress.lost(9), progress.lost(9)), (Some(3), Some(0)));
+        assert_eq!((progress.skip_trimmed(9), progress.skip_trimmed(9)), (Some(3), Some(0)));
         assert_eq!(progress.next(), 9);
     }
 }

@@ -16,8 +16,8 @@ pub(super) enum RetryAction {
     Fenced,
 }
 
-/// Of a row that did not arrive.
-pub(super) fn of_row(code: Code) -> Failure {
+/// Classifies the delivery error of a row.
+pub(super) fn classify_row_error(code: Code) -> Failure {
     match code {
         Code::MessageSizeTooLarge
         | Code::MessageBatchTooLarge
@@ -25,19 +25,19 @@ pub(super) fn of_row(code: Code) -> Failure {
         | Code::InvalidMessageSize
         | Code::InvalidTimestamp
         | Code::InvalidRecord
-        | Code::PolicyViolation => Failure::Refused,
-        _ => Failure::Passing,
+        | Code::PolicyViolation => Failure::Permanent,
+        _ => Failure::Transient,
     }
 }
 
-/// Whether the library itself does not take a row that big.
+/// Returns whether librdkafka rejected a row because of its size.
 pub(super) fn is_too_large(error: &KafkaError) -> bool {
     error.rdkafka_error_code() == Some(Code::MessageSizeTooLarge)
 }
 
-/// Of a call that belongs to transactions. `is_expired`: the transaction was open so long that the target
-/// ended it, which looks as if another had taken over.
-pub(super) fn of_transaction(error: &KafkaError, is_expired: bool) -> RetryAction {
+/// Classifies the error of a transactional operation. `is_expired` means that the transaction has timed out,
+/// which the broker reports with the same errors as fencing.
+pub(super) fn classify_transaction_error(error: &KafkaError, is_expired: bool) -> RetryAction {
     let code = error.rdkafka_error_code();
     let fenced = [Code::Fenced, Code::ProducerFenced, Code::InvalidProducerEpoch];
     if code.is_some_and(|code| fenced.contains(&code)) {
@@ -52,21 +52,21 @@ pub(super) fn of_transaction(error: &KafkaError, is_expired: bool) -> RetryActio
     }
 }
 
-/// How long to wait after failures in a row.
+/// Exponential backoff for consecutive failures.
 #[derive(Debug, Default)]
 pub(super) struct Backoff {
     failures: u32,
 }
 
-const FIRST_MS: u64 = 100;
-const LONGEST_MS: u64 = 10_000;
+const INITIAL_DELAY_MS: u64 = 100;
+const DELAY_MAX_MS: u64 = 10_000;
 
 impl Backoff {
-    /// Another failure: the time to wait.
+    /// Records a failure and returns the delay in milliseconds.
     pub(super) fn failed(&mut self) -> u64 {
-        let wait_ms = FIRST_MS << self.failures.min(16);
+        let wait_ms = INITIAL_DELAY_MS << self.failures.min(16);
         self.failures += 1;
-        wait_ms.min(LONGEST_MS)
+        wait_ms.min(DELAY_MAX_MS)
     }
 
     pub(super) fn succeeded(&mut self) {
@@ -78,20 +78,20 @@ impl Backoff {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum ResumeError {
     #[error(
-        "the target remembers nothing of this export, though rows up to {position} were exported before; \
-         `reset = true` begins there"
+        "the target has no checkpoint for this export, but rows up to offset {position} were already \
+         exported; set `reset = true` to resume from there"
     )]
-    Forgotten { position: u64 },
+    MissingCheckpoint { position: u64 },
     #[error(
-        "the target has rows up to {progress}, but the stream ends at {end}: it is not the stream that was \
-         exported; `reset = true` begins at {position}"
+        "the target's checkpoint is at offset {progress}, but the stream ends at {end}, so it is not the \
+         stream that was exported; set `reset = true` to resume from {position}"
     )]
-    Ahead { progress: u64, end: u64, position: u64 },
+    CheckpointAhead { progress: u64, end: u64, position: u64 },
 }
 
-/// `progress`: what the target remembers. `position`: what was kept here, if anything ever was. `first`,
-/// `end`: of the stream.
-pub(super) fn beginning(
+/// Returns the offset from which an exactly-once export resumes. `progress` is the target's checkpoint,
+/// `position` is the locally stored position, and `first..end` is the stream's offset range.
+pub(super) fn resume_offset(
     progress: Option<u64>,
     position: Option<u64>,
     (first, end): (u64, u64),
@@ -102,8 +102,10 @@ pub(super) fn beginning(
         (None, None) => Ok(first),
         (None, Some(0)) => Ok(0),
         _ if reset => Ok(position.unwrap_or(first)),
-        (Some(progress), _) => Err(ResumeError::Ahead { progress, end, position: position.unwrap_or(first) }),
-        (None, Some(position)) => Err(ResumeError::Forgotten { position }),
+        (Some(progress), _) => {
+            Err(ResumeError::CheckpointAhead { progress, end, position: position.unwrap_or(first) })
+        }
+        (None, Some(position)) => Err(ResumeError::MissingCheckpoint { position }),
     }
 }
 
@@ -112,46 +114,49 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waiting_grows_and_has_a_bound() {
+    fn backoff_doubles_up_to_a_limit() {
         let mut backoff = Backoff::default();
         let waits: Vec<u64> = (0..9).map(|_| backoff.failed()).collect();
         assert_eq!(waits, [100, 200, 400, 800, 1_600, 3_200, 6_400, 10_000, 10_000]);
-        (0..100).for_each(|_| assert!(backoff.failed() == LONGEST_MS));
+        (0..100).for_each(|_| assert!(backoff.failed() == DELAY_MAX_MS));
         backoff.succeeded();
-        assert_eq!(backoff.failed(), FIRST_MS);
+        assert_eq!(backoff.failed(), INITIAL_DELAY_MS);
     }
 
     #[test]
-    fn what_the_target_remembers_goes_before_what_is_kept_here() {
-        let of = |progress, position, end, reset| beginning(progress, position, (3, end), reset);
-        assert_eq!(of(Some(12), Some(7), 20, false), Ok(12));
-        assert_eq!(of(Some(12), Some(20), 20, true), Ok(12));
-        assert_eq!(of(Some(12), None, 20, false), Ok(12), "the position was not kept in time");
-        assert_eq!(of(None, None, 20, false), Ok(3), "it never began");
-        assert_eq!(of(None, Some(0), 20, false), Ok(0), "it never came far");
-        let forgotten = of(None, Some(7), 20, false).unwrap_err();
-        assert!(forgotten.to_string().contains("reset = true"), "{forgotten}");
-        assert_eq!(of(None, Some(7), 20, true), Ok(7));
-        let ahead = ResumeError::Ahead { progress: 12, end: 11, position: 7 };
-        assert_eq!(of(Some(12), Some(7), 11, false), Err(ahead));
-        assert_eq!(of(Some(12), Some(7), 11, true), Ok(7));
+    fn checkpoint_takes_precedence_over_local_position() {
+        let resume = |progress, position, end, reset| resume_offset(progress, position, (3, end), reset);
+        assert_eq!(resume(Some(12), Some(7), 20, false), Ok(12));
+        assert_eq!(resume(Some(12), Some(20), 20, true), Ok(12));
+        assert_eq!(resume(Some(12), None, 20, false), Ok(12), "the local position was never saved");
+        assert_eq!(resume(None, None, 20, false), Ok(3), "a new export starts at the first row");
+        assert_eq!(resume(None, Some(0), 20, false), Ok(0), "nothing has been exported yet");
+        let missing = resume(None, Some(7), 20, false).unwrap_err();
+        assert!(missing.to_string().contains("reset = true"), "{missing}");
+        assert_eq!(resume(None, Some(7), 20, true), Ok(7));
+        let ahead = ResumeError::CheckpointAhead { progress: 12, end: 11, position: 7 };
+        assert_eq!(resume(Some(12), Some(7), 11, false), Err(ahead));
+        assert_eq!(resume(Some(12), Some(7), 11, true), Ok(7));
     }
 
     #[test]
-    fn rows_are_poison_only_for_what_they_are() {
-        assert_eq!(of_row(Code::MessageSizeTooLarge), Failure::Refused);
-        assert_eq!(of_row(Code::InvalidRecord), Failure::Refused);
-        for passing in [Code::NotLeaderForPartition, Code::TopicAuthorizationFailed, Code::Fatal] {
-            assert_eq!(of_row(passing), Failure::Passing, "{passing}");
+    fn only_data_errors_are_permanent() {
+        assert_eq!(classify_row_error(Code::MessageSizeTooLarge), Failure::Permanent);
+        assert_eq!(classify_row_error(Code::InvalidRecord), Failure::Permanent);
+        for transient in [Code::NotLeaderForPartition, Code::TopicAuthorizationFailed, Code::Fatal] {
+            assert_eq!(classify_row_error(transient), Failure::Transient, "{transient}");
         }
     }
 
     #[test]
-    fn a_transaction_that_ran_out_is_no_rival() {
+    fn expired_transaction_is_not_treated_as_fencing() {
         let fenced = KafkaError::MessageProduction(Code::ProducerFenced);
-        assert_eq!(of_transaction(&fenced, false), RetryAction::Fenced);
-        assert_eq!(of_transaction(&fenced, true), RetryAction::Recreate);
-        assert_eq!(of_transaction(&KafkaError::Flush(Code::OperationTimedOut), false), RetryAction::Retry);
-        assert_eq!(of_transaction(&KafkaError::Canceled, false), RetryAction::Recreate);
+        assert_eq!(classify_transaction_error(&fenced, false), RetryAction::Fenced);
+        assert_eq!(classify_transaction_error(&fenced, true), RetryAction::Recreate);
+        assert_eq!(
+            classify_transaction_error(&KafkaError::Flush(Code::OperationTimedOut), false),
+            RetryAction::Retry
+        );
+        assert_eq!(classify_transaction_error(&KafkaError::Canceled, false), RetryAction::Recreate);
     }
 }

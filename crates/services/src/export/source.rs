@@ -17,5 +17,5 @@ pub struct SourceNode {
     pub executors: Executors,
     pub high_watermarks: Arc<HighWatermarks>,
     pub schemas: Arc<Schemas>,
-    pub facts: Arc<ExportStats>,
+    pub stats: Arc<ExportStats>,
 }

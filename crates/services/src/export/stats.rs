@@ -40,33 +40,34 @@ pub(crate) struct PartitionExportStats {
 struct Health {
     state: ExportState,
     last_error: Option<String>,
-    /// The log has it that rows wait.
-    is_told: bool,
+    /// Whether a warning has been logged since the last successful delivery.
+    has_warned: bool,
     files: Option<LakeFiles>,
 }
 
-/// What an export to the lake has written since the start of this node.
+/// The files that a Parquet export has written since this node started.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct LakeFiles {
     pub files: u64,
-    /// Below the export's place.
+    /// The path of the latest file, relative to the export's destination.
     pub last_file: Option<String>,
     pub last_file_us: Option<i64>,
 }
 
+/// The state of one partition's export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ExportState {
-    /// It finds out where to begin.
+    /// The export is determining its starting position.
     Starting,
     Running,
-    /// For the target, after an error; it goes on by itself.
+    /// The export has failed and will retry automatically.
     Waiting,
-    /// It does not go on by itself.
+    /// The export has failed permanently and needs operator action.
     Stopped,
 }
 
-/// A partition's export at a moment.
+/// The current status of one partition's export.
 #[derive(Clone, Debug, Serialize)]
 pub struct PartitionExportStatus {
     pub export: String,
@@ -75,13 +76,14 @@ pub struct PartitionExportStatus {
     pub partition: PartitionId,
     pub topic: String,
     pub state: ExportState,
-    /// Of the oldest row that the stream still holds, and of the next one it will get.
+    /// The offset of the oldest retained row.
     pub first_offset: u64,
+    /// The offset that the stream's next row will get.
     pub next_offset: u64,
-    /// Every row before it has arrived.
+    /// The offset below which all rows have been exported.
     pub acknowledged: u64,
     pub lag_rows: u64,
-    /// Since the start of this node.
+    /// Rows exported since this node started.
     pub rows: u64,
     pub errors: u64,
     pub dead_letters: u64,
@@ -92,8 +94,8 @@ pub struct PartitionExportStatus {
 }
 
 impl ExportStats {
-    /// They begin, of streams that are there: the configuration was checked.
-    pub fn begin(&self, exports: &[ExportConfig], catalog: &Catalog, partitions: PartitionId) {
+    /// Creates the stats for `exports`, which must already have been validated against `catalog`.
+    pub fn register(&self, exports: &[ExportConfig], catalog: &Catalog, partitions: PartitionId) {
         let mut partition_exports = Vec::new();
         for export in exports {
             let streams = export.streams(catalog).unwrap_or_default().into_iter();
@@ -118,26 +120,26 @@ impl ExportStats {
                         health: Mutex::new(Health {
                             state: ExportState::Starting,
                             last_error: None,
-                            is_told: false,
+                            has_warned: false,
                             files: export.is_lake().then(LakeFiles::default),
                         }),
                     }));
                 }
             }
         }
-        // A node that leads once more counts on for those that the cluster's configuration still has.
+        // When a node becomes the leader again, exports that are still configured keep their counters.
         let mut all = self.0.lock();
-        let known =
+        let reuse_existing =
             |new: Arc<PartitionExportStats>| all.iter().find(|it| it.is_same(&new)).cloned().unwrap_or(new);
-        *all = partition_exports.into_iter().map(known).collect();
+        *all = partition_exports.into_iter().map(reuse_existing).collect();
     }
 
-    /// Those of one export.
-    pub(super) fn of(&self, export: &str) -> Vec<Arc<PartitionExportStats>> {
+    /// Returns the stats of all partitions of one export.
+    pub(super) fn for_export(&self, export: &str) -> Vec<Arc<PartitionExportStats>> {
         self.0.lock().iter().filter(|partition_export| partition_export.export == export).cloned().collect()
     }
 
-    /// As they are now.
+    /// Returns the current status of all exports.
     pub fn status(&self, ends: &HighWatermarks) -> Vec<PartitionExportStatus> {
         self.0.lock().iter().map(|partition_export| partition_export.status(ends)).collect()
     }
@@ -158,7 +160,7 @@ impl PartitionExportStats {
             let health = self.health.lock();
             (health.state, health.last_error.clone(), health.files.clone())
         };
-        // Until it is known how far it came, nothing lags.
+        // The lag is unknown until the position has been loaded.
         let lag_rows = if state == ExportState::Starting { 0 } else { next_offset - acknowledged };
         PartitionExportStatus {
             export: self.export.clone(),
@@ -180,42 +182,43 @@ impl PartitionExportStats {
         }
     }
 
-    /// Rows could leave.
-    pub(super) fn runs(&self) {
+    /// Marks the export as running, unless it has stopped permanently.
+    pub(super) fn mark_running(&self) {
         let mut health = self.health.lock();
         if health.state != ExportState::Stopped {
             health.state = ExportState::Running;
         }
     }
 
-    /// So many rows arrived.
-    pub(super) fn arrived(&self, rows: u64) {
+    /// Records the delivery of `rows` rows.
+    pub(super) fn record_delivered(&self, rows: u64) {
         self.rows.fetch_add(rows, Relaxed);
-        self.runs();
-        if std::mem::take(&mut self.health.lock().is_told) {
+        self.mark_running();
+        if std::mem::take(&mut self.health.lock().has_warned) {
             let PartitionExportStats { export, stream_name, partition, .. } = self;
-            tracing::info!(export, stream = stream_name, partition, "rows leave again");
+            tracing::info!(export, stream = stream_name, partition, "export resumed");
         }
     }
 
-    /// A file with so many rows is in the lake.
-    pub(super) fn note_file(&self, path: &str, rows: u64) {
+    /// Records a written Parquet file and its row count.
+    pub(super) fn record_file(&self, path: &str, rows: u64) {
         if let Some(lake) = &mut self.health.lock().files {
             let (last_file, last_file_us) = (Some(path.to_string()), Some(clock::wall_us()));
             *lake = LakeFiles { files: lake.files + 1, last_file, last_file_us };
         }
-        self.arrived(rows);
+        self.record_delivered(rows);
     }
 
-    /// Something went wrong; it will be tried again. Logged the first time since rows arrived.
-    pub(super) fn waits(&self, error: &str) {
+    /// Records an error that will be retried. Only the first error since the last delivery is logged as a
+    /// warning.
+    pub(super) fn record_error(&self, error: &str) {
         self.errors.fetch_add(1, Relaxed);
         let mut health = self.health.lock();
         let PartitionExportStats { export, stream_name, partition, .. } = self;
-        if !std::mem::replace(&mut health.is_told, true) {
-            tracing::warn!(export, stream = stream_name, partition, "the export waits: {error}");
+        if !std::mem::replace(&mut health.has_warned, true) {
+            tracing::warn!(export, stream = stream_name, partition, "export failed and will retry: {error}");
         } else {
-            tracing::debug!(export, stream = stream_name, partition, "the export still waits: {error}");
+            tracing::debug!(export, stream = stream_name, partition, "export is still failing: {error}");
         }
         health.last_error = Some(error.to_string());
         if health.state != ExportState::Stopped {
@@ -223,25 +226,26 @@ impl PartitionExportStats {
         }
     }
 
-    /// It will not be tried again.
-    pub(super) fn stops(&self, error: &str) {
+    /// Records a fatal error.
+    pub(super) fn mark_stopped(&self, error: &str) {
         self.errors.fetch_add(1, Relaxed);
         let PartitionExportStats { export, stream_name, partition, .. } = self;
-        tracing::error!(export, stream = stream_name, partition, "the export has stopped: {error}");
+        tracing::error!(export, stream = stream_name, partition, "export stopped: {error}");
         let mut health = self.health.lock();
         health.state = ExportState::Stopped;
         health.last_error = Some(error.to_string());
     }
 
-    pub(super) fn loses(&self, rows: u64, next: u64) {
+    /// Records rows before offset `next` that were trimmed without being exported.
+    pub(super) fn record_lost(&self, rows: u64, next: u64) {
         if self.lost_rows.fetch_add(rows, Relaxed) == 0 {
             let PartitionExportStats { export, stream_name, partition, .. } = self;
             tracing::error!(
                 export,
                 stream = stream_name,
                 partition,
-                "{rows} rows before {next} were trimmed before they could leave: the export was behind by \
-                 backlog_rows_max; more are only counted"
+                "{rows} rows before offset {next} were trimmed before they were exported, because the \
+                 backlog exceeded backlog_rows_max; further losses are counted but not logged"
             );
         }
     }

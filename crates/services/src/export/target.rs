@@ -1,4 +1,4 @@
-//! The other cluster: clients for it, its topics, what it reports. Never knows: rows, positions.
+//! Access to the target Kafka cluster: client configuration, delivery reports and topic creation.
 
 use super::{calls::Caller, error::ExportError};
 use parking_lot::Mutex;
@@ -14,18 +14,18 @@ use rdkafka::{
 use std::time::Duration;
 use tollgate_config::export::ExportConfig;
 
-/// A request to the target takes no longer; what takes longer is tried again. A node that stops waits for it.
-pub(super) const REQUEST_MAX: Duration = Duration::from_secs(3);
-/// A transaction whose exporter is gone keeps readers waiting no longer.
-pub(super) const TRANSACTION_MAX: Duration = Duration::from_secs(30);
-/// Where exports that write exactly once note how far they are.
+/// Timeout for a request to the target. It is short because shutdown waits for running requests.
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// Transaction timeout, which limits how long a crashed exporter can block `read_committed` consumers.
+pub(super) const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(30);
+/// The topic that stores the checkpoints of exactly-once exports.
 pub(super) const PROGRESS_TOPIC: &str = "__tollgate_export_progress";
 
 /// The delivery reports and connection errors received from librdkafka's threads.
 #[derive(Default)]
 pub(super) struct DeliveryContext {
     reports: Mutex<Vec<DeliveryReport>>,
-    trouble: Mutex<Option<String>>,
+    last_error: Mutex<Option<String>>,
 }
 
 /// The delivery result of a row: the tag it was sent with, and the error, if any.
@@ -36,27 +36,27 @@ pub(super) struct DeliveryReport {
 }
 
 impl DeliveryContext {
-    /// What was reported since the last time.
-    pub(super) fn reports(&self) -> Vec<DeliveryReport> {
+    /// Returns the delivery reports received since the last call.
+    pub(super) fn take_reports(&self) -> Vec<DeliveryReport> {
         std::mem::take(&mut self.reports.lock())
     }
 
-    /// The last error of the connection since the last time.
-    pub(super) fn trouble(&self) -> Option<String> {
-        self.trouble.lock().take()
+    /// Returns and clears the latest connection error.
+    pub(super) fn take_error(&self) -> Option<String> {
+        self.last_error.lock().take()
     }
 }
 
 impl ClientContext for DeliveryContext {
     fn log(&self, _level: RDKafkaLogLevel, facility: &str, message: &str) {
-        // What matters comes as an error, too.
+        // Debug level is enough, because important events also reach the error callback.
         tracing::debug!(target: "librdkafka", facility, "{message}");
     }
 
     fn error(&self, error: KafkaError, reason: &str) {
         tracing::debug!(target: "librdkafka", "{error}: {reason}");
         let text = if reason.is_empty() { error.to_string() } else { reason.to_string() };
-        *self.trouble.lock() = Some(text);
+        *self.last_error.lock() = Some(text);
     }
 }
 
@@ -72,10 +72,10 @@ impl ProducerContext for DeliveryContext {
     }
 }
 
-/// Takes rows to the target.
+/// A producer that collects its delivery reports.
 pub(super) type Producer = BaseProducer<DeliveryContext>;
 
-/// What all clients of an export have in common.
+/// Returns the configuration shared by all clients of an export.
 pub(super) fn config(export: &ExportConfig) -> ClientConfig {
     let mut config = ClientConfig::new();
     for (property, value) in &export.properties {
@@ -85,7 +85,8 @@ pub(super) fn config(export: &ExportConfig) -> ClientConfig {
     config
 }
 
-/// A producer's: rows arrive in order or not at all, however long it takes. `rows`: that wait in it.
+/// Returns the configuration of an idempotent producer that retries indefinitely. `rows` is the default queue
+/// capacity.
 pub(super) fn producer_config(export: &ExportConfig, rows: usize) -> ClientConfig {
     let mut config = config(export);
     config.set("enable.idempotence", "true").set("acks", "all").set("message.timeout.ms", "0");
@@ -95,18 +96,19 @@ pub(super) fn producer_config(export: &ExportConfig, rows: usize) -> ClientConfi
     config
 }
 
-/// A producer's that ends with the first row that does not arrive, so that none behind it does.
+/// Returns the configuration of a producer that stops at the first undeliverable row, so that no later row is
+/// delivered.
 pub(super) fn gapless_config(export: &ExportConfig, rows: usize) -> ClientConfig {
     let mut config = producer_config(export, rows);
     config.set("enable.gapless.guarantee", "true");
     config
 }
 
-/// A producer's whose rows arrive with a transaction's commit.
+/// Returns the configuration of a transactional producer.
 pub(super) fn transactional_config(export: &ExportConfig, rows: usize, id: &str) -> ClientConfig {
     let mut config = producer_config(export, rows);
     config.set("transactional.id", id);
-    config.set("transaction.timeout.ms", TRANSACTION_MAX.as_millis().to_string());
+    config.set("transaction.timeout.ms", TRANSACTION_TIMEOUT.as_millis().to_string());
     config
 }
 
@@ -128,15 +130,15 @@ pub fn check_features(export: &ExportConfig) -> anyhow::Result<()> {
         };
         anyhow::ensure!(
             !needs_openssl || has_openssl(),
-            "export {}: properties: {property}: the Kafka client in this build does not support TLS, SCRAM or \
-             OAUTHBEARER; rebuild with `--features kafka-tls` or install a release package",
+            "export {}: properties: {property}: the Kafka client in this build does not support TLS, SCRAM \
+             or OAUTHBEARER; rebuild with `--features kafka-tls` or install a release package",
             export.name
         );
     }
     Ok(())
 }
 
-/// Looks at the properties as the library does; the error names the property.
+/// Validates the export's properties with librdkafka. The error names the invalid property.
 pub(super) fn check(export: &ExportConfig) -> anyhow::Result<()> {
     check_features(export)?;
     producer_config(export, 1).create_native_config().map(drop).map_err(|error| match error {
@@ -148,8 +150,8 @@ pub(super) fn check(export: &ExportConfig) -> anyhow::Result<()> {
 }
 
 pub(super) fn producer(config: &ClientConfig) -> Result<Producer, ExportError> {
-    let made = Producer::from_config_and_context(config, DeliveryContext::default());
-    made.map_err(ExportError::while_("making a producer"))
+    let created = Producer::from_config_and_context(config, DeliveryContext::default());
+    created.map_err(ExportError::kafka("creating a producer"))
 }
 
 /// A topic that must exist.
@@ -160,21 +162,22 @@ pub(super) struct TopicSpec<'a> {
     pub(super) is_compacted: bool,
 }
 
-/// Makes the topics that are missing. The reasons why some were not made: they may be there all the same.
-pub(super) fn make_topics(
+/// Creates missing topics and returns a description of any failures. They are not errors, because the topics
+/// may exist anyway.
+pub(super) fn create_topics(
     caller: &Caller,
     config: &ClientConfig,
     wanted: &[TopicSpec<'_>],
 ) -> Result<Option<String>, ExportError> {
-    let doing = "making topics";
+    let operation = "creating topics";
     let admin = AdminClient::from_config_and_context(config, DeliveryContext::default());
-    let admin = admin.map_err(ExportError::while_(doing))?;
+    let admin = admin.map_err(ExportError::kafka(operation))?;
     let topics: Vec<NewTopic<'_>> = wanted
         .iter()
         .map(|wanted| {
             let topic = NewTopic::new(wanted.name, wanted.partitions, TopicReplication::Fixed(-1));
             match wanted.is_compacted {
-                // Small segments: only those that are closed are compacted.
+                // Use small segments, because Kafka compacts only closed ones.
                 true => topic
                     .set("cleanup.policy", "compact")
                     .set("segment.bytes", "8388608")
@@ -183,22 +186,24 @@ pub(super) fn make_topics(
             }
         })
         .collect();
-    let options = AdminOptions::new().request_timeout(Some(REQUEST_MAX)).operation_timeout(Some(REQUEST_MAX));
-    let results = match caller.wait_for(admin.create_topics(&topics, &options)) {
+    let options =
+        AdminOptions::new().request_timeout(Some(REQUEST_TIMEOUT)).operation_timeout(Some(REQUEST_TIMEOUT));
+    let results = match caller.block_on(admin.create_topics(&topics, &options)) {
         Ok(results) => results,
         Err(error) => return Ok(Some(error.to_string())),
     };
     let reasons = results.into_iter().filter_map(|result| match result {
         Ok(_) | Err((_, Code::TopicAlreadyExists)) => None,
-        Err((topic, code)) => Some(format!("topic {topic} could not be made: {code}")),
+        Err((topic, code)) => Some(format!("cannot create topic {topic}: {code}")),
     });
     Ok(reasons.reduce(|all, one| format!("{all}; {one}")))
 }
 
-/// How many partitions the topic has.
-pub(super) fn partitions_of<C: ClientContext>(client: &Client<C>, topic: &str) -> Result<i32, ExportError> {
-    let doing = "asking for a topic's partitions";
-    let metadata = client.fetch_metadata(Some(topic), REQUEST_MAX).map_err(ExportError::while_(doing))?;
+/// Returns the number of partitions of a topic.
+pub(super) fn partition_count<C: ClientContext>(client: &Client<C>, topic: &str) -> Result<i32, ExportError> {
+    let operation = "fetching topic metadata";
+    let metadata =
+        client.fetch_metadata(Some(topic), REQUEST_TIMEOUT).map_err(ExportError::kafka(operation))?;
     let found = metadata.topics().iter().find(|found| found.name() == topic);
     let count = found.filter(|found| found.error().is_none()).map_or(0, |found| found.partitions().len());
     match i32::try_from(count) {
@@ -213,7 +218,7 @@ mod tests {
     use tollgate_config::Config;
 
     #[test]
-    fn properties_are_the_library_s() {
+    fn properties_are_validated_by_librdkafka() {
         let check_one = |property: &str| {
             let text = format!(
                 "[[export]]\nname = \"e\"\nbrokers = \"b\"\nstreams = [\"s\"]\n[export.properties]\n{property}"

@@ -1,5 +1,5 @@
-//! The topics of an export: those that are missing are made, their schemas are registered, and each partition
-//! of a stream is told where its rows go.
+//! Prepares the topics of an export: creates missing ones, registers their schemas, and maps stream
+//! partitions to topic partitions.
 
 use super::{
     calls::Caller,
@@ -10,57 +10,59 @@ use super::{
 use rdkafka::producer::Producer as _;
 use tollgate_config::export::ExportConfig;
 
-/// What is known of an export's topics.
+/// The topic setup state of an export.
 #[derive(Debug, Default)]
 pub(super) struct Topics {
-    /// All of them were there once, so none is made.
-    were_there: bool,
+    /// Whether all topics existed at the last attempt, so that creation can be skipped.
+    all_exist: bool,
 }
 
 impl Topics {
-    /// Tells each partition's export which partition of its topic its rows go to. `memory`: a compacted topic
-    /// of one partition that has to be there, too.
-    pub(super) fn find(
+    /// Ensures that the topics exist and assigns each partition export its target partition.
+    /// `checkpoint_topic` is an additional compacted topic with one partition.
+    pub(super) fn prepare(
         &mut self,
         export: &ExportConfig,
         caller: &Caller,
         producer: &Producer,
         partition_exports: &mut [PartitionExport],
-        memory: Option<&str>,
+        checkpoint_topic: Option<&str>,
     ) -> Result<(), ExportError> {
         let partitions = i32::from(caller.node.executors.partitions());
         let mut wanted: Vec<TopicSpec<'_>> = Vec::new();
         for partition_export in partition_exports.iter() {
-            if wanted.iter().all(|wanted| wanted.name != partition_export.facts.topic) {
+            if wanted.iter().all(|wanted| wanted.name != partition_export.stats.topic) {
                 wanted.push(TopicSpec {
-                    name: &partition_export.facts.topic,
+                    name: &partition_export.stats.topic,
                     partitions,
                     is_compacted: false,
                 });
             }
         }
-        wanted.extend(memory.map(|name| TopicSpec { name, partitions: 1, is_compacted: true }));
-        let reason = match std::mem::take(&mut self.were_there) {
+        wanted.extend(checkpoint_topic.map(|name| TopicSpec { name, partitions: 1, is_compacted: true }));
+        let reason = match std::mem::take(&mut self.all_exist) {
             true => None,
-            false => target::make_topics(caller, &target::config(export), &wanted)?,
+            false => target::create_topics(caller, &target::config(export), &wanted)?,
         };
         let mut counts: Vec<(String, i32)> = Vec::new();
         for name in wanted.iter().map(|wanted| wanted.name) {
-            let count = target::partitions_of(producer.client(), name);
-            let count = count.map_err(|trouble| match (trouble, &reason) {
-                (ExportError::NoTopic(topic), Some(reason)) => ExportError::NotMade(reason.clone(), topic),
-                (trouble, _) => trouble,
+            let count = target::partition_count(producer.client(), name);
+            let count = count.map_err(|error| match (error, &reason) {
+                (ExportError::NoTopic(topic), Some(reason)) => {
+                    ExportError::TopicCreation(reason.clone(), topic)
+                }
+                (error, _) => error,
             })?;
             counts.push((name.to_string(), count));
         }
         for partition_export in partition_exports {
-            let found = counts.iter().find(|(name, _)| *name == partition_export.facts.topic);
-            let (_, count) = found.expect("it was wanted");
-            partition_export.target_partition = i32::from(partition_export.facts.partition) % count;
+            let found = counts.iter().find(|(name, _)| *name == partition_export.stats.topic);
+            let (_, count) = found.expect("every topic was looked up");
+            partition_export.target_partition = i32::from(partition_export.stats.partition) % count;
             partition_export.register_schemas(caller)?;
-            partition_export.facts.runs();
+            partition_export.stats.mark_running();
         }
-        self.were_there = true;
+        self.all_exist = true;
         Ok(())
     }
 }

@@ -13,19 +13,19 @@ use tollgate_rules::{
 };
 use tollgate_sys::clock;
 
-/// Timers that become due within this time share a transaction.
+/// Timer polling interval. Timers that become due in the same interval share a transaction.
 const TIMER_TICK: Duration = Duration::from_millis(4);
 const GUARD_TICK: Duration = Duration::from_millis(100);
 const SCHEDULE_TICK: Duration = Duration::from_millis(500);
-/// A run that has failed reads all rows again, so it is not tried at every tick.
-const RETRY: Duration = Duration::from_secs(10);
+/// Delay before retrying a failed scheduled run. It is long because each run scans all rows.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// Works whenever this node leads, until the task is ended.
+/// Runs the background tasks whenever this node is the leader. Never returns.
 pub async fn run(service: Arc<RulesService>) {
     loop {
-        let tenure = service.replication.wait_for(|now| now.is_serving).await.tenure;
+        let leader_epoch = service.replication.wait_for(|now| now.is_serving).await.leader_epoch;
         tokio::select! {
-            _ = service.replication.wait_for(|now| !now.is_serving || now.tenure != tenure) => {}
+            _ = service.replication.wait_for(|now| !now.is_serving || now.leader_epoch != leader_epoch) => {}
             () = fire_timers(&service) => {}
             () = watch_guards(&service) => {}
             () = run_schedules(&service) => {}
@@ -33,15 +33,16 @@ pub async fn run(service: Arc<RulesService>) {
     }
 }
 
-fn policies_now(service: &RulesService, is_so: impl Fn(&Policy) -> bool) -> Vec<Arc<Policy>> {
-    service.router.registry().policies().iter().filter(|policy| is_so(policy)).cloned().collect()
+fn matching_policies(service: &RulesService, predicate: impl Fn(&Policy) -> bool) -> Vec<Arc<Policy>> {
+    service.router.registry().policies().iter().filter(|policy| predicate(policy)).cloned().collect()
 }
 
-/// Waits until some policies are so, and returns them: a server without any is never woken.
-async fn policies_with(service: &RulesService, is_so: impl Fn(&Policy) -> bool) -> Vec<Arc<Policy>> {
+/// Waits until at least one policy matches, and returns all that do. It wakes only on schema changes, so a
+/// server without such policies does no polling.
+async fn wait_for_policies(service: &RulesService, predicate: impl Fn(&Policy) -> bool) -> Vec<Arc<Policy>> {
     loop {
-        let next_change = service.schema_changes.next();
-        let found = policies_now(service, &is_so);
+        let next_change = service.schema_changes.next_change();
+        let found = matching_policies(service, &predicate);
         if !found.is_empty() {
             return found;
         }
@@ -50,37 +51,38 @@ async fn policies_with(service: &RulesService, is_so: impl Fn(&Policy) -> bool) 
 }
 
 async fn fire_timers(service: &RulesService) {
-    // Timers may outlive their rules, and are deleted all the same; an earlier leader may have left some.
+    // Always check once, because a previous leader may have left timers whose rules no longer exist.
     let (mut next_us, mut seen) = (Some(0), Vec::<(u64, Arc<Policy>)>::new());
     let mut pace = TimerPace::default();
     loop {
         let is_due = |next_us: Option<i64>| next_us.is_some_and(|next_us| next_us <= clock::wall_us());
-        let setting = match next_us {
-            None if seen.is_empty() => policies_with(service, Policy::has_follow_ups).await,
-            _ => policies_now(service, Policy::has_follow_ups),
+        let with_timers = match next_us {
+            None if seen.is_empty() => wait_for_policies(service, Policy::has_follow_ups).await,
+            _ => matching_policies(service, Policy::has_follow_ups),
         };
-        // Only decisions set timers, so the partitions are left alone while there are none.
+        // Only decisions create timers, so the partitions need no polling unless a decision count has
+        // changed.
         let count = |policy: Arc<Policy>| (policy.stats.counters.decisions(), policy);
-        let counts = Vec::from_iter(setting.into_iter().map(count));
+        let counts = Vec::from_iter(with_timers.into_iter().map(count));
         let is_same =
             counts.iter().zip(&seen).all(|(now, then)| now.0 == then.0 && Arc::ptr_eq(&now.1, &then.1));
         if is_due(next_us) || counts.len() != seen.len() || !is_same {
             match system::call(&service.router, None, pace.next_call()).await {
                 Ok(report) => {
-                    pace.note_answer();
+                    pace.record_success();
                     report
                         .failures
                         .iter()
-                        .for_each(|failure| tracing::error!("a finding could not be written: {failure}"));
+                        .for_each(|failure| tracing::error!("cannot write a finding: {failure}"));
                     (next_us, seen) = (report.next_us, counts);
                 }
                 Err(error) => {
                     if matches!(&error, CallError::Failed(failure) if failure.kind == FailureKind::Interrupted)
                     {
-                        pace.note_interruption();
+                        pace.record_cancellation();
                     }
                     if !error.is_temporary() {
-                        tracing::error!(%error, "timers could not be fired");
+                        tracing::error!(%error, "cannot fire timers");
                     }
                     sleep(SCHEDULE_TICK).await;
                 }
@@ -93,17 +95,17 @@ async fn fire_timers(service: &RulesService) {
 }
 
 async fn watch_guards(service: &RulesService) {
-    let mut watches: FxHashMap<String, GuardMonitor> = FxHashMap::default();
+    let mut monitors: FxHashMap<String, GuardMonitor> = FxHashMap::default();
     loop {
-        for policy in policies_with(service, |policy| policy.logic.is_guarded(clock::wall_us())).await {
-            let watch = watches
+        for policy in wait_for_policies(service, |policy| policy.logic.is_guarded(clock::wall_us())).await {
+            let monitor = monitors
                 .entry(policy.id.full_name.clone())
                 .or_insert_with(|| GuardMonitor::new(policy.clone()));
-            watch.follow(policy.clone());
-            if let Some(breach) = watch.look(clock::wall_us()) {
-                tracing::warn!(pack = policy.id.pack, "a guard demotes a rule: {}", breach.reason);
+            monitor.update_policy(policy.clone());
+            if let Some(breach) = monitor.check(clock::wall_us()) {
+                tracing::warn!(pack = policy.id.pack, "guard is demoting a rule: {}", breach.reason);
                 if let Err(error) = deployment::demote(service, &policy, breach).await {
-                    tracing::warn!(%error, "the rule was not demoted this time");
+                    tracing::warn!(%error, "cannot demote the rule; will retry");
                     sleep(SCHEDULE_TICK).await;
                 }
             }
@@ -116,19 +118,22 @@ async fn run_schedules(service: &Arc<RulesService>) {
     let mut done = FxHashMap::default();
     loop {
         let mut pause = SCHEDULE_TICK;
-        for policy in policies_with(service, |policy| policy.trigger.schedule.is_some()).await {
-            let schedule = policy.trigger.schedule.as_ref().expect("it was chosen for that");
+        for policy in wait_for_policies(service, |policy| policy.trigger.schedule.is_some()).await {
+            let schedule = policy.trigger.schedule.as_ref().expect("the policies were filtered by schedule");
             let period_us = schedule.period_us(clock::wall_us());
-            // New times have to be recorded at once, also if their period is that of the former ones.
-            let run = (schedule.times.clone(), period_us);
+            // A changed schedule must be recorded immediately, even if the current period is the same.
+            let run = (schedule.description.clone(), period_us);
             if done.get(&policy.id.full_name) == Some(&run) || service.router.is_refusing() {
                 continue;
             }
             match run_if_due(service, PolicyName::from(&*policy), period_us).await {
                 Ok(()) => _ = done.insert(policy.id.full_name.clone(), run),
                 Err(error) => {
-                    tracing::warn!(policy = policy.id.full_name, "a scheduled run will begin again: {error}");
-                    pause = RETRY;
+                    tracing::warn!(
+                        policy = policy.id.full_name,
+                        "scheduled run failed and will be retried: {error}"
+                    );
+                    pause = RETRY_DELAY;
                 }
             }
         }
@@ -139,8 +144,9 @@ async fn run_schedules(service: &Arc<RulesService>) {
 async fn run_if_due(service: &Arc<RulesService>, policy: PolicyName, period_us: i64) -> anyhow::Result<()> {
     let record = ScheduleRecord { policy: policy.clone(), period_us, is_done: false };
     if system::call(&service.router, None, record.clone()).await? {
-        let result = Job::finish(service, move |job| job.run_schedule(&policy, period_us, true)).await?;
-        tracing::debug!(%result, "a scheduled policy has run");
+        let result =
+            Job::run_to_completion(service, move |job| job.run_schedule(&policy, period_us, true)).await?;
+        tracing::debug!(%result, "scheduled run completed");
         system::call(&service.router, None, ScheduleRecord { is_done: true, ..record }).await?;
     }
     Ok(())

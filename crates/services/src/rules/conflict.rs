@@ -1,7 +1,7 @@
 //! Detects deployments that would overwrite changes made on the server since the client last synchronized.
 
 use super::{RulesService, deployment::version};
-use tollgate_node::calls::schema_change::{SchemaRejection, beside};
+use tollgate_node::calls::schema_change::{SchemaRejection, run_in_background};
 use tollgate_rules::{
     deploy::{
         deployments::{self, Deployment},
@@ -24,10 +24,12 @@ pub struct WorkingCopy {
 }
 
 impl WorkingCopy {
-    /// Returns a warning if `candidate` may replace `active` although that discards something.
+    /// Checks whether `candidate` may replace `active`. Returns a warning if that is allowed but overwrites
+    /// changes.
     ///
     /// # Errors
-    /// Returns [`SchemaRejection::Conflict`] if it may not.
+    ///
+    /// Returns [`SchemaRejection::Conflict`] if there is a conflict and `force` is not set.
     pub(super) async fn check(
         self,
         service: &RulesService,
@@ -46,8 +48,8 @@ impl WorkingCopy {
             Some(base) => diff::overwritten(&base, &active, &candidate),
             None => diff::between(&active, &candidate),
         };
-        let lost = beside(compare).await?;
-        let deployed = history.iter().rev().filter(|line| line.puts_in_force());
+        let lost = run_in_background(compare).await?;
+        let deployed = history.iter().rev().filter(|line| line.activates_ruleset());
         let unseen: Vec<_> = deployed.take_while(|line| Some(Ruleset(line.ruleset)) != base).collect();
         // Without a base, as in a fresh checkout, local edits cannot be distinguished from remote ones.
         let is_by_other =
@@ -59,10 +61,12 @@ impl WorkingCopy {
         }
         let problem = match base {
             Some(base) => {
-                format!("pack {name} has changed since this folder was deployed or pulled as ruleset {base}")
+                format!(
+                    "pack {name} has changed since this directory was deployed or pulled as ruleset {base}"
+                )
             }
             None => {
-                format!("this folder has no record of a deployment or pull of pack {name} on this server")
+                format!("this directory has no record of a deployment or pull of pack {name} on this server")
             }
         };
         let report = format!("{problem}:{}", list(&unseen, |line| describe_deployment(line)));

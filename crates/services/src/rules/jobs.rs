@@ -1,5 +1,7 @@
-//! Long work on frozen views: back-tests, reports, scheduled runs, erasures. A *job* has a thread of its own,
-//! gives way to decisions, tells how far it is, and ends when nobody listens any more or memory gets short.
+//! Long-running jobs on read snapshots: backtests, reports, scheduled runs and erasures.
+//!
+//! Each job runs on a dedicated low-priority thread, yields to decisions and reports its progress. It is
+//! canceled if the client disconnects or memory runs low.
 
 mod erasure;
 
@@ -13,7 +15,7 @@ use std::{
     time::{Duration, Instant},
 };
 use tokio::sync::{mpsc, oneshot};
-use tollgate_node::{calls::system, runtime::executors::FREEZE_MAX, security::Caller};
+use tollgate_node::{calls::system, runtime::executors::READ_SNAPSHOT_TIMEOUT, security::Caller};
 use tollgate_procedures::{Abort, system_call::SystemCall};
 use tollgate_registry::{Registry, schema_change::SchemaChange};
 use tollgate_rules::{
@@ -25,54 +27,53 @@ use tollgate_schema::catalog::PackDef;
 use tollgate_storage::ReadSnapshot;
 use tollgate_sys::{
     clock,
-    threads::{leave_inherited_processor, lower_priority},
+    threads::{leave_inherited_cpu, lower_priority},
     throttle::Throttle,
     usage,
 };
 
-const TELL_EVERY: Duration = Duration::from_millis(250);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Entities or rows of one transaction. All partitions wait for it.
-const STEP: usize = 128;
+/// Number of entities or rows per transaction. It is small because the transaction blocks all partitions.
+const BATCH_SIZE: usize = 128;
 
 /// A progress update or the final result of a job.
 pub enum JobEvent {
-    Progress { what: &'static str, done: u64, of: Option<u64> },
+    Progress { phase: &'static str, done: u64, total: Option<u64> },
     End(Result<Json>),
 }
 
+/// The context of a running job, owned by its thread.
 pub struct Job {
     service: Arc<RulesService>,
     /// The user who started the job. Revoking their permissions stops it.
     caller: Option<Caller>,
     runtime: tokio::runtime::Handle,
-    news: mpsc::Sender<JobEvent>,
+    events: mpsc::Sender<JobEvent>,
     throttle: Throttle,
-    what: &'static str,
+    phase: &'static str,
     done: u64,
-    of: Option<u64>,
-    told: Instant,
-    /// Whether it continues when memory is short.
+    total: Option<u64>,
+    last_report: Instant,
+    /// Whether the job frees memory, which exempts it from the low-memory check.
     frees_space: bool,
 }
 
 impl Progress for Job {
-    fn begin(&mut self, what: &'static str, steps: Option<u64>) {
-        (self.what, self.done, self.of) = (what, 0, steps);
+    fn begin(&mut self, phase: &'static str, steps: Option<u64>) {
+        (self.phase, self.done, self.total) = (phase, 0, steps);
     }
 
     fn advance(&mut self, steps: u64) -> Result<(), Abort> {
         self.throttle.step();
         self.done += steps;
-        if self.told.elapsed() < TELL_EVERY {
+        if self.last_report.elapsed() < PROGRESS_INTERVAL {
             return Ok(());
         }
-        self.tell()?;
+        self.report_progress()?;
         let (usage, limit) = (self.service.process.usage(), self.service.config.limits.memory_bytes);
         if !self.frees_space && usage.used_bytes(limit) > usage::memory_max(usage, limit) / 10 * 7 {
-            return Err(Abort::user(
-                "memory is getting short, and decisions come first: raise limits.memory_bytes",
-            ));
+            return Err(Abort::user("job canceled because memory is low; increase limits.memory_bytes"));
         }
         Ok(())
     }
@@ -83,47 +84,48 @@ impl Progress for Job {
 }
 
 impl Job {
+    /// Runs `work` on a new thread and returns its events. Dropping the receiver cancels the job.
     pub fn start(
         service: &Arc<RulesService>,
         caller: Option<Caller>,
         work: impl FnOnce(&mut Job) -> Result<Json> + Send + 'static,
     ) -> std::io::Result<mpsc::Receiver<JobEvent>> {
-        let (service, runtime, (news, receiver)) =
+        let (service, runtime, (events, receiver)) =
             (service.clone(), tokio::runtime::Handle::current(), mpsc::channel(4));
         std::thread::Builder::new().name("rules".to_string()).spawn(move || {
-            leave_inherited_processor();
+            leave_inherited_cpu();
             lower_priority();
             let throttle = service.board.throttle();
             let mut job = Job {
                 service,
                 caller,
                 runtime,
-                news,
+                events,
                 throttle,
-                what: "",
+                phase: "",
                 done: 0,
-                of: None,
-                told: clock::now(),
+                total: None,
+                last_report: clock::now(),
                 frees_space: false,
             };
             let result = work(&mut job);
-            // Whoever asked may have gone.
-            let _ = job.news.blocking_send(JobEvent::End(result));
+            // The client may have disconnected.
+            let _ = job.events.blocking_send(JobEvent::End(result));
         })?;
         Ok(receiver)
     }
 
-    /// Starts it and waits for its end.
-    pub(super) async fn finish(
+    /// Starts a job and waits for its result.
+    pub(super) async fn run_to_completion(
         service: &Arc<RulesService>,
         work: impl FnOnce(&mut Job) -> Result<Json> + Send + 'static,
     ) -> Result<Json> {
-        let mut news = Job::start(service, None, work)?;
+        let mut events = Job::start(service, None, work)?;
         loop {
-            match news.recv().await {
+            match events.recv().await {
                 Some(JobEvent::Progress { .. }) => {}
                 Some(JobEvent::End(result)) => return result,
-                None => bail!("the job has failed; the log says where"),
+                None => bail!("the job failed; see the server log"),
             }
         }
     }
@@ -135,63 +137,76 @@ impl Job {
             .map_err(|denial| Abort::user(denial.to_string()))
     }
 
-    /// Says how far it is. An error: nobody listens.
-    fn tell(&mut self) -> Result<(), Abort> {
-        self.told = clock::now();
+    /// Sends a progress event. Fails if the receiver was dropped or the caller's permissions were revoked.
+    fn report_progress(&mut self) -> Result<(), Abort> {
+        self.last_report = clock::now();
         self.check_revoked()?;
-        if self.news.is_closed() {
-            return Err(Abort::user("nobody waits for it any more"));
+        if self.events.is_closed() {
+            return Err(Abort::user("job canceled because the client disconnected"));
         }
-        // Who reads slowly only misses some progress.
-        let _ = self.news.try_send(JobEvent::Progress { what: self.what, done: self.done, of: self.of });
+        // A slow client may safely miss progress events.
+        let _ = self.events.try_send(JobEvent::Progress {
+            phase: self.phase,
+            done: self.done,
+            total: self.total,
+        });
         Ok(())
     }
 
-    /// All partitions at one moment, and the rules of that moment.
-    fn freeze(&self) -> Result<(Vec<ReadSnapshot>, Arc<Registry>)> {
-        let views: Vec<ReadSnapshot> =
-            self.service.executors.freeze_all(FREEZE_MAX)?.into_iter().map(|view| view.rows).collect();
+    /// Returns a consistent snapshot of all partitions and the matching registry.
+    fn snapshot(&self) -> Result<(Vec<ReadSnapshot>, Arc<Registry>)> {
+        let views: Vec<ReadSnapshot> = self
+            .service
+            .executors
+            .freeze_all(READ_SNAPSHOT_TIMEOUT)?
+            .into_iter()
+            .map(|view| view.rows)
+            .collect();
         let registry = self.service.router.registry();
         ensure!(
             views.iter().all(|view| view.catalog() == registry.catalog()),
-            "the schema was changed meanwhile; please try again"
+            "the schema was changed concurrently; please try again"
         );
         Ok((views, registry))
     }
 
-    /// The call is made from the net thread: this one must not hold an executor at its low priority.
+    /// Calls a system procedure from the network thread. Holding an executor on this low-priority thread
+    /// would cause priority inversion.
     fn call<C: SystemCall<Answer: Send> + Send>(&self, call: C) -> Result<C::Answer> {
         self.check_revoked()?;
-        let (router, (reply, answer)) = (self.service.router.clone(), oneshot::channel());
+        let (router, (reply, result)) = (self.service.router.clone(), oneshot::channel());
         self.runtime.spawn(async move { drop(reply.send(system::call(&router, None, call).await)) });
-        Ok(answer.blocking_recv()??)
+        Ok(result.blocking_recv()??)
     }
 
-    /// A candidate without files stands for the rules of each event's time.
+    /// Backtests `candidate` over `period`. If it has no files, each event is evaluated with the rules that
+    /// were active at the time.
     pub fn backtest(&mut self, candidate: &PackDef, reinstates: bool, period: Period) -> Result<Json> {
-        let (views, registry) = self.freeze()?;
+        let (views, registry) = self.snapshot()?;
         let change = (!candidate.files.is_empty())
             .then(|| SchemaChange::by_pack(&registry, candidate, 0))
             .transpose()?;
         let (pack, candidate) = (&candidate.name, change.as_ref().map(|(change, _)| change.after()));
-        Ok(Backtest { pack, in_force: registry.policies(), candidate, reinstates, period }
+        Ok(Backtest { pack, active: registry.policies(), candidate, reinstates, period }
             .run(&HistorySnapshot::new(&views), self)?)
     }
 
+    /// Builds the report of a pack's decisions during `period`.
     pub fn report(&mut self, pack: &str, period: &Period) -> Result<Json> {
-        let (views, registry) = self.freeze()?;
+        let (views, registry) = self.snapshot()?;
         Ok(report::run(&HistorySnapshot::new(&views), registry.policies(), pack, period, self)?)
     }
 
-    /// `is_due`: the clock has begun the run, and not a person.
+    /// Evaluates a scheduled policy for all of its entities. `is_due` is `true` for an automatic run and
+    /// `false` for a manual one.
     pub fn run_schedule(&mut self, name: &PolicyName, period_us: i64, is_due: bool) -> Result<Json> {
-        let (views, registry) = self.freeze()?;
+        let (views, registry) = self.snapshot()?;
         let policy = registry.policies().find(name)?;
         let keys = schedules::entity_keys(policy, &views, &mut || self.throttle.step())?;
         drop(views);
         let (entities, mut changed) = (keys.len(), 0);
         self.begin("judging", Some(entities as u64));
-        for keys in schedules::steps(policy, keys, STEP)? {
+        for keys in schedules::steps(policy, keys, BATCH_SIZE)? {
             let count = keys.len();
             changed += self.call(ScheduleStep { policy: name.clone(), period_us, keys, is_due })?;
             (0..count).try_for_each(|_| self.step())?;

@@ -1,4 +1,5 @@
-//! The registry that this node keeps: each change is a row in partition 0 before it is answered.
+//! The built-in schema registry. Each change is committed as a row in partition 0 before the response is
+//! sent.
 
 use super::{
     RegistryResponse, Request, SchemasError,
@@ -12,49 +13,49 @@ use tollgate_node::calls::{
     router::{AdmissionError, CallRouter},
     system,
 };
-use tollgate_procedures::builtin::registry::{SchemaChanges, SchemaKeep};
+use tollgate_procedures::builtin::registry::{SchemaAppend, SchemaChanges};
 use tollgate_sys::offload;
 
-/// Somebody else's changes may come first so often.
+/// Maximum number of attempts for a request that conflicts with concurrent changes.
 const ATTEMPTS_MAX: u32 = 10;
 
-/// Keeps the schemas as rows and decides each change in memory before it is written.
+/// A registry that is stored as a log of changes and cached in memory.
 pub(super) struct LocalRegistry {
     router: Arc<CallRouter>,
-    /// Read when it is first asked for. Whoever decides has it to himself: nobody waits for him.
-    known: RwLock<Option<Arc<Registry>>>,
-    /// Changes are made one after the other.
-    changing: Mutex<()>,
+    /// The lazily loaded state. Requests clone the `Arc`, so they do not hold the lock while they run.
+    state: RwLock<Option<Arc<Registry>>>,
+    /// A lock that serializes requests that may change the registry.
+    write_lock: Mutex<()>,
 }
 
 impl LocalRegistry {
     pub(super) fn new(router: Arc<CallRouter>) -> LocalRegistry {
-        LocalRegistry { router, known: RwLock::default(), changing: Mutex::default() }
+        LocalRegistry { router, state: RwLock::default(), write_lock: Mutex::default() }
     }
 
-    pub(super) fn forget(&self) {
-        *self.known.write() = None;
+    pub(super) fn invalidate(&self) {
+        *self.state.write() = None;
     }
 
-    pub(super) async fn answer(&self, request: Request) -> Result<RegistryResponse, SchemasError> {
-        let _alone = match request.method.as_str() {
+    pub(super) async fn handle(&self, request: Request) -> Result<RegistryResponse, SchemasError> {
+        let _guard = match request.method.as_str() {
             "GET" => None,
-            _ => Some(self.changing.lock().await),
+            _ => Some(self.write_lock.lock().await),
         };
         for _ in 0..ATTEMPTS_MAX {
-            let registry = self.known().await?;
+            let registry = self.state().await?;
             let number = registry.changes() as i64;
             let Request { method, path, query, body } = &request;
             let decided = offload::run(async move { registry.decide(method, path, query, body) }).await;
-            let answer = RegistryResponse { status: decided.status, body: decided.body.into_bytes() };
-            let Some(change) = decided.change else { return Ok(answer) };
-            let call = SchemaKeep { number, change: change.to_bytes().into() };
+            let response = RegistryResponse { status: decided.status, body: decided.body.into_bytes() };
+            let Some(change) = decided.change else { return Ok(response) };
+            let call = SchemaAppend { number, change: change.to_bytes().into() };
             match system::call(&self.router, Some(0), call).await {
                 Ok(()) => {
                     offload::run(async { self.apply(number, &[change]) }).await?;
-                    return Ok(answer);
+                    return Ok(response);
                 }
-                // The number is taken, unless it is another failure.
+                // Retry only if the failure was caused by a concurrent change with the same sequence number.
                 Err(error @ CallError::Failed(_)) if self.catch_up().await? == 0 => {
                     return Err(error.into());
                 }
@@ -65,25 +66,25 @@ impl LocalRegistry {
         Err(CallError::from(AdmissionError::Busy).into())
     }
 
-    async fn known(&self) -> Result<Arc<Registry>, SchemasError> {
-        let known = self.known.read().clone();
-        if let Some(registry) = known {
+    async fn state(&self) -> Result<Arc<Registry>, SchemasError> {
+        let state = self.state.read().clone();
+        if let Some(registry) = state {
             return Ok(registry);
         }
         self.catch_up().await?;
-        Ok(self.known.read().clone().unwrap_or_default())
+        Ok(self.state.read().clone().unwrap_or_default())
     }
 
-    /// Reads the changes that are not known yet: how many there were.
+    /// Loads and applies new stored changes. Returns their number.
     async fn catch_up(&self) -> Result<usize, SchemasError> {
         let mut count = 0;
         loop {
-            let from = self.known.read().as_ref().map_or(0, |registry| registry.changes()) as i64;
+            let from = self.state.read().as_ref().map_or(0, |registry| registry.changes()) as i64;
             let page = system::call(&self.router, Some(0), SchemaChanges { from }).await?;
-            let first = page.first().map(|kept| kept.number);
+            let first = page.first().map(|stored| stored.number);
             let changes: Result<Vec<Change>, _> =
-                page.iter().map(|kept| Change::of_bytes(&kept.change)).collect();
-            let changes = changes.map_err(|error| SchemasError::Damaged(error.to_string()))?;
+                page.iter().map(|stored| Change::from_bytes(&stored.change)).collect();
+            let changes = changes.map_err(|error| SchemasError::Corrupt(error.to_string()))?;
             offload::run(async { self.apply(first.unwrap_or(from), &changes) }).await?;
             count += changes.len();
             if changes.is_empty() {
@@ -92,17 +93,18 @@ impl LocalRegistry {
         }
     }
 
-    /// Makes changes in order, unless somebody else did: two may read the same at once.
+    /// Applies changes starting at sequence number `first`, unless a concurrent request has already applied
+    /// them.
     fn apply(&self, first: i64, changes: &[Change]) -> Result<(), SchemasError> {
-        let mut known = self.known.write();
-        let registry = known.get_or_insert_default();
+        let mut state = self.state.write();
+        let registry = state.get_or_insert_default();
         if registry.changes() as i64 != first {
             return Ok(());
         }
-        // Copied only if somebody decides at this moment.
+        // This clones the registry only if another request is using it.
         let registry = Arc::make_mut(registry);
         for change in changes {
-            registry.apply(change).map_err(|error| SchemasError::Damaged(error.to_string()))?;
+            registry.apply(change).map_err(|error| SchemasError::Corrupt(error.to_string()))?;
         }
         Ok(())
     }

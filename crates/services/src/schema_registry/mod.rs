@@ -15,7 +15,7 @@ use tollgate_config::schema_registry::SchemaRegistryConfig;
 use tollgate_formats::{Encoder, url};
 use tollgate_node::calls::{CallError, router::CallRouter};
 
-/// The schemas, wherever they are kept.
+/// A handle to the configured schema registry, either built-in or external.
 pub struct Schemas(Source);
 
 enum Source {
@@ -23,7 +23,7 @@ enum Source {
     External(External),
 }
 
-/// A request of Confluent's interface. `path`: encoded, without the query, which may be empty.
+/// A request to the Confluent Schema Registry API. `path` is percent-encoded and excludes the query string.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
     pub method: String,
@@ -39,23 +39,23 @@ pub struct RegistryResponse {
     pub body: Vec<u8>,
 }
 
-/// Why there is no schema, or no number for one.
+/// An error in looking up or registering a schema.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum SchemasError {
-    #[error("the schema registry could not keep it: {0}")]
+    #[error("cannot access the schema registry's storage: {0}")]
     Call(#[from] CallError),
-    #[error("the schema registry at {url}: {reason}")]
+    #[error("request to the schema registry at {url} failed: {reason}")]
     External { url: String, reason: String },
-    #[error("subject {subject}: the schema registry refuses the schema: {reason}")]
+    #[error("subject {subject}: the schema registry rejected the schema: {reason}")]
     Refused { subject: String, reason: String },
-    #[error("the schema registry answers with status {status}: {reason}")]
+    #[error("the schema registry returned status {status}: {reason}")]
     Status { status: u16, reason: String },
-    #[error("the schema registry's changes can't be read: {0}")]
-    Damaged(String),
+    #[error("the schema registry's stored changes are corrupt: {0}")]
+    Corrupt(String),
 }
 
 impl Schemas {
-    /// `router`: to the partition where this node keeps them.
+    /// Creates the registry selected by `config`. The built-in registry accesses its rows through `router`.
     pub fn new(config: &SchemaRegistryConfig, router: Arc<CallRouter>) -> anyhow::Result<Schemas> {
         Ok(Schemas(match External::new(config)? {
             Some(external) => Source::External(external),
@@ -63,30 +63,30 @@ impl Schemas {
         }))
     }
 
-    /// Another node may have changed the rows: they are read again when they are next asked for.
-    pub fn forget(&self) {
-        if let Source::LocalRegistry(kept) = &self.0 {
-            kept.forget();
+    /// Discards the cached state, which another leader may have changed. It is reloaded on the next request.
+    pub fn invalidate(&self) {
+        if let Source::LocalRegistry(local) = &self.0 {
+            local.invalidate();
         }
     }
 
-    /// Where the other registry is, if it is not this node's.
-    pub fn elsewhere(&self) -> Option<&str> {
+    /// Returns the URL of the external registry, if one is configured.
+    pub fn external_url(&self) -> Option<&str> {
         match &self.0 {
             Source::LocalRegistry(_) => None,
             Source::External(external) => Some(external.url()),
         }
     }
 
-    /// The registry's answer. What it changes is kept before.
-    pub async fn answer(&self, request: Request) -> Result<RegistryResponse, SchemasError> {
+    /// Handles an API request. Any resulting change is persisted before this returns.
+    pub async fn handle(&self, request: Request) -> Result<RegistryResponse, SchemasError> {
         match &self.0 {
-            Source::LocalRegistry(kept) => kept.answer(request).await,
-            Source::External(external) => external.answer(request).await,
+            Source::LocalRegistry(local) => local.handle(request).await,
+            Source::External(external) => external.handle(request).await,
         }
     }
 
-    /// The text of the schema with that number; `None`: there is none.
+    /// Returns the text of the schema with this ID, or `None` if it does not exist.
     pub async fn text(&self, id: u32) -> Result<Option<String>, SchemasError> {
         #[derive(Deserialize)]
         struct Found {
@@ -94,15 +94,15 @@ impl Schemas {
         }
         let path = format!("/schemas/ids/{id}");
         let request = Request { method: "GET".to_string(), path, query: String::new(), body: Vec::new() };
-        let answer = self.answer(request).await?;
-        match answer.status {
-            200 => answer.read::<Found>().map(|found| Some(found.schema)),
+        let response = self.handle(request).await?;
+        match response.status {
+            200 => response.read::<Found>().map(|found| Some(found.schema)),
             404 => Ok(None),
-            _ => Err(answer.refusal()),
+            _ => Err(response.to_error()),
         }
     }
 
-    /// The number of a schema as a version of a subject, which it becomes unless it is one.
+    /// Registers a schema under `subject` unless it is already registered, and returns its ID.
     pub async fn register(&self, subject: &str, text: &str) -> Result<u32, SchemasError> {
         #[derive(Deserialize)]
         struct Registered {
@@ -114,25 +114,25 @@ impl Schemas {
             query: String::new(),
             body: serde_json::json!({ "schema": text }).to_string().into_bytes(),
         };
-        let answer = self.answer(request).await?;
-        match answer.status {
-            200 => answer.read::<Registered>().map(|registered| registered.id),
+        let response = self.handle(request).await?;
+        match response.status {
+            200 => response.read::<Registered>().map(|registered| registered.id),
             409 | 422 => {
-                let (subject, reason) = (subject.to_string(), answer.message());
+                let (subject, reason) = (subject.to_string(), response.message());
                 Err(SchemasError::Refused { subject, reason })
             }
-            _ => Err(answer.refusal()),
+            _ => Err(response.to_error()),
         }
     }
 
-    /// An encoder of a topic's messages with the numbers of its schemas, which are registered under the names
-    /// that Confluent's clients look for.
-    pub async fn numbered(&self, topic: &str, draft: &Encoder) -> Result<Encoder, SchemasError> {
-        let mut encoder = draft.clone();
-        if let Some(text) = draft.value_schema() {
+    /// Registers an encoder's schemas under Confluent's default subjects, `<topic>-key` and `<topic>-value`.
+    /// Returns a copy of the encoder with the schema IDs set.
+    pub async fn register_encoder(&self, topic: &str, template: &Encoder) -> Result<Encoder, SchemasError> {
+        let mut encoder = template.clone();
+        if let Some(text) = template.value_schema() {
             encoder.set_value_schema_id(self.register(&format!("{topic}-value"), text).await?);
         }
-        if let Some(text) = draft.key_schema() {
+        if let Some(text) = template.key_schema() {
             encoder.set_key_schema_id(self.register(&format!("{topic}-key"), text).await?);
         }
         Ok(encoder)
@@ -146,19 +146,19 @@ impl RegistryResponse {
             .map_err(|error| SchemasError::Status { status, reason: error.to_string() })
     }
 
-    fn refusal(&self) -> SchemasError {
+    fn to_error(&self) -> SchemasError {
         SchemasError::Status { status: self.status, reason: self.message() }
     }
 
-    /// What an error says; of whatever says something else, the beginning.
+    /// Returns the truncated error message, falling back to the raw body.
     fn message(&self) -> String {
         const CHARACTERS_MAX: usize = 500;
         #[derive(Deserialize)]
-        struct Said {
+        struct ErrorBody {
             message: String,
         }
-        let said = serde_json::from_slice(&self.body).map(|said: Said| said.message);
-        let text = said.unwrap_or_else(|_| String::from_utf8_lossy(&self.body).into_owned());
+        let parsed = serde_json::from_slice(&self.body).map(|parsed: ErrorBody| parsed.message);
+        let text = parsed.unwrap_or_else(|_| String::from_utf8_lossy(&self.body).into_owned());
         text.chars().take(CHARACTERS_MAX).collect()
     }
 }

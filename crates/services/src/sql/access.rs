@@ -1,5 +1,5 @@
-//! What a caller may do by SQL, and what the audit trail hears of it: never the text, which may have personal
-//! values. It never knows how he has logged in.
+//! Authorization and audit logging of SQL statements. The statement text is never logged, because it may
+//! contain personal data.
 
 use std::collections::BTreeSet;
 use tollgate_node::security::{Caller, PermissionDenied};
@@ -11,7 +11,7 @@ use tollgate_schema::{
 use tollgate_sql::{Query, Verb, Write};
 
 pub(super) fn masks_personal(caller: &Caller) -> bool {
-    !caller.rights().has(Permission::Personal)
+    !caller.privileges().has(Permission::Personal)
 }
 
 pub(super) fn check_query(caller: &Caller, catalog: &Catalog, query: &Query) -> Result<(), PermissionDenied> {
@@ -23,47 +23,46 @@ fn check_reads(
     catalog: &Catalog,
     tables: &BTreeSet<TableId>,
 ) -> Result<(), PermissionDenied> {
-    match tables.iter().find(|table| caller.rights().is_kept_from(catalog, **table)) {
+    match tables.iter().find(|table| caller.privileges().is_denied_by_allow_clause(catalog, **table)) {
         Some(table) => Err(caller.deny_reading(&catalog.table(*table).name)),
         None => Ok(()),
     }
 }
 
 pub(super) fn check_write(caller: &Caller, catalog: &Catalog, write: &Write) -> Result<(), PermissionDenied> {
-    caller.require(Permission::Sql, "change rows by SQL")?;
+    caller.require(Permission::Sql, "modify rows with SQL")?;
     let tables = write.tables();
     check_reads(caller, catalog, &tables)?;
-    // What he would write of a masked column is the mask, and a condition on it would choose other rows than
-    // he thinks.
+    // With masking, the statement would write masked values, and its conditions would match unexpected rows.
     let Some(table) = tables.into_iter().find(|table| Mask::of(catalog, *table).is_some()) else {
         return Ok(());
     };
-    let verb = if table == write.table() { "UPDATE or DELETE in" } else { "write what is read from" };
+    let verb = if table == write.table() { "UPDATE or DELETE in" } else { "copy data from" };
     caller.require(
         Permission::Personal,
         format_args!("{verb} {}, which has personal columns", catalog.table(table).name),
     )
 }
 
-/// Records which personal columns he is about to see.
-pub(super) fn note_reads(caller: &Caller, catalog: &Catalog, tables: BTreeSet<TableId>) {
+/// Records in the audit log which personal columns the caller is about to read.
+pub(super) fn audit_reads(caller: &Caller, catalog: &Catalog, tables: BTreeSet<TableId>) {
     tables.into_iter().for_each(|table| drop(caller.mask(catalog, table)));
 }
 
-/// What the audit trail says of a transaction that updates or deletes. Programs insert all day, so that is
-/// only counted.
-pub(super) fn note_writes(caller: &Caller, catalog: &Catalog, writes: &[Write]) -> Option<String> {
+/// Audits a transaction's reads and inserts, and returns the audit subject for its updates and deletes, if
+/// any. Inserts are only counted because of their volume.
+pub(super) fn audit_writes(caller: &Caller, catalog: &Catalog, writes: &[Write]) -> Option<String> {
     let mut changed = BTreeSet::new();
     for write in writes {
         let (name, mut tables) = (catalog.table(write.table()).name.as_str(), write.tables());
         if matches!(write.verb(), Verb::Insert | Verb::Upsert) {
             let verb = if write.verb() == Verb::Insert { "INSERT" } else { "UPSERT" };
-            caller.note_change(format_args!("{verb} in {name}"));
+            caller.audit_write(format_args!("{verb} in {name}"));
         } else {
             changed.insert(name);
             tables.remove(&write.table());
         }
-        note_reads(caller, catalog, tables);
+        audit_reads(caller, catalog, tables);
     }
     (!changed.is_empty()).then(|| format!("UPDATE or DELETE in {}", Vec::from_iter(changed).join(", ")))
 }

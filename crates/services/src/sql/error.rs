@@ -19,19 +19,20 @@ pub struct StatementError {
     pub has_written: bool,
 }
 
+/// The cause of a statement failure.
 #[derive(Debug, thiserror::Error)]
 pub enum Reason {
     #[error(transparent)]
     Statement(SqlError),
     #[error("{0}")]
     Denial(PermissionDenied),
-    /// DDL is refused.
+    /// A DDL statement was rejected.
     #[error("{0}")]
     Schema(String),
-    /// Its transaction was not taken or not committed.
+    /// The transaction was not admitted or did not commit.
     #[error(transparent)]
     Call(#[from] CallError),
-    /// Too much else waits, or the work has panicked.
+    /// The work queue is full, or the work panicked.
     #[error(transparent)]
     Slot(#[from] SlotError),
     /// No snapshot or no memory is available; a retry may succeed.
@@ -62,12 +63,12 @@ impl<R: Into<Reason>> From<R> for StatementError {
 }
 
 impl StatementError {
-    /// What goes behind the reason: which statements are done, if any are.
+    /// Returns a suffix for the error message that states how many statements completed.
     pub fn progress(&self) -> String {
         match self.done {
             0 => String::new(),
-            1 => " (the statement before this one is done)".to_string(),
-            done => format!(" (the {done} statements before this one are done)"),
+            1 => " (the preceding statement completed)".to_string(),
+            done => format!(" (the {done} preceding statements completed)"),
         }
     }
 }
@@ -79,9 +80,9 @@ impl fmt::Display for StatementError {
 }
 
 impl From<StatementError> for SystemError {
-    fn from(refusal: StatementError) -> SystemError {
-        let progress = refusal.progress();
-        let SystemError { status, text } = match refusal.reason {
+    fn from(failure: StatementError) -> SystemError {
+        let progress = failure.progress();
+        let SystemError { status, text } = match failure.reason {
             Reason::Statement(error)
                 if matches!(error.kind, ErrorKind::Constraint(_)) && error.position.is_none() =>
             {
@@ -97,7 +98,7 @@ impl From<StatementError> for SystemError {
             Reason::Slot(error) => error.into(),
         };
         // Clients retry after this status, which is unsafe once a statement has written.
-        let status = if status == Status::ServerUnavailable && refusal.has_written {
+        let status = if status == Status::ServerUnavailable && failure.has_written {
             Status::GracefulFailure
         } else {
             status

@@ -63,33 +63,35 @@ pub struct SqlService {
     pub views: Arc<SnapshotCache>,
 }
 
-/// A text of statements, and how it is to be run.
+/// A SQL script and its execution options.
 #[derive(Clone)]
 pub struct Request {
     pub text: String,
-    /// The values of its `?`, or of `$1`, `$2`, ….
+    /// The values of the `?` or `$n` parameters.
     pub values: Vec<Datum>,
-    /// The types of the first of those, where the client has said them.
+    /// The types of the leading parameters, if the client specified them.
     pub types: Vec<SqlType>,
     pub conventions: Conventions,
     pub extension: Option<Arc<dyn Extension>>,
-    /// How long the caller lets each group of statements read. [`limits::QUERY_MAX_MS`] holds besides.
+    /// The caller's timeout for each group of statements. [`limits::QUERY_MAX_MS`] also applies.
     pub timeout: Option<Duration>,
-    /// Whether a query that walks over tables may see them as they were up to [`limits::VIEW_AGE_MAX_MS`]
-    /// ago, in views that it shares with others, or each partition at a moment of its own, a long history
-    /// with some of the rows that were added since. What was written by SQL is always seen.
+    /// Whether table scans may use relaxed consistency. Earlier SQL writes are always visible.
+    ///
+    /// A scan may then share a snapshot that is up to [`limits::VIEW_AGE_MAX_MS`] old, or read each partition
+    /// at a different time. A scan of a large history table may also include some rows that were added while
+    /// it ran.
     pub may_be_stale: bool,
-    /// Its queries walk over that, and need no leader.
+    /// The local replica to scan. If it is set, queries do not need the leader.
     pub copy: Option<LocalCopy>,
-    /// A text with anything but queries is refused, and none of it is done.
+    /// Whether to reject the whole script if it contains anything other than queries.
     pub is_read_only: bool,
-    /// A query with more rows is refused.
+    /// The maximum number of result rows. A query that returns more fails.
     pub rows_max: usize,
     pub cancellation: Cancellation,
 }
 
 impl Request {
-    /// With VoltDB's conventions and limits, and without parameters.
+    /// Creates a request with VoltDB's conventions and limits and no parameters.
     pub fn new(text: impl Into<String>) -> Request {
         Request {
             text: text.into(),
@@ -106,8 +108,8 @@ impl Request {
         }
     }
 
-    /// Its parameters are open.
-    fn setting<'a>(&'a self, catalog: &'a Catalog, masks_personal: bool) -> PlanContext<'a> {
+    /// Returns the planning context, with unbound parameters.
+    fn plan_context<'a>(&'a self, catalog: &'a Catalog, masks_personal: bool) -> PlanContext<'a> {
         let (conventions, extension) = (self.conventions, self.extension.as_deref());
         PlanContext {
             masks_personal,
@@ -135,17 +137,17 @@ pub enum StatementResult {
     SchemaChange,
 }
 
-/// What a text takes and gives, without running it.
+/// The parameter and result types of a script, determined without running it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Description {
     pub parameters: Vec<SqlType>,
-    /// Of its last statement, if that is a query.
+    /// The result columns of the last statement, if it is a query.
     pub columns: Option<Vec<Column>>,
-    /// The answers of its statements that begin with EXPLAIN.
+    /// The results of the script's `EXPLAIN` statements.
     pub explanations: Vec<ResultSet>,
 }
 
-/// Statements that are done together.
+/// Consecutive statements that share a snapshot or a transaction.
 enum Group {
     Read(Vec<read::Plans>),
     Write(Vec<Write>),
@@ -154,28 +156,37 @@ enum Group {
 impl Group {
     fn reads_no_rows(&self, service: &SqlService) -> bool {
         let reads_none = |read::Plans { indexed, .. }: &read::Plans| {
-            indexed.explanation().is_some() || indexed.reach(service.router.ring()) == PartitionScope::None
+            indexed.explanation().is_some()
+                || indexed.partition_scope(service.router.ring()) == PartitionScope::None
         };
         matches!(self, Group::Read(queries) if queries.iter().all(reads_none))
     }
 }
 
-/// For what the schema in memory answers alone: a refusal of the planner, or a query of the catalogue. A
-/// successor may have changed the schema, and only what reads or writes rows finds that out by itself.
+/// Confirms that this node is still the leader.
+///
+/// Planner errors and catalog queries need this check, because they use only the in-memory schema, which a
+/// new leader may have changed. Statements that access rows detect lost leadership on their own.
 async fn prove_leadership(service: &SqlService) -> Result<(), Reason> {
     match &service.cluster {
-        Some(cluster) => cluster.prove_leadership().await.map_err(|why| Reason::Unavailable(why.to_string())),
+        Some(cluster) => {
+            cluster.confirm_leadership().await.map_err(|error| Reason::Unavailable(error.to_string()))
+        }
         None => Ok(()),
     }
 }
 
-/// Runs a text, and answers for each of its statements. None of them is done unless the caller may do all.
+/// Runs a script and returns one result per statement. All statements are authorized before any is executed.
+///
+/// # Errors
+///
+/// Returns the first failure, with the number of statements that completed before it.
 pub async fn run(
     service: &Arc<SqlService>,
     caller: &Caller,
     request: Request,
 ) -> Result<Vec<StatementResult>, StatementError> {
-    caller.require(Permission::SqlRead, "ask by SQL")?;
+    caller.require(Permission::SqlRead, "run SQL queries")?;
     let (began, timeout) = (clock::now(), request.timeout);
     let (mut request, mut attempts) = (Arc::new(request), 1);
     loop {
@@ -184,7 +195,7 @@ pub async fn run(
                 if error.kind == ErrorKind::Conflict && attempts < limits::SQL_ATTEMPTS_MAX =>
             {
                 attempts += 1;
-                // A follower plans by the schema that its rows had at its last tick.
+                // A follower refreshes its planning schema once per executor tick, so wait for the next one.
                 if request.copy.is_some() {
                     tokio::time::sleep(Duration::from_millis(2 * limits::EXECUTOR_TICK_MS)).await;
                 }
@@ -195,7 +206,7 @@ pub async fn run(
     }
 }
 
-/// Plans a text for the schema as it is now, and runs it.
+/// Plans a script against the current schema and runs it.
 async fn attempt(
     service: &Arc<SqlService>,
     caller: &Caller,
@@ -206,13 +217,13 @@ async fn attempt(
     let watch = Watch::new(&request, caller.clone());
     let planned = plan_within_budget(service, watch, move |budget| {
         let (request, catalog, service, masks_personal) = planning;
-        groups(&request, &catalog, &service, masks_personal, budget)
+        plan_groups(&request, &catalog, &service, masks_personal, budget)
     });
     let (groups, _plan_memory) = planned.await?;
     caller.check_revoked()?;
     let reads_no_rows = |groups: &Vec<Group>| groups.iter().all(|group| group.reads_no_rows(service));
-    let is_from_memory = groups.as_ref().map_or(true, |groups| groups.as_ref().is_some_and(reads_no_rows));
-    if is_from_memory && request.copy.is_none() {
+    let uses_only_catalog = groups.as_ref().map_or(true, |groups| groups.as_ref().is_some_and(reads_no_rows));
+    if uses_only_catalog && request.copy.is_none() {
         prove_leadership(service).await?;
     }
     let groups = groups?;
@@ -220,7 +231,7 @@ async fn attempt(
     if request.is_read_only && !groups.as_ref().is_some_and(only_reads) {
         return Err(SqlError::new(
             ErrorKind::Unsupported,
-            "this request is read-only: it takes only queries",
+            "this request is read-only; only queries are allowed",
         )
         .into());
     }
@@ -241,7 +252,7 @@ async fn attempt(
         }
     }
     write::check_resumable(&groups)?;
-    let (mut answers, mut has_written) = (Vec::new(), false);
+    let (mut results, mut has_written) = (Vec::new(), false);
     for group in groups {
         let job = Job {
             service: service.clone(),
@@ -252,10 +263,12 @@ async fn attempt(
         let writes = matches!(group, Group::Write(_));
         let outcome = match group {
             Group::Read(queries) => {
-                queries.iter().for_each(|plans| access::note_reads(caller, &catalog, plans.indexed.tables()));
+                queries
+                    .iter()
+                    .for_each(|plans| access::audit_reads(caller, &catalog, plans.indexed.tables()));
                 read::run(job, queries, request.clone()).await
             }
-            Group::Write(writes) => match access::note_writes(caller, &catalog, &writes) {
+            Group::Write(writes) => match access::audit_writes(caller, &catalog, &writes) {
                 Some(subject) => caller.begin_change(subject).around(write::run(job, writes)).await,
                 None => write::run(job, writes).await,
             },
@@ -264,14 +277,14 @@ async fn attempt(
         let is_submitted = writes && !matches!(outcome, Err(Reason::Statement(_)));
         let outcome =
             if is_submitted { outcome } else { caller.check_revoked().map_err(Reason::from).and(outcome) };
-        answers.extend(outcome.map_err(|reason| StatementError {
+        results.extend(outcome.map_err(|reason| StatementError {
             reason,
-            done: answers.len(),
+            done: results.len(),
             has_written,
         })?);
         has_written |= writes;
     }
-    Ok(answers)
+    Ok(results)
 }
 
 /// Runs `plan` off the network thread. Returns its outcome, and the reservation for the plans that it made.
@@ -282,26 +295,26 @@ async fn plan_within_budget<T: Send + 'static>(
 ) -> Result<(Result<T, SqlError>, Reservation), Reason> {
     let (pool, queued) = (service.memory_pool.clone(), clock::now());
     let work = move || {
-        watch.excuse(queued.elapsed());
+        watch.exclude_wait(queued.elapsed());
         let (budget, mut memory) = (PlanBudget::new(watch.monitor(pool.reservation())), pool.reservation());
         (plan(&budget).inspect(|_| memory.force_resize(budget.bytes())), memory)
     };
     Ok(service.plan_slots.clone().run(work).await?)
 }
 
-/// Plans a text with open parameters; its `values` are not looked at. A text of DDL takes and gives nothing.
+/// Plans a script without running it or binding `values`. DDL has no parameters or result columns.
 pub async fn describe(
     service: &Arc<SqlService>,
     caller: &Caller,
     request: Request,
 ) -> Result<Description, StatementError> {
-    caller.require(Permission::SqlRead, "ask by SQL")?;
+    caller.require(Permission::SqlRead, "run SQL queries")?;
     let (catalog, masks_personal) =
         (service.router.registry().catalog().clone(), access::masks_personal(caller));
     let described = plan_within_budget(service, Watch::new(&request, caller.clone()), move |budget| {
         let Some(script) = Script::parse(&request.text, budget)? else { return Ok(Description::default()) };
         let Plans { statements, parameters } =
-            tollgate_sql::plan(&script, &request.setting(&catalog, masks_personal))?;
+            tollgate_sql::plan(&script, &request.plan_context(&catalog, masks_personal))?;
         let query = |statement| if let Statement::Query(query) = statement { Some(query) } else { None };
         let queries: Vec<_> = statements.into_iter().map(query).collect();
         Ok::<_, SqlError>(Description {
@@ -317,8 +330,8 @@ pub async fn describe(
     Ok(described?)
 }
 
-/// Plans a text, and puts neighbours of a kind together. `None`: it is DDL.
-fn groups(
+/// Plans a script and groups consecutive reads and consecutive writes. Returns `None` for DDL.
+fn plan_groups(
     request: &Request,
     catalog: &Catalog,
     service: &SqlService,
@@ -326,26 +339,27 @@ fn groups(
     budget: &PlanBudget,
 ) -> Result<Option<Vec<Group>>, SqlError> {
     let Some(script) = Script::parse(&request.text, budget)? else { return Ok(None) };
-    let setting = PlanContext { values: Some(&request.values), ..request.setting(catalog, masks_personal) };
-    let statements = tollgate_sql::plan(&script, &setting)?.statements;
-    let reads_tables = |statement: &Statement| matches!(statement, Statement::Query(query) if query.reach(service.router.ring()) != PartitionScope::None);
+    let plan_context =
+        PlanContext { values: Some(&request.values), ..request.plan_context(catalog, masks_personal) };
+    let statements = tollgate_sql::plan(&script, &plan_context)?.statements;
+    let reads_tables = |statement: &Statement| matches!(statement, Statement::Query(query) if query.partition_scope(service.router.ring()) != PartitionScope::None);
     let mut without_indexes = match statements.iter().any(reads_tables) {
-        true => tollgate_sql::plan(&script, &PlanContext { has_indexes: false, ..setting })?
+        true => tollgate_sql::plan(&script, &PlanContext { has_indexes: false, ..plan_context })?
             .statements
             .into_iter(),
         false => Vec::new().into_iter(),
     };
     let mut groups = Vec::new();
     for statement in statements {
-        let walking =
+        let scanning =
             if let Some(Statement::Query(query)) = without_indexes.next() { Some(query) } else { None };
         match (statement, groups.last_mut()) {
             (Statement::Query(indexed), Some(Group::Read(queries))) => {
-                queries.push(read::Plans { indexed, walking })
+                queries.push(read::Plans { indexed, scanning })
             }
             (Statement::Write(write), Some(Group::Write(writes))) => writes.push(write),
             (Statement::Query(indexed), _) => {
-                groups.push(Group::Read(vec![read::Plans { indexed, walking }]))
+                groups.push(Group::Read(vec![read::Plans { indexed, scanning }]))
             }
             (Statement::Write(write), _) => groups.push(Group::Write(vec![write])),
         }
@@ -353,14 +367,15 @@ fn groups(
     Ok(Some(groups))
 }
 
-/// What a group of statements runs with.
+/// The execution context of a group of statements.
 #[derive(Clone)]
 struct Job {
     service: Arc<SqlService>,
-    /// What it was planned for.
+    /// The catalog that the statements were planned against.
     catalog: Arc<Catalog>,
     watch: Watch,
-    /// What NOW is. Rows may be looked for before their transaction begins, so it is not that one's own time.
+    /// The value of `NOW`. It is not the transaction's timestamp, because the search for rows may precede the
+    /// transaction.
     now_us: i64,
 }
 
@@ -370,16 +385,16 @@ impl Job {
         self.watch.monitor(self.service.memory_pool.reservation())
     }
 
-    /// Whether what was planned can go on with rows under that catalogue.
-    fn check_catalog(&self, present: &Arc<Catalog>) -> Result<(), SqlError> {
-        if Arc::ptr_eq(&self.catalog, present) || self.catalog == *present {
+    /// Fails with a conflict if the catalog has changed since planning.
+    fn check_catalog(&self, current: &Arc<Catalog>) -> Result<(), SqlError> {
+        if Arc::ptr_eq(&self.catalog, current) || self.catalog == *current {
             return Ok(());
         }
-        Err(SqlError::new(ErrorKind::Conflict, "the schema was changed meanwhile; please try again"))
+        Err(SqlError::new(ErrorKind::Conflict, "the schema was changed concurrently; please try again"))
     }
 }
 
-/// DDL that says what is there already succeeds: scripts that create their tables first can be run.
+/// Applies DDL. DDL that matches the existing schema succeeds without effect, so setup scripts can be rerun.
 async fn change_schema(
     service: &SqlService,
     caller: Caller,
@@ -394,7 +409,10 @@ async fn change_schema(
     let Some(difference) = difference.map_err(|error| Reason::Schema(error.to_string()))? else {
         return Ok(service.schema_changes.confirm().await?);
     };
-    service.change_control.admit_new_text().map_err(|refusal| Reason::Schema(refusal.to_string()))?;
+    service
+        .change_control
+        .require_upgrade_complete()
+        .map_err(|rejection| Reason::Schema(rejection.to_string()))?;
     let (planned, statements) = (record.clone(), text.to_string());
     let inspect = move |before: &Catalog, after: &Catalog| {
         planned.describe(|| {
@@ -407,19 +425,19 @@ async fn change_schema(
         Ok(caller.check_revoked()?)
     };
     let outcome =
-        service.schema_changes.by_ddl(text, service.change_control.wants_four_eyes(), inspect).await;
+        service.schema_changes.apply_ddl(text, service.change_control.requires_four_eyes(), inspect).await;
     if let Err(SchemaRejection::Change(SchemaChangeError::Ddl(error))) = &outcome {
         record.describe(|| vec![format!("DDL: {}", error.message)]);
     }
     match outcome {
         Ok(warnings) => {
-            warnings.iter().for_each(|warning| tracing::warn!("a change of the schema, {warning}"));
+            warnings.iter().for_each(|warning| tracing::warn!("schema change: {warning}"));
             if service.change_control.has_older_files() {
-                tracing::warn!("another node has newer files, and what they change may replace this DDL");
+                tracing::warn!("another node has newer schema files, which may override this DDL");
             }
             Ok(())
         }
-        // Why it is not the one that is there already helps who runs a script again.
+        // Explain how the definition differs from the existing one, for users who rerun a script.
         Err(SchemaRejection::Change(SchemaChangeError::Ddl(error))) if error.message.contains(" already") => {
             Err(Reason::Schema(format!("{error}: {difference}")))
         }

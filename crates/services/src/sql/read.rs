@@ -1,6 +1,7 @@
-//! Queries. Those that keys and indexes lead to their rows run in the partitions, like any call, and freeze
-//! nothing. All others, and those that turn out to be long, run on frozen views, on a thread with low
-//! priority. It never knows who asks.
+//! Query execution.
+//!
+//! Key and index lookups run in the partitions like procedure calls and need no snapshot. Table scans, and
+//! lookups that exceed their work limit, run on read snapshots on a low-priority thread.
 
 use super::{
     Job, Reason, Request, StatementResult,
@@ -13,7 +14,7 @@ use std::{cell::Cell, ops::Range, sync::Arc, time::Duration};
 use tollgate_config::limits;
 use tollgate_engine::call::PartitionId;
 use tollgate_node::{
-    calls::{slots::beside_calls, system},
+    calls::{slots::run_at_low_priority, system},
     runtime::executors::LocalCopy,
 };
 use tollgate_procedures::{
@@ -27,51 +28,51 @@ use tollgate_sql::{
 use tollgate_storage::{HistorySlice, ReadSnapshot, SliceCursor, Store};
 use tollgate_sys::{clock, memory_pool::Reservation};
 
-/// One query, planned both ways.
+/// The plans for one query, with and without indexes.
 pub(super) struct Plans {
     pub(super) indexed: Query,
-    /// `None`: no query of its text reads a table.
-    pub(super) walking: Option<Query>,
+    /// The plan without indexes, or `None` if no query in the script reads a table.
+    pub(super) scanning: Option<Query>,
 }
 
 impl Plans {
-    /// The plan that runs on frozen views. EXPLAIN tells of the one that would be tried first.
+    /// Returns the plan to run on read snapshots. For `EXPLAIN`, returns the plan that would be tried first.
     fn without_indexes(&self) -> &Query {
-        let is_lookup_explained = self.indexed.explanation().is_some() && !self.indexed.walks();
-        self.walking.as_ref().filter(|_| !is_lookup_explained).unwrap_or(&self.indexed)
+        let is_lookup_explained = self.indexed.explanation().is_some() && !self.indexed.has_full_scan();
+        self.scanning.as_ref().filter(|_| !is_lookup_explained).unwrap_or(&self.indexed)
     }
 }
 
-/// Answers each query; all see one moment.
+/// Runs the queries against the same snapshot and returns their results.
 pub(super) async fn run(
     job: Job,
     queries: Vec<Plans>,
     request: Arc<Request>,
 ) -> Result<Vec<StatementResult>, Reason> {
-    let is_run = |plans: &&Plans| plans.indexed.explanation().is_none();
-    let reach = queries
+    let is_executed = |plans: &&Plans| plans.indexed.explanation().is_none();
+    let scope = queries
         .iter()
-        .filter(is_run)
-        .map(|plans| plans.indexed.reach(job.service.router.ring()))
+        .filter(is_executed)
+        .map(|plans| plans.indexed.partition_scope(job.service.router.ring()))
         .fold(PartitionScope::None, PartitionScope::and);
-    let walks = queries.iter().any(|plans| plans.indexed.walks());
+    let needs_scan = queries.iter().any(|plans| plans.indexed.has_full_scan());
     let queries: Arc<[Plans]> = queries.into();
-    let quick = match reach {
+    let fast_path = match scope {
         PartitionScope::None => Some(compute(&job, &queries, request.rows_max).await?),
-        _ if !walks && request.copy.is_none() => {
-            Some(look_up(&job, &queries, reach, request.rows_max).await?)
+        _ if !needs_scan && request.copy.is_none() => {
+            Some(look_up(&job, &queries, scope, request.rows_max).await?)
         }
         _ => None,
     };
-    match quick {
+    match fast_path {
         None | Some(Err(SqlError { kind: ErrorKind::Limit, .. })) => {}
-        Some(outcome) => return Ok(answers(outcome?, Duration::ZERO)),
+        Some(outcome) => return Ok(to_results(outcome?, Duration::ZERO)),
     }
-    let (slots, watch, asked) = (job.service.slots.clone(), job.watch.clone(), clock::now());
+    let (slots, watch, requested_at) = (job.service.slots.clone(), job.watch.clone(), clock::now());
     let work = move || {
-        job.watch.excuse(asked.elapsed());
+        job.watch.exclude_wait(requested_at.elapsed());
         job.watch.check()?;
-        walk(&job, &queries, reach, &request)
+        scan(&job, &queries, scope, &request)
     };
     watch.within_timeout(slots.run(work)).await??
 }
@@ -80,29 +81,29 @@ pub(super) async fn run(
 async fn compute(job: &Job, queries: &Arc<[Plans]>, rows_max: usize) -> Result<Outcome, Reason> {
     let (slots, job, queries) = (job.service.plan_slots.clone(), job.clone(), queries.clone());
     let work = move || {
-        let watch = &mut budget(limits::TABLELESS_QUERY_LOOKS_MAX, job.monitor());
+        let watch = &mut budget(limits::TABLELESS_QUERY_ROWS_MAX, job.monitor());
         let queries = queries.iter().map(Plans::without_indexes);
-        answer_all(queries, Partitions::Frozen(&[]), &job, (watch, limits::LOOKUP_BYTES_MAX), rows_max)
+        execute_all(queries, Partitions::Snapshots(&[]), &job, (watch, limits::LOOKUP_BYTES_MAX), rows_max)
     };
     Ok(slots.run(work).await?)
 }
 
-/// Answers on frozen views. It blocks.
-fn walk(
+/// Runs the queries on read snapshots, blocking the current thread.
+fn scan(
     job: &Job,
     queries: &[Plans],
-    reach: PartitionScope,
+    scope: PartitionScope,
     request: &Request,
 ) -> Result<Vec<StatementResult>, Reason> {
     let queries: Vec<&Query> = queries.iter().map(Plans::without_indexes).collect();
-    let answer = |partitions: Partitions<'_>| {
+    let execute = |partitions: Partitions<'_>| {
         let mut throttle = job.service.board.throttle();
         let mut monitor = job.monitor();
         let watch = &mut |usage| {
-            job.watch.excuse(throttle.pause_if_busy());
+            job.watch.exclude_wait(throttle.pause_if_busy());
             monitor(usage)
         };
-        answer_all(
+        execute_all(
             queries.iter().copied(),
             partitions,
             job,
@@ -115,20 +116,25 @@ fn walk(
         && request.copy.is_none()
         && query.is_partitionwise()
     {
-        let in_turn = |slice_rows| {
-            answer(Partitions::InTurn(&SequentialSnapshots { job, query, slice_rows, turn: Cell::new(None) }))
+        let sequential = |slice_rows| {
+            execute(Partitions::Sequential(&SequentialSnapshots {
+                job,
+                query,
+                slice_rows,
+                turn: Cell::new(None),
+            }))
         };
-        // Where rows move under a walk in slices, they are likely to do so again.
-        let results = beside_calls(|| match in_turn(limits::QUERY_SLICE_ROWS) {
-            Err(error) if error.kind == ErrorKind::Conflict => in_turn(u64::MAX),
+        // If rows moved during a sliced scan, they will probably move again, so retry without slicing.
+        let results = run_at_low_priority(|| match sequential(limits::QUERY_SLICE_ROWS) {
+            Err(error) if error.kind == ErrorKind::Conflict => sequential(u64::MAX),
             outcome => outcome,
         });
-        return Ok(answers(results??, Duration::ZERO));
+        return Ok(to_results(results??, Duration::ZERO));
     }
-    let (views, age) = freeze(job, reach, request)?;
+    let (views, age) = freeze(job, scope, request)?;
     let views: Vec<&ReadSnapshot> = views.iter().map(|view| &view.rows).collect();
     views.iter().try_for_each(|view| job.check_catalog(view.catalog()))?;
-    Ok(answers(beside_calls(|| answer(Partitions::Frozen(&views)))??, age))
+    Ok(to_results(run_at_low_priority(|| execute(Partitions::Snapshots(&views)))??, age))
 }
 
 /// A snapshot source that gives a query one partition at a time.
@@ -140,7 +146,7 @@ struct SequentialSnapshots<'a> {
 }
 
 impl SequentialSnapshots<'_> {
-    /// Why a query ends for which a partition has frozen nothing.
+    /// Converts a failure to take a snapshot into a SQL error. A timeout or cancellation takes precedence.
     fn failure(&self, error: &anyhow::Error) -> SqlError {
         let conflict = || SqlError::new(ErrorKind::Conflict, format!("{error:#}; please try again"));
         self.job.watch.check().err().unwrap_or_else(conflict)
@@ -157,16 +163,16 @@ impl SnapshotSource for SequentialSnapshots<'_> {
     }
 
     fn freeze(&self, partition: usize) -> Result<ReadSnapshot, SqlError> {
-        let (Job { service, watch, .. }, asked) = (self.job, clock::now());
+        let (Job { service, watch, .. }, requested_at) = (self.job, clock::now());
         self.turn.take().into_iter().for_each(MutexGuard::unlock_fair);
-        let patience = watch.left().min(Duration::from_millis(limits::QUERY_TURN_WAIT_MAX_MS));
-        self.turn.set(service.views.turn.try_lock_for(patience));
-        watch.excuse(asked.elapsed());
-        let view = service.executors.freeze_one(partition as PartitionId, watch.left());
+        let wait_max = watch.remaining().min(Duration::from_millis(limits::QUERY_TURN_WAIT_MAX_MS));
+        self.turn.set(service.views.turn.try_lock_for(wait_max));
+        watch.exclude_wait(requested_at.elapsed());
+        let view = service.executors.freeze_one(partition as PartitionId, watch.remaining());
         let view = view.map_err(|error| self.failure(&error))?;
-        // It may take seconds, and does not care what becomes of other tables meanwhile.
-        let [planned, present] = [&self.job.catalog, view.rows.catalog()].map(|catalog| &catalog.tables);
-        if self.query.tables().into_iter().map(usize::from).any(|id| planned.get(id) != present.get(id)) {
+        // A scan can take seconds, so tolerate schema changes to tables that it does not read.
+        let [planned, current] = [&self.job.catalog, view.rows.catalog()].map(|catalog| &catalog.tables);
+        if self.query.tables().into_iter().map(usize::from).any(|id| planned.get(id) != current.get(id)) {
             self.job.check_catalog(view.rows.catalog())?;
         }
         Ok(view.rows)
@@ -176,21 +182,21 @@ impl SnapshotSource for SequentialSnapshots<'_> {
         self.slice_rows
     }
 
-    fn freeze_slice(&self, partition: usize, place: SliceCursor) -> Result<HistorySlice, SqlError> {
-        let (Job { service, watch, .. }, asked) = (self.job, clock::now());
-        let slice = service.executors.freeze_slice(partition as PartitionId, place, watch.left());
-        let slice = slice.and_then(|slice| slice.context("rows have moved meanwhile"));
-        // It has waited for the calls before it to be committed.
-        slice.map_err(|error| self.failure(&error)).inspect(|_| watch.excuse(asked.elapsed()))
+    fn freeze_slice(&self, partition: usize, cursor: SliceCursor) -> Result<HistorySlice, SqlError> {
+        let (Job { service, watch, .. }, requested_at) = (self.job, clock::now());
+        let slice = service.executors.freeze_slice(partition as PartitionId, cursor, watch.remaining());
+        let slice = slice.and_then(|slice| slice.context("rows moved during the scan"));
+        // Time spent waiting for earlier calls to commit does not count against the query.
+        slice.map_err(|error| self.failure(&error)).inspect(|_| watch.exclude_wait(requested_at.elapsed()))
     }
 }
 
-fn answers(results: Vec<(ResultSet, Reservation)>, age: Duration) -> Vec<StatementResult> {
+fn to_results(results: Vec<(ResultSet, Reservation)>, age: Duration) -> Vec<StatementResult> {
     results.into_iter().map(|(rows, memory)| StatementResult::Rows { rows, age, memory }).collect()
 }
 
-/// The answers of several queries share the memory.
-fn answer_all<'q>(
+/// Runs the queries in order. Their results share one memory limit.
+fn execute_all<'q>(
     queries: impl Iterator<Item = &'q Query>,
     partitions: Partitions<'_>,
     job: &Job,
@@ -199,43 +205,43 @@ fn answer_all<'q>(
 ) -> Outcome {
     let ring = Some(job.service.router.ring());
     let mut environment = Environment { parameters: &[], now_us: job.now_us, ring, memory_bytes, watch };
-    let answer = |query: &Query| {
-        let answer = query.answer(partitions, &mut environment, rows_max)?;
-        let bytes: usize = answer.rows.iter().flatten().map(tollgate_sql::Datum::bytes).sum();
+    let execute = |query: &Query| {
+        let result = query.execute(partitions, &mut environment, rows_max)?;
+        let bytes: usize = result.rows.iter().flatten().map(tollgate_sql::Datum::bytes).sum();
         environment.memory_bytes = environment.memory_bytes.saturating_sub(bytes);
         // The rows move from the working memory to a reservation that lasts until they are sent.
         (environment.watch)(Usage::default())?;
         let mut memory = job.service.memory_pool.reservation();
-        charge(&mut memory, bytes + size_of_val(&answer.rows[..]))?;
-        Ok((answer, memory))
+        charge(&mut memory, bytes + size_of_val(&result.rows[..]))?;
+        Ok((result, memory))
     };
-    queries.map(answer).collect()
+    queries.map(execute).collect()
 }
 
-/// Views of the partitions that are needed, and their age.
-fn freeze(job: &Job, reach: PartitionScope, request: &Request) -> Result<(Snapshots, Duration), Reason> {
-    let (executors, left) = (&job.service.executors, job.watch.left());
+/// Returns snapshots of the partitions in `scope`, and their age.
+fn freeze(job: &Job, scope: PartitionScope, request: &Request) -> Result<(Snapshots, Duration), Reason> {
+    let (executors, remaining) = (&job.service.executors, job.watch.remaining());
     let fresh = |views| (Arc::new(views), Duration::ZERO);
-    let of_copy = |copy: LocalCopy, partitions: Range<PartitionId>| {
-        let views = partitions.map(|partition| executors.freeze_copy(partition, copy, left));
+    let from_replica = |copy: LocalCopy, partitions: Range<PartitionId>| {
+        let views = partitions.map(|partition| executors.freeze_copy(partition, copy, remaining));
         Ok((Arc::new(views.collect::<anyhow::Result<_>>()?), copy.age))
     };
     let one = |partition| match request.copy {
-        Some(copy) => of_copy(copy, partition..partition + 1),
-        None => executors.freeze_one(partition, left).map(|view| fresh(vec![view])),
+        Some(copy) => from_replica(copy, partition..partition + 1),
+        None => executors.freeze_one(partition, remaining).map(|view| fresh(vec![view])),
     };
-    let views = match (reach, request.copy) {
+    let views = match (scope, request.copy) {
         (PartitionScope::None, _) => Ok(fresh(Vec::new())),
         (PartitionScope::Any, _) => one(0),
         (PartitionScope::One(partition), _) => one(partition),
-        (PartitionScope::All, Some(copy)) => of_copy(copy, 0..executors.partitions()),
+        (PartitionScope::All, Some(copy)) => from_replica(copy, 0..executors.partitions()),
         (PartitionScope::All, None) if request.may_be_stale => {
-            job.service.views.recent(&job.catalog, || executors.freeze_all(left))
+            job.service.views.recent(&job.catalog, || executors.freeze_all(remaining))
         }
-        (PartitionScope::All, None) => executors.freeze_all(left).map(fresh),
+        (PartitionScope::All, None) => executors.freeze_all(remaining).map(fresh),
     };
     views.or_else(|error| {
-        // Who waited for a partition for as long as he wanted to is told just that.
+        // If the wait used up the timeout, report a timeout instead of unavailability.
         job.watch.check()?;
         Err(Reason::Unavailable(format!("{error:#}")))
     })
@@ -243,7 +249,7 @@ fn freeze(job: &Job, reach: PartitionScope, request: &Request) -> Result<(Snapsh
 
 type Outcome = Result<Vec<(ResultSet, Reservation)>, SqlError>;
 
-/// Queries as a transaction that only reads.
+/// A read-only transaction that runs indexed queries.
 struct Lookup {
     job: Job,
     queries: Arc<[Plans]>,
@@ -255,8 +261,8 @@ impl Task for Lookup {
     fn run(&mut self, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort> {
         let queries = self.queries.iter().map(|plans| &plans.indexed);
         *self.outcome.lock() = self.job.check_catalog(stores[0].catalog()).and_then(|()| {
-            let watch = &mut budget(limits::STATEMENT_LOOKS_MAX, self.job.monitor());
-            answer_all(
+            let watch = &mut budget(limits::STATEMENT_SCAN_ROWS_MAX, self.job.monitor());
+            execute_all(
                 queries,
                 Partitions::Stores(stores),
                 &self.job,
@@ -268,11 +274,12 @@ impl Task for Lookup {
     }
 }
 
-/// What the queries saw is given out once the call is answered, for only then is it known to be committed.
+/// Runs indexed queries in the partitions. The results are returned only after the call completes, because
+/// only then is the data they read known to be committed.
 async fn look_up(
     job: &Job,
     queries: &Arc<[Plans]>,
-    reach: PartitionScope,
+    scope: PartitionScope,
     rows_max: usize,
 ) -> Result<Outcome, Reason> {
     let (router, outcome) = (&job.service.router, Arc::new(Mutex::new(Ok(Vec::new()))));
@@ -285,7 +292,7 @@ async fn look_up(
     });
     let number = ticket.number();
     let call = async {
-        match reach {
+        match scope {
             PartitionScope::All => {
                 system::call_on_executor(router, None, ReadTaskEverywhere { number }).await
             }
@@ -297,6 +304,6 @@ async fn look_up(
             }
         }
     };
-    tokio::time::timeout(job.watch.left(), call).await.map_err(|_| job.watch.timeout())??;
+    tokio::time::timeout(job.watch.remaining(), call).await.map_err(|_| job.watch.timeout())??;
     Ok(std::mem::replace(&mut outcome.lock(), Ok(Vec::new())))
 }

@@ -9,7 +9,8 @@ use tollgate_schema::value::Value;
 
 /// Runs system procedures for callers that have no VoltDB connection.
 pub trait SystemProcedures: Send + Sync {
-    /// Returns whether a call with this name and first parameter is read-only. Unknown procedures are.
+    /// Returns whether a call with this name and first parameter is read-only. Unknown procedures count as
+    /// read-only.
     fn is_read_only(&self, name: &str, first: Option<&Value>) -> bool;
 
     /// Runs an encoded invocation, given without its length prefix, and returns the response frame.

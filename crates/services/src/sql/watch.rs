@@ -1,5 +1,4 @@
-//! When statements have to end: at their deadline, when their caller says so, or when they have held a
-//! partition for long enough. It never knows what they do.
+//! Enforces timeouts, cancellation, and work and memory limits for running SQL statements.
 
 use super::Request;
 use parking_lot::Mutex;
@@ -18,7 +17,7 @@ use tollgate_sys::{
     memory_pool::{OutOfMemory, Reservation},
 };
 
-/// Lets another task end a request. Its clones are one.
+/// A token that lets another task cancel a request. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub struct Cancellation(Arc<AtomicBool>);
 
@@ -28,14 +27,14 @@ impl Cancellation {
     }
 }
 
-/// Its clones are one.
+/// The deadline and cancellation state of a group of statements. Clones share the same state.
 #[derive(Clone)]
 pub(super) struct Watch {
     start: Instant,
-    /// How long the caller waits.
+    /// The caller's timeout.
     timeout: Option<Duration>,
-    /// How long the statements have made way for others, which [`QUERY_MAX`] does not count.
-    excused: Arc<Mutex<Duration>>,
+    /// Time spent queued or throttled, which does not count toward [`QUERY_MAX`].
+    waited: Arc<Mutex<Duration>>,
     cancellation: Cancellation,
     pub(super) caller: Caller,
 }
@@ -43,37 +42,38 @@ pub(super) struct Watch {
 const QUERY_MAX: Duration = Duration::from_millis(limits::QUERY_MAX_MS);
 
 impl Watch {
-    /// The time begins now.
+    /// Starts the timer for a request.
     pub(super) fn new(request: &Request, caller: Caller) -> Watch {
         let cancellation = request.cancellation.clone();
-        Watch { start: clock::now(), timeout: request.timeout, excused: Arc::default(), cancellation, caller }
+        Watch { start: clock::now(), timeout: request.timeout, waited: Arc::default(), cancellation, caller }
     }
 
-    /// The statements have waited so long for their turn, or have left the processors to calls.
-    pub(super) fn excuse(&self, pause: Duration) {
-        *self.excused.lock() += pause;
+    /// Excludes time spent queued or throttled from the server's query time limit.
+    pub(super) fn exclude_wait(&self, pause: Duration) {
+        *self.waited.lock() += pause;
     }
 
-    /// From the start to the deadline.
-    fn longest(&self) -> Duration {
-        (QUERY_MAX + *self.excused.lock()).min(self.timeout.unwrap_or(Duration::MAX))
+    /// Returns the time from the start to the deadline.
+    fn time_limit(&self) -> Duration {
+        (QUERY_MAX + *self.waited.lock()).min(self.timeout.unwrap_or(Duration::MAX))
     }
 
-    pub(super) fn left(&self) -> Duration {
-        self.longest().saturating_sub(self.start.elapsed())
+    pub(super) fn remaining(&self) -> Duration {
+        self.time_limit().saturating_sub(self.start.elapsed())
     }
 
+    /// Fails if the request was canceled, has timed out or is no longer authorized.
     pub(super) fn check(&self) -> Result<(), SqlError> {
         if self.cancellation.0.load(Ordering::Relaxed) {
             return Err(SqlError::new(
                 ErrorKind::Cancellation,
-                "the query was ended because its caller asked for that, or has hung up",
+                "the query was canceled because the client requested it or disconnected",
             ));
         }
         if self.caller.is_revoked() {
             return Err(SqlError::new(ErrorKind::Cancellation, "the user's permissions were revoked"));
         }
-        if self.left().is_zero() { Err(self.timeout()) } else { Ok(()) }
+        if self.remaining().is_zero() { Err(self.timeout()) } else { Ok(()) }
     }
 
     /// Awaits read-only work, but not beyond the caller's timeout, even if the work is still queued.
@@ -94,9 +94,10 @@ impl Watch {
     }
 
     pub(super) fn timeout(&self) -> SqlError {
-        let seconds = self.longest().as_secs_f64();
-        let message =
-            format!("the query was ended after {seconds:.3} seconds because it exceeded the query timeout");
+        let seconds = self.time_limit().as_secs_f64();
+        let message = format!(
+            "the query was canceled after {seconds:.3} seconds because it exceeded the query timeout"
+        );
         SqlError::new(ErrorKind::Cancellation, message)
     }
 }
@@ -109,20 +110,21 @@ pub(super) fn charge(memory: &mut Reservation, bytes: usize) -> Result<(), SqlEr
     })
 }
 
-/// Adds a limit to `monitor` for statements that block others: the work of reading that many rows.
+/// Wraps `monitor` with a work limit equivalent to reading `rows` rows, for statements that block other
+/// calls.
 pub(super) fn budget(
     rows: usize,
     mut monitor: impl FnMut(Usage) -> Result<(), SqlError>,
 ) -> impl FnMut(Usage) -> Result<(), SqlError> {
-    let mut looks = 0;
+    let mut rows_read = 0;
     move |usage| {
-        looks += usage.rows;
-        if looks <= rows {
+        rows_read += usage.rows;
+        if rows_read <= rows {
             return monitor(usage);
         }
         let message = format!(
-            "a transaction looks at {rows} rows at most, since calls wait meanwhile: narrow it by a key or an index, \
-             or do it part by part"
+            "a transaction may examine at most {rows} rows because it blocks other calls; filter by a key \
+             or an index, or split it into smaller statements"
         );
         Err(SqlError::new(ErrorKind::Limit, message))
     }

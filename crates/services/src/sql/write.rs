@@ -1,7 +1,8 @@
-//! INSERT, UPSERT, UPDATE, DELETE and TRUNCATE: statements that stand next to each other are one transaction,
-//! which comes through the router like any call, so that it is durable before the reply. Rows that no key
-//! leads to are looked for before it begins, on a thread of its own: partitions are not held up by a walk
-//! over a table. It never knows who asks.
+//! Execution of INSERT, UPSERT, UPDATE, DELETE and TRUNCATE.
+//!
+//! Consecutive writes form one transaction, which is routed like a procedure call and is durable before the
+//! response. If a write needs a table scan, the scan runs beforehand on another thread, so that it does not
+//! block the partitions.
 
 use super::{Group, Job, Reason, StatementResult, watch::budget};
 use parking_lot::Mutex;
@@ -19,26 +20,26 @@ use tollgate_procedures::{
 use tollgate_sql::{Environment, ErrorKind, SqlError, Transaction, Usage, Write};
 use tollgate_storage::Store;
 
-/// Times that rows are looked for: each time only at what changed during the time before, so that it is less
-/// and less.
-const LOOKS_MAX: usize = 12;
+/// Maximum number of scan passes. Each pass examines only the rows that changed during the previous one, so
+/// the passes normally converge.
+const SCAN_PASSES_MAX: usize = 12;
 
-/// Carries out all statements in one transaction, and answers for each.
+/// Runs all statements in one transaction and returns their row counts.
 pub(super) async fn run(job: Job, writes: Vec<Write>) -> Result<Vec<StatementResult>, Reason> {
     let service = job.service.clone();
-    let answers = |counts: Vec<i64>| {
+    let to_results = |counts: Vec<i64>| {
         Vec::from_iter(counts.into_iter().map(|rows| StatementResult::Change { rows: rows as u64 }))
     };
     if let Some(counts) =
         forwarded::claim::<RunTaskInPartition>().or_else(forwarded::claim::<RunTaskEverywhere>)
     {
-        service.views.forget();
-        return Ok(answers(counts));
+        service.views.invalidate();
+        return Ok(to_results(counts));
     }
     let transaction = Transaction::new(writes, &job.catalog, service.router.ring());
-    let (home, error) = (transaction.home(), Arc::new(Mutex::new(None)));
+    let (home, error) = (transaction.single_partition(), Arc::new(Mutex::new(None)));
     let mut task = WriteTask { job, transaction, error: error.clone() };
-    if task.transaction.wants_views() {
+    if task.transaction.needs_prescan() {
         task = service.slots.clone().run(move || task.search().map(|()| task)).await??;
     }
     task.job.watch.caller.check_revoked()?;
@@ -49,19 +50,19 @@ pub(super) async fn run(job: Job, writes: Vec<Write>) -> Result<Vec<StatementRes
         Some(_) => system::call_on_executor(&service.router, home, RunTaskInPartition { number }).await,
         None => system::call_on_executor(&service.router, None, RunTaskEverywhere { number }).await,
     };
-    service.views.forget();
+    service.views.invalidate();
     match (counts, error.lock().take()) {
         (Err(CallError::Failed(failure)), Some(error))
             if matches!(failure.kind, FailureKind::Constraint | FailureKind::Statement) =>
         {
             Err(error.into())
         }
-        (counts, _) => Ok(answers(counts?)),
+        (counts, _) => Ok(to_results(counts?)),
     }
 }
 
-/// Rejects a resubmitted text that has committed, unless its only transaction comes first: a query before a
-/// committed write would now see that write.
+/// Rejects a resubmitted script that has already committed, unless its only transaction comes first. A query
+/// that precedes the write would otherwise see its effects.
 pub(super) fn check_resumable(groups: &[Group]) -> Result<(), Reason> {
     if forwarded::has_committed() && !matches!(groups, [Group::Write(_)] | [Group::Write(_), Group::Read(_)])
     {
@@ -73,7 +74,7 @@ pub(super) fn check_resumable(groups: &[Group]) -> Result<(), Reason> {
 struct WriteTask {
     job: Job,
     transaction: Transaction,
-    /// Why it was rolled back, of which the call's failure has only the text.
+    /// The error that caused a rollback. The call's failure carries only its message.
     error: Arc<Mutex<Option<SqlError>>>,
 }
 
@@ -93,29 +94,31 @@ impl Job {
 impl WriteTask {
     fn search(&mut self) -> Result<(), Reason> {
         let (job, executors) = (&self.job, &self.job.service.executors);
-        for _ in 0..LOOKS_MAX {
-            let views = match self.transaction.home() {
-                Some(partition) => executors.freeze_one(partition, job.watch.left()).map(|view| vec![view]),
-                None => executors.freeze_all(job.watch.left()),
+        for _ in 0..SCAN_PASSES_MAX {
+            let views = match self.transaction.single_partition() {
+                Some(partition) => {
+                    executors.freeze_one(partition, job.watch.remaining()).map(|view| vec![view])
+                }
+                None => executors.freeze_all(job.watch.remaining()),
             };
             let views = views.map_err(|error| Reason::Unavailable(format!("{error:#}")))?;
             views.iter().try_for_each(|view| job.check_catalog(view.rows.catalog()))?;
             let views = views.into_iter().map(|view| view.rows).collect();
-            if self.transaction.look(views, &mut job.environment(&mut job.monitor()))?
-                <= limits::STATEMENT_LOOKS_MAX
+            if self.transaction.prescan(views, &mut job.environment(&mut job.monitor()))?
+                <= limits::STATEMENT_SCAN_ROWS_MAX
             {
                 return Ok(());
             }
         }
-        let message =
-            "the rows change faster than they can be looked at: name their primary key, or try again later";
+        let message = "the rows are changing faster than they can be scanned; filter by primary key, or try again \
+             later";
         Err(SqlError::new(ErrorKind::Conflict, message).into())
     }
 }
 
 impl Task for WriteTask {
     fn run(&mut self, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort> {
-        let watch = &mut budget(limits::TRANSACTION_LOOKS_MAX, self.job.monitor());
+        let watch = &mut budget(limits::TRANSACTION_SCAN_ROWS_MAX, self.job.monitor());
         let counts = self
             .job
             .check_catalog(stores[0].catalog())

@@ -1,4 +1,4 @@
-//! What clients' calls came to, over every front end, and how long they took.
+//! Outcome counts and latency of client calls across all front ends.
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
@@ -17,10 +17,10 @@ use tollgate_procedures::transaction::RULES_MAX;
 use tollgate_registry::{Registry, registry::RegisteredProcedure};
 use tollgate_rules::Policy;
 
-/// Since the start.
+/// Call statistics since the node started.
 #[derive(Clone, Debug, Serialize)]
 pub struct CallStatus {
-    /// In the order in which they were registered.
+    /// Per-procedure statistics, in registration order.
     pub procedures: Vec<ProcedureStatus>,
     pub decisions: DecisionStatus,
     pub latency: LatencyStatus,
@@ -31,23 +31,24 @@ pub struct CallStatus {
 pub struct ProcedureStatus {
     pub name: String,
     pub committed: u64,
-    /// The procedure refused.
+    /// Calls that the procedure aborted.
     pub aborted: u64,
-    /// Bad parameters, constraint violations, panics.
+    /// Calls that failed, for example because of invalid parameters, a constraint violation or a panic.
     pub failed: u64,
-    /// They had been done before and got their stored reply.
+    /// Duplicate calls that received a stored response.
     pub repeated: u64,
-    /// Its calls are short so far, so they run among others.
+    /// Whether the procedure is considered short enough to run inline on the executor.
     pub is_short: bool,
-    /// Rules that have a name, and others once they hit.
+    /// Hit counts of all named rules, and of unnamed rules that have matched.
     pub rules: Vec<RuleStatus>,
 }
 
+/// The hit count of one rule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct RuleStatus {
-    /// Its name, or its number.
+    /// The rule's name, or its number if it has none.
     pub rule: String,
-    /// Decisions that it was among the reasons of.
+    /// The number of decisions that list this rule as a reason.
     pub hits: u64,
 }
 
@@ -55,13 +56,13 @@ pub struct RuleStatus {
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct DecisionStatus {
     pub accepted: u64,
-    /// Somebody is to look at them.
+    /// Decisions flagged for manual review.
     pub to_review: u64,
     pub rejected: u64,
     pub blocked: u64,
 }
 
-/// From the socket read of a call to its reply.
+/// A histogram of call latency, measured from socket read to reply.
 #[derive(Clone, Debug, Serialize)]
 pub struct LatencyStatus {
     pub calls: u64,
@@ -69,17 +70,17 @@ pub struct LatencyStatus {
     pub buckets: Vec<LatencyBucket>,
 }
 
-/// Calls that took no longer; those of the buckets before it are among them.
+/// A cumulative histogram bucket: the number of calls that took at most `up_to_us`.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct LatencyBucket {
     pub up_to_us: u64,
     pub calls: u64,
 }
 
-/// The last stretch of time that has ended.
+/// Latency percentiles of the last completed interval.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct RecentLatency {
-    /// Since 1970.
+    /// The end of the interval, in milliseconds since the Unix epoch.
     pub end_ms: i64,
     pub length_ms: u32,
     pub calls: u64,
@@ -92,7 +93,7 @@ pub struct RecentLatency {
     pub max_us: u64,
 }
 
-/// Upper bounds, in microseconds.
+/// Upper bounds of the histogram buckets, in microseconds.
 const BUCKETS_US: [u64; 16] = [
     100, 250, 500, 1_000, 2_000, 3_000, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
     2_500_000, 10_000_000,
@@ -106,9 +107,9 @@ impl CallStatus {
         short_procedures: &ShortProcedures,
     ) -> CallStatus {
         let mut counters = Counters::default();
-        board.counters().iter().for_each(|of_executor| counters.add(of_executor));
+        board.counters().iter().for_each(|executor| counters.add(executor));
         let histogram = latency.total();
-        // Asked last, it knows every procedure that was counted.
+        // Read the registry last, so that it includes every procedure in the counters.
         let registry = router.registry();
         CallStatus {
             procedures: procedures(&registry, &counters, short_procedures),
@@ -127,18 +128,19 @@ impl CallStatus {
     }
 }
 
-/// Those that were called or have rules. Procedures of a table that was changed meanwhile are one.
+/// Returns the status of each procedure that has calls or rules. Versions of a procedure from before and
+/// after a schema change are merged by name.
 fn procedures(registry: &Registry, counters: &Counters, short: &ShortProcedures) -> Vec<ProcedureStatus> {
     let all = (0..).zip(registry.procedures()).zip(&counters.procedures);
     let all = all.map(|((id, registered), counted)| procedure(registered, counted, short.is_short(id)));
-    let mut shown: Vec<ProcedureStatus> = Vec::new();
+    let mut statuses: Vec<ProcedureStatus> = Vec::new();
     for status in all.filter(|status| status.calls() > 0 || !status.rules.is_empty()) {
-        match shown.iter_mut().find(|known| known.name == status.name) {
+        match statuses.iter_mut().find(|known| known.name == status.name) {
             Some(known) => known.add(&status),
-            None => shown.push(status),
+            None => statuses.push(status),
         }
     }
-    shown
+    statuses
 }
 
 fn procedure(
@@ -161,7 +163,8 @@ fn procedure(
     }
 }
 
-/// A policy counts for itself: in the next one that is deployed, another rule may have the same number.
+/// Returns a policy's own hit counts. The executors' counters are not usable here, because a deployment can
+/// renumber the rules.
 fn rules_of_policy(policy: &Policy) -> Vec<RuleStatus> {
     let rules = policy.logic.rules.iter().zip(policy.stats.counters.hits());
     rules.map(|(rule, hits)| RuleStatus { rule: rule.name.clone(), hits }).collect()
@@ -182,7 +185,7 @@ impl ProcedureStatus {
         self.aborted += other.aborted;
         self.failed += other.failed;
         self.repeated += other.repeated;
-        // The later one is the one that decides now.
+        // The later registration has the active rules.
         if !other.rules.is_empty() {
             self.rules.clone_from(&other.rules);
         }
@@ -231,10 +234,10 @@ mod tests {
     use tollgate_schema::catalog::PackDef;
 
     #[test]
-    fn buckets_count_what_is_at_most_their_bound() {
-        let mut histogram = Histogram::new_with_bounds(1, 60_000_000, 3).expect("sound bounds");
+    fn buckets_are_cumulative_and_inclusive() {
+        let mut histogram = Histogram::new_with_bounds(1, 60_000_000, 3).expect("valid bounds");
         for us in [1, 100, 101, 999, 1_000, 4_000, 59_000_000] {
-            histogram.record(us).expect("it is within them");
+            histogram.record(us).expect("the value is in range");
         }
         let buckets = buckets(&histogram);
         let calls = |us: u64| buckets.iter().find(|bucket| bucket.up_to_us == us).expect("a bound").calls;
@@ -247,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_are_there_by_name_before_they_hit() {
+    fn named_rules_are_listed_before_they_match() {
         let registry = tollgate_metro::registry();
         let nothing = Counters::new(registry.procedures().len());
         let found = procedures(&registry, &nothing, &ShortProcedures::new(&registry));
@@ -258,24 +261,25 @@ mod tests {
     }
 
     #[test]
-    fn hits_belong_to_the_rules_that_are_in_force() {
-        let pack = |left_out: &str| {
-            let files = PAYMENTS.iter().map(|(name, text)| (name.to_string(), text.replace(left_out, "")));
+    fn hit_counts_belong_to_the_active_rules() {
+        let pack = |omitted: &str| {
+            let files = PAYMENTS.iter().map(|(name, text)| (name.to_string(), text.replace(omitted, "")));
             let pack = PackDef { name: "payments".to_string(), files: files.collect() };
             Registry::new().pack(&pack).expect("a pack")
         };
         let before = pack("> 50000,30,Very large amount,Manual review\n");
-        let registry = before.over(pack("no such text").catalog().clone());
-        let id = registry.find("AssessPayment").expect("the pack has it");
-        assert_eq!(before.find("AssessPayment"), Some(id), "calls go on");
+        let registry = before.bind(pack("no such text").catalog().clone());
+        let id = registry.find("AssessPayment").expect("the pack defines the procedure");
+        assert_eq!(before.find("AssessPayment"), Some(id), "the procedure ID is stable");
         let mut counters = Counters::new(registry.procedures().len());
-        // The first rule hit while another one was the first.
+        // These hits were counted under the previous ruleset's numbering and must be ignored.
         counters.procedures[usize::from(id)].rules.get_or_insert_default()[2] = 5;
-        let policy = registry.get(id).policy.as_ref().expect("it is a policy's");
+        let policy = registry.get(id).policy.as_ref().expect("the procedure has a policy");
         (0..7)
             .for_each(|_| policy.stats.counters.add(tollgate_procedures::transaction::Outcome::Accept, &[3]));
         let found = procedures(&registry, &counters, &ShortProcedures::new(&registry));
-        let found = found.iter().find(|status| status.name == "AssessPayment").expect("it has rules");
+        let found =
+            found.iter().find(|status| status.name == "AssessPayment").expect("the procedure is listed");
         let hits = found.rules.iter().filter(|rule| rule.hits > 0);
         let hits: Vec<_> = hits.map(|rule| (rule.rule.as_str(), rule.hits)).collect();
         assert_eq!(hits, [("day_count", 7)]);

@@ -1,7 +1,7 @@
-//! The connections of the Volt port that are open, as operators see them. Each connection counts for itself;
-//! nobody waits for a lock but at its begin and its end.
+//! The list of open connections on the VoltDB port, for monitoring.
 //!
-//! Runs on: net threads count, any thread reads.
+//! Network threads update per-connection counters, which any thread can read. A connection takes the shared
+//! lock only when it opens and closes.
 
 use super::call_stats::CallStats;
 use parking_lot::Mutex;
@@ -14,7 +14,7 @@ use std::{
     },
 };
 
-/// The open connections by their ids.
+/// The open connections, by ID.
 #[derive(Default)]
 pub struct Connections {
     open: Mutex<BTreeMap<i64, Arc<ConnectionMetrics>>>,
@@ -37,12 +37,12 @@ pub struct ConnectionMetrics {
     pub replies_made: AtomicU64,
     /// Replies written to the socket.
     pub replies_written: AtomicU64,
-    /// The statistics of its procedure calls.
-    pub initiated: CallStats,
+    /// The connection's procedure call statistics.
+    pub call_stats: CallStats,
 }
 
 impl Connections {
-    /// A connection was accepted. It is listed once it has logged in.
+    /// Assigns an ID to a new connection and creates its counters. It is not listed until `open` is called.
     pub fn accepted(&self, peer: SocketAddr, local: SocketAddr) -> Arc<ConnectionMetrics> {
         let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
         Arc::new(ConnectionMetrics {
@@ -54,24 +54,25 @@ impl Connections {
             bytes_written: AtomicU64::new(0),
             replies_made: AtomicU64::new(0),
             replies_written: AtomicU64::new(0),
-            initiated: CallStats::default(),
+            call_stats: CallStats::default(),
         })
     }
 
-    pub fn open(&self, facts: &Arc<ConnectionMetrics>) {
-        self.open.lock().insert(facts.id, facts.clone());
+    /// Adds a connection to the list after it has logged in.
+    pub fn open(&self, metrics: &Arc<ConnectionMetrics>) {
+        self.open.lock().insert(metrics.id, metrics.clone());
     }
 
     pub fn closed(&self, id: i64) {
         self.open.lock().remove(&id);
     }
 
-    /// Those that are logged in, the oldest first.
+    /// Returns the logged-in connections, oldest first.
     pub fn list(&self) -> Vec<Arc<ConnectionMetrics>> {
         self.open.lock().values().cloned().collect()
     }
 
-    /// How many were accepted since the start.
+    /// Returns the number of connections accepted since startup.
     pub fn accepted_since_start(&self) -> u64 {
         self.last_id.load(Ordering::Relaxed) as u64
     }

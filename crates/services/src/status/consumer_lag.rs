@@ -19,6 +19,7 @@ pub struct ConsumerLag {
     pub left_out: u64,
 }
 
+/// The size of a consumer group.
 #[derive(Debug, PartialEq)]
 pub struct GroupStats {
     pub group: String,

@@ -7,24 +7,31 @@ use std::sync::Arc;
 use tollgate_node::calls::{CallError, router::CallRouter, system};
 use tollgate_rules::{Exposure, HistoricalPack, casework::decisions::RulesetFind, model::Ruleset};
 
-/// With so many rulesets all are forgotten. It is more than an answer has decisions.
+/// Cache capacity. The cache is cleared when it is full, so this exceeds the number of decisions in one
+/// response.
 const RULESETS_MAX: usize = 4096;
 
-/// What `work` makes of a pack of that ruleset, beside the calls. The inner error: why the rules can't be
-/// had.
+/// Loads and compiles a stored ruleset, then applies `work` to it on a blocking thread.
+///
+/// # Errors
+///
+/// The outer error is a failed database read. The inner error means that the ruleset is not stored or no
+/// longer compiles.
 pub async fn compile<T: Send + 'static>(
     router: &CallRouter,
     (pack, ruleset): (String, Ruleset),
     work: impl FnOnce(HistoricalPack) -> T + Send + 'static,
 ) -> Result<Result<T, String>, CallError> {
-    let kept = system::call(router, Some(0), RulesetFind { pack: pack.clone(), ruleset: ruleset.0 }).await?;
-    let Some(kept) = kept else { return Ok(Err(format!("ruleset {ruleset} is not kept"))) };
-    let compiled = tokio::task::spawn_blocking(move || HistoricalPack::compile(&kept, &pack).map(work)).await;
+    let stored =
+        system::call(router, Some(0), RulesetFind { pack: pack.clone(), ruleset: ruleset.0 }).await?;
+    let Some(stored) = stored else { return Ok(Err(format!("ruleset {ruleset} is not stored"))) };
+    let compiled =
+        tokio::task::spawn_blocking(move || HistoricalPack::compile(&stored, &pack).map(work)).await;
     let compiled = compiled.unwrap_or_else(|error| Err(error.to_string()));
-    Ok(compiled.map_err(|error| format!("its rules don't compile any more: {error}")))
+    Ok(compiled.map_err(|error| format!("the stored rules no longer compile: {error}")))
 }
 
-/// Those of a pack's policies.
+/// The exposures of a pack's policies.
 type Exposures = Vec<Arc<Exposure>>;
 
 /// Cached exposures, keyed by pack and ruleset.
@@ -32,10 +39,11 @@ type Exposures = Vec<Arc<Exposure>>;
 pub struct HistoricalExposures(Mutex<FxHashMap<(String, Ruleset), Exposures>>);
 
 impl HistoricalExposures {
-    /// Rules that can't be had have none.
+    /// Returns the exposures of a pack version. The result is empty if the ruleset is not stored or no longer
+    /// compiles.
     pub async fn get(&self, router: &CallRouter, version: (String, Ruleset)) -> Result<Exposures, CallError> {
-        if let Some(known) = self.0.lock().get(&version) {
-            return Ok(known.clone());
+        if let Some(cached) = self.0.lock().get(&version) {
+            return Ok(cached.clone());
         }
         let exposures = compile(router, version.clone(), |pack| pack.exposures().map(Arc::new).collect());
         let exposures: Exposures = exposures.await?.unwrap_or_default();

@@ -1,9 +1,8 @@
-//! How the node is at one moment: plain values with their units in the names. Each part is gathered by
-//! itself, for whoever wants no more, and all of them together are [`NodeStatus`]. Nothing here takes a lock
-//! that an executor works under. Connections are not in it one by one, for there may be thousands:
-//! [`Connections`](super::connections::Connections) lists them.
+//! The current status of a node, as plain values with units in their names.
 //!
-//! It never knows: how it is shown.
+//! Each section can be gathered separately, and [`NodeStatus`] combines them all. Gathering never takes a
+//! lock that an executor holds while running calls. Individual connections are omitted because there may be
+//! thousands; [`Connections`](super::connections::Connections) lists them.
 
 use super::{
     calls::CallStatus,
@@ -78,19 +77,19 @@ impl ProcessMonitor {
     }
 }
 
-/// All parts of the node's status, taken one right after the other.
+/// The complete status of a node. Its sections are gathered sequentially, not atomically.
 #[derive(Clone, Debug, Serialize)]
 pub struct NodeStatus {
-    /// Since 1970.
+    /// Microseconds since the Unix epoch.
     pub timestamp_us: i64,
     pub version: &'static str,
     pub service: ServiceStatus,
     pub cluster: Option<ClusterReport>,
     pub calls: CallStatus,
     pub storage: StorageStatus,
-    /// By export, stream and partition; only the leader exports.
+    /// One entry per export, stream and partition. Empty on followers.
     pub exports: Vec<PartitionExportStatus>,
-    /// Only of a leader that has a `[backup]`.
+    /// The continuous backup status. Present only on a leader with `[backup]` configured.
     pub backup: Option<BackupStatus>,
     pub traces: Option<TracesStatus>,
     pub log: LogStatus,
@@ -102,23 +101,25 @@ pub struct NodeStatus {
     pub machine: MachineStatus,
 }
 
+/// Write-ahead log statistics.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct LogStatus {
-    /// Bytes of records.
+    /// Total size of the records.
     pub bytes: u64,
     /// Segments that hold records.
     pub segments: usize,
-    /// Segments that are ready to be written.
+    /// Preallocated segments that are ready for writing.
     pub spare_segments: usize,
-    /// Appended since the log began.
+    /// Records appended since the log was created.
     pub records: u64,
     pub syncs: u64,
-    /// Time in write and sync.
+    /// Total time spent writing and syncing.
     pub sync_us: u64,
-    /// 0: each append is synced.
+    /// The sync interval, or 0 if every append is synced.
     pub sync_interval_ms: u64,
 }
 
+/// Connection statistics of all client ports.
 #[derive(Clone, Debug, Serialize)]
 pub struct PortsStatus {
     pub volt: PortStatus,
@@ -127,36 +128,37 @@ pub struct PortsStatus {
     pub postgres: PortStatus,
 }
 
+/// Connection statistics of one port.
 #[derive(Clone, Debug, Serialize)]
 pub struct PortStatus {
     pub protocol: &'static str,
     pub connections: usize,
-    /// How many there may be, without those of operators.
+    /// The connection limit, excluding the slots reserved for operators.
     pub connections_max: usize,
-    /// Since the start.
+    /// Rejected connections since startup, by reason.
     pub refused: Vec<RefusedConnections>,
 }
 
-/// Connections that were turned away or cut for one reason.
+/// The number of connections that were rejected or closed for one reason.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct RefusedConnections {
     pub reason: &'static str,
     pub connections: u64,
 }
 
-/// What cannot be read is 0 or missing.
+/// Resource usage of the process. Unavailable values are 0 or `None`.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct ProcessStatus {
-    /// Since 1970.
+    /// Start time in milliseconds since the Unix epoch.
     pub started_ms: i64,
-    /// Processor time of all threads.
+    /// CPU time of all threads.
     pub cpu_ms: Option<u64>,
-    /// Of one processor, over the last seconds.
+    /// CPU usage over the last few seconds, as a percentage of one CPU.
     pub cpu_percent: u64,
     pub resident_bytes: u64,
     /// The memory that counts against the limit.
     pub memory_used_bytes: u64,
-    /// Writes are refused above it.
+    /// The memory usage above which writes are rejected.
     pub memory_limit_bytes: u64,
     /// Memory reserved by requests and responses.
     pub request_memory_bytes: usize,
@@ -168,14 +170,14 @@ pub struct ProcessStatus {
     pub dropped_log_lines: u64,
 }
 
-/// What cannot be read is 0 or empty.
+/// Resources of the host. Unavailable values are 0 or empty.
 #[derive(Clone, Debug, Serialize)]
 pub struct MachineStatus {
     pub hostname: String,
-    /// Processors that this process may use.
+    /// Number of CPUs available to this process.
     pub cpu_threads: u32,
     pub memory_bytes: u64,
-    /// Where the data directory is.
+    /// Free space on the data directory's file system.
     pub disk_free_bytes: u64,
 }
 
@@ -193,7 +195,7 @@ impl NodeStatus {
                 &source.short_procedures,
             ),
             storage: StorageStatus::gather(&source.board, &source.router),
-            exports: match source.replication.leadership().tenure {
+            exports: match source.replication.leadership().leader_epoch {
                 Some(_) => source.exports.status(&source.high_watermarks),
                 None => Vec::new(),
             },
@@ -212,22 +214,22 @@ impl NodeStatus {
 
 impl BackupStatus {
     pub fn gather(source: &StatusSource) -> Option<BackupStatus> {
-        let is_made_here =
-            source.config.backup.to.is_some() && source.replication.leadership().tenure.is_some();
-        is_made_here.then(|| source.backup.lock().clone())
+        let is_active =
+            source.config.backup.to.is_some() && source.replication.leadership().leader_epoch.is_some();
+        is_active.then(|| source.backup.lock().clone())
     }
 }
 
 impl LogStatus {
     pub fn gather(board: &StatusBoard, config: &Config) -> LogStatus {
-        let facts = board.log.lock().clone();
+        let metrics = board.log.lock().clone();
         LogStatus {
-            bytes: facts.stats.bytes,
-            segments: facts.stats.segments,
-            spare_segments: facts.stats.spares,
-            records: facts.stats.records,
-            syncs: facts.syncs,
-            sync_us: facts.sync_us,
+            bytes: metrics.stats.bytes,
+            segments: metrics.stats.segments,
+            spare_segments: metrics.stats.spares,
+            records: metrics.stats.records,
+            syncs: metrics.syncs,
+            sync_us: metrics.sync_us,
             sync_interval_ms: config.sync_every().map_or(0, |every| every.as_millis() as u64),
         }
     }
@@ -254,8 +256,8 @@ impl PortStatus {
             .map(|reason| RefusedConnections { reason: reason.label(), connections: port.refused(reason) });
         PortStatus {
             protocol: port.protocol,
-            connections: port.open(),
-            connections_max: port.places(),
+            connections: port.connection_count(),
+            connections_max: port.capacity(),
             refused: refused.to_vec(),
         }
     }
@@ -287,7 +289,7 @@ impl MachineStatus {
     pub fn gather(config: &Config) -> MachineStatus {
         MachineStatus {
             hostname: process::hostname(),
-            cpu_threads: threads::processors(),
+            cpu_threads: threads::cpu_count(),
             memory_bytes: process::machine_bytes(),
             disk_free_bytes: usage::disk_free_bytes(&config.data_dir),
         }

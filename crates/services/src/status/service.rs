@@ -1,4 +1,4 @@
-//! Whether the node can do its work. It never knows: what is stored, how much is called.
+//! Node health and readiness.
 
 use serde::Serialize;
 use std::{sync::Arc, time::Instant};
@@ -27,40 +27,43 @@ pub struct HealthMonitor {
     pub clock: Arc<ClockMonitor>,
 }
 
+/// The health of a node.
 #[derive(Clone, Debug, Serialize)]
 pub struct ServiceStatus {
     pub state: ServiceState,
     pub uptime_s: u64,
-    /// Calls are taken: it leads, or keeps up with a leader.
+    /// Whether the node accepts calls, as the leader or as an up-to-date follower.
     pub is_ready: bool,
-    /// Why a decision requested from this node would not be made.
+    /// The reason this node cannot currently serve decisions, if any.
     pub outage: Option<String>,
     /// A stalled or starved component of this node.
     pub progress_problem: Option<&'static str>,
     pub partitions: Vec<PartitionRole>,
-    /// Why, while they are.
+    /// The reason writes are currently rejected, if any.
     pub writes_refused: Option<String>,
-    /// Calls that have run for a second and more: others wait for their partitions.
+    /// Calls that have blocked their partitions for at least a second.
     pub long_calls: Vec<LongCall>,
     pub clock: ClockStatus,
 }
 
+/// The overall state of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ServiceState {
-    /// The data is being read.
+    /// The node is loading its snapshots and log.
     Recovering,
-    /// There is no leader yet, or the node catches up.
+    /// There is no leader yet, or the node is catching up.
     Starting,
     Ok,
-    /// An operator had writes refused.
+    /// An operator has paused writes.
     Paused,
-    /// Writes are refused for another reason, a call can't be ended, or the node is cut off or behind.
+    /// The node has a fault: for example, it rejects writes, cannot interrupt a call, or is disconnected or
+    /// lagging.
     Degraded,
     Stopping,
 }
 
-/// A leader is there within this time after a start; later its absence is a fault.
+/// Time after startup during which a node that is not ready is reported as starting rather than degraded.
 const STARTING_MAX_S: u64 = 10;
 
 impl ServiceStatus {
@@ -72,11 +75,12 @@ impl ServiceStatus {
         let cluster = monitor.cluster.as_deref();
         let (outage, progress_problem) =
             monitor.replication.read(|now| (now.outage(), now.progress_problem()));
-        let leads = monitor.replication.leadership().tenure.is_some();
+        let is_leader = monitor.replication.leadership().leader_epoch.is_some();
         let outage = outage
-            .or((leads && refused.is_some()).then_some(Outage::WritesRejected))
+            .or((is_leader && refused.is_some()).then_some(Outage::WritesRejected))
             .or(is_paused.then_some(Outage::Paused));
-        // Reads, and the commands that end these two states, must still be routed here.
+        // A node that only rejects writes stays ready, so that it still receives reads and the commands that
+        // resume writes.
         let is_ready = matches!(outage, None | Some(Outage::WritesRejected | Outage::Paused))
             && cluster.is_none_or(Cluster::is_ready);
         let long_calls = monitor.watchdog.long_calls();
@@ -95,7 +99,7 @@ impl ServiceStatus {
             true if is_paused => ServiceState::Paused,
             true => ServiceState::Ok,
         };
-        let writes_refused = refused.or_else(|| is_paused.then(|| "an operator paused it".to_string()));
+        let writes_refused = refused.or_else(|| is_paused.then(|| "paused by an operator".to_string()));
         let outage = match outage {
             Some(outage) => Some(outage.to_string()),
             None if monitor.router.is_stopping() => Some("this node is shutting down".to_string()),

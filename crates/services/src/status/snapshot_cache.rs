@@ -23,7 +23,7 @@ const AGE_MAX: Duration = Duration::from_millis(limits::VIEW_AGE_MAX_MS);
 pub struct SnapshotCache {
     /// Locked while snapshots are being taken, so that concurrent queries receive the same ones.
     newest: Mutex<Option<Entry>>,
-    /// The number of calls to [`SnapshotCache::forget`].
+    /// The number of calls to `invalidate`.
     generation: AtomicU64,
     /// Held by a query that snapshots one partition at a time. See [`limits::QUERY_TURN_WAIT_MAX_MS`].
     pub turn: Mutex<()>,
@@ -31,44 +31,46 @@ pub struct SnapshotCache {
 
 struct Entry {
     views: Snapshots,
-    /// When they were asked for, and the generation then.
-    asked: Instant,
+    /// The time at which the snapshots were requested.
+    requested_at: Instant,
     generation: u64,
 }
 
 impl SnapshotCache {
-    /// Views under that catalogue with their age: the newest ones if they are young enough, else those that
-    /// `freeze` gives. It blocks, and is called within tokio's runtime.
+    /// Returns snapshots and their age. Cached snapshots are reused if they are recent and match `catalog`;
+    /// otherwise `take_snapshots` is called.
+    ///
+    /// This function blocks and must be called within a Tokio runtime context.
     pub fn recent<E>(
         self: &Arc<Self>,
         catalog: &Arc<Catalog>,
-        freeze: impl FnOnce() -> Result<Vec<PositionedSnapshot>, E>,
+        take_snapshots: impl FnOnce() -> Result<Vec<PositionedSnapshot>, E>,
     ) -> Result<(Snapshots, Duration), E> {
         let mut newest = self.newest.lock();
         let (now, generation) = (clock::now(), self.generation.load(Ordering::Acquire));
         if let Some(entry) = &*newest
             && entry.generation == generation
-            && now - entry.asked < AGE_MAX
+            && now - entry.requested_at < AGE_MAX
             && entry.views.iter().all(|view| Arc::ptr_eq(view.rows.catalog(), catalog))
         {
-            return Ok((entry.views.clone(), now - entry.asked));
+            return Ok((entry.views.clone(), now - entry.requested_at));
         }
         *newest = None;
-        let views = Arc::new(freeze()?);
-        *newest = Some(Entry { views: views.clone(), asked: now, generation });
-        // Every page that is written while a view is held is copied, so none is kept beyond its use.
+        let views = Arc::new(take_snapshots()?);
+        *newest = Some(Entry { views: views.clone(), requested_at: now, generation });
+        // Drop the snapshots as soon as they expire, because holding them forces writers to copy pages.
         let shared = self.clone();
         tokio::spawn(async move {
             tokio::time::sleep(AGE_MAX).await;
             tokio::task::spawn_blocking(move || {
-                drop(shared.newest.lock().take_if(|entry| entry.asked == now))
+                drop(shared.newest.lock().take_if(|entry| entry.requested_at == now))
             });
         });
         Ok((views, Duration::ZERO))
     }
 
-    /// Nobody is given the views that there are now: something was written that he has to see.
-    pub fn forget(&self) {
+    /// Invalidates the cached snapshots after a write that later queries must see.
+    pub fn invalidate(&self) {
         self.generation.fetch_add(1, Ordering::AcqRel);
     }
 }
@@ -78,13 +80,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn queries_share_views_until_something_is_written() {
+    async fn snapshots_are_shared_until_invalidated() {
         let (shared, catalog) = (Arc::new(SnapshotCache::default()), Arc::default());
         let recent = || shared.recent(&catalog, || Ok::<_, ()>(Vec::new())).unwrap().0;
-        // A thread may stand still for longer than views are shared, but not ten times in a row.
+        // Retry, because the thread may be descheduled for longer than the cache lifetime.
         assert!((0..10).any(|_| Arc::ptr_eq(&recent(), &recent())));
         let before = recent();
-        shared.forget();
+        shared.invalidate();
         assert!(!Arc::ptr_eq(&before, &recent()));
     }
 }

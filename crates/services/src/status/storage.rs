@@ -1,4 +1,4 @@
-//! What the node's tables, streams and views hold, and the memory that takes.
+//! Row counts and memory usage of the node's tables, streams and views.
 
 use serde::Serialize;
 use tollgate_engine::expiry::ExpiryCounts;
@@ -9,13 +9,15 @@ use tollgate_node::{
 use tollgate_schema::catalog::{Catalog, TableId};
 use tollgate_storage::TableMemory;
 
+/// Storage statistics of a node.
 #[derive(Clone, Debug, Serialize)]
 pub struct StorageStatus {
-    /// Sums over the partitions; but a replicated table's rows are the same in each, and are counted once.
+    /// Totals across all partitions. Rows of a replicated table are counted once.
     pub tables: Vec<TableStatus>,
     pub partitions: Vec<PartitionStorage>,
 }
 
+/// Storage statistics of one partition.
 #[derive(Clone, Debug, Serialize)]
 pub struct PartitionStorage {
     pub partition: u16,
@@ -23,58 +25,59 @@ pub struct PartitionStorage {
     pub streams: Vec<StreamStatus>,
 }
 
-/// A table, stream or view.
+/// Statistics of a table, stream or view.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct TableStatus {
-    /// Its place in the schema.
+    /// The table's index in the catalog.
     pub id: TableId,
     pub name: String,
     pub rows: u64,
-    /// Memory of the rows, without their strings.
+    /// Memory used by the fixed-size part of the rows.
     pub row_bytes: u64,
-    /// Memory of the rows' strings.
+    /// Memory used by variable-length values.
     pub tail_bytes: u64,
     pub index_bytes: u64,
-    /// `None`: it has no TTL.
+    /// Expiry statistics, or `None` if the table has no TTL.
     pub expiry: Option<ExpiryStatus>,
 }
 
-/// Rows that were deleted because their time was over.
+/// Counts of rows deleted by TTL expiry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct ExpiryStatus {
-    /// Since the start.
+    /// Rows deleted since startup.
     pub rows: u64,
-    /// In the last go.
+    /// Rows deleted by the last expiry run.
     pub last_rows: u64,
-    /// When that was, since 1970; 0: not yet.
+    /// Time of the last run in microseconds since the Unix epoch, or 0 if there has been none.
     pub last_us: i64,
 }
 
+/// The offset range of a stream in one partition.
 #[derive(Clone, Debug, Serialize)]
 pub struct StreamStatus {
     pub name: String,
-    /// Of the oldest row that it still holds.
+    /// The offset of the oldest retained row.
     pub first_offset: u64,
-    /// That its next row will get.
+    /// The offset that the next row will get.
     pub next_offset: u64,
 }
 
 impl StorageStatus {
     pub fn gather(board: &StatusBoard, router: &CallRouter) -> StorageStatus {
         let partitions = board.partitions();
-        // Asked last, it knows every table that was counted.
+        // Read the catalog last, so that it includes every table in the metrics.
         StorageStatus::of(router.registry().catalog(), &partitions)
     }
 
     fn of(catalog: &Catalog, partitions: &[PartitionMetrics]) -> StorageStatus {
         let partitions: Vec<_> =
-            partitions.iter().map(|facts| PartitionStorage::of(catalog, facts)).collect();
+            partitions.iter().map(|metrics| PartitionStorage::of(catalog, metrics)).collect();
         let mut tables: Vec<_> =
             (0..).zip(&catalog.tables).map(|(id, def)| TableStatus::new(id, &def.name)).collect();
-        for (place, partition) in partitions.iter().enumerate() {
+        for (index, partition) in partitions.iter().enumerate() {
             for table in &partition.tables {
-                let has_own_rows = place == 0 || !catalog.is_replicated(table.id);
-                let has_own_expiry = place == 0 || catalog.table(table.id).partition_column.is_some();
+                let has_own_rows = index == 0 || !catalog.is_replicated(table.id);
+                let has_own_expiry = index == 0 || catalog.table(table.id).partition_column.is_some();
                 tables[usize::from(table.id)].add(table, has_own_rows, has_own_expiry);
             }
         }
@@ -83,20 +86,20 @@ impl StorageStatus {
 }
 
 impl PartitionStorage {
-    fn of(catalog: &Catalog, facts: &PartitionMetrics) -> PartitionStorage {
+    fn of(catalog: &Catalog, metrics: &PartitionMetrics) -> PartitionStorage {
         let name = |table: TableId| &catalog.table(table).name;
         let table = |(table, _)| {
-            // A table that is newer than the last measurement is shown as it began.
+            // A table created after the last measurement is reported as empty.
             let new = TableMemory { table, ..TableMemory::default() };
-            let taken = facts.memory.get(usize::from(table)).unwrap_or(&new);
-            let expired = facts.expired.iter().find(|expired| expired.table == taken.table);
+            let measured = metrics.memory.get(usize::from(table)).unwrap_or(&new);
+            let expired = metrics.expired.iter().find(|expired| expired.table == measured.table);
             TableStatus {
-                rows: taken.rows,
-                row_bytes: taken.row_bytes,
-                tail_bytes: taken.tail_bytes,
-                index_bytes: taken.index_bytes,
+                rows: measured.rows,
+                row_bytes: measured.row_bytes,
+                tail_bytes: measured.tail_bytes,
+                index_bytes: measured.index_bytes,
                 expiry: expired.map(ExpiryStatus::of),
-                ..TableStatus::new(taken.table, name(taken.table))
+                ..TableStatus::new(measured.table, name(measured.table))
             }
         };
         let stream = |&(stream, first_offset, next_offset): &(TableId, u64, u64)| StreamStatus {
@@ -105,9 +108,9 @@ impl PartitionStorage {
             next_offset,
         };
         PartitionStorage {
-            partition: facts.partition,
+            partition: metrics.partition,
             tables: (0..).zip(&catalog.tables).map(table).collect(),
-            streams: facts.streams.iter().map(stream).collect(),
+            streams: metrics.streams.iter().map(stream).collect(),
         }
     }
 }
@@ -117,7 +120,7 @@ impl TableStatus {
         TableStatus { id, name: name.to_string(), ..TableStatus::default() }
     }
 
-    /// Adds what it is in another partition.
+    /// Adds the statistics of the same table in another partition.
     fn add(&mut self, other: &TableStatus, has_own_rows: bool, has_own_expiry: bool) {
         self.rows += if has_own_rows { other.rows } else { 0 };
         self.row_bytes += other.row_bytes;
@@ -146,24 +149,24 @@ mod tests {
     use tollgate_schema::ddl;
 
     #[test]
-    fn a_replicated_table_s_rows_are_counted_once() {
+    fn replicated_rows_are_counted_once() {
         let mut catalog = Catalog::default();
         let ddl = "CREATE TABLE stations (id INTEGER NOT NULL); CREATE TABLE cards (id INTEGER NOT NULL);
                    PARTITION TABLE cards ON COLUMN id;";
-        ddl::extend(&mut catalog, ddl).expect("it is sound");
+        ddl::extend(&mut catalog, ddl).expect("valid DDL");
         let memory = |table, rows| TableMemory { table, rows, row_bytes: 100, ..TableMemory::default() };
         let expired = |table, rows| ExpiryCounts { table, rows, ..ExpiryCounts::default() };
-        let facts = |partition| PartitionMetrics {
+        let metrics = |partition| PartitionMetrics {
             partition,
             memory: vec![memory(0, 17), memory(1, 1_000)],
             expired: vec![expired(0, 3), expired(1, 5)],
             ..PartitionMetrics::default()
         };
-        let status = StorageStatus::of(&catalog, &[facts(0), facts(1)]);
-        let shown = |table: &TableStatus| {
+        let status = StorageStatus::of(&catalog, &[metrics(0), metrics(1)]);
+        let summary = |table: &TableStatus| {
             (table.name.clone(), table.rows, table.row_bytes, table.expiry.expect("a TTL").rows)
         };
-        let tables: Vec<_> = status.tables.iter().map(shown).collect();
+        let tables: Vec<_> = status.tables.iter().map(summary).collect();
         assert_eq!(tables, [("STATIONS".to_string(), 17, 200, 3), ("CARDS".to_string(), 2_000, 200, 10)]);
         let unmeasured = StorageStatus::of(&catalog, &[PartitionMetrics::default()]);
         assert_eq!(

@@ -1,6 +1,8 @@
-//! GROUP BY, and what aggregates make of a group's values. It never knows where the rows come from.
+//! Hash aggregation for GROUP BY, and the accumulators of aggregate functions.
 
-use super::{Cache, Context, Flow, Reservation, Sink, pass, row_set::RowSet, sort, summary::Amount};
+use super::{
+    Cache, Context, Flow, Reservation, Sink, row_set::RowSet, sort, summary::PartialAggregate, try_flow,
+};
 use crate::{
     Datum, SqlError,
     budget::{Budget, held_bytes},
@@ -15,11 +17,11 @@ use tollgate_schema::{
     value::{ArithmeticOp, Decimal, decimal::DECIMAL_ONE},
 };
 
-/// So many groups are given in the order of their keys, which does not depend on how the rows lie. More are
-/// not worth sorting unasked.
+/// Up to this many groups are emitted in key order, so that the output does not depend on storage order.
+/// Larger results are too expensive to sort without an ORDER BY.
 const SORTED_GROUPS_MAX: usize = 10_000;
 
-/// What an aggregate has made of the values of one group so far.
+/// The running state of one aggregate for one group.
 #[derive(Clone, Default)]
 pub(super) struct Accumulator {
     count: i64,
@@ -30,18 +32,18 @@ pub(super) struct Accumulator {
 enum State {
     #[default]
     Empty,
-    /// Only the whole sum has to fit a BIGINT, whatever the order of the rows.
+    /// An integer sum. It is wider than BIGINT so that overflow does not depend on row order.
     Integers(i128),
-    /// The sum, the least or the greatest.
+    /// A sum, minimum or maximum.
     Datum(Datum),
-    /// Welford's: the mean, and the sum of the squares of the distances from it.
+    /// The state of Welford's algorithm: the mean and the sum of squared deviations.
     Moments(f64, f64),
-    /// Of each row the keys of the order, then the arguments.
+    /// Buffered rows, each holding the sort keys followed by the arguments.
     Rows(Vec<Datum>),
 }
 
 impl Accumulator {
-    /// Takes a value in, of an aggregate that needs no more of a row. Answers the bytes that it keeps.
+    /// Adds a value to an aggregate that does not buffer rows. Returns the additional bytes retained.
     #[inline(always)]
     fn add_value(&mut self, kind: AggregateKind, value: &Datum) -> Result<usize> {
         self.count += 1;
@@ -78,8 +80,12 @@ impl Accumulator {
         Ok(0)
     }
 
-    /// Takes in the values that a walk has put together.
-    fn add_amount(&mut self, subtotal: &Subtotal, Amount { count, number }: Amount) -> Result<()> {
+    /// Merges a partial aggregate computed by a scan.
+    fn merge_partial(
+        &mut self,
+        subtotal: &Subtotal,
+        PartialAggregate { count, number }: PartialAggregate,
+    ) -> Result<()> {
         self.count += count;
         let is_timestamp = subtotal.column.is_some_and(|load| load.column_type == Type::Timestamp);
         let value = match (subtotal.kind, &self.state) {
@@ -90,7 +96,7 @@ impl Accumulator {
             _ if subtotal.is_decimal => {
                 let scaled = number.checked_mul(DECIMAL_ONE);
                 Datum::Decimal(Decimal(
-                    scaled.ok_or_else(|| SqlError::value("a sum is too large for DECIMAL"))?,
+                    scaled.ok_or_else(|| SqlError::value("sum is out of range for DECIMAL"))?,
                 ))
             }
             (_, state) => {
@@ -102,9 +108,9 @@ impl Accumulator {
         self.add_other(subtotal.kind, &value).map(drop)
     }
 
-    /// Takes in what [`Aggregate::read`] gave for a row. Answers the bytes that it keeps.
+    /// Adds a row produced by `Aggregate::read`. Returns the additional bytes retained.
     pub(super) fn add(&mut self, aggregate: &Aggregate, row: &[Datum]) -> Result<usize> {
-        if !aggregate.keeps_rows() {
+        if !aggregate.buffers_rows() {
             return self.add_value(aggregate.kind, row.get(aggregate.order.len()).unwrap_or(&Datum::Null));
         }
         match &mut self.state {
@@ -121,7 +127,7 @@ impl Accumulator {
             (State::Integers(sum), _) => {
                 let result = i64::try_from(if is_average { sum / i128::from(self.count) } else { *sum });
                 let result = result.ok().filter(|result| *result != i64::MIN);
-                result.map(Datum::Integer).ok_or_else(|| SqlError::value("a sum is too large for BIGINT"))
+                result.map(Datum::Integer).ok_or_else(|| SqlError::value("sum is out of range for BIGINT"))
             }
             (State::Datum(sum), _) if is_average => arithmetic(ArithmeticOp::Divide, sum, &self.count.into()),
             (State::Datum(datum), _) => Ok(datum.clone()),
@@ -132,7 +138,7 @@ impl Accumulator {
                 Ok(Datum::Float(if is_root { variance.sqrt() } else { variance }))
             }
             (State::Rows(cells), _) => {
-                let value = aggregate.of_rows(cells, budget)?;
+                let value = aggregate.finish_buffered(cells, budget)?;
                 budget.spend(cells.len() + value.steps())?;
                 budget.track(&value).map(|()| value)
             }
@@ -142,11 +148,12 @@ impl Accumulator {
 }
 
 impl Aggregate {
-    pub(super) fn keeps_rows(&self) -> bool {
+    pub(super) fn buffers_rows(&self) -> bool {
         matches!(self.kind, AggregateKind::Percentile { .. } | AggregateKind::Array | AggregateKind::Text)
     }
 
-    /// Appends what it needs of the row in the slots. False: the row does not count.
+    /// Appends the current row's sort keys and arguments to `row`. Returns `false` if the aggregate skips the
+    /// row.
     pub(super) fn read(&self, context: &mut Context<'_>, row: &mut Vec<Datum>) -> Result<bool> {
         if !context.all_hold(self.filter.as_slice())? {
             return Ok(false);
@@ -156,12 +163,12 @@ impl Aggregate {
         Ok(self.kind == AggregateKind::Array || !row.get(value).is_some_and(Datum::is_null))
     }
 
-    /// How many data [`Aggregate::read`] appends.
+    /// Returns the number of values that `read` appends.
     pub(super) fn width(&self) -> usize {
         self.order.len() + self.arguments.len()
     }
 
-    fn of_rows(&self, cells: &[Datum], budget: &mut Budget<'_>) -> Result<Datum> {
+    fn finish_buffered(&self, cells: &[Datum], budget: &mut Budget<'_>) -> Result<Datum> {
         let order = sort::order(cells, self.width(), &self.order, budget)?;
         let rows: Vec<&[Datum]> =
             order.iter().map(|number| &cells[*number as usize * self.width() + self.order.len()..]).collect();
@@ -169,16 +176,16 @@ impl Aggregate {
             AggregateKind::Percentile { interpolates } => {
                 let fraction = Some(rows[0][1].float()).filter(|fraction| (0.0..=1.0).contains(fraction));
                 let fraction =
-                    fraction.ok_or_else(|| SqlError::value("a percentile is a fraction from 0 to 1"))?;
+                    fraction.ok_or_else(|| SqlError::value("percentile must be between 0 and 1"))?;
                 if !interpolates {
                     return Ok(
                         rows[((fraction * rows.len() as f64).ceil() as usize).saturating_sub(1)][0].clone()
                     );
                 }
-                let place = fraction * (rows.len() - 1) as f64;
+                let rank = fraction * (rows.len() - 1) as f64;
                 let (below, above) =
-                    (rows[place.floor() as usize][0].float(), rows[place.ceil() as usize][0].float());
-                Ok(Datum::Float(below + (above - below) * place.fract()))
+                    (rows[rank.floor() as usize][0].float(), rows[rank.ceil() as usize][0].float());
+                Ok(Datum::Float(below + (above - below) * rank.fract()))
             }
             AggregateKind::Text => {
                 let mut text = rows[0][0].as_str().to_string();
@@ -186,7 +193,7 @@ impl Aggregate {
                     text.extend([row[1].as_str(), row[0].as_str()]);
                     if text.len() > VALUE_BYTES_MAX as usize {
                         return Err(SqlError::value(format!(
-                            "STRING_AGG would be longer than {VALUE_BYTES_MAX} bytes"
+                            "result of STRING_AGG exceeds {VALUE_BYTES_MAX} bytes"
                         )));
                     }
                 }
@@ -197,15 +204,15 @@ impl Aggregate {
     }
 }
 
-/// The values that an aggregate with DISTINCT has had in each group.
-struct KnownValues {
-    /// Most are numbers of cards and the like, and take a quarter of the memory here.
+/// The (group, value) pairs that a DISTINCT aggregate has seen.
+struct DistinctValues {
+    /// Integers such as card IDs are the common case. This set stores them in a quarter of the memory.
     integers: FxHashSet<(u32, i64)>,
     others: RowSet,
 }
 
-impl KnownValues {
-    /// The bytes that it has grown by: 0 if the value was known.
+impl DistinctValues {
+    /// Inserts a value and returns the bytes added, or 0 for a duplicate.
     fn insert(&mut self, group: usize, value: &Datum) -> usize {
         match value {
             Datum::Integer(number) => usize::from(self.integers.insert((group as u32, *number))) * 24,
@@ -214,19 +221,19 @@ impl KnownValues {
     }
 }
 
-/// The groups of the rows so far.
+/// The hash table of groups.
 struct Groups<'p> {
     keys: RowSet,
     aggregates: &'p [(Slot, Aggregate)],
-    /// Those of the first group, then those of the second one, and so on.
+    /// Accumulators, indexed by `group * aggregates.len() + aggregate`.
     accumulators: Vec<Accumulator>,
-    /// One for each aggregate, from when the first one with DISTINCT asks.
-    known: Vec<KnownValues>,
+    /// One set per aggregate, allocated when a DISTINCT aggregate first needs one.
+    distinct: Vec<DistinctValues>,
     row: Vec<Datum>,
 }
 
 impl Groups<'_> {
-    /// Takes the row in the slots in. Answers the bytes that it keeps.
+    /// Adds the current row to its group. Returns the additional bytes retained.
     #[inline]
     fn add(&mut self, keys: &[(Slot, Expr)], context: &mut Context<'_>) -> Result<usize> {
         let (group, mut bytes) = match keys {
@@ -251,14 +258,14 @@ impl Groups<'_> {
             let accumulator = &mut self.accumulators[group * count + number];
             if let Some(subtotal) = &aggregate.subtotal {
                 if context.all_hold(aggregate.filter.as_slice())? {
-                    let Cache::Amount(amount) = context.caches[subtotal.cache] else {
-                        unreachable!("the walk has left it")
+                    let Cache::Partial(amount) = context.caches[subtotal.cache] else {
+                        unreachable!("the scan stores the partial aggregate before emitting a row")
                     };
-                    accumulator.add_amount(subtotal, amount)?;
+                    accumulator.merge_partial(subtotal, amount)?;
                 }
                 continue;
             }
-            let is_plain = aggregate.filter.is_none() && !aggregate.is_distinct && !aggregate.keeps_rows();
+            let is_plain = aggregate.filter.is_none() && !aggregate.is_distinct && !aggregate.buffers_rows();
             match aggregate.arguments[..] {
                 [] if is_plain => accumulator.count += 1,
                 [Expr::Slot(slot)] if is_plain && context.slots[slot].is_null() => {}
@@ -280,11 +287,11 @@ impl Groups<'_> {
         }
         let mut bytes = 0;
         if aggregate.is_distinct {
-            self.known.resize_with(count, || KnownValues {
+            self.distinct.resize_with(count, || DistinctValues {
                 integers: FxHashSet::default(),
                 others: RowSet::new(2),
             });
-            bytes = self.known[number].insert(group, &self.row[aggregate.order.len()]);
+            bytes = self.distinct[number].insert(group, &self.row[aggregate.order.len()]);
             if bytes == 0 {
                 return Ok(0);
             }
@@ -293,7 +300,8 @@ impl Groups<'_> {
     }
 }
 
-/// Without keys there is one group, even of no rows.
+/// Groups the input and emits one row per group. Without keys there is exactly one group, even for empty
+/// input.
 pub(super) fn group(
     input: &Node,
     keys: &[(Slot, Expr)],
@@ -306,13 +314,13 @@ pub(super) fn group(
         keys: RowSet::new(keys.len()),
         aggregates,
         accumulators,
-        known: Vec::new(),
+        distinct: Vec::new(),
         row: Vec::new(),
     };
     let mut reservation = Reservation::default();
     input.run(context, &mut |context| match groups.add(keys, context)? {
-        0 => Ok(Flow::More),
-        bytes => context.reserve(&mut reservation, bytes).map(|()| Flow::More),
+        0 => Ok(Flow::Continue),
+        bytes => context.reserve(&mut reservation, bytes).map(|()| Flow::Continue),
     })?;
     let mut order: Vec<usize> = (0..groups.keys.len().max(keys.is_empty().into())).collect();
     if order.len() <= SORTED_GROUPS_MAX {
@@ -329,9 +337,9 @@ pub(super) fn group(
                 context.slots[*slot] = accumulator.result(aggregate, &mut context.budget)?;
             }
             context.spend(1 + (keys.len() + aggregates.len()) / 8)?;
-            pass!(sink(context));
+            try_flow!(sink(context));
         }
-        Ok(Flow::More)
+        Ok(Flow::Continue)
     };
     let flow = emit(context);
     context.release(&mut reservation);

@@ -1,40 +1,46 @@
-//! The rows of a page, one column at a time: a loop that does one thing to all of them is several times
-//! quicker than all steps for one row. It never knows what the columns mean.
+//! Vectorized reading and filtering of a page of rows. Processing one column at a time is several times
+//! faster than processing one row at a time.
 
 use crate::plan::Load;
 use std::ops::RangeInclusive;
 use tollgate_schema::row::{self, RowRef};
 
-/// Keeps the rows whose integers and timestamps are in the ranges. `numbers` is scratch.
-pub(super) fn keep_within(
+/// Retains the rows whose integer and timestamp columns are within `ranges`. `numbers` is a scratch buffer.
+pub(super) fn retain_in_ranges(
     ranges: &[(Load, RangeInclusive<i64>)],
     rows: &mut Vec<RowRef<'_>>,
     numbers: &mut Vec<i64>,
 ) {
     for (load, range) in ranges {
         let null = read_column(load, rows, numbers);
-        let (least, greatest, mut kept) = ((*range.start()).max(null + 1), *range.end(), 0);
-        // There is no branch here that the processor could guess wrong.
-        for (place, number) in numbers.iter().enumerate() {
-            rows[kept] = rows[place];
-            kept += usize::from((least <= *number) & (*number <= greatest));
+        let (least, greatest, mut retained) = ((*range.start()).max(null + 1), *range.end(), 0);
+        // The loop is branch-free to avoid mispredictions.
+        for (index, number) in numbers.iter().enumerate() {
+            rows[retained] = rows[index];
+            retained += usize::from((least <= *number) & (*number <= greatest));
         }
-        rows.truncate(kept);
+        rows.truncate(retained);
     }
 }
 
-/// Puts what an integer or a timestamp is in each row into `numbers`. Answers the number that means NULL.
+/// Reads an integer or timestamp column into `numbers`. Returns the column's NULL sentinel.
 pub(super) fn read_column(load: &Load, rows: &[RowRef<'_>], numbers: &mut Vec<i64>) -> i64 {
-    fn of_width<const BYTES: usize>(offset: usize, rows: &[RowRef<'_>], numbers: &mut Vec<i64>) -> i64 {
+    fn read_with_width<const BYTES: usize>(
+        offset: usize,
+        rows: &[RowRef<'_>],
+        numbers: &mut Vec<i64>,
+    ) -> i64 {
         numbers.clear();
         numbers.extend(rows.iter().map(|row| row.integer(offset, BYTES)));
         i64::MIN >> (64 - 8 * BYTES)
     }
-    let row::Slot::Fixed { offset } = load.place else { unreachable!("a number is in the fixed part") };
+    let row::Slot::Fixed { offset } = load.location else {
+        unreachable!("integer columns have a fixed offset")
+    };
     match load.column_type.fixed_width() {
-        Some(1) => of_width::<1>(offset as usize, rows, numbers),
-        Some(2) => of_width::<2>(offset as usize, rows, numbers),
-        Some(4) => of_width::<4>(offset as usize, rows, numbers),
-        _ => of_width::<8>(offset as usize, rows, numbers),
+        Some(1) => read_with_width::<1>(offset as usize, rows, numbers),
+        Some(2) => read_with_width::<2>(offset as usize, rows, numbers),
+        Some(4) => read_with_width::<4>(offset as usize, rows, numbers),
+        _ => read_with_width::<8>(offset as usize, rows, numbers),
     }
 }

@@ -1,5 +1,4 @@
-//! The values of expressions, with SQL's logic of three values. It never knows where the slots were filled
-//! from.
+//! Expression evaluation, including SQL's three-valued logic and cached subqueries.
 
 use super::{Cache, Context, Environment, Flow, Frame, Partitions, Reservation, row_set::RowSet};
 use crate::{
@@ -30,10 +29,10 @@ pub(crate) fn constant(expr: &Expr, budget: &PlanBudget) -> Result<Option<Datum>
     let mut environment =
         Environment { parameters: &[], now_us: 0, ring: None, memory_bytes: FOLDING_BYTES_MAX, watch };
     let value = {
-        let context = &mut Context::new(Frame::default(), Partitions::Frozen(&[]), &mut environment);
+        let context = &mut Context::new(Frame::default(), Partitions::Snapshots(&[]), &mut environment);
         expr.value(context).and_then(|value| context.budget.report().map(|()| value)).ok()
     };
-    // A function that fails is not charged for the result that it was building.
+    // A failed call is not charged for its partial result, so assume the worst case.
     let has_failed_call = value.is_none() && matches!(expr, Expr::Call(..));
     budget.spend(steps.max(if has_failed_call { FOLDING_STEPS_MAX } else { 0 })).map(|()| value)
 }
@@ -42,7 +41,7 @@ impl Expr {
     /// Evaluates the expression. The charge covers comparing, hashing or copying the value once.
     #[inline]
     pub(crate) fn value(&self, context: &mut Context<'_>) -> Result<Datum> {
-        let datum = match self.at_hand(context) {
+        let datum = match self.as_datum(context) {
             Some(datum) => datum.clone(),
             None => {
                 let datum = self.compute(context)?;
@@ -54,9 +53,9 @@ impl Expr {
         Ok(datum)
     }
 
-    /// The value, if nothing has to be computed for it.
+    /// Borrows the value of a slot or literal. Returns `None` for expressions that need evaluation.
     #[inline]
-    pub(super) fn at_hand<'a>(&'a self, context: &'a Context<'_>) -> Option<&'a Datum> {
+    pub(super) fn as_datum<'a>(&'a self, context: &'a Context<'_>) -> Option<&'a Datum> {
         match self {
             Expr::Slot(slot) => Some(&context.slots[*slot]),
             Expr::Literal(datum) => Some(datum),
@@ -68,10 +67,10 @@ impl Expr {
         match self {
             Expr::Now => Ok(Datum::Timestamp(context.now_us)),
             Expr::Arithmetic(op, sides) => {
-                with_both(sides, context, |left, right| arithmetic(*op, left, right))?
+                with_operands(sides, context, |left, right| arithmetic(*op, left, right))?
             }
-            Expr::Cast(of, to) => {
-                let value = of.value(context)?;
+            Expr::Cast(operand, to) => {
+                let value = operand.value(context)?;
                 context.budget.spend(value.bytes() - size_of::<Datum>())?;
                 cast(value, *to)
             }
@@ -92,25 +91,25 @@ impl Expr {
                 all.iter().map(|expr| expr.value(context)).collect::<Result<_>>().map(Datum::Array)
             }
             Expr::Call(function, arguments) => call(function, arguments, context),
-            Expr::Subquery(usage, subquery) => subquery.answer(*usage, context),
+            Expr::Subquery(usage, subquery) => subquery.evaluate(*usage, context),
             Expr::Slot(_) | Expr::Literal(_) => self.value(context),
             _ => self.truth(context).map(Datum::from),
         }
     }
 
-    /// `None`: it is not known, because of a NULL.
+    /// Evaluates the expression as a condition. `None` is SQL's UNKNOWN.
     #[inline]
     pub(crate) fn truth(&self, context: &mut Context<'_>) -> Result<Option<bool>> {
         match self {
-            Expr::Compare(op, sides) => with_both(sides, context, |left, right| holds(*op, left, right)),
-            _ => self.any_truth(context),
+            Expr::Compare(op, sides) => with_operands(sides, context, |left, right| holds(*op, left, right)),
+            _ => self.general_truth(context),
         }
     }
 
-    fn any_truth(&self, context: &mut Context<'_>) -> Result<Option<bool>> {
+    fn general_truth(&self, context: &mut Context<'_>) -> Result<Option<bool>> {
         Ok(match self {
             Expr::Compare(..) => self.truth(context)?,
-            Expr::Not(of) => of.truth(context)?.map(|truth| !truth),
+            Expr::Not(operand) => operand.truth(context)?.map(|truth| !truth),
             Expr::And(all) | Expr::Or(all) => {
                 let decisive = matches!(self, Expr::Or(_));
                 let mut outcome = Some(!decisive);
@@ -123,15 +122,15 @@ impl Expr {
                 }
                 outcome
             }
-            Expr::IsNull(of) => Some(of.value(context)?.is_null()),
-            Expr::Identical(sides) => Some(with_both(sides, context, |left, right| left == right)?),
+            Expr::IsNull(operand) => Some(operand.value(context)?.is_null()),
+            Expr::Identical(sides) => Some(with_operands(sides, context, |left, right| left == right)?),
             Expr::Any(op, sides) if let Expr::Array(list) = &sides[1] => {
                 any_of_list(*op, &sides[0].value(context)?, list, context)?
             }
-            Expr::Any(op, sides) => with_both(sides, context, |value, array| any(*op, value, array))?,
+            Expr::Any(op, sides) => with_operands(sides, context, |value, array| any(*op, value, array))?,
             Expr::In(value, sorted) => {
                 let value = value.value(context)?;
-                among(
+                in_list_result(
                     &value,
                     sorted.binary_search(&value).is_ok(),
                     sorted.first().is_some_and(Datum::is_null),
@@ -141,7 +140,11 @@ impl Expr {
                 let value = value.value(context)?;
                 let set = subquery.set(context)?;
                 let has = |datum: &Datum| set.find(std::slice::from_ref(datum)).is_some();
-                if set.len() == 0 { Some(false) } else { among(&value, has(&value), has(&Datum::Null)) }
+                if set.len() == 0 {
+                    Some(false)
+                } else {
+                    in_list_result(&value, has(&value), has(&Datum::Null))
+                }
             }
             _ => match self.value(context)? {
                 Datum::Boolean(truth) => Some(truth),
@@ -151,18 +154,18 @@ impl Expr {
     }
 }
 
-/// Shows the values of two expressions, without a copy where they are at hand.
+/// Calls `apply` with the values of both operands, borrowing them if possible.
 #[inline]
-fn with_both<R>(
+fn with_operands<R>(
     sides: &[Expr; 2],
     context: &mut Context<'_>,
-    with: impl FnOnce(&Datum, &Datum) -> R,
+    apply: impl FnOnce(&Datum, &Datum) -> R,
 ) -> Result<R> {
-    if let (Some(left), Some(right)) = (sides[0].at_hand(context), sides[1].at_hand(context)) {
-        let (steps, outcome) = (left.steps().max(right.steps()), with(left, right));
+    if let (Some(left), Some(right)) = (sides[0].as_datum(context), sides[1].as_datum(context)) {
+        let (steps, outcome) = (left.steps().max(right.steps()), apply(left, right));
         return context.budget.spend(steps).map(|()| outcome);
     }
-    Ok(with(&sides[0].value(context)?, &sides[1].value(context)?))
+    Ok(apply(&sides[0].value(context)?, &sides[1].value(context)?))
 }
 
 #[inline]
@@ -200,8 +203,8 @@ fn any_of_list(
     Ok(outcome)
 }
 
-/// What IN says of a list that is not empty.
-fn among(value: &Datum, is_found: bool, has_null: bool) -> Option<bool> {
+/// Returns the three-valued result of IN for a non-empty list.
+fn in_list_result(value: &Datum, is_found: bool, has_null: bool) -> Option<bool> {
     (!value.is_null() && (is_found || !has_null)).then_some(is_found)
 }
 
@@ -220,7 +223,7 @@ fn call(function: &Function, arguments: &[Expr], context: &mut Context<'_>) -> R
 }
 
 impl Subquery {
-    /// Whether its cache has the answer for what the outer slots hold now.
+    /// Returns whether the cached result was computed for the current values of the outer slots.
     fn is_cached(&self, context: &mut Context<'_>) -> Result<bool> {
         let (Cache::Datum(outer, _) | Cache::Set(outer, ..)) = &context.caches[self.cache] else {
             return Ok(false);
@@ -229,42 +232,45 @@ impl Subquery {
         Ok(self.outer.iter().zip(outer).all(|(slot, datum)| context.slots[*slot] == *datum))
     }
 
-    /// Shows the value of each row until `take` has enough. `take` answers the bytes that it keeps.
+    /// Runs the subquery and passes each row's value to `consume`, which returns the bytes it retained and
+    /// whether to continue. Returns the values of the outer slots and the reserved memory.
     fn visit(
         &self,
         context: &mut Context<'_>,
-        take: &mut dyn FnMut(Datum) -> Result<(usize, Flow)>,
+        consume: &mut dyn FnMut(Datum) -> Result<(usize, Flow)>,
     ) -> Result<(Vec<Datum>, Reservation)> {
         let mut reservation = Reservation::default();
         self.node.run(context, &mut |context| {
-            let (bytes, flow) = take(self.column.map_or(Datum::Null, |slot| context.slots[slot].clone()))?;
+            let (bytes, flow) = consume(self.column.map_or(Datum::Null, |slot| context.slots[slot].clone()))?;
             context.reserve(&mut reservation, bytes).map(|()| flow)
         })?;
         Ok((self.outer.iter().map(|slot| context.slots[*slot].clone()).collect(), reservation))
     }
 
-    fn answer(&self, usage: SubqueryUse, context: &mut Context<'_>) -> Result<Datum> {
-        if let (true, Cache::Datum(_, answer)) = (self.is_cached(context)?, &context.caches[self.cache]) {
-            return Ok(answer.clone());
+    fn evaluate(&self, usage: SubqueryUse, context: &mut Context<'_>) -> Result<Datum> {
+        if let (true, Cache::Datum(_, result)) = (self.is_cached(context)?, &context.caches[self.cache]) {
+            return Ok(result.clone());
         }
         let mut values = SmallVec::<[Datum; 1]>::new();
         let (outer, mut reservation) = self.visit(context, &mut |datum| {
             if usage == SubqueryUse::Value && !values.is_empty() {
-                return Err(SqlError::value("a subquery that stands for one value gives more than one row"));
+                return Err(SqlError::value(
+                    "more than one row returned by a subquery used as an expression",
+                ));
             }
             let bytes = held_bytes(std::slice::from_ref(&datum));
             values.push(datum);
-            Ok((bytes, if usage == SubqueryUse::Exists { Flow::Enough } else { Flow::More }))
+            Ok((bytes, if usage == SubqueryUse::Exists { Flow::Stop } else { Flow::Continue }))
         })?;
-        let answer = match usage {
+        let result = match usage {
             SubqueryUse::Exists => Datum::Boolean(!values.is_empty()),
             SubqueryUse::Value => values.pop().unwrap_or_default(),
             SubqueryUse::Array => Datum::Array(values.into_iter().collect()),
         };
         context.release(&mut reservation);
-        context.budget.track(&answer)?;
-        context.caches[self.cache] = Cache::Datum(outer, answer.clone());
-        Ok(answer)
+        context.budget.track(&result)?;
+        context.caches[self.cache] = Cache::Datum(outer, result.clone());
+        Ok(result)
     }
 
     fn set<'c>(&self, context: &'c mut Context<'_>) -> Result<&'c RowSet> {
@@ -274,10 +280,12 @@ impl Subquery {
             }
             let mut set = RowSet::new(1);
             let (outer, reservation) =
-                self.visit(context, &mut |datum| Ok((set.insert(&[datum]).1, Flow::More)))?;
+                self.visit(context, &mut |datum| Ok((set.insert(&[datum]).1, Flow::Continue)))?;
             context.caches[self.cache] = Cache::Set(outer, set, reservation);
         }
-        let Cache::Set(_, set, _) = &context.caches[self.cache] else { unreachable!("it was just made") };
+        let Cache::Set(_, set, _) = &context.caches[self.cache] else {
+            unreachable!("the set was cached above")
+        };
         Ok(set)
     }
 }

@@ -4,7 +4,7 @@
 //! functions, aggregates and the first error depend only on data that the caller may read. To bound memory,
 //! each pass over the table keeps only the smallest rows that have not been returned yet.
 
-use super::{Context, Flow, Reservation, Sink, pass};
+use super::{Context, Flow, Reservation, Sink, try_flow};
 use crate::{
     Datum, ErrorKind,
     budget::{held_bytes, steps_of},
@@ -55,7 +55,7 @@ impl Batch {
     }
 }
 
-/// Runs a scan in the order of the columns that it reads.
+/// Runs a scan and emits its rows sorted by the columns that it reads.
 pub(super) fn run(scan: &Scan, context: &mut Context<'_>, sink: Sink<'_>) -> Result<Flow> {
     let mut slots: Vec<Slot> = scan.early.iter().chain(&scan.late).map(|load| load.slot).collect();
     slots.sort_unstable();
@@ -68,26 +68,27 @@ pub(super) fn run(scan: &Scan, context: &mut Context<'_>, sink: Sink<'_>) -> Res
             if row >= start && batch.end.as_ref().is_none_or(|end| row < *end) {
                 batch.add(&row, bytes_max, context)?;
             }
-            Ok(Flow::More)
+            Ok(Flow::Continue)
         })?;
         let mut emit = || -> Result<Flow> {
             for row in batch.rows.iter().flat_map(|(row, count)| std::iter::repeat_n(row, *count)) {
                 context.restore(&slots, row)?;
                 if context.all_hold(&scan.conditions)? {
-                    pass!(sink(context));
+                    try_flow!(sink(context));
                 }
             }
-            Ok(Flow::More)
+            Ok(Flow::Continue)
         };
         let flow = emit();
         context.release(&mut batch.reservation);
-        pass!(flow);
-        let Some(end) = batch.end else { return Ok(Flow::More) };
+        try_flow!(flow);
+        let Some(end) = batch.end else { return Ok(Flow::Continue) };
         (start, bytes_max) = (end, (16 * bytes_max).min(context.budget.bytes_max() / 4));
     }
 }
 
-/// Keeps a row whose conditions raise an error, so that the error is raised again in sorted order.
+/// Evaluates the conditions, treating an evaluation error as a match. The error is raised again when the row
+/// is rechecked in sorted order.
 fn may_hold(context: &mut Context<'_>, conditions: &[Expr]) -> Result<bool> {
     match context.all_hold(conditions) {
         Err(error) if !context.budget.is_exhausted && error.kind != ErrorKind::Conflict => Ok(true),

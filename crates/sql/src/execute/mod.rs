@@ -1,6 +1,7 @@
-//! Runs a plan. Each node puts a row into its slots and calls the sink that it was given, so a row is copied
-//! only by nodes that have to keep it: those that sort, group or hash. It never knows a clock: how long a
-//! statement may run is decided by whoever is told of its work.
+//! The push-based query executor.
+//!
+//! Each node writes a row to its slots and calls its sink, so only nodes that sort, group or hash have to
+//! copy rows. Timeouts are enforced by the caller's progress callback.
 
 mod aggregate;
 mod columns;
@@ -28,78 +29,79 @@ use row_set::RowSet;
 use std::rc::Rc;
 use tollgate_schema::ring::Ring;
 
-/// What a statement is given to run, besides the rows.
+/// The parameters and limits for one execution of a statement.
 pub struct Environment<'a> {
-    /// The values of the parameters that were open when it was planned, each of its type.
+    /// Values of the parameters that were unbound at planning time, already converted to their types.
     pub parameters: &'a [Datum],
-    /// What NOW is, in microseconds since 1970.
+    /// The value of NOW, in microseconds since the Unix epoch.
     pub now_us: i64,
-    /// Says where a key is, if the statement sees several partitions.
+    /// Maps keys to partitions. Needed if the statement reads more than one partition.
     pub ring: Option<&'a Ring>,
-    /// The approximate limit on its computed values, working memory and buffered result together.
+    /// Approximate limit on the total size of computed values, working memory and the buffered result.
     pub memory_bytes: usize,
     /// Receives regular progress reports, and may end the statement with an error.
     pub watch: &'a mut dyn FnMut(Usage) -> Result<()>,
 }
 
-/// The stack that one node may take with its expressions and the sinks above it. Joins run their inputs
-/// inside each other's sinks, so a statement may need this for each of its nodes.
+/// Stack space guaranteed to each node for its expressions and the sinks above it. A join runs one input
+/// inside the other's sink, so stack usage grows with the number of nodes.
 const STACK_BYTES: usize = 1 << 20;
 
 /// Whether a sink wants more rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flow {
-    More,
-    Enough,
+    Continue,
+    Stop,
 }
 
-/// Takes the row that is in the slots.
+/// A callback that consumes the row currently in the slots.
 pub(crate) type Sink<'s> = &'s mut dyn FnMut(&mut Context<'_>) -> Result<Flow>;
 
-/// Returns from a loop over rows once the sink has had enough.
-macro_rules! pass {
+/// Returns from the enclosing function on an error or `Flow::Stop`.
+macro_rules! try_flow {
     ($flow:expr) => {
-        if $flow? == $crate::execute::Flow::Enough {
-            return Ok($crate::execute::Flow::Enough);
+        if $flow? == $crate::execute::Flow::Stop {
+            return Ok($crate::execute::Flow::Stop);
         }
     };
 }
-use pass;
+use try_flow;
 
-/// How many slots and caches a statement has.
+/// The number of slots and caches that a statement needs.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Frame {
     pub(crate) slots: usize,
     pub(crate) caches: usize,
 }
 
-/// A running statement.
+/// The state of a running statement.
 pub(crate) struct Context<'a> {
     pub(crate) slots: Vec<Datum>,
     caches: Vec<Cache>,
     partitions: Partitions<'a>,
-    turn: partitions::PartitionCursor,
+    partition_cursor: partitions::PartitionCursor,
     ring: Option<&'a Ring>,
     now_us: i64,
     pub(crate) budget: Budget<'a>,
-    /// The rounds of all recursions so far.
+    /// Total iterations of all recursive queries so far.
     rounds: i64,
 }
 
-/// What a node or a subquery keeps from one run to the next.
+/// State that a node or subquery retains between runs.
 #[derive(Default)]
 enum Cache {
     #[default]
     Empty,
-    /// The answer of a subquery, with what its outer slots held.
+    /// The values of a subquery's outer slots, and its result for those values.
     Datum(Vec<Datum>, Datum),
     Set(Vec<Datum>, RowSet, Reservation),
     Table(Rc<sets::HashTable>),
     Round(Rc<Vec<Datum>>),
-    Amount(summary::Amount),
+    Partial(summary::PartialAggregate),
 }
 
-/// The bytes that a node holds. It gives them back when it ends, but not after an error, which ends all.
+/// Bytes reserved by a node, which releases them when it finishes. No release is needed after an error,
+/// because the whole statement is aborted.
 #[derive(Default)]
 struct Reservation(usize);
 
@@ -110,7 +112,7 @@ impl<'a> Context<'a> {
         environment: &'a mut Environment<'_>,
     ) -> Context<'a> {
         let mut slots = Vec::with_capacity(frame.slots);
-        // Most are integers, whose copies are much cheaper than clones of any datum.
+        // Most parameters are integers, and copying one is much cheaper than `Datum::clone`.
         slots.extend(environment.parameters.iter().map(|datum| match datum {
             Datum::Integer(number) => Datum::Integer(*number),
             datum => datum.clone(),
@@ -120,7 +122,7 @@ impl<'a> Context<'a> {
             slots,
             caches: (0..frame.caches).map(|_| Cache::Empty).collect(),
             partitions,
-            turn: partitions::PartitionCursor::default(),
+            partition_cursor: partitions::PartitionCursor::default(),
             ring: environment.ring,
             now_us: environment.now_us,
             budget: Budget::new(environment.memory_bytes, environment.watch),
@@ -128,7 +130,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Counts work, in rows.
+    /// Charges the budget for processing `rows` rows.
     #[inline]
     fn spend(&mut self, rows: usize) -> Result<()> {
         self.budget.spend(rows * STEPS_PER_ROW)
@@ -144,19 +146,19 @@ impl<'a> Context<'a> {
         self.budget.release(std::mem::take(&mut reservation.0));
     }
 
-    /// Appends what the slots hold.
+    /// Appends the values of `slots` to `row`.
     #[inline]
     fn save(&self, slots: &[Slot], row: &mut Vec<Datum>) {
         row.extend(slots.iter().map(|slot| self.slots[*slot].clone()));
     }
 
-    /// Puts a row into the slots, which counts as work.
+    /// Copies `row` into `slots` and charges the budget.
     #[inline]
     fn restore(&mut self, slots: &[Slot], row: &[Datum]) -> Result<()> {
         for (slot, datum) in slots.iter().zip(row) {
             match (&mut self.slots[*slot], datum) {
-                (Datum::Integer(held), Datum::Integer(number)) => *held = *number,
-                (held, _) => *held = datum.clone(),
+                (Datum::Integer(current), Datum::Integer(number)) => *current = *number,
+                (current, _) => *current = datum.clone(),
             }
         }
         self.budget.spend(STEPS_PER_ROW.max(slots.len()))
@@ -187,7 +189,7 @@ impl<'a> Context<'a> {
 }
 
 impl Node {
-    /// Gives its rows to the sink. Answers `Enough` if the sink did.
+    /// Pushes this node's rows to `sink`. Returns `Flow::Stop` only if the sink did.
     pub(crate) fn run(&self, context: &mut Context<'_>, sink: Sink<'_>) -> Result<Flow> {
         context.budget.spend(1)?;
         stacker::maybe_grow(STACK_BYTES, 8 * STACK_BYTES, || self.run_operator(context, sink))
@@ -201,7 +203,7 @@ impl Node {
                 let mut values = Vec::new();
                 context.compute(arguments, &mut values)?;
                 if values.iter().any(Datum::is_null) {
-                    return Ok(Flow::More);
+                    return Ok(Flow::Continue);
                 }
                 let rows = (function.code)(&values)?.zip(1..).map(|(mut row, number)| {
                     row.push(Datum::Integer(number));
@@ -212,7 +214,7 @@ impl Node {
             Node::Scan(scan) if scan.hides_order => masked::run(scan, context, sink),
             Node::Scan(scan) => scan.visit(context, |context, _| sink(context)),
             Node::Filter { input, conditions } => input.run(context, &mut |context| {
-                if context.all_hold(conditions)? { sink(context) } else { Ok(Flow::More) }
+                if context.all_hold(conditions)? { sink(context) } else { Ok(Flow::Continue) }
             }),
             Node::Project { input, computed } => input.run(context, &mut |context| {
                 for (slot, expr) in computed {
@@ -224,13 +226,15 @@ impl Node {
                 left.run(context, &mut |context| right.run(context, sink))
             }
             Node::Join { kind, left, right, nulled, .. } => {
-                left.run(context, &mut |context| partners(*kind, right, nulled, context, sink))
+                left.run(context, &mut |context| outer_join_row(*kind, right, nulled, context, sink))
             }
             Node::HashLookup { input, keys, probes, carried, cache } => {
-                sets::HashTable::of(input, keys, carried, *cache, context)?
+                sets::HashTable::get_or_build(input, keys, carried, *cache, context)?
                     .look_up(probes, carried, context, sink)
             }
-            Node::Partitionwise { input, caches } => partitions::in_turn(input, caches, context, sink),
+            Node::Partitionwise { input, caches } => {
+                partitions::run_partitionwise(input, caches, context, sink)
+            }
             Node::Group { input, keys, aggregates } => {
                 aggregate::group(input, keys, aggregates, context, sink)
             }
@@ -242,9 +246,9 @@ impl Node {
             }
             Node::Union { inputs } => {
                 for input in inputs {
-                    pass!(input.run(context, sink));
+                    try_flow!(input.run(context, sink));
                 }
-                Ok(Flow::More)
+                Ok(Flow::Continue)
             }
             Node::Intersection { inputs, is_except, is_all, slots } => {
                 sets::intersection(inputs, (*is_except, *is_all), slots, context, sink)
@@ -252,8 +256,8 @@ impl Node {
             Node::Recursion { inputs, is_all, slots, round } => {
                 sets::recursion(inputs, *is_all, slots, *round, context, sink)
             }
-            Node::LastRound { slots, round } => {
-                let Cache::Round(cells) = &context.caches[round.cache] else { return Ok(Flow::More) };
+            Node::WorkTableScan { slots, round } => {
+                let Cache::Round(cells) = &context.caches[round.cache] else { return Ok(Flow::Continue) };
                 emit(cells.clone().chunks(slots.len()), slots, context, sink)
             }
         }
@@ -266,9 +270,9 @@ fn values(rows: &[Vec<Expr>], slots: &[Slot], context: &mut Context<'_>, sink: S
             context.slots[*slot] = expr.value(context)?;
         }
         context.spend(1)?;
-        pass!(sink(context));
+        try_flow!(sink(context));
     }
-    Ok(Flow::More)
+    Ok(Flow::Continue)
 }
 
 fn emit(
@@ -279,26 +283,26 @@ fn emit(
 ) -> Result<Flow> {
     for row in rows {
         context.restore(slots, row.as_ref())?;
-        pass!(sink(context));
+        try_flow!(sink(context));
     }
-    Ok(Flow::More)
+    Ok(Flow::Continue)
 }
 
-/// What an outer join makes of one row of its left side.
-fn partners(
+/// Runs the right side of a left join or anti join for the current left row.
+fn outer_join_row(
     kind: JoinKind,
     right: &Node,
     nulled: &[Slot],
     context: &mut Context<'_>,
     sink: Sink<'_>,
 ) -> Result<Flow> {
-    let mut has_partner = false;
+    let mut has_match = false;
     let flow = right.run(context, &mut |context| {
-        has_partner = true;
-        if kind == JoinKind::Anti { Ok(Flow::Enough) } else { sink(context) }
+        has_match = true;
+        if kind == JoinKind::Anti { Ok(Flow::Stop) } else { sink(context) }
     })?;
-    if has_partner {
-        return Ok(if kind == JoinKind::Anti { Flow::More } else { flow });
+    if has_match {
+        return Ok(if kind == JoinKind::Anti { Flow::Continue } else { flow });
     }
     context.budget.spend(nulled.len())?;
     nulled.iter().for_each(|slot| context.slots[*slot] = Datum::Null);

@@ -1,7 +1,6 @@
-//! The partitions that a statement sees, and how a query goes through one after the other. It never knows who
-//! freezes them.
+//! A statement's data source, and the execution of a query one partition at a time.
 
-use super::{Cache, Context, Flow, Sink, pass};
+use super::{Cache, Context, Flow, Sink, try_flow};
 use crate::{
     error::Result,
     plan::{JoinKind, Node, Placement, visit_scans},
@@ -13,17 +12,17 @@ use std::{
 use tollgate_schema::catalog::{Catalog, TableId};
 use tollgate_storage::{HistorySlice, ReadSnapshot, SliceCursor, Store};
 
-/// The partitions that a statement sees: one of them, or all in the order of their numbers.
+/// The partitions that a statement reads: either one, or all of them ordered by ID.
 #[derive(Clone, Copy)]
 pub enum Partitions<'a> {
-    /// Inside a transaction, with indexes.
+    /// Live stores inside a transaction. Indexes are available.
     Stores(&'a [&'a mut Store]),
-    /// Outside of any, without.
-    Frozen(&'a [&'a ReadSnapshot]),
-    /// The same, but each is frozen when its turn comes and let go after it, and a long history slice by
-    /// slice, so that calls copy few pages. Only for a query that
-    /// [is partitionwise](crate::Query::is_partitionwise).
-    InTurn(&'a dyn SnapshotSource),
+    /// Read snapshots. Indexes are not available.
+    Snapshots(&'a [&'a ReadSnapshot]),
+    /// Read snapshots taken and released one at a time, with large history tables read in slices. This
+    /// minimizes copy-on-write for concurrent transactions. Requires a
+    /// [partitionwise](crate::Query::is_partitionwise) query.
+    Sequential(&'a dyn SnapshotSource),
 }
 
 /// A source of read snapshots of all partitions, each taken at a different time.
@@ -43,32 +42,32 @@ pub trait SnapshotSource {
     /// slices.
     fn slice_rows(&self) -> u64;
 
-    /// Takes a snapshot of the history slice that starts at `place`.
+    /// Takes a snapshot of the history slice that starts at `cursor`.
     ///
     /// # Errors
     /// Fails, ending the query, if the partition does not respond or the scan cannot resume.
-    fn freeze_slice(&self, partition: usize, place: SliceCursor) -> Result<HistorySlice>;
+    fn freeze_slice(&self, partition: usize, cursor: SliceCursor) -> Result<HistorySlice>;
 }
 
 impl<'a> Partitions<'a> {
     pub(super) fn len(self) -> usize {
         match self {
             Partitions::Stores(stores) => stores.len(),
-            Partitions::Frozen(views) => views.len(),
-            Partitions::InTurn(freezer) => freezer.partitions(),
+            Partitions::Snapshots(snapshots) => snapshots.len(),
+            Partitions::Sequential(source) => source.partitions(),
         }
     }
 
     pub(super) fn catalog(self) -> &'a Catalog {
         match self {
             Partitions::Stores(stores) => stores[0].catalog(),
-            Partitions::Frozen(views) => views[0].catalog(),
-            Partitions::InTurn(freezer) => freezer.catalog(),
+            Partitions::Snapshots(snapshots) => snapshots[0].catalog(),
+            Partitions::Sequential(source) => source.catalog(),
         }
     }
 }
 
-/// The node's replicated tables, or its others.
+/// Returns the replicated tables that `node` reads, or the partitioned ones if `is_replicated` is false.
 fn tables(node: &Node, is_replicated: bool) -> BTreeSet<TableId> {
     let mut tables = BTreeSet::new();
     visit_scans(node, &mut |scan| {
@@ -82,63 +81,66 @@ fn tables(node: &Node, is_replicated: bool) -> BTreeSet<TableId> {
 #[derive(Default)]
 pub(super) struct PartitionCursor {
     pub(super) partition: Option<usize>,
-    /// With [`Partitions::InTurn`], the snapshot of the current partition. `replicated` is a single snapshot
-    /// of the replicated tables, used for all partitions.
-    pub(super) view: Option<Rc<ReadSnapshot>>,
+    /// The snapshot of the current partition, used with `Partitions::Sequential`.
+    pub(super) snapshot: Option<Rc<ReadSnapshot>>,
+    /// A single snapshot of the replicated tables, shared by all partitions.
     pub(super) replicated: Option<Rc<ReadSnapshot>>,
     /// The histories omitted from the snapshot because they are read in slices.
     pub(super) first_slices: BTreeMap<TableId, SliceCursor>,
 }
 
 impl Context<'_> {
-    /// Comes before a query with [`Partitions::InTurn`] runs.
-    pub(crate) fn freeze_replicated(&mut self, query: &Node) -> Result<()> {
+    /// Takes a snapshot of the replicated tables. Must be called before running a query on
+    /// `Partitions::Sequential`.
+    pub(crate) fn snapshot_replicated(&mut self, query: &Node) -> Result<()> {
         let tables = tables(query, true);
-        if let (Partitions::InTurn(freezer), false) = (self.partitions, tables.is_empty()) {
-            let mut view = freezer.freeze(0)?;
-            view.narrow(&tables);
-            self.turn.replicated = Some(Rc::new(view));
+        if let (Partitions::Sequential(source), false) = (self.partitions, tables.is_empty()) {
+            let mut snapshot = source.freeze(0)?;
+            snapshot.narrow(&tables);
+            self.partition_cursor.replicated = Some(Rc::new(snapshot));
         }
         Ok(())
     }
 
-    /// Makes it the turn of a partition.
-    fn begin_turn(&mut self, input: &Node, partition: usize) -> Result<()> {
-        self.turn.partition = Some(partition);
-        let Partitions::InTurn(freezer) = self.partitions else { return Ok(()) };
-        let (mut view, mut tables) = (freezer.freeze(partition)?, tables(input, false));
-        // A slice has rows that are newer than the view. An outer join would take them for rows without a
-        // partner; an inner join only leaves them out.
+    /// Makes `partition` the current partition, taking its snapshot if necessary.
+    fn enter_partition(&mut self, input: &Node, partition: usize) -> Result<()> {
+        self.partition_cursor.partition = Some(partition);
+        let Partitions::Sequential(source) = self.partitions else { return Ok(()) };
+        let (mut snapshot, mut tables) = (source.freeze(partition)?, tables(input, false));
+        // A slice can contain rows that are newer than the snapshot. An inner join just omits them, but an
+        // outer join would wrongly report them as unmatched, so it cannot use slices.
         let mut has_outer_join = false;
         input.visit(&mut |node| {
             has_outer_join |= matches!(node, Node::Join { kind, .. } if *kind != JoinKind::Inner);
         });
-        let first_slice = |table: &TableId| Some((*table, view.first_slice(*table, freezer.slice_rows())?));
-        self.turn.first_slices = tables.iter().filter(|_| !has_outer_join).filter_map(first_slice).collect();
-        tables.retain(|table| !self.turn.first_slices.contains_key(table));
-        view.narrow(&tables);
-        self.turn.view = Some(Rc::new(view));
+        let first_slice =
+            |table: &TableId| Some((*table, snapshot.first_slice(*table, source.slice_rows())?));
+        self.partition_cursor.first_slices =
+            tables.iter().filter(|_| !has_outer_join).filter_map(first_slice).collect();
+        tables.retain(|table| !self.partition_cursor.first_slices.contains_key(table));
+        snapshot.narrow(&tables);
+        self.partition_cursor.snapshot = Some(Rc::new(snapshot));
         Ok(())
     }
 }
 
 /// Runs [`Node::Partitionwise`].
-pub(super) fn in_turn(
+pub(super) fn run_partitionwise(
     input: &Node,
     caches: &[usize],
     context: &mut Context<'_>,
     sink: Sink<'_>,
 ) -> Result<Flow> {
     for partition in 0..context.partitions.len() {
-        context.begin_turn(input, partition)?;
+        context.enter_partition(input, partition)?;
         let flow = input.run(context, sink);
-        (context.turn.partition, context.turn.view) = (None, None);
+        (context.partition_cursor.partition, context.partition_cursor.snapshot) = (None, None);
         for cache in caches {
             if let Cache::Table(table) = std::mem::take(&mut context.caches[*cache]) {
                 context.budget.release(table.bytes);
             }
         }
-        pass!(flow);
+        try_flow!(flow);
     }
-    Ok(Flow::More)
+    Ok(Flow::Continue)
 }

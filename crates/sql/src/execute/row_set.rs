@@ -1,5 +1,4 @@
-//! Different rows, numbered in the order in which they came. It is what groups, DISTINCT and hash joins stand
-//! on, and never knows which of them asks.
+//! A hash set of rows, numbered in insertion order. Used by GROUP BY, DISTINCT and hash joins.
 
 use crate::{Datum, budget::held_bytes};
 use rustc_hash::{FxHashMap, FxHasher};
@@ -7,14 +6,14 @@ use std::hash::{Hash, Hasher};
 
 pub(super) struct RowSet {
     width: usize,
-    /// The rows, one behind the other.
+    /// The values of all rows, stored contiguously.
     cells: Vec<Datum>,
-    /// Most rows are one integer. Those are found without a look at the cells, which may miss the cache.
+    /// Fast path for single-integer rows, which avoids a likely cache miss in `cells`.
     integers: FxHashMap<i64, u32>,
     others: hashbrown::HashTable<u32>,
 }
 
-/// What the hash table takes for a row, with its slack.
+/// Hash table overhead per row, including spare capacity.
 const ENTRY_BYTES: usize = 24;
 
 #[inline]
@@ -52,7 +51,7 @@ impl RowSet {
         number.map(|number| *number as usize)
     }
 
-    /// The number of the row, and the bytes that the set has grown by: 0 if it was there already.
+    /// Inserts a row. Returns its index and the bytes added, which are 0 for a duplicate.
     #[inline(always)]
     pub(super) fn insert(&mut self, row: &[Datum]) -> (usize, usize) {
         match self.find(row) {

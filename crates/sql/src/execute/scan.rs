@@ -1,9 +1,10 @@
-//! Gets rows out of partitions and their columns into slots: by key, by index, or by a walk over all. Of the
-//! executor only it, `columns` and `summary` know how rows are kept. It never knows what becomes of them.
+//! Table access by key, by index or by full scan, and decoding of stored columns into slots.
+//!
+//! Within the executor, only this module, `columns` and `summary` depend on the storage format.
 
 use super::{
-    Context, Flow, Partitions, Reservation, SnapshotSource, columns::keep_within, pass, row_set::RowSet,
-    summary::Classes,
+    Context, Flow, Partitions, Reservation, SnapshotSource, columns::retain_in_ranges, row_set::RowSet,
+    summary::PartialGroups, try_flow,
 };
 use crate::{
     Datum, SqlError,
@@ -24,17 +25,17 @@ use tollgate_schema::{
 };
 use tollgate_storage::{RowCow, RowId, SliceCursor, Store, key};
 
-/// A row as it is stored.
+/// A reference to a stored row and its location.
 #[derive(Clone, Copy)]
 pub(crate) struct StoredRow<'r> {
-    /// The position of its partition among those that the statement sees.
+    /// Index of the row's partition in the statement's `Partitions`.
     pub(crate) partition: usize,
     pub(crate) row: RowRef<'r>,
-    /// Known if it was found by its primary key.
+    /// The row ID, if the row was found by primary key.
     pub(crate) id: Option<RowId>,
 }
 
-/// Takes the rows that are found.
+/// A callback that receives each row found.
 trait Visitor: FnMut(&mut Context<'_>, StoredRow<'_>) -> Result<Flow> {}
 
 impl<F: FnMut(&mut Context<'_>, StoredRow<'_>) -> Result<Flow>> Visitor for F {}
@@ -56,37 +57,38 @@ impl Load {
         datum
     }
 
-    /// A slot that holds an integer of the row before gets only the number.
+    /// Decodes the column into `slot`. If the slot still holds the previous row's integer, only the payload
+    /// is overwritten.
     #[inline(always)]
     fn read_into(&self, row: RowRef<'_>, slot: &mut Datum) {
         match (self.integer(row), slot) {
-            (Some(number), Datum::Integer(held) | Datum::Timestamp(held)) => *held = number,
+            (Some(number), Datum::Integer(current) | Datum::Timestamp(current)) => *current = number,
             (Some(number), slot) if self.column_type == Type::Timestamp => *slot = Datum::Timestamp(number),
             (Some(number), slot) => *slot = Datum::Integer(number),
-            (None, slot) => *slot = self.other(row),
+            (None, slot) => *slot = self.read_non_integer(row),
         }
     }
 
-    /// The number of an integer or a timestamp. `None`: it is NULL, which is the smallest number of each
-    /// width, or of another type.
+    /// Reads an integer or timestamp column. Returns `None` for other types and for NULL, which is stored as
+    /// the type's minimum value.
     #[inline(always)]
     fn integer(&self, row: RowRef<'_>) -> Option<i64> {
-        let row::Slot::Fixed { offset } = self.place else { return None };
-        let of_width = |width: usize| {
+        let row::Slot::Fixed { offset } = self.location else { return None };
+        let read_width = |width: usize| {
             Some(row.integer(offset as usize, width)).filter(|number| *number != i64::MIN >> (64 - 8 * width))
         };
         match self.column_type {
-            Type::TinyInt => of_width(1),
-            Type::SmallInt => of_width(2),
-            Type::Integer => of_width(4),
-            Type::BigInt | Type::Timestamp => of_width(8),
+            Type::TinyInt => read_width(1),
+            Type::SmallInt => read_width(2),
+            Type::Integer => read_width(4),
+            Type::BigInt | Type::Timestamp => read_width(8),
             _ => None,
         }
     }
 
     #[inline(never)]
-    fn other(&self, row: RowRef<'_>) -> Datum {
-        match (self.place, self.column_type) {
+    fn read_non_integer(&self, row: RowRef<'_>) -> Datum {
+        match (self.location, self.column_type) {
             (row::Slot::Tail { ordinal }, _) => {
                 tail_datum(row.tail_value(ordinal as usize), self.column_type)
             }
@@ -115,7 +117,7 @@ fn tail_datum(bytes: Option<&[u8]>, column_type: Type) -> Datum {
     }
 }
 
-/// The partition that a value of a partitioning column belongs to. `None`: no row can have it.
+/// Returns the partition for a partition key, or `None` if `key` is NULL or not of a key type.
 pub(crate) fn partition_of(key: &Datum, ring: &Ring) -> Option<u16> {
     match key {
         Datum::Integer(number) => Some(ring.partition_of_int(*number)),
@@ -125,7 +127,7 @@ pub(crate) fn partition_of(key: &Datum, ring: &Ring) -> Option<u16> {
     }
 }
 
-/// Appends a value to a key. False: no row has it in a column of that type.
+/// Appends the key encoding of `datum`. Returns `false` if no value of `column_type` can equal it.
 #[inline]
 fn push_key(datum: &Datum, column_type: Type, key: &mut Vec<u8>) -> bool {
     let mut push_fixed = |bytes: &[u8]| {
@@ -137,7 +139,7 @@ fn push_key(datum: &Datum, column_type: Type, key: &mut Vec<u8>) -> bool {
         (Datum::Float(number), Type::Float) if *number > NULL_FLOAT => push_fixed(&number.to_le_bytes()),
         (Datum::Decimal(number), Type::Decimal) => push_fixed(&number.0.to_le_bytes()),
         (Datum::Timestamp(micros), Type::Timestamp) => key::push_integer(*micros, column_type, key),
-        (Datum::Integer(number), _) if column_type.is_integer() && column_type.holds(*number) => {
+        (Datum::Integer(number), _) if column_type.is_integer() && column_type.can_hold(*number) => {
             key::push_integer(*number, column_type, key);
         }
         (Datum::Text(text), Type::Varchar { .. }) => key::push_text(Some(text.as_bytes()), key),
@@ -148,8 +150,8 @@ fn push_key(datum: &Datum, column_type: Type, key: &mut Vec<u8>) -> bool {
 }
 
 impl Scan {
-    /// Shows each row that passes the conditions, with its columns in their slots. The rows of a view whose
-    /// parts were put together are not stored anywhere.
+    /// Calls `visit` for each matching row, after loading its columns into their slots. The stored row is
+    /// `None` for view rows that were merged from several partitions.
     #[inline]
     pub(crate) fn visit(
         &self,
@@ -159,7 +161,7 @@ impl Scan {
         self.visit_where(context, all_hold, visit)
     }
 
-    /// Like [`Scan::visit`], with another way to evaluate the conditions.
+    /// Like [`Scan::visit`], but evaluates the conditions with `filter`.
     #[inline]
     pub(super) fn visit_where(
         &self,
@@ -168,14 +170,15 @@ impl Scan {
         mut visit: impl FnMut(&mut Context<'_>, Option<StoredRow<'_>>) -> Result<Flow>,
     ) -> Result<Flow> {
         let partitions = self.partitions(context)?;
-        if matches!(self.placement, Placement::Parts) && partitions.len() > 1 {
-            let (mut reservation, mut flow) = (Reservation::default(), Flow::More);
+        if matches!(self.placement, Placement::PartialGroups) && partitions.len() > 1 {
+            let (mut reservation, mut flow) = (Reservation::default(), Flow::Continue);
             for row in self.merge_parts(partitions, &mut reservation, context)? {
                 context.spend(1)?;
-                if self.test(context, filter, |load, slot| *slot = row[load.slot - self.first].clone())?
-                    && visit(context, None)? == Flow::Enough
+                if self.load_and_filter(context, filter, |load, slot| {
+                    *slot = row[load.slot - self.first].clone()
+                })? && visit(context, None)? == Flow::Stop
                 {
-                    flow = Flow::Enough;
+                    flow = Flow::Stop;
                     break;
                 }
             }
@@ -186,12 +189,13 @@ impl Scan {
             if self.passes_where(stored.row, context, filter)? {
                 visit(context, Some(stored))
             } else {
-                Ok(Flow::More)
+                Ok(Flow::Continue)
             }
         })
     }
 
-    /// Whether a row passes the conditions. If so, its columns are in their slots.
+    /// Returns whether `row` satisfies the conditions. If it does, its columns have been loaded into their
+    /// slots.
     #[inline(always)]
     pub(crate) fn passes(&self, row: RowRef<'_>, context: &mut Context<'_>) -> Result<bool> {
         self.passes_where(row, context, all_hold)
@@ -208,7 +212,7 @@ impl Scan {
         {
             return Ok(false);
         }
-        self.test(
+        self.load_and_filter(
             context,
             filter,
             #[inline(always)]
@@ -217,7 +221,7 @@ impl Scan {
     }
 
     #[inline(always)]
-    fn test(
+    fn load_and_filter(
         &self,
         context: &mut Context<'_>,
         filter: impl Filter,
@@ -245,30 +249,30 @@ impl Scan {
             context.budget.track(&context.slots[load.slot])?;
         }
         if let Some(mask) = &self.mask {
-            self.hide(mask, loads, context);
+            self.apply_mask(mask, loads, context);
         }
         Ok(())
     }
 
-    /// Conditions, groups and orders see no more of a personal column than the caller may, so they tell him
-    /// nothing.
+    /// Masks personal columns as they are loaded, so that filtering, grouping and sorting cannot leak their
+    /// values.
     #[inline(never)]
-    fn hide(&self, mask: &Mask, loads: &[Load], context: &mut Context<'_>) {
+    fn apply_mask(&self, mask: &Mask, loads: &[Load], context: &mut Context<'_>) {
         for load in loads.iter().filter(|load| mask.hides(load.slot - self.first)) {
             let datum = &mut context.slots[load.slot];
             *datum = Datum::from(&mask.value(load.slot - self.first, datum.to_value()));
         }
     }
 
-    /// The positions of the partitions that may have rows.
+    /// Returns the indexes of the partitions that may contain matching rows.
     #[inline]
     fn partitions(&self, context: &mut Context<'_>) -> Result<Range<usize>> {
         let count = context.partitions.len();
         Ok(match (&self.placement, context.ring) {
             (Placement::Key(key), Some(ring)) if count > 1 => partition_of(&key.value(context)?, ring)
-                .map_or(0..0, |home| home.into()..usize::from(home) + 1),
+                .map_or(0..0, |owner| owner.into()..usize::from(owner) + 1),
             (Placement::Replicated, _) => 0..1,
-            _ => context.turn.partition.map_or(0..count, |partition| partition..partition + 1),
+            _ => context.partition_cursor.partition.map_or(0..count, |partition| partition..partition + 1),
         })
     }
 
@@ -279,11 +283,11 @@ impl Scan {
         context: &mut Context<'_>,
         visit: &mut impl Visitor,
     ) -> Result<Flow> {
-        if self.access.path == Path::Walk {
+        if self.access.path == Path::FullScan {
             for partition in partitions {
-                pass!(self.walk(partition, context, visit));
+                try_flow!(self.full_scan(partition, context, visit));
             }
-            return Ok(Flow::More);
+            return Ok(Flow::Continue);
         }
         let Some(list) = self.access.list else {
             return self.look_up(&Datum::Null, partitions, context, visit);
@@ -294,14 +298,24 @@ impl Scan {
         context.budget.sort(&mut values, |value| std::slice::from_ref(*value), <[Datum]>::cmp)?;
         values.dedup();
         let mut flows = values.iter().map(|value| self.look_up(value, partitions.clone(), context, visit));
-        let flow = flows.find(|flow| !matches!(flow, Ok(Flow::More))).unwrap_or(Ok(Flow::More));
+        let flow = flows.find(|flow| !matches!(flow, Ok(Flow::Continue))).unwrap_or(Ok(Flow::Continue));
         context.release(&mut reservation);
         flow
     }
 
-    fn walk(&self, partition: usize, context: &mut Context<'_>, visit: &mut impl Visitor) -> Result<Flow> {
+    fn full_scan(
+        &self,
+        partition: usize,
+        context: &mut Context<'_>,
+        visit: &mut impl Visitor,
+    ) -> Result<Flow> {
         let is_replicated = matches!(self.placement, Placement::Replicated);
-        let in_turn = if is_replicated { &context.turn.replicated } else { &context.turn.view }.clone();
+        let current_snapshot = if is_replicated {
+            &context.partition_cursor.replicated
+        } else {
+            &context.partition_cursor.snapshot
+        }
+        .clone();
         let is_table = matches!(context.partitions.catalog().table(self.table).kind, TableKind::Table(_));
         let mut visit = |context: &mut Context<'_>, row: RowRef<'_>| {
             visit(context, StoredRow { partition, row, id: None })
@@ -309,74 +323,86 @@ impl Scan {
         let view = match context.partitions {
             Partitions::Stores(stores) if is_table => {
                 let pages = stores[partition].pages(self.table);
-                return self.walk_pages(|take| pages.visit(&mut |rows| take(rows)), context, &mut visit);
+                return self.scan_pages(
+                    |consume| pages.visit(&mut |rows| consume(rows)),
+                    context,
+                    &mut visit,
+                );
             }
             Partitions::Stores(stores) => {
-                return walk_rows(stores[partition].scan(self.table), context, &mut visit);
+                return scan_rows(stores[partition].scan(self.table), context, &mut visit);
             }
-            Partitions::Frozen(views) => views[partition],
-            Partitions::InTurn(freezer) => match context.turn.first_slices.get(&self.table).cloned() {
-                Some(first) => {
-                    let slices = |take: PageConsumer<'_>| show_slices(freezer, partition, first, take);
-                    return self.walk_pages(slices, context, &mut visit);
+            Partitions::Snapshots(snapshots) => snapshots[partition],
+            Partitions::Sequential(source) => {
+                match context.partition_cursor.first_slices.get(&self.table).cloned() {
+                    Some(first) => {
+                        let slices =
+                            |consume: PageConsumer<'_>| visit_slices(source, partition, first, consume);
+                        return self.scan_pages(slices, context, &mut visit);
+                    }
+                    None => current_snapshot.as_deref().expect("the query is partitionwise"),
                 }
-                None => in_turn.as_deref().expect("the query is partitionwise"),
-            },
+            }
         };
         if is_table {
-            self.walk_pages(|take| view.pages(self.table).visit(&mut |rows| take(rows)), context, &mut visit)
+            self.scan_pages(
+                |consume| view.pages(self.table).visit(&mut |rows| consume(rows)),
+                context,
+                &mut visit,
+            )
         } else {
-            walk_rows(view.scan(self.table), context, &mut visit)
+            scan_rows(view.scan(self.table), context, &mut visit)
         }
     }
 
-    /// `show_pages` shows one page after the other.
-    fn walk_pages(
+    /// Scans the pages supplied by `visit_pages`, applying range filters and any pre-aggregation.
+    fn scan_pages(
         &self,
-        show_pages: impl FnOnce(PageConsumer<'_>) -> ScanResult,
+        visit_pages: impl FnOnce(PageConsumer<'_>) -> ScanResult,
         context: &mut Context<'_>,
         mut visit: impl FnMut(&mut Context<'_>, RowRef<'_>) -> Result<Flow>,
     ) -> Result<Flow> {
-        let (mut classes, mut numbers) = (self.summary.as_ref().map(Classes::new), Vec::new());
-        let mut take = |rows: &mut Vec<RowRef<'_>>| {
+        let (mut groups, mut numbers) = (self.summary.as_ref().map(PartialGroups::new), Vec::new());
+        let mut consume = |rows: &mut Vec<RowRef<'_>>| {
             let count = rows.len();
             let subtotals = self.summary.as_ref().map_or(0, |summary| summary.subtotals.len());
             context.budget.spend(count * (self.ranges.len() + subtotals))?;
-            keep_within(&self.ranges, rows, &mut numbers);
-            // A row that is shown counts then.
-            context.spend(count - if classes.is_some() { 0 } else { rows.len() })?;
-            let Some(classes) = &mut classes else {
+            retain_in_ranges(&self.ranges, rows, &mut numbers);
+            // Rows that are passed to `visit` are charged there.
+            context.spend(count - if groups.is_some() { 0 } else { rows.len() })?;
+            let Some(groups) = &mut groups else {
                 for row in rows {
-                    pass!(visit(context, *row));
+                    try_flow!(visit(context, *row));
                 }
-                return Ok(Flow::More);
+                return Ok(Flow::Continue);
             };
             context.budget.spend(rows.iter().map(|row| row.tail.len()).sum::<usize>() / BYTES_PER_STEP)?;
-            classes.add(rows);
-            if classes.is_full() { classes.give(context, &mut visit) } else { Ok(Flow::More) }
+            groups.add(rows);
+            if groups.is_full() { groups.flush(context, &mut visit) } else { Ok(Flow::Continue) }
         };
-        let ended = show_pages(&mut |rows| match take(rows) {
-            Ok(Flow::More) => Ok(()),
+        let ended = visit_pages(&mut |rows| match consume(rows) {
+            Ok(Flow::Continue) => Ok(()),
             end => Err(end),
         });
-        match (ended, classes) {
+        match (ended, groups) {
             (Err(end), _) => end,
-            (Ok(()), Some(mut classes)) => classes.give(context, visit),
-            (Ok(()), None) => Ok(Flow::More),
+            (Ok(()), Some(mut groups)) => groups.flush(context, visit),
+            (Ok(()), None) => Ok(Flow::Continue),
         }
     }
 
-    /// `listed` stands for the key that is a list.
+    /// Performs one key or index lookup. `list_value` is the current element if one of the keys is an IN
+    /// list.
     #[inline]
     fn look_up(
         &self,
-        listed: &Datum,
+        list_value: &Datum,
         partitions: Range<usize>,
         context: &mut Context<'_>,
         visit: &mut impl Visitor,
     ) -> Result<Flow> {
         let Partitions::Stores(stores) = context.partitions else {
-            return Err(SqlError::unsupported("running a plan with indexes on frozen views"));
+            return Err(SqlError::unsupported("index access on a read snapshot"));
         };
         context.spend(1)?;
         // Most keys are one integer, which needs no encoding.
@@ -384,40 +410,43 @@ impl Scan {
             (self.access.path, &self.access.keys[..], self.access.list)
             && column_type.is_integer()
         {
-            let Datum::Integer(key) = key.value(context)? else { return Ok(Flow::More) };
-            for partition in partitions.filter(|_| column_type.holds(key)) {
+            let Datum::Integer(key) = key.value(context)? else { return Ok(Flow::Continue) };
+            for partition in partitions.filter(|_| column_type.can_hold(key)) {
                 if let Some(id) = stores[partition].find_int(self.table, key) {
-                    pass!(visit(
+                    try_flow!(visit(
                         context,
                         StoredRow { partition, row: stores[partition].row(self.table, id), id: Some(id) }
                     ));
                 }
             }
-            return Ok(Flow::More);
+            return Ok(Flow::Continue);
         }
         let mut key = Vec::with_capacity(32);
         for (position, (expr, column_type)) in self.access.keys.iter().enumerate() {
             let value =
-                if self.access.list == Some(position) { listed.clone() } else { expr.value(context)? };
+                if self.access.list == Some(position) { list_value.clone() } else { expr.value(context)? };
             if !push_key(&value, *column_type, &mut key) {
-                return Ok(Flow::More);
+                return Ok(Flow::Continue);
             }
         }
         for partition in partitions {
             let store: &Store = stores[partition];
             if self.access.path != Path::PrimaryKey {
                 for row in self.rows_of(store, &key, context)? {
-                    pass!(visit(context, StoredRow { partition, row: row.row(), id: None }));
+                    try_flow!(visit(context, StoredRow { partition, row: row.row(), id: None }));
                 }
             } else if let Some(id) = store.find(self.table, &key) {
-                pass!(visit(context, StoredRow { partition, row: store.row(self.table, id), id: Some(id) }));
+                try_flow!(visit(
+                    context,
+                    StoredRow { partition, row: store.row(self.table, id), id: Some(id) }
+                ));
             }
         }
-        Ok(Flow::More)
+        Ok(Flow::Continue)
     }
 
-    /// The rows of a group, of a history's key or of the beginning of an index. A bound that the column's
-    /// type can't hold is left to the conditions.
+    /// Returns the rows for a view group, a history key or an index prefix. A bound outside the range of the
+    /// column type is ignored here and enforced by the scan's conditions.
     fn rows_of<'s>(
         &self,
         store: &'s Store,
@@ -456,8 +485,7 @@ impl Scan {
         })
     }
 
-    /// The rows of a view that does not group by the partitioning column, of whose groups each partition has
-    /// a part.
+    /// Merges the per-partition groups of a materialized view that does not group by the partitioning column.
     fn merge_parts(
         &self,
         partitions: Range<usize>,
@@ -466,18 +494,18 @@ impl Scan {
     ) -> Result<Vec<Vec<Datum>>> {
         let catalog = context.partitions.catalog();
         let table = catalog.table(self.table);
-        let TableKind::View(view) = &table.kind else { unreachable!("only a view is in parts") };
+        let TableKind::View(view) = &table.kind else { unreachable!("only views have partial groups") };
         let source = catalog.table(view.source);
         let (groups, read) = (view.groups.len(), self.early.iter().chain(&self.late));
         for aggregate in
             read.filter_map(|load| view.aggregates.get((load.slot - self.first).checked_sub(groups)?))
         {
-            // Keys of different partitions differ, so they may be counted apart.
+            // Distinct counts of the partitioning column can be summed, because partitions share no keys.
             if matches!(aggregate, Aggregate::CountDistinct(column) if source.partition_column != Some(*column))
             {
                 return Err(SqlError::value(format!(
-                    "{} counts different values in each partition, which cannot be added up: let it group by the \
-                     partitioning column of {}",
+                    "cannot merge COUNT(DISTINCT) of view {} across partitions; add the partitioning \
+                     column of {} to the view's GROUP BY",
                     table.name, source.name
                 )));
             }
@@ -488,11 +516,11 @@ impl Scan {
             part.iter().try_for_each(|datum| context.budget.track(datum))?;
             let (number, bytes) = keys.insert(&part[..groups]);
             match rows.get_mut(number) {
-                Some(whole) => {
-                    for ((whole, part), aggregate) in
-                        whole[groups..].iter_mut().zip(&part[groups..]).zip(&view.aggregates)
+                Some(merged) => {
+                    for ((merged, part), aggregate) in
+                        merged[groups..].iter_mut().zip(&part[groups..]).zip(&view.aggregates)
                     {
-                        *whole = together(*aggregate, whole, part)?;
+                        *merged = merge_aggregate(*aggregate, merged, part)?;
                     }
                 }
                 None => {
@@ -500,7 +528,7 @@ impl Scan {
                     rows.push(part);
                 }
             }
-            context.spend(1).map(|()| Flow::More)
+            context.spend(1).map(|()| Flow::Continue)
         })?;
         rows.sort_unstable();
         Ok(rows)
@@ -513,35 +541,35 @@ type ScanResult = std::result::Result<(), Result<Flow>>;
 /// A callback that consumes the rows of a page without retaining them.
 type PageConsumer<'t> = &'t mut dyn FnMut(&mut Vec<RowRef<'_>>) -> ScanResult;
 
-/// Shows the pages of one slice after the other, and lets each go before the next is frozen.
-fn show_slices(
-    freezer: &dyn SnapshotSource,
+/// Passes the pages of each slice to `consume`, releasing a slice before requesting the next.
+fn visit_slices(
+    source: &dyn SnapshotSource,
     partition: usize,
     first: SliceCursor,
-    take: PageConsumer<'_>,
+    consume: PageConsumer<'_>,
 ) -> ScanResult {
     let mut next = Some(first);
-    while let Some(place) = next {
-        let slice = freezer.freeze_slice(partition, place).map_err(Err)?;
-        slice.visit(&mut |rows| take(rows))?;
+    while let Some(cursor) = next {
+        let slice = source.freeze_slice(partition, cursor).map_err(Err)?;
+        slice.visit(&mut |rows| consume(rows))?;
         next = slice.next;
     }
     Ok(())
 }
 
-/// Streams and views are not read by pages.
-fn walk_rows<'r>(
+/// Scans row by row. Used for streams and views, which cannot be read by page.
+fn scan_rows<'r>(
     rows: impl Iterator<Item = RowCow<'r>>,
     context: &mut Context<'_>,
     mut visit: impl FnMut(&mut Context<'_>, RowRef<'_>) -> Result<Flow>,
 ) -> Result<Flow> {
     for row in rows {
-        pass!(visit(context, row.row()));
+        try_flow!(visit(context, row.row()));
     }
-    Ok(Flow::More)
+    Ok(Flow::Continue)
 }
 
-fn together(aggregate: Aggregate, a: &Datum, b: &Datum) -> Result<Datum> {
+fn merge_aggregate(aggregate: Aggregate, a: &Datum, b: &Datum) -> Result<Datum> {
     Ok(match aggregate {
         _ if a.is_null() || b.is_null() => a.max(b).clone(),
         Aggregate::Min(_) => a.min(b).clone(),

@@ -1,35 +1,34 @@
-//! The nodes that look rows up among others: hash joins, DISTINCT, INTERSECT and EXCEPT, and recursion. They
-//! never know where the rows come from.
+//! Hash-based operators: hash joins, DISTINCT, INTERSECT, EXCEPT and recursive queries.
 
-use super::{Cache, Context, Flow, Reservation, Sink, pass, row_set::RowSet};
+use super::{Cache, Context, Flow, Reservation, Sink, row_set::RowSet, try_flow};
 use crate::{
     Datum, ErrorKind, SqlError,
     budget::held_bytes,
     error::Result,
     expression::{Expr, Slot},
     limits::ROUNDS_MAX,
-    plan::{Node, Round},
+    plan::{Node, WorkTable},
 };
 use smallvec::SmallVec;
 use std::rc::Rc;
 
-/// The rows of a node by their keys.
+/// The build side of a hash join. Rows with the same key form a linked list.
 pub(super) struct HashTable {
     keys: RowSet,
     /// For each key, its first row and its last one.
     ends: Vec<(u32, u32)>,
     /// For each row, the next one with the same key; 0 if there is none.
     next: Vec<u32>,
-    /// The carried slots of all rows, one behind the other.
+    /// The carried values of all rows, stored contiguously.
     cells: Vec<Datum>,
-    /// What the statement holds for it.
+    /// Memory charged to the statement's budget.
     pub(super) bytes: usize,
 }
 
 impl HashTable {
-    /// The table in that cache, which is filled when it is first asked for.
+    /// Returns the table stored in `cache`, building it on first use.
     #[inline]
-    pub(super) fn of(
+    pub(super) fn get_or_build(
         input: &Node,
         keys: &[Expr],
         carried: &[Slot],
@@ -39,12 +38,12 @@ impl HashTable {
         if let Cache::Table(table) = &context.caches[cache] {
             return Ok(table.clone());
         }
-        let table = Rc::new(HashTable::fill(input, keys, carried, context)?);
+        let table = Rc::new(HashTable::build(input, keys, carried, context)?);
         context.caches[cache] = Cache::Table(table.clone());
         Ok(table)
     }
 
-    fn fill(input: &Node, keys: &[Expr], carried: &[Slot], context: &mut Context<'_>) -> Result<HashTable> {
+    fn build(input: &Node, keys: &[Expr], carried: &[Slot], context: &mut Context<'_>) -> Result<HashTable> {
         let mut table = HashTable {
             keys: RowSet::new(keys.len()),
             ends: Vec::new(),
@@ -56,9 +55,9 @@ impl HashTable {
         input.run(context, &mut |context| {
             key.clear();
             context.compute(keys, &mut key)?;
-            // A NULL equals nothing.
+            // A NULL key never matches.
             if key.iter().any(Datum::is_null) {
-                return Ok(Flow::More);
+                return Ok(Flow::Continue);
             }
             let (row, start) = (table.next.len() as u32, table.cells.len());
             let (number, bytes) = table.keys.insert(&key);
@@ -70,7 +69,7 @@ impl HashTable {
             context.save(carried, &mut table.cells);
             let bytes = bytes + held_bytes(&table.cells[start..]) + 12;
             table.bytes += bytes;
-            context.budget.hold(bytes).map(|()| Flow::More)
+            context.budget.hold(bytes).map(|()| Flow::Continue)
         })?;
         Ok(table)
     }
@@ -85,22 +84,22 @@ impl HashTable {
     ) -> Result<Flow> {
         context
             .budget
-            .spend(probes.first().and_then(|probe| probe.at_hand(context)).map_or(0, Datum::steps))?;
-        let found = match probes.first().and_then(|probe| probe.at_hand(context)) {
+            .spend(probes.first().and_then(|probe| probe.as_datum(context)).map_or(0, Datum::steps))?;
+        let found = match probes.first().and_then(|probe| probe.as_datum(context)) {
             Some(key) if probes.len() == 1 => self.keys.find(std::slice::from_ref(key)),
             _ => self.keys.find(
                 &probes.iter().map(|probe| probe.value(context)).collect::<Result<SmallVec<[_; 3]>>>()?,
             ),
         };
-        // Where no two rows have the same key, each has the number of its key.
+        // If all keys are unique, the row index equals the key index.
         let is_unique = self.ends.len() == self.next.len();
         let mut next = found.map(|number| if is_unique { number } else { self.ends[number].0 as usize });
         while let Some(row) = next {
             context.restore(carried, &self.cells[row * carried.len()..])?;
-            pass!(sink(context));
+            try_flow!(sink(context));
             next = (!is_unique).then(|| self.next[row] as usize).filter(|next| *next > 0);
         }
-        Ok(Flow::More)
+        Ok(Flow::Continue)
     }
 }
 
@@ -110,12 +109,12 @@ pub(super) fn distinct(
     context: &mut Context<'_>,
     sink: Sink<'_>,
 ) -> Result<Flow> {
-    let (mut known, mut key, mut reservation) = (RowSet::new(keys.len()), Vec::new(), Reservation::default());
+    let (mut seen, mut key, mut reservation) = (RowSet::new(keys.len()), Vec::new(), Reservation::default());
     let flow = input.run(context, &mut |context| {
         key.clear();
         context.compute(keys, &mut key)?;
-        match known.insert(&key) {
-            (_, 0) => Ok(Flow::More),
+        match seen.insert(&key) {
+            (_, 0) => Ok(Flow::Continue),
             (_, bytes) => context.reserve(&mut reservation, bytes).and_then(|()| sink(context)),
         }
     });
@@ -130,27 +129,26 @@ pub(super) fn intersection(
     context: &mut Context<'_>,
     sink: Sink<'_>,
 ) -> Result<Flow> {
-    let (mut known, mut row, mut reservation) =
-        (RowSet::new(slots.len()), Vec::new(), Reservation::default());
-    let mut number_of = |context: &mut Context<'_>, counts: &mut Vec<u64>| {
+    let (mut seen, mut row, mut reservation) = (RowSet::new(slots.len()), Vec::new(), Reservation::default());
+    let mut row_index = |context: &mut Context<'_>, counts: &mut Vec<u64>| {
         row.clear();
         context.save(slots, &mut row);
-        let (number, bytes) = known.insert(&row);
-        counts.resize(known.len(), 0);
+        let (number, bytes) = seen.insert(&row);
+        counts.resize(seen.len(), 0);
         context.reserve(&mut reservation, bytes).map(|()| number)
     };
-    // How often the right side has each row that the left side has not used up.
+    // For each distinct row, the number of occurrences on the right side that are not yet matched.
     let mut counts = Vec::new();
     right.run(context, &mut |context| {
-        let number = number_of(context, &mut counts)?;
+        let number = row_index(context, &mut counts)?;
         counts[number] += 1;
-        Ok(Flow::More)
+        Ok(Flow::Continue)
     })?;
     let flow = left.run(context, &mut |context| {
-        let number = number_of(context, &mut counts)?;
-        let has_partner = counts[number] > 0;
+        let number = row_index(context, &mut counts)?;
+        let has_match = counts[number] > 0;
         counts[number] = if is_all { counts[number].saturating_sub(1) } else { u64::from(is_except) };
-        if has_partner == is_except { Ok(Flow::More) } else { sink(context) }
+        if has_match == is_except { Ok(Flow::Continue) } else { sink(context) }
     });
     context.release(&mut reservation);
     flow
@@ -160,24 +158,24 @@ pub(super) fn recursion(
     [first, step]: &[Node; 2],
     is_all: bool,
     slots: &[Slot],
-    round: Round,
+    round: WorkTable,
     context: &mut Context<'_>,
     sink: Sink<'_>,
 ) -> Result<Flow> {
-    let (mut known, mut reservation) = (RowSet::new(slots.len()), Reservation::default());
+    let (mut seen, mut reservation) = (RowSet::new(slots.len()), Reservation::default());
     for node in std::iter::once(first).chain(std::iter::repeat_n(step, ROUNDS_MAX)) {
         let mut cells = Vec::new();
         let flow = node.run(context, &mut |context| {
             let start = cells.len();
             context.save(slots, &mut cells);
-            if !is_all && known.insert(&cells[start..]).1 == 0 {
+            if !is_all && seen.insert(&cells[start..]).1 == 0 {
                 cells.truncate(start);
-                return Ok(Flow::More);
+                return Ok(Flow::Continue);
             }
             context.reserve(&mut reservation, held_bytes(&cells[start..]) * if is_all { 1 } else { 2 })?;
             sink(context)
         })?;
-        if flow == Flow::Enough || cells.is_empty() {
+        if flow == Flow::Stop || cells.is_empty() {
             context.caches[round.cache] = Cache::Empty;
             context.release(&mut reservation);
             return Ok(flow);
@@ -186,5 +184,8 @@ pub(super) fn recursion(
         context.slots[round.slot] = Datum::Integer(context.rounds);
         context.caches[round.cache] = Cache::Round(Rc::new(cells));
     }
-    Err(SqlError::new(ErrorKind::Limit, format!("a recursive query has not ended after {ROUNDS_MAX} rounds")))
+    Err(SqlError::new(
+        ErrorKind::Limit,
+        format!("recursive query did not finish within {ROUNDS_MAX} iterations"),
+    ))
 }

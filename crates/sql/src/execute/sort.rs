@@ -1,5 +1,5 @@
-//! ORDER BY, OFFSET and LIMIT. Rows that are equal stay in the order in which they came, and with a limit
-//! only about as many are kept as are asked for. It never knows where the rows come from.
+//! ORDER BY, OFFSET and LIMIT. Sorting is stable. With a LIMIT, a top-N sort keeps memory proportional to the
+//! number of rows requested.
 
 use super::{Context, Flow, Reservation, Sink, emit};
 use crate::{
@@ -11,10 +11,10 @@ use crate::{
 };
 use std::{cmp::Ordering, ops::Range};
 
-/// Rows beyond the limit are gathered until there are this many more, and then dropped together.
+/// Minimum number of rows beyond the limit that a top-N sort buffers before it discards the excess.
 const SURPLUS_ROWS_MIN: usize = 256;
 
-/// The order of two rows that begin with the values of the keys.
+/// Compares two rows that start with their sort key values.
 #[inline]
 pub(crate) fn compare(keys: &[SortKey], left: &[Datum], right: &[Datum]) -> Ordering {
     for (key, (left, right)) in keys.iter().zip(left.iter().zip(right)) {
@@ -28,20 +28,20 @@ pub(crate) fn compare(keys: &[SortKey], left: &[Datum], right: &[Datum]) -> Orde
     Ordering::Equal
 }
 
-/// A number of rows; `None` for NULL.
+/// Evaluates a LIMIT or OFFSET expression. Returns `None` for NULL.
 pub(crate) fn count(expr: &Expr, context: &mut Context<'_>) -> Result<Option<usize>> {
     let count = Some(expr.value(context)?).filter(|count| !count.is_null());
     let count = count.map(|count| usize::try_from(count.integer()));
-    count.transpose().map_err(|_| SqlError::value("LIMIT and OFFSET take a number of rows, from 0"))
+    count.transpose().map_err(|_| SqlError::value("LIMIT and OFFSET must not be negative"))
 }
 
-/// The positions of the rows that are wanted.
+/// Returns the range of row positions selected by OFFSET and LIMIT.
 pub(super) fn range(offset: &Expr, limit: &Expr, context: &mut Context<'_>) -> Result<Range<usize>> {
     let offset = count(offset, context)?.unwrap_or(0);
     Ok(offset..offset.saturating_add(count(limit, context)?.unwrap_or(usize::MAX)))
 }
 
-/// The numbers of rows that lie one behind the other, in their order.
+/// Returns the indexes of the rows in sorted order. `cells` holds `width` values per row.
 pub(super) fn order(
     cells: &[Datum],
     width: usize,
@@ -66,33 +66,34 @@ pub(super) fn run(
     sink: Sink<'_>,
 ) -> Result<Flow> {
     if range.is_empty() {
-        return Ok(Flow::More);
+        return Ok(Flow::Continue);
     }
     if keys.is_empty() {
         return limit(input, range, context, sink);
     }
     let width = keys.len() + carried.len();
-    let most = range.end.saturating_add(range.end.max(SURPLUS_ROWS_MIN)).saturating_mul(width);
+    let cells_max = range.end.saturating_add(range.end.max(SURPLUS_ROWS_MIN)).saturating_mul(width);
     let (mut cells, mut reservation) = (Vec::new(), Reservation::default());
-    // Where the last row of those that were wanted begins, once others were dropped.
+    // Offset of the last retained row after the buffer was trimmed. Only rows that sort before it can be in
+    // the result.
     let mut last = None;
     input.run(context, &mut |context| {
         let start = cells.len();
         context.compute(keys.iter().map(|key| &key.expr), &mut cells)?;
         if last.is_some_and(|last| compare(keys, &cells[start..], &cells[last..]).is_ge()) {
             cells.truncate(start);
-            return Ok(Flow::More);
+            return Ok(Flow::Continue);
         }
         context.save(carried, &mut cells);
         context.reserve(&mut reservation, held_bytes(&cells[start..]))?;
-        if cells.len() >= most {
+        if cells.len() >= cells_max {
             let best = order(&cells, width, keys, &mut context.budget)?.into_iter().take(range.end);
             cells = best.flat_map(|number| &cells[number as usize * width..][..width]).cloned().collect();
             last = Some(cells.len() - width);
             context.release(&mut reservation);
             context.reserve(&mut reservation, held_bytes(&cells))?;
         }
-        Ok(Flow::More)
+        Ok(Flow::Continue)
     })?;
     let wanted =
         order(&cells, width, keys, &mut context.budget)?.into_iter().take(range.end).skip(range.start);
@@ -102,15 +103,16 @@ pub(super) fn run(
     flow
 }
 
-/// The input is told that it is enough when the limit is reached; whoever asked is not.
+/// Applies OFFSET and LIMIT without sorting. Reaching the limit stops the input, but is not reported to the
+/// parent node.
 fn limit(input: &Node, range: Range<usize>, context: &mut Context<'_>, sink: Sink<'_>) -> Result<Flow> {
-    let (mut rows, mut flow) = (0, Flow::More);
+    let (mut rows, mut flow) = (0, Flow::Continue);
     input.run(context, &mut |context| {
         rows += 1;
         if rows > range.start {
             flow = sink(context)?;
         }
-        Ok(if rows == range.end { Flow::Enough } else { flow })
+        Ok(if rows == range.end { Flow::Stop } else { flow })
     })?;
     Ok(flow)
 }

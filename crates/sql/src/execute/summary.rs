@@ -1,8 +1,9 @@
-//! Runs a walk that has a [`Summary`]. It takes the rows of a page column by column, in loops that do one
-//! thing each, and never makes a datum of a row that is like one before. It never knows what is done with the
-//! rows that it gives.
+//! Pre-aggregation inside a full scan, as planned in a `Summary`.
+//!
+//! Each page is processed column by column in tight loops. Only the first row of each group is decoded into
+//! `Datum`s.
 
-use super::{Cache, Context, Flow, columns::read_column, pass};
+use super::{Cache, Context, Flow, columns::read_column, try_flow};
 use crate::{
     error::Result,
     plan::{AggregateKind, Period, Subtotal, Summary, SummaryKey},
@@ -11,101 +12,115 @@ use rustc_hash::FxHashMap;
 use tollgate_schema::row::{self, RowRef};
 use tollgate_storage::prefetch_line;
 
-/// With so many different rows the walk gives them and begins anew. That bounds its memory to some
-/// megabytes, and keeps its hash table near the processor.
-const CLASSES_MAX: usize = if cfg!(test) { 5 } else { 1 << 17 };
+/// Number of groups that triggers a flush. This bounds memory to a few megabytes and keeps the hash table in
+/// the CPU cache.
+const GROUPS_MAX: usize = if cfg!(test) { 5 } else { 1 << 17 };
 
-/// The same with so many bytes in the first rows of the classes.
-const FIRSTS_BYTES_MAX: usize = 16 << 20;
+/// Total size of the groups' first rows that triggers a flush.
+const FIRST_ROW_BYTES_MAX: usize = 16 << 20;
 
-/// The same with this many subtotals in all classes together.
-const AMOUNTS_MAX: usize = 1 << 19;
+/// Total number of partial aggregates that triggers a flush.
+const PARTIALS_MAX: usize = 1 << 19;
 
-/// The amounts of so many classes stay in the processor's cache.
-const CLASSES_NEAR: usize = 1 << 12;
+/// Number of groups above which partial aggregates no longer fit in the CPU cache and are prefetched.
+const PREFETCH_THRESHOLD: usize = 1 << 12;
 
-/// The value of a [`Subtotal`]. None lies across two lines of the cache.
+/// The value of a `Subtotal` for one group. It is aligned so that it never straddles a cache line.
 #[derive(Clone, Copy, Default)]
 #[repr(align(32))]
-pub(super) struct Amount {
-    /// Of the values that are not NULL.
+pub(super) struct PartialAggregate {
+    /// Number of non-NULL values.
     pub(super) count: i64,
-    /// Their sum, the least or the greatest.
+    /// Sum, minimum or maximum of the values.
     pub(super) number: i128,
 }
 
-/// The numbers of classes by their keys. It is a hash table of our own because its places can be asked for
-/// ahead, for all rows of a page at once.
-struct ClassNumbers {
-    /// A key and its number, or [`FREE`]. Their count is a power of two, and half of them at most are taken.
-    places: Vec<(u64, u32)>,
+/// An open-addressing hash table from key to group number. Unlike a standard map, it allows prefetching the
+/// buckets for a whole page of rows.
+struct GroupIndex {
+    /// Pairs of key and group number, with `FREE` marking an empty bucket. The length is a power of two, and
+    /// the load factor is at most 50%.
+    buckets: Vec<(u64, u32)>,
 }
 
 const FREE: u32 = u32::MAX;
 
-impl ClassNumbers {
-    /// Where the search for a key begins: the high bits of its product with 2^64 over the golden ratio.
+impl GroupIndex {
+    /// Returns the first bucket to probe, using Fibonacci hashing.
     #[inline]
-    fn home(&self, key: u64) -> usize {
-        (key.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> (self.places.len().leading_zeros() + 1)) as usize
+    fn home_bucket(&self, key: u64) -> usize {
+        (key.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> (self.buckets.len().leading_zeros() + 1)) as usize
     }
 
-    /// The number of a key, which is [`FREE`] if it is new.
+    /// Returns the entry for the key's group number, which is `FREE` if the key is new.
     #[inline]
     fn number(&mut self, key: u64) -> &mut u32 {
-        let mut place = self.home(key);
-        while self.places[place].0 != key && self.places[place].1 != FREE {
-            place = (place + 1) & (self.places.len() - 1);
+        let mut bucket = self.home_bucket(key);
+        while self.buckets[bucket].0 != key && self.buckets[bucket].1 != FREE {
+            bucket = (bucket + 1) & (self.buckets.len() - 1);
         }
-        self.places[place].0 = key;
-        &mut self.places[place].1
+        self.buckets[bucket].0 = key;
+        &mut self.buckets[bucket].1
     }
 
-    fn make_room(&mut self, keys: usize) {
-        if 2 * keys >= self.places.len() {
+    fn reserve(&mut self, keys: usize) {
+        if 2 * keys >= self.buckets.len() {
             let larger = vec![(0, FREE); (2 * keys + 2).next_power_of_two()];
-            let taken = std::mem::replace(&mut self.places, larger).into_iter();
-            taken.filter(|(_, number)| *number != FREE).for_each(|(key, number)| *self.number(key) = number);
+            let old_buckets = std::mem::replace(&mut self.buckets, larger).into_iter();
+            old_buckets
+                .filter(|(_, number)| *number != FREE)
+                .for_each(|(key, number)| *self.number(key) = number);
         }
     }
 }
 
-/// The rows so far, in classes of those that are alike. It keeps copies, so that a page can be let go.
-pub(super) struct Classes<'p> {
+/// The groups accumulated since the last flush. Rows are copied so that their pages can be released.
+pub(super) struct PartialGroups<'p> {
     summary: &'p Summary,
-    /// The key of a class is its columns next to each other, in 64 bits.
-    numbers: ClassNumbers,
-    /// What a string is in a key; NULL is 0.
+    /// Group numbers by key. A key packs all grouping columns into 64 bits.
+    index: GroupIndex,
+    /// Dictionary codes that represent strings in keys. Code 0 is NULL.
     strings: FxHashMap<Box<[u8]>, u32>,
-    /// The first row of each class: the lengths of its two parts, and the parts of all in a row.
-    firsts: Vec<(u32, u32)>,
-    firsts_bytes: Vec<u8>,
-    /// For each subtotal, those of all classes.
-    amounts: Vec<Vec<Amount>>,
-    /// For each row of the page: one of its columns, its keys, and its class.
+    /// Lengths of the fixed part and the tail of each group's first row. The rows themselves are concatenated
+    /// in `first_row_bytes`.
+    first_row_lengths: Vec<(u32, u32)>,
+    first_row_bytes: Vec<u8>,
+    /// Partial aggregates, indexed by subtotal and then by group.
+    partials: Vec<Vec<PartialAggregate>>,
+    /// Scratch buffer with one entry per row of the current page, as are `keys` and `row_groups`.
     column: Vec<i64>,
     keys: Vec<u64>,
-    classes: Vec<u32>,
+    row_groups: Vec<u32>,
 }
 
-impl<'p> Classes<'p> {
-    pub(super) fn new(summary: &'p Summary) -> Classes<'p> {
-        let (strings, firsts, firsts_bytes, column, keys, classes) = Default::default();
-        let numbers = ClassNumbers { places: Vec::new() };
-        let amounts = vec![Vec::new(); summary.subtotals.len()];
-        Classes { summary, numbers, strings, firsts, firsts_bytes, amounts, column, keys, classes }
+impl<'p> PartialGroups<'p> {
+    pub(super) fn new(summary: &'p Summary) -> PartialGroups<'p> {
+        let (strings, first_row_lengths, first_row_bytes, column, keys, row_groups) = Default::default();
+        let index = GroupIndex { buckets: Vec::new() };
+        let partials = vec![Vec::new(); summary.subtotals.len()];
+        PartialGroups {
+            summary,
+            index,
+            strings,
+            first_row_lengths,
+            first_row_bytes,
+            partials,
+            column,
+            keys,
+            row_groups,
+        }
     }
 
-    /// Takes in rows of a page.
+    /// Adds the rows of one page.
     pub(super) fn add(&mut self, rows: &[RowRef<'_>]) {
         self.read_keys(rows);
-        self.classify(rows);
-        for (subtotal, amounts) in self.summary.subtotals.iter().zip(&mut self.amounts) {
-            amounts.resize(self.firsts.len(), Amount::default());
-            if amounts.len() > CLASSES_NEAR {
-                self.classes.iter().for_each(|class| prefetch_line(&raw const amounts[*class as usize]));
+        self.assign_groups(rows);
+        for (subtotal, partials) in self.summary.subtotals.iter().zip(&mut self.partials) {
+            partials.resize(self.first_row_lengths.len(), PartialAggregate::default());
+            if partials.len() > PREFETCH_THRESHOLD {
+                self.row_groups.iter().for_each(|group| prefetch_line(&raw const partials[*group as usize]));
             }
-            add_up(subtotal, rows, (&self.classes, &mut self.column), amounts);
+            accumulate(subtotal, rows, (&self.row_groups, &mut self.column), partials);
         }
     }
 
@@ -113,7 +128,7 @@ impl<'p> Classes<'p> {
         self.keys.clear();
         self.keys.resize(rows.len(), 0);
         for SummaryKey { load, period, bits } in &self.summary.keys {
-            if let row::Slot::Tail { ordinal } = load.place {
+            if let row::Slot::Tail { ordinal } = load.location {
                 self.column.clear();
                 self.column.extend(rows.iter().map(|row| {
                     let Some(string) = row.tail_value(ordinal as usize) else { return 0 };
@@ -124,9 +139,9 @@ impl<'p> Classes<'p> {
                 read_column(load, rows, &mut self.column);
             }
             match period {
-                Some(Period::Second) => count_periods::<{ Period::Second as i64 }>(&mut self.column),
-                Some(Period::Minute) => count_periods::<{ Period::Minute as i64 }>(&mut self.column),
-                Some(Period::Hour) => count_periods::<{ Period::Hour as i64 }>(&mut self.column),
+                Some(Period::Second) => to_period_indexes::<{ Period::Second as i64 }>(&mut self.column),
+                Some(Period::Minute) => to_period_indexes::<{ Period::Minute as i64 }>(&mut self.column),
+                Some(Period::Hour) => to_period_indexes::<{ Period::Hour as i64 }>(&mut self.column),
                 None => {}
             }
             let mask = u64::MAX >> (u64::BITS - bits);
@@ -136,78 +151,79 @@ impl<'p> Classes<'p> {
         }
     }
 
-    fn classify(&mut self, rows: &[RowRef<'_>]) {
-        self.numbers.make_room(self.firsts.len() + rows.len());
+    fn assign_groups(&mut self, rows: &[RowRef<'_>]) {
+        self.index.reserve(self.first_row_lengths.len() + rows.len());
         self.keys
             .iter()
-            .for_each(|key| prefetch_line(&raw const self.numbers.places[self.numbers.home(*key)]));
-        self.classes.resize(rows.len(), 0);
-        for ((key, row), class) in self.keys.iter().zip(rows).zip(&mut self.classes) {
-            let number = self.numbers.number(*key);
+            .for_each(|key| prefetch_line(&raw const self.index.buckets[self.index.home_bucket(*key)]));
+        self.row_groups.resize(rows.len(), 0);
+        for ((key, row), group) in self.keys.iter().zip(rows).zip(&mut self.row_groups) {
+            let number = self.index.number(*key);
             if *number == FREE {
-                *number = self.firsts.len() as u32;
-                self.firsts.push((row.fixed.len() as u32, row.tail.len() as u32));
-                self.firsts_bytes.extend_from_slice(row.fixed);
-                self.firsts_bytes.extend_from_slice(row.tail);
+                *number = self.first_row_lengths.len() as u32;
+                self.first_row_lengths.push((row.fixed.len() as u32, row.tail.len() as u32));
+                self.first_row_bytes.extend_from_slice(row.fixed);
+                self.first_row_bytes.extend_from_slice(row.tail);
             }
-            *class = *number;
+            *group = *number;
         }
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.firsts.len() >= CLASSES_MAX
-            || self.firsts_bytes.len() >= FIRSTS_BYTES_MAX
-            || self.firsts.len() * self.amounts.len() >= AMOUNTS_MAX
+        self.first_row_lengths.len() >= GROUPS_MAX
+            || self.first_row_bytes.len() >= FIRST_ROW_BYTES_MAX
+            || self.first_row_lengths.len() * self.partials.len() >= PARTIALS_MAX
     }
 
-    /// Shows a row of each class, with its subtotals in their caches, and forgets all.
-    pub(super) fn give(
+    /// Emits the first row of each group, with the group's partial aggregates in their caches, and then
+    /// clears all groups.
+    pub(super) fn flush(
         &mut self,
         context: &mut Context<'_>,
         mut visit: impl FnMut(&mut Context<'_>, RowRef<'_>) -> Result<Flow>,
     ) -> Result<Flow> {
-        let mut rest = &self.firsts_bytes[..];
-        for (class, lengths) in self.firsts.iter().enumerate() {
+        let mut rest = &self.first_row_bytes[..];
+        for (group, lengths) in self.first_row_lengths.iter().enumerate() {
             let [fixed, tail] = <[u32; 2]>::from(*lengths)
                 .map(|length| rest.split_off(..length as usize).expect("the row was copied"));
-            for (subtotal, amounts) in self.summary.subtotals.iter().zip(&self.amounts) {
-                context.caches[subtotal.cache] = Cache::Amount(amounts[class]);
+            for (subtotal, partials) in self.summary.subtotals.iter().zip(&self.partials) {
+                context.caches[subtotal.cache] = Cache::Partial(partials[group]);
             }
-            pass!(visit(context, RowRef { fixed, tail }));
+            try_flow!(visit(context, RowRef { fixed, tail }));
         }
-        self.firsts.clear();
-        self.firsts_bytes.clear();
-        self.numbers.places.clear();
+        self.first_row_lengths.clear();
+        self.first_row_bytes.clear();
+        self.index.buckets.clear();
         self.strings.clear();
-        self.amounts.iter_mut().for_each(Vec::clear);
-        Ok(Flow::More)
+        self.partials.iter_mut().for_each(Vec::clear);
+        Ok(Flow::Continue)
     }
 }
 
-/// Makes each time the number of its period, and NULL the one before the first. The length is a constant so
-/// that the compiler multiplies instead of dividing.
-fn count_periods<const LENGTH_US: i64>(times: &mut [i64]) {
+/// Replaces each timestamp with the index of its period. NULL gets an index below all valid ones. The period
+/// length is a constant so that the division compiles to a multiplication.
+fn to_period_indexes<const LENGTH_US: i64>(times: &mut [i64]) {
     times.iter_mut().for_each(|time| *time = time.div_euclid(LENGTH_US) - i64::from(*time == i64::MIN));
 }
 
-/// Adds each row to the amount of its class.
-fn add_up(
+/// Adds each row to the partial aggregate of its group.
+fn accumulate(
     subtotal: &Subtotal,
     rows: &[RowRef<'_>],
-    (classes, column): (&[u32], &mut Vec<i64>),
-    amounts: &mut [Amount],
+    (row_groups, column): (&[u32], &mut Vec<i64>),
+    partials: &mut [PartialAggregate],
 ) {
     let Some(load) = &subtotal.column else {
-        return classes.iter().for_each(|class| amounts[*class as usize].count += 1);
+        return row_groups.iter().for_each(|group| partials[*group as usize].count += 1);
     };
     let null = read_column(load, rows, column);
-    for (class, number) in classes.iter().zip(&*column).filter(|(_, number)| **number != null) {
-        let (amount, number) = (&mut amounts[*class as usize], i128::from(*number));
-        amount.number = match subtotal.kind {
-            AggregateKind::Min if amount.count > 0 => amount.number.min(number),
-            AggregateKind::Max if amount.count > 0 => amount.number.max(number),
-            _ => amount.number + number,
+    for (group, number) in row_groups.iter().zip(&*column).filter(|(_, number)| **number != null) {
+        let (partial, number) = (&mut partials[*group as usize], i128::from(*number));
+        partial.number = match subtotal.kind {
+            AggregateKind::Min if partial.count > 0 => partial.number.min(number),
+            AggregateKind::Max if partial.count > 0 => partial.number.max(number),
+            _ => partial.number + number,
         };
-        amount.count += 1;
+        partial.count += 1;
     }
 }

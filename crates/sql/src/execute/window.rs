@@ -1,7 +1,7 @@
-//! Window functions. All rows are kept and sorted; then each gets its value from those of its partition. It
-//! never knows where the rows come from.
+//! Window function execution. The input is buffered, split by PARTITION BY and sorted. The function is then
+//! evaluated for each row.
 
-use super::{Context, Flow, Reservation, Sink, aggregate::Accumulator, pass, row_set::RowSet, sort};
+use super::{Context, Flow, Reservation, Sink, aggregate::Accumulator, row_set::RowSet, sort, try_flow};
 use crate::{
     Datum, SqlError,
     budget::{held_bytes, steps_of},
@@ -13,15 +13,16 @@ use crate::{
 use std::ops::Range;
 use tollgate_schema::value::ArithmeticOp;
 
-/// The rows of one partition, in order. Each has the keys of the order, the arguments, and the carried slots.
-/// The arguments of an aggregate begin with whether the row counts.
+/// The sorted rows of one window partition. Each row holds its sort keys, the function arguments and the
+/// carried values. An aggregate's arguments are preceded by a flag that is false if the row is skipped.
 struct Partition<'p> {
     window: &'p Window,
     rows: Vec<&'p [Datum]>,
-    /// The rows that are equal to the present one in the order, and how many such runs came before.
+    /// The rows that tie with the current row in the sort order.
     peers: Range<usize>,
-    runs: usize,
-    /// What the aggregate has made of these rows.
+    /// Number of peer groups so far, including the current one.
+    peer_groups: usize,
+    /// The range of rows aggregated so far, and the resulting state.
     accumulator: (Range<usize>, Accumulator),
 }
 
@@ -40,7 +41,7 @@ impl Window {
         let (start_of_carried, mut reservation) = (self.order.len() + arguments, Reservation::default());
         let width = start_of_carried + carried.len();
         let (mut keys, mut key, mut cells) = (RowSet::new(self.partition.len()), Vec::new(), Vec::new());
-        // Of each row the number of its partition, and its own.
+        // Pairs of partition index and row index.
         let mut numbers: Vec<(u32, u32)> = Vec::new();
         input.run(context, &mut |context| {
             key.clear();
@@ -52,12 +53,14 @@ impl Window {
                 cells.push(Datum::Null);
                 cells[start + self.order.len()] = aggregate.read(context, &mut cells)?.into();
                 cells.resize(start + start_of_carried, Datum::Null);
-                if aggregate.keeps_rows() {
+                if aggregate.buffers_rows() {
                     context.reserve(&mut reservation, held_bytes(&cells[start..]))?;
                 }
             }
             context.save(carried, &mut cells);
-            context.reserve(&mut reservation, bytes + held_bytes(&cells[start..]) + 8).map(|()| Flow::More)
+            context
+                .reserve(&mut reservation, bytes + held_bytes(&cells[start..]) + 8)
+                .map(|()| Flow::Continue)
         })?;
         numbers.sort_unstable();
         let mut emit = |context: &mut Context<'_>| {
@@ -69,15 +72,20 @@ impl Window {
                     |&row| &row[..self.order.len()],
                     |a, b| sort::compare(&self.order, a, b),
                 )?;
-                let mut partition =
-                    Partition { window: self, rows, peers: 0..0, runs: 0, accumulator: Default::default() };
+                let mut partition = Partition {
+                    window: self,
+                    rows,
+                    peers: 0..0,
+                    peer_groups: 0,
+                    accumulator: Default::default(),
+                };
                 for at in 0..numbers.len() {
                     context.slots[self.slot] = partition.value(at, context)?;
                     context.restore(carried, &partition.rows[at][start_of_carried..])?;
-                    pass!(sink(context));
+                    try_flow!(sink(context));
                 }
             }
-            Ok(Flow::More)
+            Ok(Flow::Continue)
         };
         let flow = emit(context);
         context.release(&mut reservation);
@@ -90,7 +98,7 @@ impl<'p> Partition<'p> {
         &self.rows[at][self.window.order.len()..]
     }
 
-    /// The value of the row at that position; rows are asked for in order.
+    /// Evaluates the function for row `at`. Must be called for each row in order.
     fn value(&mut self, at: usize, context: &mut Context<'_>) -> Result<Datum> {
         let (window, count) = (self.window, self.rows.len());
         if at == self.peers.end {
@@ -104,7 +112,7 @@ impl<'p> Partition<'p> {
                 self.peers.end += 1;
             }
             context.budget.spend(steps_of(&self.rows[at][..window.order.len()]))?;
-            self.runs += 1;
+            self.peer_groups += 1;
         }
         let arguments = &self.arguments(at)[..window.arguments.len()];
         let first_argument =
@@ -112,7 +120,7 @@ impl<'p> Partition<'p> {
         Ok(match &window.function {
             WindowFunction::RowNumber => Datum::Integer(at as i64 + 1),
             WindowFunction::Rank => Datum::Integer(self.peers.start as i64 + 1),
-            WindowFunction::DenseRank => Datum::Integer(self.runs as i64),
+            WindowFunction::DenseRank => Datum::Integer(self.peer_groups as i64),
             WindowFunction::PercentRank => Datum::Float(self.peers.start as f64 / (count - 1).max(1) as f64),
             WindowFunction::CumeDist => Datum::Float(self.peers.end as f64 / count as f64),
             WindowFunction::Ntile => tile(at, count, arguments[0].integer())?,
@@ -133,7 +141,7 @@ impl<'p> Partition<'p> {
         })
     }
 
-    /// A frame that only grows costs one step for each row; one that slides is added up anew.
+    /// Aggregates `frame`. A growing frame is updated incrementally, while a sliding frame is recomputed.
     fn aggregate(
         &mut self,
         aggregate: &Aggregate,
@@ -159,19 +167,19 @@ impl<'p> Partition<'p> {
         Ok(start..self.bound(at, true)?.max(start))
     }
 
-    /// The position of the first row of the frame, or of the one behind it.
+    /// Returns the start of the frame, or its exclusive end if `is_end` is true.
     fn bound(&self, at: usize, is_end: bool) -> Result<usize> {
-        let (window, count, behind) = (self.window, self.rows.len(), usize::from(is_end));
-        let (distance, is_before) = match &window.bounds[behind] {
+        let (window, count, end_offset) = (self.window, self.rows.len(), usize::from(is_end));
+        let (distance, is_before) = match &window.bounds[end_offset] {
             FrameBound::Unbounded => return Ok(if is_end { count } else { 0 }),
-            FrameBound::Current if window.counts_rows => return Ok(at + behind),
+            FrameBound::Current if window.counts_rows => return Ok(at + end_offset),
             FrameBound::Current => return Ok(if is_end { self.peers.end } else { self.peers.start }),
             FrameBound::Preceding(distance) => (distance, true),
             FrameBound::Following(distance) => (distance, false),
         };
         if window.counts_rows {
             let distance = distance.integer() as isize;
-            return Ok((at + behind)
+            return Ok((at + end_offset)
                 .saturating_add_signed(if is_before { -distance } else { distance })
                 .min(count));
         }
@@ -188,10 +196,11 @@ impl<'p> Partition<'p> {
     }
 }
 
-/// Which of so many tiles a row is in. The first ones take one row more if the rows do not come out even.
+/// Returns the one-based NTILE bucket of row `at`. If the rows do not divide evenly, the first buckets get
+/// one extra row.
 fn tile(at: usize, count: usize, tiles: i64) -> Result<Datum> {
     let tiles = usize::try_from(tiles).ok().filter(|tiles| *tiles > 0);
-    let tiles = tiles.ok_or_else(|| SqlError::value("NTILE takes a number from 1"))?;
+    let tiles = tiles.ok_or_else(|| SqlError::value("argument of NTILE must be greater than zero"))?;
     let (size, larger) = (count / tiles, count % tiles);
     let tile = if at < larger * (size + 1) { at / (size + 1) } else { (at - larger) / size };
     Ok(Datum::Integer(tile as i64 + 1))

@@ -1,4 +1,4 @@
-//! Functions of arrays, whose elements count from 1, and the built-in functions that give rows.
+//! Array functions and the built-in set-returning functions. Array subscripts start at 1.
 
 use super::{Entry, MeteredEntry, text::join};
 use crate::{
@@ -8,19 +8,19 @@ use crate::{
 use tollgate_schema::{types::VALUE_BYTES_MAX, value::ArithmeticOp};
 
 pub(super) const ENTRIES: &[Entry] = &[
-    // A vector counts from 0.
+    // `int2vector` subscripts start at 0.
     ("_element", "int2vector, bigint -> bigint", |a| {
-        Ok(usize::try_from(a[1].integer()).ok().and_then(|place| a[0].elements().get(place)).cloned().into())
+        Ok(usize::try_from(a[1].integer()).ok().and_then(|index| a[0].elements().get(index)).cloned().into())
     }),
     ("array_upper", "int2vector, bigint -> integer", |a| Ok(bound(a, a[0].elements().len() as i64 - 1))),
     ("array_lower", "int2vector, bigint -> integer", |a| Ok(bound(a, 0))),
     ("_element", "array, bigint -> element", |a| {
-        let place = usize::try_from(a[1].integer() - 1).ok();
-        Ok(place.and_then(|place| a[0].elements().get(place)).cloned().unwrap_or_default())
+        let index = usize::try_from(a[1].integer() - 1).ok();
+        Ok(index.and_then(|index| a[0].elements().get(index)).cloned().unwrap_or_default())
     }),
     ("array_cat", "array, same => same", |a| {
         if a.iter().map(Datum::bytes).sum::<usize>() > VALUE_BYTES_MAX as usize {
-            return Err(SqlError::value(format!("the array would take more than {VALUE_BYTES_MAX} bytes")));
+            return Err(SqlError::value(format!("concatenated array exceeds {VALUE_BYTES_MAX} bytes")));
         }
         let both = || Datum::Array([a[0].elements(), a[1].elements()].concat().into());
         Ok(a.iter().any(|array| !array.is_null()).then(both).into())
@@ -33,7 +33,7 @@ pub(super) const ENTRIES: &[Entry] = &[
     ("array_length array_upper", "array, bigint -> integer", |a| Ok(bound(a, a[0].elements().len() as i64))),
     ("array_lower", "array, bigint -> integer", |a| Ok(bound(a, 1))),
     ("array_position", "array, element -> integer", |a| {
-        Ok(a[0].elements().iter().position(|element| *element == a[1]).map(|place| place as i64 + 1).into())
+        Ok(a[0].elements().iter().position(|element| *element == a[1]).map(|index| index as i64 + 1).into())
     }),
     ("array_to_string", "array, text -> text", |a| join(a[0].elements(), a[1].as_str())),
 ];
@@ -49,12 +49,12 @@ pub(super) const METERED: &[MeteredEntry] = &[("string_to_array", "text, text ->
     Ok(Datum::Array(elements.into()))
 })];
 
-/// An empty array has no bounds, and none has a second dimension.
+/// Returns `bound`, or NULL if the array is empty or the requested dimension is not 1.
 fn bound(arguments: &[Datum], bound: i64) -> Datum {
     (arguments[1].integer() == 1 && !arguments[0].elements().is_empty()).then_some(bound).into()
 }
 
-/// The built-in function of that name that gives rows, for arguments of these types.
+/// Returns the built-in table function with this name and these argument types.
 pub(crate) fn table_function(name: &str, arguments: &[SqlType]) -> Option<TableFunction> {
     let column = |sql_type| vec![Column::new(name, sql_type)];
     Some(match (name, arguments) {
@@ -64,7 +64,7 @@ pub(crate) fn table_function(name: &str, arguments: &[SqlType]) -> Option<TableF
             TableFunction::new(name, vec![element.array()], column(element), |arguments| {
                 let array = arguments[0].clone();
                 Ok(Box::new(
-                    (0..array.elements().len()).map(move |place| vec![array.elements()[place].clone()]),
+                    (0..array.elements().len()).map(move |index| vec![array.elements()[index].clone()]),
                 ))
             })
         }
@@ -79,7 +79,7 @@ pub(crate) fn table_function(name: &str, arguments: &[SqlType]) -> Option<TableF
                 },
             )
         }
-        ("generate_series", [from, _, step]) if from.is_moment() || *step == SqlType::Interval => {
+        ("generate_series", [from, _, step]) if from.is_datetime() || *step == SqlType::Interval => {
             let parameters = vec![SqlType::Timestamp, SqlType::Timestamp, SqlType::Interval];
             TableFunction::new(name, parameters, column(SqlType::Timestamp), series)
         }
@@ -90,14 +90,14 @@ pub(crate) fn table_function(name: &str, arguments: &[SqlType]) -> Option<TableF
     })
 }
 
-/// From the first argument to the second one, in steps of the third.
+/// Implements `generate_series(start, stop [, step])`.
 fn series(arguments: &[Datum]) -> Result<RowIterator> {
     let (last, step) = (arguments[1].clone(), arguments.get(2).cloned().unwrap_or(Datum::Integer(1)));
     let zero =
         if let Datum::Interval(_) = step { Datum::Interval(Interval::default()) } else { Datum::Integer(0) };
     let direction = step.cmp(&zero);
     if direction.is_eq() {
-        return Err(SqlError::value("the step of a series can't be zero"));
+        return Err(SqlError::value("step size cannot equal zero"));
     }
     let next = move |datum: &Datum| arithmetic(ArithmeticOp::Add, datum, &step).ok();
     let series = std::iter::successors(Some(arguments[0].clone()), next);

@@ -1,6 +1,7 @@
-//! The functions of the dialect: what each takes and gives, and its code. A function sees its arguments and
-//! nothing else, so it gives the same on every node. Forms that do not compute all of their arguments
-//! (COALESCE, DECODE) are the planner's.
+//! Built-in SQL functions and their signatures.
+//!
+//! Functions depend only on their arguments, so they return the same result on every node. Short-circuiting
+//! forms such as COALESCE and DECODE are implemented in the planner.
 
 mod array;
 mod json;
@@ -18,7 +19,8 @@ use std::{fmt, sync::Arc};
 
 type Code = dyn Fn(&[Datum], &mut Budget<'_>) -> Result<Datum> + Send + Sync;
 
-/// A built-in function: its names between blanks, its signature as [`Function::new`] reads it, and its code.
+/// A built-in function: space-separated names, a signature in the format of [`Function::new`], and the
+/// implementation.
 type Entry = (&'static str, &'static str, fn(&[Datum]) -> Result<Datum>);
 
 /// A built-in function that charges the budget itself. The others are charged by the size of their arguments
@@ -31,26 +33,26 @@ const METERED: [&[MeteredEntry]; 4] = [pattern::METERED, time::METERED, json::ME
 /// The cost of calling a function of an extension, which typically searches the catalog.
 const EXTENSION_STEPS: usize = 2_048;
 
-/// A function that gives one value.
+/// A scalar function.
 #[derive(Clone)]
 pub struct Function {
     pub(crate) name: String,
     pub(crate) parameters: Vec<Pattern>,
-    /// How many arguments it takes at least and at most.
-    pub(crate) counts: (usize, usize),
+    /// Minimum and maximum number of arguments.
+    pub(crate) arity: (usize, usize),
     pub(crate) result: Pattern,
     pub(crate) takes_nulls: bool,
     pub(crate) code: Arc<Code>,
 }
 
-/// What a parameter takes, or a function gives.
+/// A parameter type or return type in a signature.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Pattern {
     Type(SqlType),
     /// A number of any type.
     Number,
     Any,
-    /// A value of any type, converted to a text.
+    /// A value of any type, converted to a string.
     Printable,
     /// An array of any type.
     Array,
@@ -58,18 +60,23 @@ pub(crate) enum Pattern {
     Element,
     /// The type of the first argument.
     Same,
-    /// A word such as HOUR, which the code gets as its position in [`time::UNITS`].
+    /// A keyword such as HOUR, passed to the function as an index into [`time::UNITS`].
     Unit,
 }
 
 impl Function {
-    /// `signature` is like `text, bigint? -> text`. It has names of types ([`SqlType::named`]) and `number`,
-    /// `any`, `printable`, `array`, `element` (of the first argument), `same` (as the first argument) and
-    /// `unit`. `?` marks what may be left out, `...` what may be repeated. A NULL among the arguments gives
-    /// NULL without a call of `code`, unless the arrow is `=>`.
+    /// Creates a function from a signature such as `text, bigint? -> text`.
+    ///
+    /// A signature consists of type names (see [`SqlType::named`]) and the pseudo-types `number`, `any`,
+    /// `printable`, `array`, `unit`, `same` (the type of the first argument) and `element` (its element
+    /// type). `?` marks an optional parameter and `...` a variadic one.
+    ///
+    /// With `->`, any NULL argument makes the result NULL without calling `code`. With `=>`, NULLs are passed
+    /// to `code`.
     ///
     /// # Panics
-    /// If the signature is not of that form.
+    ///
+    /// Panics if the signature is malformed.
     pub fn new(
         name: &str,
         signature: &str,
@@ -90,26 +97,28 @@ impl Function {
         code: impl Fn(&[Datum], &mut Budget<'_>) -> Result<Datum> + Send + Sync + 'static,
     ) -> Function {
         let takes_nulls = signature.contains("=>");
-        let (taken, given) = signature.split_once(if takes_nulls { "=>" } else { "->" }).expect("an arrow");
-        let taken: Vec<&str> = taken.split(',').map(str::trim).filter(|word| !word.is_empty()).collect();
-        let least = taken.iter().filter(|word| !word.ends_with('?')).count();
-        let most = if signature.contains("...") { usize::MAX } else { taken.len() };
+        let (inputs, output) = signature
+            .split_once(if takes_nulls { "=>" } else { "->" })
+            .expect("a signature contains an arrow");
+        let inputs: Vec<&str> = inputs.split(',').map(str::trim).filter(|word| !word.is_empty()).collect();
+        let min = inputs.iter().filter(|word| !word.ends_with('?')).count();
+        let max = if signature.contains("...") { usize::MAX } else { inputs.len() };
         Function {
             name: name.to_string(),
-            parameters: taken.into_iter().map(pattern).collect(),
-            counts: (least, most),
-            result: pattern(given.trim()),
+            parameters: inputs.into_iter().map(pattern).collect(),
+            arity: (min, max),
+            result: pattern(output.trim()),
             takes_nulls,
             code: Arc::new(code),
         }
     }
 
-    /// The same with a result of a type that no signature can name.
-    pub fn giving(self, sql_type: SqlType) -> Function {
+    /// Overrides the return type, for types that have no name in signatures.
+    pub fn with_return_type(self, sql_type: SqlType) -> Function {
         Function { result: Pattern::Type(sql_type), ..self }
     }
 
-    /// What the argument at that position has to be.
+    /// Returns the expected type of the argument at `position`.
     pub(crate) fn parameter(&self, position: usize) -> Pattern {
         self.parameters.get(position).or(self.parameters.last()).copied().unwrap_or(Pattern::Any)
     }
@@ -124,7 +133,7 @@ fn pattern(word: &str) -> Pattern {
         "element" => Pattern::Element,
         "same" => Pattern::Same,
         "unit" => Pattern::Unit,
-        name => Pattern::Type(SqlType::named(name).unwrap_or_else(|| panic!("{name} is no type"))),
+        name => Pattern::Type(SqlType::named(name).unwrap_or_else(|| panic!("unknown type {name}"))),
     }
 }
 
@@ -135,7 +144,7 @@ impl PartialEq for Function {
 }
 
 impl fmt::Debug for Function {
-    /// `NAME(what, it, takes)`, as messages show it.
+    /// Formats the signature for error messages, such as `SUBSTRING(VARCHAR, BIGINT, [BIGINT])`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let word = |(position, pattern): (usize, &Pattern)| {
             let word = match pattern {
@@ -143,15 +152,15 @@ impl fmt::Debug for Function {
                 Pattern::Printable => "any".to_string(),
                 other => format!("{other:?}").to_lowercase(),
             };
-            if position < self.counts.0 { word } else { format!("[{word}]") }
+            if position < self.arity.0 { word } else { format!("[{word}]") }
         };
         let words: Vec<String> = self.parameters.iter().enumerate().map(word).collect();
-        let more = if self.counts.1 == usize::MAX { ", …" } else { "" };
+        let more = if self.arity.1 == usize::MAX { ", …" } else { "" };
         write!(f, "{}({}{more})", self.name.to_uppercase(), words.join(", "))
     }
 }
 
-/// The built-in functions of a name in lower case.
+/// Returns the built-in overloads of `name`, which must be lowercase.
 pub(crate) fn named(name: &str) -> impl Iterator<Item = Function> {
     matching(move |names| names.split(' ').find(|known| *known == name))
 }
@@ -169,7 +178,7 @@ fn matching(pick: impl Fn(&'static str) -> Option<&'static str> + Copy) -> impl 
     )
 }
 
-/// The names of the built-in functions that give one value, in lower case.
+/// Returns the lowercase names of the built-in scalar functions.
 pub(crate) fn function_names() -> impl Iterator<Item = &'static str> {
     let plain = ENTRIES.into_iter().flatten().map(|entry| entry.0);
     let names = plain.chain(METERED.into_iter().flatten().map(|entry| entry.0));
@@ -183,7 +192,7 @@ mod tests {
     use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 
     #[test]
-    fn no_argument_makes_a_function_panic() {
+    fn functions_do_not_panic_on_extreme_arguments() {
         let texts =
             ["", "é", "a.b[0]", "%_\\", "{\"a\":[1]}", "(", "Europe/Vienna", "-9223372036854775807", "1 day"];
         let integers = [0, 1, -1, 3, 64, 1 << 32, i64::MAX, i64::MIN + 1];
@@ -198,7 +207,7 @@ mod tests {
         let mut random = SmallRng::seed_from_u64(1);
         for function in matching(Some) {
             for _ in 0..300 {
-                let count = random.random_range(function.counts.0..=function.parameters.len());
+                let count = random.random_range(function.arity.0..=function.parameters.len());
                 let argument = |position| {
                     let datum = data.choose(&mut random).unwrap().clone();
                     match function.parameter(position) {

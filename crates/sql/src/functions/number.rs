@@ -1,4 +1,4 @@
-//! Functions of numbers and of their bits. They use `libm`, whose results are the same on every machine.
+//! Mathematical and bitwise functions. They use `libm` so that results are identical on every platform.
 
 use super::Entry;
 use crate::{Datum, SqlError, cast::arithmetic, error::Result};
@@ -44,10 +44,10 @@ pub(super) const ENTRIES: &[Entry] = &[
     ("atan2", "float, float -> float", |a| float(libm::atan2(a[0].float(), a[1].float()))),
     ("degrees", "float -> float", |a| float(a[0].float().to_degrees())),
     ("radians", "float -> float", |a| float(a[0].float().to_radians())),
-    ("bitand", "bigint, bigint -> bigint", |a| bits(a[0].integer() & a[1].integer())),
-    ("bitor", "bigint, bigint -> bigint", |a| bits(a[0].integer() | a[1].integer())),
-    ("bitxor", "bigint, bigint -> bigint", |a| bits(a[0].integer() ^ a[1].integer())),
-    ("bitnot", "bigint -> bigint", |a| bits(!a[0].integer())),
+    ("bitand", "bigint, bigint -> bigint", |a| bigint(a[0].integer() & a[1].integer())),
+    ("bitor", "bigint, bigint -> bigint", |a| bigint(a[0].integer() | a[1].integer())),
+    ("bitxor", "bigint, bigint -> bigint", |a| bigint(a[0].integer() ^ a[1].integer())),
+    ("bitnot", "bigint -> bigint", |a| bigint(!a[0].integer())),
     ("bit_shift_left", "bigint, bigint -> bigint", |a| shift(a, u64::checked_shl)),
     ("bit_shift_right", "bigint, bigint -> bigint", |a| shift(a, u64::checked_shr)),
 ];
@@ -56,19 +56,19 @@ fn float(number: f64) -> Result<Datum> {
     if number.is_finite() && number > NULL_FLOAT {
         return Ok(Datum::Float(number));
     }
-    Err(SqlError::value(format!("the result of a function is {number:e}, which is no FLOAT")))
+    Err(SqlError::value(format!("function result {number:e} is not a valid FLOAT")))
 }
 
-/// The smallest BIGINT is NULL's.
-fn bits(number: i64) -> Result<Datum> {
+/// Converts to a BIGINT, rejecting `i64::MIN`, which is reserved for NULL.
+fn bigint(number: i64) -> Result<Datum> {
     if number == i64::MIN { Err(ArithmeticError::TooLarge(Type::BigInt).into()) } else { Ok(number.into()) }
 }
 
-/// Zeros come in from either side.
+/// Performs a logical shift, which fills with zeros in both directions.
 fn shift(arguments: &[Datum], by: fn(u64, u32) -> Option<u64>) -> Result<Datum> {
     let places = u32::try_from(arguments[1].integer().min(64))
-        .map_err(|_| SqlError::value("bits are shifted by a number from 0"))?;
-    bits(by(arguments[0].integer() as u64, places).unwrap_or(0) as i64)
+        .map_err(|_| SqlError::value("shift count must not be negative"))?;
+    bigint(by(arguments[0].integer() as u64, places).unwrap_or(0) as i64)
 }
 
 #[derive(Clone, Copy)]
@@ -76,13 +76,13 @@ pub(super) enum Rounding {
     Down,
     Up,
     ToZero,
-    /// A half goes away from zero.
+    /// Rounds half away from zero.
     Nearest,
-    /// A half goes to the even neighbour.
+    /// Rounds half to even.
     Even,
 }
 
-/// Rounds to so many places behind the point, or before it if they are negative.
+/// Rounds to `places` decimal places. A negative value rounds to the left of the decimal point.
 pub(super) fn round(number: &Datum, places: i64, rounding: Rounding) -> Result<Datum> {
     let places = places.clamp(-26, 300) as i32;
     let exact = |unscaled: i128, digits: i32| {
@@ -98,7 +98,7 @@ pub(super) fn round(number: &Datum, places: i64, rounding: Rounding) -> Result<D
         (below + i128::from(is_up)) * step
     };
     match number {
-        Datum::Integer(number) => bits(exact(i128::from(*number), -places).try_into().unwrap_or(i64::MIN)),
+        Datum::Integer(number) => bigint(exact(i128::from(*number), -places).try_into().unwrap_or(i64::MIN)),
         Datum::Decimal(number) => Decimal::from_unscaled(exact(number.0, 12 - places))
             .map(Datum::Decimal)
             .ok_or_else(|| ArithmeticError::TooLarge(Type::Decimal).into()),

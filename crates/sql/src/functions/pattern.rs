@@ -10,10 +10,10 @@ use std::rc::Rc;
 
 pub(super) const METERED: &[MeteredEntry] = &[
     ("_like", "text, text, text -> boolean", |a, budget| {
-        like_of(a[0].as_str(), a[1].as_str(), &a[2], budget)
+        checked_like(a[0].as_str(), a[1].as_str(), &a[2], budget)
     }),
     ("_ilike", "text, text, text -> boolean", |a, budget| {
-        like_of(&a[0].as_str().to_lowercase(), &a[1].as_str().to_lowercase(), &a[2], budget)
+        checked_like(&a[0].as_str().to_lowercase(), &a[1].as_str().to_lowercase(), &a[2], budget)
     }),
     ("regexp_like", "text, text, text? -> boolean", |a, budget| {
         Ok(regex(&a[1], a.get(2), budget)?.is_match(a[0].as_str(), budget)?.into())
@@ -23,41 +23,42 @@ pub(super) const METERED: &[MeteredEntry] = &[
         Ok(found.map_or(0, |found| a[0].as_str()[..found.whole().start].chars().count() as i64 + 1).into())
     }),
     ("regexp_replace", "text, text, text, text? -> text", replace),
-    // PostgreSQL's: what the first parentheses match, or else all that matches.
+    // As in PostgreSQL, returns the first capture group, or the whole match if the pattern has no groups.
     ("substring", "text, text -> text", |a, budget| {
         let (whole, regex) = (a[0].as_str(), regex(&a[1], None, budget)?);
         Ok(regex.first(whole, budget)?.and_then(|found| found.group(regex.has_groups().into(), whole)).into())
     }),
 ];
 
-/// LIKE takes at most the product of the two lengths in steps, and is refused beyond this one.
+/// Limit on the worst-case cost of LIKE, which is the string length times the pattern length.
 const LIKE_STEPS_MAX: usize = 1 << 26;
 
-fn like_of(text: &str, pattern: &str, escape: &Datum, budget: &mut Budget<'_>) -> Result<Datum> {
+fn checked_like(text: &str, pattern: &str, escape: &Datum, budget: &mut Budget<'_>) -> Result<Datum> {
     if text.len().saturating_mul(pattern.len()) > LIKE_STEPS_MAX {
         return Err(SqlError::new(
             ErrorKind::Limit,
-            "the text and the pattern of LIKE are too long together",
+            "the string and pattern are too long for LIKE; shorten either one",
         ));
     }
     Ok(like(text, pattern, escape.as_str().chars().next(), budget)?.into())
 }
 
-/// Whether the whole text matches: `%` is any run of characters, `_` any one of them.
+/// Returns whether the whole string matches. `%` matches any sequence of characters and `_` any single
+/// character.
 fn like(text: &str, pattern: &str, escape: Option<char>, budget: &mut Budget<'_>) -> Result<bool> {
     let (mut text, mut pattern) = (text.chars(), pattern.chars());
-    // Where to go on when what follows the last % turns out not to match.
+    // The backtracking point: the positions in the string and the pattern after the last `%`.
     let mut retry = None;
     loop {
         budget.spend(1)?;
         let is_match = match pattern.next() {
-            Some(letter) if Some(letter) == escape => text.next() == pattern.next().or(escape),
+            Some(character) if Some(character) == escape => text.next() == pattern.next().or(escape),
             Some('%') => {
                 retry = Some((text.clone(), pattern.clone()));
                 true
             }
             Some('_') => text.next().is_some(),
-            Some(letter) => text.next() == Some(letter),
+            Some(character) => text.next() == Some(character),
             None if text.as_str().is_empty() => return Ok(true),
             None => false,
         };
@@ -71,12 +72,12 @@ fn like(text: &str, pattern: &str, escape: Option<char>, budget: &mut Budget<'_>
     }
 }
 
-/// The flag `i` ignores case.
+/// Compiles `pattern`. The flag `i` makes it case-insensitive.
 fn regex(pattern: &Datum, flags: Option<&Datum>, budget: &mut Budget<'_>) -> Result<Rc<Regex>> {
     Regex::cached(pattern.as_str(), flags.is_some_and(|flags| flags.as_str().contains('i')), budget)
 }
 
-/// Replaces the first match, or all with the flag `g`. `\1` stands for what the first parentheses match.
+/// Replaces the first match, or all matches with the flag `g`. `\1` to `\9` insert capture groups.
 fn replace(arguments: &[Datum], budget: &mut Budget<'_>) -> Result<Datum> {
     let (whole, regex) = (arguments[0].as_str(), regex(&arguments[1], arguments.get(3), budget)?);
     let is_global = arguments.get(3).is_some_and(|flags| flags.as_str().contains('g'));
@@ -87,13 +88,13 @@ fn replace(arguments: &[Datum], budget: &mut Budget<'_>) -> Result<Datum> {
         replaced += &whole[end..found.whole().start];
         end = found.whole().end;
         next = if is_global { regex.next(whole, end, budget)? } else { None };
-        let mut letters = arguments[2].as_str().chars();
-        while let Some(letter) = letters.next() {
-            match (letter == '\\').then(|| letters.next()).flatten() {
+        let mut characters = arguments[2].as_str().chars();
+        while let Some(character) = characters.next() {
+            match (character == '\\').then(|| characters.next()).flatten() {
                 Some(digit @ '1'..='9') => {
                     replaced += found.group(digit as usize - '0' as usize, whole).unwrap_or("");
                 }
-                escaped => replaced.push(escaped.unwrap_or(letter)),
+                escaped => replaced.push(escaped.unwrap_or(character)),
             }
             check_length(replaced.len())?;
         }
@@ -110,7 +111,7 @@ mod tests {
         super::like(text, pattern, escape, &mut Budget::new(0, &mut |_| Ok(()))).unwrap()
     }
 
-    /// The definition, at exponential cost.
+    /// A reference implementation that takes exponential time.
     fn naive(text: &[char], pattern: &[char]) -> bool {
         match (pattern.first(), text.first()) {
             (None, _) => text.is_empty(),
@@ -122,12 +123,14 @@ mod tests {
     }
 
     #[test]
-    fn like_is_as_defined() {
+    fn like_matches_reference_implementation() {
         let mut rng = SmallRng::seed_from_u64(5);
         let mut matched = 0;
         for _ in 0..20_000 {
-            let mut random = |letters: &[char], max| -> Vec<char> {
-                (0..rng.random_range(0..max)).map(|_| letters[rng.random_range(0..letters.len())]).collect()
+            let mut random = |characters: &[char], max| -> Vec<char> {
+                (0..rng.random_range(0..max))
+                    .map(|_| characters[rng.random_range(0..characters.len())])
+                    .collect()
             };
             let text = random(&['a', 'b', 'é'], 8);
             let pattern = random(&['a', 'b', 'é', '%', '_'], 6);
@@ -140,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn an_escape_makes_the_next_character_plain() {
+    fn like_escape_makes_next_character_literal() {
         assert!(like("100%", "100!%", Some('!')));
         assert!(!like("1000", "100!%", Some('!')));
         assert!(like("a!", "a!!", Some('!')));

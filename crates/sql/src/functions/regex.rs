@@ -1,8 +1,8 @@
-//! Regular expressions within a budget.
+//! Regular expression matching under a CPU budget.
 //!
-//! A search takes up to the length of the text times the size of the pattern, and regex-automata cannot
-//! interrupt one. Searches with a small worst case use its optimized engines. All others simulate the same
-//! automaton here (a Pike VM), which charges its actual work as it goes.
+//! The worst-case cost of a search is the string length times the pattern size, and `regex-automata` cannot
+//! be interrupted. Searches with a small worst case use that library's optimized engines. All others run on a
+//! Pike VM in this module, which charges the budget as it goes.
 
 use crate::{ErrorKind, SqlError, budget::Budget, error::Result};
 use regex_automata::{
@@ -19,16 +19,16 @@ const COMPILE_STEPS_MAX: usize = 8 << 20;
 const COMPILED_BYTES_MAX: usize = 1 << 20;
 const COMPILE_STACK_BYTES: usize = 8 << 20;
 
-/// The largest worst case of a search that runs without interruption.
+/// Maximum worst-case cost of a search that runs without interruption.
 const UNINTERRUPTED_STEPS_MAX: usize = 1 << 17;
 
-/// The library's engines allocate a table of states times capture groups.
+/// Limit on states times capture groups, because the library's engines allocate a table of that size.
 const CAPTURE_TABLE_MAX: usize = 1 << 16;
 
-/// Compiled expressions cached per thread, because a statement uses the same ones for each row.
+/// Size of the per-thread cache that avoids recompiling a pattern for each row.
 const CACHED_MAX: usize = 8;
 
-/// The start and the end of the whole match and of groups 1 to 9.
+/// Number of capture offsets: a start and an end for the whole match and for groups 1 to 9.
 const SLOTS: usize = 20;
 const UNSET: u32 = u32::MAX;
 
@@ -96,7 +96,8 @@ impl Regex {
         self.nfa.group_info().all_group_len() > 1
     }
 
-    /// Returns the optimized engine, and charges its worst case, if that is small.
+    /// Returns the optimized engine if the worst-case cost for `text` is small, and charges that cost up
+    /// front.
     fn optimized(&self, text: &str, budget: &mut Budget<'_>) -> Result<Option<&meta::Regex>> {
         match self.width.saturating_mul(text.len() + 1) {
             steps @ ..=UNINTERRUPTED_STEPS_MAX => budget.spend(steps).map(|()| self.optimized.as_ref()),
@@ -216,8 +217,8 @@ impl Threads {
     }
 }
 
-/// Estimates the cost of translating a pattern. A class such as `\w` expands to hundreds of ranges, and
-/// ignoring case visits each character of a class.
+/// Estimates the cost of compiling a pattern. A class such as `\w` expands to hundreds of ranges, and case
+/// folding visits every character of a class.
 fn compile_steps(pattern: &str, ignores_case: bool) -> Result<usize> {
     let escapes = |letters: &[u8]| {
         pattern.as_bytes().windows(2).filter(|pair| pair[0] == b'\\' && letters.contains(&pair[1])).count()
@@ -231,8 +232,8 @@ fn compile_steps(pattern: &str, ignores_case: bool) -> Result<usize> {
     let steps = (16 << 10) + 128 * pattern.len() + (4 << 10) * named + (128 << 10) * folded;
     if pattern.len() > PATTERN_BYTES_MAX || steps > COMPILE_STEPS_MAX {
         let message = format!(
-            "the regular expression '{pattern:.40}' is too complex: use at most {PATTERN_BYTES_MAX} bytes, and \
-             fewer Unicode classes"
+            "the regular expression '{pattern:.40}' is too complex: use at most {PATTERN_BYTES_MAX} bytes, \
+             and fewer Unicode classes"
         );
         return Err(SqlError::new(ErrorKind::Limit, message));
     }
@@ -254,7 +255,7 @@ mod tests {
     use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 
     #[test]
-    fn the_simulation_finds_the_same_matches_as_the_library() {
+    fn pike_vm_agrees_with_regex_automata() {
         let parts =
             ["a", "b", "é", ".", "*", "+", "?", "|", "^", "$", "\\b", "(a|ab)", "(b*)", "[^a]", "{2}"];
         let (mut random, mut matches) = (SmallRng::seed_from_u64(3), 0);

@@ -1,4 +1,5 @@
-//! Functions of texts. Positions count characters, from 1; no result is longer than a column can hold.
+//! String functions. Positions are one-based and count characters. Results are limited to the maximum size of
+//! a column value.
 
 use super::{
     Entry,
@@ -45,24 +46,30 @@ pub(super) const ENTRIES: &[Entry] = &[
     }),
     ("_trim_leading", "text, text -> text", |a| text(a[0].as_str().trim_start_matches(a[1].as_str()))),
     ("_trim_trailing", "text, text -> text", |a| text(a[0].as_str().trim_end_matches(a[1].as_str()))),
-    ("btrim", "text, text? -> text", |a| text(a[0].as_str().trim_matches(among(a)))),
-    ("ltrim", "text, text? -> text", |a| text(a[0].as_str().trim_start_matches(among(a)))),
-    ("rtrim", "text, text? -> text", |a| text(a[0].as_str().trim_end_matches(among(a)))),
-    ("lpad", "text, bigint, text? -> text", |a| pad(a).and_then(|(kept, fill)| text(&(fill + kept)))),
+    ("btrim", "text, text? -> text", |a| text(a[0].as_str().trim_matches(trim_set(a)))),
+    ("ltrim", "text, text? -> text", |a| text(a[0].as_str().trim_start_matches(trim_set(a)))),
+    ("rtrim", "text, text? -> text", |a| text(a[0].as_str().trim_end_matches(trim_set(a)))),
+    ("lpad", "text, bigint, text? -> text", |a| {
+        pad(a).and_then(|(truncated, fill)| text(&(fill + truncated)))
+    }),
     ("rpad", "text, bigint, text? -> text", |a| {
-        pad(a).and_then(|(kept, fill)| text(&(kept.to_string() + &fill)))
+        pad(a).and_then(|(truncated, fill)| text(&(truncated.to_string() + &fill)))
     }),
     ("split_part", "text, text, bigint -> text", |a| {
-        let place =
-            usize::try_from(a[2].integer() - 1).map_err(|_| SqlError::value("parts are counted from 1"))?;
-        text(a[0].as_str().split(a[1].as_str()).nth(place).unwrap_or(""))
+        let index = usize::try_from(a[2].integer() - 1)
+            .map_err(|_| SqlError::value("field position must be greater than zero"))?;
+        text(a[0].as_str().split(a[1].as_str()).nth(index).unwrap_or(""))
     }),
     ("ascii", "text -> bigint", |a| {
         Ok(a[0].as_str().chars().next().map_or(0, |c| u32::from(c).into()).into())
     }),
     ("char chr", "bigint -> text", |a| {
-        let letter = u32::try_from(a[0].integer()).ok().and_then(char::from_u32);
-        text(&letter.ok_or_else(|| SqlError::value(format!("{} is no character", a[0])))?.to_string())
+        let character = u32::try_from(a[0].integer()).ok().and_then(char::from_u32);
+        text(
+            &character
+                .ok_or_else(|| SqlError::value(format!("invalid character code {}", a[0])))?
+                .to_string(),
+        )
     }),
     ("hex", "bigint -> text", |a| text(&format!("{:X}", a[0].integer()))),
     ("hex", "varbinary -> text", |a| text(&a[0].to_string())),
@@ -72,7 +79,7 @@ pub(super) const ENTRIES: &[Entry] = &[
     ("inet_aton", "text -> bigint", |a| {
         let address = a[0].as_str().parse::<core::net::Ipv4Addr>();
         let address =
-            address.map_err(|_| SqlError::value(format!("'{:.40}' is no IPv4 address", a[0].as_str())))?;
+            address.map_err(|_| SqlError::value(format!("invalid IPv4 address '{:.40}'", a[0].as_str())))?;
         Ok(i64::from(address.to_bits()).into())
     }),
     ("inet_ntoa", "bigint -> text", |a| {
@@ -82,7 +89,7 @@ pub(super) const ENTRIES: &[Entry] = &[
 
 pub(crate) fn check_length(bytes: usize) -> Result<()> {
     if bytes > VALUE_BYTES_MAX as usize {
-        return Err(SqlError::value(format!("a text would be longer than {VALUE_BYTES_MAX} bytes")));
+        return Err(SqlError::value(format!("string exceeds the maximum length of {VALUE_BYTES_MAX} bytes")));
     }
     Ok(())
 }
@@ -95,15 +102,15 @@ fn length(text: &str) -> i64 {
     text.chars().count() as i64
 }
 
-/// A number of characters or repetitions.
+/// Validates a length or repeat count.
 fn count(datum: &Datum) -> Result<i64> {
     match datum.integer() {
         count @ 0.. => Ok(count.min(1 << 40)),
-        count => Err(SqlError::value(format!("a length is a number from 0, not {count}"))),
+        count => Err(SqlError::value(format!("length must not be negative, found {count}"))),
     }
 }
 
-/// NULLs are left out.
+/// Joins `parts` with `separator`, skipping NULLs.
 pub(super) fn join(parts: &[Datum], separator: &str) -> Result<Datum> {
     let mut joined = String::new();
     for (number, part) in parts.iter().filter(|part| !part.is_null()).enumerate() {
@@ -117,13 +124,13 @@ pub(super) fn join(parts: &[Datum], separator: &str) -> Result<Datum> {
 fn overlay(arguments: &[Datum]) -> Result<Datum> {
     let (whole, new, from) = (arguments[0].as_str(), arguments[1].as_str(), count(&arguments[2])?);
     if from == 0 {
-        return Err(SqlError::value("characters are counted from 1"));
+        return Err(SqlError::value("OVERLAY position must be greater than zero"));
     }
     let replaced = arguments.get(3).map_or(Ok(length(new)), count)?;
     text(&[substring(whole, 1, Some(from - 1)), new, substring(whole, from + replaced, None)].concat())
 }
 
-/// 0: it is not there.
+/// Returns the one-based position of `part`, or 0 if it does not occur.
 fn position(text: &str, part: &str) -> Datum {
     text.find(part).map_or(0, |byte| length(&text[..byte]) + 1).into()
 }
@@ -141,44 +148,45 @@ fn repeat(part: &str, times: i64) -> Result<Datum> {
     text(&part.repeat(if part.is_empty() { 0 } else { times as usize }))
 }
 
-/// The characters that are trimmed: blanks, unless the second argument has others.
-fn among(arguments: &[Datum]) -> impl Fn(char) -> bool {
-    let mut letters: Vec<char> = arguments.get(1).map_or(" ", Datum::as_str).chars().collect();
-    letters.sort_unstable();
-    move |letter| letters.binary_search(&letter).is_ok()
+/// Returns a predicate for the characters to trim. These are given by the second argument and default to a
+/// space.
+fn trim_set(arguments: &[Datum]) -> impl Fn(char) -> bool {
+    let mut characters: Vec<char> = arguments.get(1).map_or(" ", Datum::as_str).chars().collect();
+    characters.sort_unstable();
+    move |character| characters.binary_search(&character).is_ok()
 }
 
-/// What stays of a text that is to have a length, and what fills it up.
+/// Returns the string truncated to the target length, and the padding needed to reach that length.
 fn pad(arguments: &[Datum]) -> Result<(&str, String)> {
     let wanted = count(&arguments[1])?;
     check_length(wanted as usize)?;
-    let kept = substring(arguments[0].as_str(), 1, Some(wanted));
+    let truncated = substring(arguments[0].as_str(), 1, Some(wanted));
     let fill = arguments.get(2).map_or(" ", Datum::as_str).chars().cycle();
-    Ok((kept, fill.take((wanted - length(kept)) as usize).collect()))
+    Ok((truncated, fill.take((wanted - length(truncated)) as usize).collect()))
 }
 
-/// The sign, the digits before the point, and the point with so many digits.
+/// Rounds a decimal and returns its sign, its integer digits and its fraction including the decimal point.
 fn digits(number: &Datum, places: i64, rounding: Rounding) -> Result<(&'static str, String, String)> {
-    let printed = round(number, places, rounding)?.to_string();
-    let (whole, fraction) = printed.trim_start_matches('-').split_once('.').unwrap_or_default();
+    let formatted = round(number, places, rounding)?.to_string();
+    let (whole, fraction) = formatted.trim_start_matches('-').split_once('.').unwrap_or_default();
     let fraction =
         if places > 0 { format!(".{fraction:.*}", places.min(12) as usize) } else { String::new() };
-    Ok((if printed.starts_with('-') { "-" } else { "" }, whole.to_string(), fraction))
+    Ok((if formatted.starts_with('-') { "-" } else { "" }, whole.to_string(), fraction))
 }
 
-/// `-1,234.50`. VoltDB rounds a half to the even digit here.
+/// Formats a number like `-1,234.50`, rounding half to even as VoltDB does.
 fn format_currency(arguments: &[Datum]) -> Result<Datum> {
     let (sign, mut whole, fraction) = digits(&arguments[0], arguments[1].integer(), Rounding::Even)?;
-    for place in (1..whole.len()).rev().skip(2).step_by(3) {
-        whole.insert(place, ',');
+    for index in (1..whole.len()).rev().skip(2).step_by(3) {
+        whole.insert(index, ',');
     }
     text(&format!("{sign}{whole}{fraction}"))
 }
 
-/// A number that does not fit its length, which is 10 unless told, is stars.
+/// Implements STR. Returns asterisks if the number is wider than the given length, which defaults to 10.
 fn str(arguments: &[Datum]) -> Result<Datum> {
     let (sign, whole, fraction) =
         digits(&arguments[0], arguments.get(2).map_or(0, Datum::integer), Rounding::Nearest)?;
-    let (printed, most) = (format!("{sign}{whole}{fraction}"), arguments.get(1).map_or(Ok(10), count)?);
-    if length(&printed) > most { repeat("*", most) } else { text(&printed) }
+    let (formatted, width) = (format!("{sign}{whole}{fraction}"), arguments.get(1).map_or(Ok(10), count)?);
+    if length(&formatted) > width { repeat("*", width) } else { text(&formatted) }
 }

@@ -1,5 +1,4 @@
-//! Functions of moments and intervals. The calendar is that of UTC, unless a zone is named. Nothing here
-//! reads a clock: NOW is the transaction's time.
+//! Timestamp and interval functions. Calculations use UTC unless a time zone is given.
 
 use super::{Entry, MeteredEntry, text::text};
 use crate::{Datum, Interval, SqlError, cast::scale, error::Result};
@@ -15,69 +14,74 @@ use tollgate_schema::{
     value::{ArithmeticError, Decimal},
 };
 
-pub(super) const ENTRIES: &[Entry] = &[
-    ("truncate date_trunc", "unit, timestamp -> timestamp", |a| {
-        moment(Some(truncate(unit(&a[0])?, a[1].integer())))
-    }),
-    ("time_window", "unit, bigint, timestamp, unit? -> timestamp", |a| {
-        let count = u32::try_from(a[1].integer()).ok().filter(|count| *count > 0);
-        let count = count.ok_or_else(|| SqlError::value("a window has a number of units from 1"))?;
-        let is_end = a.get(3).is_some_and(|word| word_of(word).0 == "end");
-        moment(Some(time_window(unit(&a[0])?, count, a[2].integer(), is_end)))
-    }),
-    ("date_bin", "interval, timestamp, timestamp -> timestamp", |a| {
-        let step = i64::try_from(interval(&a[0]).length_us()).ok().filter(|step| *step > 0);
-        let step = step.ok_or_else(|| SqlError::value("the step of DATE_BIN has to be longer than zero"))?;
-        moment(valid(&a[1])?.checked_sub((a[1].integer() - valid(&a[2])?).rem_euclid(step)))
-    }),
-    ("dateadd", "unit, bigint, timestamp -> timestamp", |a| {
-        moment(add_units(unit(&a[0])?, a[1].integer(), a[2].integer()))
-    }),
-    ("datediff", "unit, timestamp, timestamp -> bigint", |a| {
-        let (unit, from, to) = (unit(&a[0])?, valid(&a[1])?, valid(&a[2])?);
-        let (from, to, Interval { months, micros }) = (truncate(unit, from), truncate(unit, to), one(unit));
-        Ok(if months > 0 {
-            (date_of(to).to_months() - date_of(from).to_months()) / i64::from(months)
-        } else {
-            (to - from) / micros
-        }
-        .into())
-    }),
-    (
-        "since_epoch",
-        "unit, timestamp -> bigint",
-        |a| Ok(since_epoch(a[1].integer(), fixed_us(&a[0])?).into()),
-    ),
-    ("to_timestamp", "unit, bigint -> timestamp", |a| moment(to_timestamp(a[1].integer(), fixed_us(&a[0])?))),
-    ("to_timestamp from_unixtime", "bigint -> timestamp", |a| {
-        moment(to_timestamp(a[0].integer(), MICROS_PER_SECOND))
-    }),
-    ("to_timestamp", "float -> timestamp", |a| {
-        moment(
-            Some((a[0].float() * 1e6).round())
-                .filter(|micros| micros.abs() < 9e18)
-                .map(|micros| micros as i64),
-        )
-    }),
-    ("_extract_integer", "unit, timestamp -> integer", |a| extract(&a[0], &a[1])),
-    ("_extract_decimal", "unit, timestamp -> decimal", |a| extract(&a[0], &a[1])),
-    ("_extract_integer", "unit, interval -> bigint", |a| extract_of_interval(&a[0], interval(&a[1]))),
-    ("_extract_decimal", "unit, interval -> decimal", |a| extract_of_interval(&a[0], interval(&a[1]))),
-    ("year", "timestamp -> integer", |a| part(DatePart::Year, &a[0])),
-    ("quarter", "timestamp -> integer", |a| part(DatePart::Quarter, &a[0])),
-    ("month", "timestamp -> integer", |a| part(DatePart::Month, &a[0])),
-    ("week weekofyear week_of_year", "timestamp -> integer", |a| part(DatePart::Week, &a[0])),
-    ("day dayofmonth day_of_month", "timestamp -> integer", |a| part(DatePart::Day, &a[0])),
-    ("dayofweek day_of_week", "timestamp -> integer", |a| part(DatePart::DayOfWeek, &a[0])),
-    ("dayofyear day_of_year", "timestamp -> integer", |a| part(DatePart::DayOfYear, &a[0])),
-    ("weekday", "timestamp -> integer", |a| part(DatePart::Weekday, &a[0])),
-    ("hour", "timestamp -> integer", |a| part(DatePart::Hour, &a[0])),
-    ("minute", "timestamp -> integer", |a| part(DatePart::Minute, &a[0])),
-    ("second", "timestamp -> decimal", |a| part(DatePart::Second, &a[0])),
-    ("min_valid_timestamp", "-> timestamp", |_| Ok(Datum::Timestamp(FIRST_US))),
-    ("max_valid_timestamp", "-> timestamp", |_| Ok(Datum::Timestamp(LAST_US))),
-    ("is_valid_timestamp", "timestamp -> boolean", |a| Ok(valid(&a[0]).is_ok().into())),
-];
+pub(super) const ENTRIES: &[Entry] =
+    &[
+        ("truncate date_trunc", "unit, timestamp -> timestamp", |a| {
+            checked_timestamp(Some(truncate(unit(&a[0])?, a[1].integer())))
+        }),
+        ("time_window", "unit, bigint, timestamp, unit? -> timestamp", |a| {
+            let count = u32::try_from(a[1].integer()).ok().filter(|count| *count > 0);
+            let count =
+                count.ok_or_else(|| SqlError::value("TIME_WINDOW size must be between 1 and 4294967295"))?;
+            let is_end = a.get(3).is_some_and(|word| word_of(word).0 == "end");
+            checked_timestamp(Some(time_window(unit(&a[0])?, count, a[2].integer(), is_end)))
+        }),
+        ("date_bin", "interval, timestamp, timestamp -> timestamp", |a| {
+            let step = i64::try_from(interval(&a[0]).length_us()).ok().filter(|step| *step > 0);
+            let step = step.ok_or_else(|| SqlError::value("DATE_BIN stride must be greater than zero"))?;
+            checked_timestamp(
+                valid_micros(&a[1])?.checked_sub((a[1].integer() - valid_micros(&a[2])?).rem_euclid(step)),
+            )
+        }),
+        ("dateadd", "unit, bigint, timestamp -> timestamp", |a| {
+            checked_timestamp(add_units(unit(&a[0])?, a[1].integer(), a[2].integer()))
+        }),
+        ("datediff", "unit, timestamp, timestamp -> bigint", |a| {
+            let (unit, from, to) = (unit(&a[0])?, valid_micros(&a[1])?, valid_micros(&a[2])?);
+            let (from, to, Interval { months, micros }) =
+                (truncate(unit, from), truncate(unit, to), unit_interval(unit));
+            Ok(if months > 0 {
+                (date_of(to).to_months() - date_of(from).to_months()) / i64::from(months)
+            } else {
+                (to - from) / micros
+            }
+            .into())
+        }),
+        ("since_epoch", "unit, timestamp -> bigint", |a| {
+            Ok(since_epoch(a[1].integer(), fixed_us(&a[0])?).into())
+        }),
+        ("to_timestamp", "unit, bigint -> timestamp", |a| {
+            checked_timestamp(to_timestamp(a[1].integer(), fixed_us(&a[0])?))
+        }),
+        ("to_timestamp from_unixtime", "bigint -> timestamp", |a| {
+            checked_timestamp(to_timestamp(a[0].integer(), MICROS_PER_SECOND))
+        }),
+        ("to_timestamp", "float -> timestamp", |a| {
+            checked_timestamp(
+                Some((a[0].float() * 1e6).round())
+                    .filter(|micros| micros.abs() < 9e18)
+                    .map(|micros| micros as i64),
+            )
+        }),
+        ("_extract_integer", "unit, timestamp -> integer", |a| extract(&a[0], &a[1])),
+        ("_extract_decimal", "unit, timestamp -> decimal", |a| extract(&a[0], &a[1])),
+        ("_extract_integer", "unit, interval -> bigint", |a| extract_from_interval(&a[0], interval(&a[1]))),
+        ("_extract_decimal", "unit, interval -> decimal", |a| extract_from_interval(&a[0], interval(&a[1]))),
+        ("year", "timestamp -> integer", |a| part(DatePart::Year, &a[0])),
+        ("quarter", "timestamp -> integer", |a| part(DatePart::Quarter, &a[0])),
+        ("month", "timestamp -> integer", |a| part(DatePart::Month, &a[0])),
+        ("week weekofyear week_of_year", "timestamp -> integer", |a| part(DatePart::Week, &a[0])),
+        ("day dayofmonth day_of_month", "timestamp -> integer", |a| part(DatePart::Day, &a[0])),
+        ("dayofweek day_of_week", "timestamp -> integer", |a| part(DatePart::DayOfWeek, &a[0])),
+        ("dayofyear day_of_year", "timestamp -> integer", |a| part(DatePart::DayOfYear, &a[0])),
+        ("weekday", "timestamp -> integer", |a| part(DatePart::Weekday, &a[0])),
+        ("hour", "timestamp -> integer", |a| part(DatePart::Hour, &a[0])),
+        ("minute", "timestamp -> integer", |a| part(DatePart::Minute, &a[0])),
+        ("second", "timestamp -> decimal", |a| part(DatePart::Second, &a[0])),
+        ("min_valid_timestamp", "-> timestamp", |_| Ok(Datum::Timestamp(FIRST_US))),
+        ("max_valid_timestamp", "-> timestamp", |_| Ok(Datum::Timestamp(LAST_US))),
+        ("is_valid_timestamp", "timestamp -> boolean", |a| Ok(valid_micros(&a[0]).is_ok().into())),
+    ];
 
 /// The cost of loading the rules of a time zone.
 const ZONE_STEPS: usize = 1_024;
@@ -97,11 +101,11 @@ pub(super) const METERED: &[MeteredEntry] = &[
     }),
 ];
 
-/// VoltDB computes with the years from 1583 to 9999.
+/// Start of VoltDB's valid timestamp range, which covers the years 1583 to 9999.
 const FIRST_US: i64 = -12_212_553_600_000_000;
 const LAST_US: i64 = 253_402_300_799_999_999;
 
-/// The words that stand for a unit or a part of a moment: their names between blanks, and what they are.
+/// A time keyword: its space-separated spellings, and its meaning as a unit and as a date part.
 type Word = (&'static str, Option<TimeUnit>, Option<DatePart>);
 
 pub(crate) const UNITS: &[Word] = &[
@@ -125,14 +129,15 @@ pub(crate) const UNITS: &[Word] = &[
     ("end", None, None),
 ];
 
-/// The position of a word in [`UNITS`].
+/// Returns the index of `word` in [`UNITS`].
 pub(crate) fn find_unit(word: &str) -> Result<usize> {
     let found = UNITS.iter().position(|known| known.0.split(' ').any(|name| name.eq_ignore_ascii_case(word)));
-    found
-        .ok_or_else(|| SqlError::syntax(format!("{word:.40} is no unit of time such as SECOND, HOUR or DAY")))
+    found.ok_or_else(|| {
+        SqlError::syntax(format!("unknown time unit {word:.40}; expected a unit such as SECOND, HOUR or DAY"))
+    })
 }
 
-/// Whether EXTRACT gives a fraction for the word at that position.
+/// Returns whether EXTRACT has a fractional result for `UNITS[position]`.
 pub(crate) fn has_fraction(position: usize) -> bool {
     UNITS[position].0 == "epoch" || UNITS[position].2 == Some(DatePart::Second)
 }
@@ -141,21 +146,23 @@ fn word_of(position: &Datum) -> &'static Word {
     &UNITS[position.integer() as usize]
 }
 
-fn misplaced(position: &Datum) -> SqlError {
+fn unsupported_unit(position: &Datum) -> SqlError {
     let name = word_of(position).0.split(' ').next().unwrap_or_default();
-    SqlError::value(format!("{} can't stand here", name.to_uppercase()))
+    SqlError::value(format!("time unit {} is not supported by this function", name.to_uppercase()))
 }
 
 fn unit(position: &Datum) -> Result<TimeUnit> {
-    word_of(position).1.ok_or_else(|| misplaced(position))
+    word_of(position).1.ok_or_else(|| unsupported_unit(position))
 }
 
-/// The length of a unit that is always as long.
+/// Returns the length of a unit in microseconds. Fails for variable-length units such as MONTH.
 fn fixed_us(position: &Datum) -> Result<i64> {
-    Some(one(unit(position)?).micros).filter(|micros| *micros > 0).ok_or_else(|| misplaced(position))
+    Some(unit_interval(unit(position)?).micros)
+        .filter(|micros| *micros > 0)
+        .ok_or_else(|| unsupported_unit(position))
 }
 
-fn one(unit: TimeUnit) -> Interval {
+fn unit_interval(unit: TimeUnit) -> Interval {
     let (months, micros) = unit_length(unit);
     Interval { months, micros }
 }
@@ -168,45 +175,45 @@ fn too_large() -> SqlError {
     ArithmeticError::TooLarge(Type::Timestamp).into()
 }
 
-/// `None` is a computation that overflowed.
-pub(crate) fn moment(micros: Option<i64>) -> Result<Datum> {
+/// Converts the result of checked arithmetic to a timestamp. `None` becomes an overflow error.
+pub(crate) fn checked_timestamp(micros: Option<i64>) -> Result<Datum> {
     micros.filter(|micros| *micros != i64::MIN).map(Datum::Timestamp).ok_or_else(too_large)
 }
 
-fn valid(moment: &Datum) -> Result<i64> {
-    let micros = Some(moment.integer()).filter(|micros| (FIRST_US..=LAST_US).contains(micros));
-    micros.ok_or_else(|| SqlError::value("a timestamp is outside of the years from 1583 to 9999"))
+fn valid_micros(value: &Datum) -> Result<i64> {
+    let micros = Some(value.integer()).filter(|micros| (FIRST_US..=LAST_US).contains(micros));
+    micros.ok_or_else(|| SqlError::value("timestamp is out of range; the year must be between 1583 and 9999"))
 }
 
-/// A day that the new month lacks becomes its last one.
+/// Adds an interval to a timestamp. When adding months, the day is clamped to the end of the month.
 pub(crate) fn add(mut micros: i64, interval: Interval) -> Result<Datum> {
     if interval.months != 0 {
-        let start = valid(&Datum::Timestamp(micros))?;
+        let start = valid_micros(&Datum::Timestamp(micros))?;
         micros = add_units(TimeUnit::Month, interval.months.into(), start).ok_or_else(too_large)?;
     }
-    let sum = moment(micros.checked_add(interval.micros))?;
-    valid(&sum).map(|_| sum)
+    let sum = checked_timestamp(micros.checked_add(interval.micros))?;
+    valid_micros(&sum).map(|_| sum)
 }
 
-fn part(part: DatePart, moment: &Datum) -> Result<Datum> {
-    Ok(Datum::from(&part.of(moment.integer())))
+fn part(part: DatePart, value: &Datum) -> Result<Datum> {
+    Ok(Datum::from(&part.extract(value.integer())))
 }
 
 fn seconds(micros: i128) -> Datum {
     Datum::Decimal(Decimal(micros * 1_000_000))
 }
 
-fn extract(word: &Datum, moment: &Datum) -> Result<Datum> {
+fn extract(word: &Datum, value: &Datum) -> Result<Datum> {
     match word_of(word) {
-        (_, _, Some(of)) => part(*of, moment),
-        ("dow", ..) => Ok((part(DatePart::DayOfWeek, moment)?.integer() - 1).into()),
-        ("isodow", ..) => Ok((part(DatePart::Weekday, moment)?.integer() + 1).into()),
-        ("epoch", ..) => Ok(seconds(moment.integer().into())),
-        _ => Err(misplaced(word)),
+        (_, _, Some(date_part)) => part(*date_part, value),
+        ("dow", ..) => Ok((part(DatePart::DayOfWeek, value)?.integer() - 1).into()),
+        ("isodow", ..) => Ok((part(DatePart::Weekday, value)?.integer() + 1).into()),
+        ("epoch", ..) => Ok(seconds(value.integer().into())),
+        _ => Err(unsupported_unit(word)),
     }
 }
 
-fn extract_of_interval(word: &Datum, interval: Interval) -> Result<Datum> {
+fn extract_from_interval(word: &Datum, interval: Interval) -> Result<Datum> {
     let Interval { months, micros } = interval;
     Ok(match word_of(word) {
         ("epoch", ..) => seconds(interval.length_us()),
@@ -216,26 +223,32 @@ fn extract_of_interval(word: &Datum, interval: Interval) -> Result<Datum> {
         (_, Some(TimeUnit::Hour), _) => (micros / MICROS_PER_SECOND / 3_600 % 24).into(),
         (_, Some(TimeUnit::Minute), _) => (micros / MICROS_PER_SECOND / 60 % 60).into(),
         (_, Some(TimeUnit::Second), _) => seconds((micros % (60 * MICROS_PER_SECOND)).into()),
-        _ => return Err(misplaced(word)),
+        _ => return Err(unsupported_unit(word)),
     })
 }
 
-/// What clocks show at that moment in a zone, which has a name such as `Europe/Vienna` or is like `+02:00`.
+/// Converts a timestamp to local time. `zone` is a name such as `Europe/Vienna` or an offset such as
+/// `+02:00`.
 fn in_zone(at: &Datum, zone: &str) -> Result<Datum> {
-    let unknown = || SqlError::value(format!("'{zone:.40}' is no time zone such as Europe/Vienna or +02:00"));
-    let micros = valid(at)?;
+    let unknown = || {
+        SqlError::value(format!(
+            "unknown time zone '{zone:.40}'; expected a name such as Europe/Vienna or an offset such as \
+             +02:00"
+        ))
+    };
+    let micros = valid_micros(at)?;
     if zone.starts_with(['+', '-']) {
-        return moment(Some(
-            micros + clock_us(zone).filter(|us| us.abs() < MICROS_PER_DAY).ok_or_else(unknown)?,
+        return checked_timestamp(Some(
+            micros + parse_time_us(zone).filter(|us| us.abs() < MICROS_PER_DAY).ok_or_else(unknown)?,
         ));
     }
     let zone = jiff::tz::TimeZoneDatabase::bundled().get(zone).map_err(|_| unknown())?;
     let offset = zone.to_offset(jiff::Timestamp::from_microsecond(micros).map_err(|_| too_large())?);
-    moment(Some(micros + i64::from(offset.seconds()) * MICROS_PER_SECOND))
+    checked_timestamp(Some(micros + i64::from(offset.seconds()) * MICROS_PER_SECOND))
 }
 
-/// The microseconds of `[-]hh:mm[:ss.f]`.
-fn clock_us(text: &str) -> Option<i64> {
+/// Parses `[-]hh:mm[:ss.f]` into microseconds.
+fn parse_time_us(text: &str) -> Option<i64> {
     let parts = text.trim_start_matches(['+', '-']).split(':').map(|part| part.parse::<f64>().ok());
     let (hours, minutes, seconds) = match parts.collect::<Option<Vec<f64>>>()?[..] {
         [hours, minutes] => (hours, minutes, 0.0),
@@ -246,18 +259,18 @@ fn clock_us(text: &str) -> Option<i64> {
     (micros.abs() < 9e18).then_some(if text.starts_with('-') { -micros } else { micros } as i64)
 }
 
-/// Reads `1 hour 30 minutes`, `5m` or `2 days 04:05:06`. A number without a unit is seconds.
-pub(crate) fn interval_of(text: &str) -> Result<Interval> {
+/// Parses an interval such as `1 hour 30 minutes`, `5m` or `2 days 04:05:06`. The default unit is seconds.
+pub(crate) fn parse_interval(text: &str) -> Result<Interval> {
     let read = || {
         let (mut sum, mut words) = (Interval::default(), text.split_whitespace().peekable());
         words.peek()?;
         while let Some(word) = words.next() {
             let part = if word.contains(':') {
-                Interval { months: 0, micros: clock_us(word)? }
+                Interval { months: 0, micros: parse_time_us(word)? }
             } else {
                 let (count, name) = word.split_at(word.find(char::is_alphabetic).unwrap_or(word.len()));
                 let name = if name.is_empty() { words.next().unwrap_or("second") } else { name };
-                scale(one(UNITS[find_unit(name).ok()?].1?), count.parse().ok()?)?
+                scale(unit_interval(UNITS[find_unit(name).ok()?].1?), count.parse().ok()?)?
             };
             sum = Interval {
                 months: sum.months.checked_add(part.months)?,
@@ -266,12 +279,16 @@ pub(crate) fn interval_of(text: &str) -> Result<Interval> {
         }
         Some(sum)
     };
-    read().ok_or_else(|| SqlError::value(format!("'{text:.40}' is no INTERVAL such as '1 hour 30 minutes'")))
+    read().ok_or_else(|| {
+        SqlError::value(format!(
+            "invalid input for type INTERVAL: '{text:.40}'; expected a value such as '1 hour 30 minutes'"
+        ))
+    })
 }
 
-/// The patterns of PostgreSQL's TO_CHAR that are digits; what stands in double quotes stays as it is.
+/// Implements the numeric patterns of PostgreSQL's TO_CHAR. Double-quoted text is copied verbatim.
 fn to_char(arguments: &[Datum]) -> Result<Datum> {
-    let printed = Datum::Timestamp(valid(&arguments[0])?).to_string();
+    let formatted = Datum::Timestamp(valid_micros(&arguments[0])?).to_string();
     let patterns = [
         ("YYYY", 0..4),
         ("YY", 2..4),
@@ -283,25 +300,27 @@ fn to_char(arguments: &[Datum]) -> Result<Datum> {
         ("MS", 20..23),
         ("US", 20..26),
     ];
-    let (mut rest, mut written, mut is_quoted) = (arguments[1].as_str(), String::new(), false);
-    while let Some(letter) = rest.chars().next() {
+    let (mut rest, mut output, mut is_quoted) = (arguments[1].as_str(), String::new(), false);
+    while let Some(character) = rest.chars().next() {
         let begins =
             |name: &str| rest.get(..name.len()).is_some_and(|start| start.eq_ignore_ascii_case(name));
-        let taken = match patterns.iter().find(|(name, _)| !is_quoted && begins(name)) {
+        let consumed = match patterns.iter().find(|(name, _)| !is_quoted && begins(name)) {
             Some((name, digits)) => {
-                written += &printed[digits.clone()];
+                output += &formatted[digits.clone()];
                 name.len()
             }
-            None if !is_quoted && letter.is_alphabetic() && letter != 'T' => {
-                return Err(SqlError::value("TO_CHAR knows YYYY, YY, MM, DD, HH24, MI, SS, MS and US"));
+            None if !is_quoted && character.is_alphabetic() && character != 'T' => {
+                return Err(SqlError::value(
+                    "unsupported TO_CHAR pattern; expected YYYY, YY, MM, DD, HH24, MI, SS, MS or US",
+                ));
             }
             None => {
-                is_quoted ^= letter == '"';
-                written.extend((letter != '"').then_some(letter));
-                letter.len_utf8()
+                is_quoted ^= character == '"';
+                output.extend((character != '"').then_some(character));
+                character.len_utf8()
             }
         };
-        rest = &rest[taken..];
+        rest = &rest[consumed..];
     }
-    text(&written)
+    text(&output)
 }

@@ -1,7 +1,8 @@
-//! Decides how a plan finds its rows: each condition moves to the earliest place where it can be tested,
-//! tables are joined in an order in which keys lead from one to the next, and what would be read again and
-//! again is read once, into a hash table. It goes by the schema alone and never knows how many rows there
-//! are, so a statement has the same plan on every node and on every day.
+//! The rule-based optimizer.
+//!
+//! It pushes conditions down, selects indexes, orders joins to enable key lookups, and materializes
+//! repeatedly read inputs in hash tables. It uses only the schema and no statistics, so a statement always
+//! gets the same plan on every node.
 
 mod partitionwise;
 mod summary;
@@ -16,33 +17,33 @@ use tollgate_schema::catalog::{Catalog, CompareOp, TableDef, TableKind, TableOrg
 
 pub(crate) struct Optimizer<'a> {
     pub(crate) catalog: &'a Catalog,
-    /// Frozen views have none.
+    /// False when planning for read snapshots, which have no indexes.
     pub(crate) has_indexes: bool,
-    /// The slots below this one are the parameters.
+    /// Number of parameters. They occupy the first slots.
     pub(crate) parameters: usize,
-    /// How many caches the statement has.
+    /// Number of caches allocated for the statement.
     pub(crate) caches: &'a mut usize,
 }
 
-/// Whether a node runs once for a statement, or once for each row of something else.
+/// Whether a node runs once per statement or once per outer row.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Runs {
     Once,
-    Often,
+    Repeatedly,
 }
 
-/// `column op other`, where `other` does not depend on the row that has the column.
+/// A condition of the form `column op other`, where `other` does not depend on the scanned row.
 struct Restriction<'e> {
-    /// The position of the condition that says so.
+    /// Index of the originating condition.
     condition: usize,
     column: usize,
-    /// `None`: the column is one of the values of an array.
+    /// The operator, or `None` for membership in the array `other`.
     op: Option<CompareOp>,
     other: Cow<'e, Expr>,
 }
 
 impl Optimizer<'_> {
-    /// A node that gives those rows of `node` for which the conditions hold.
+    /// Returns an optimized plan for `node` filtered by `conditions`.
     pub(crate) fn optimize(&mut self, node: Node, mut conditions: Vec<Expr>, runs: Runs) -> Node {
         match node {
             Node::Filter { input, conditions: mut own } => {
@@ -51,16 +52,17 @@ impl Optimizer<'_> {
             }
             Node::Join { kind: JoinKind::Inner, .. } => self.inner_joins(node, conditions, runs),
             Node::Join { kind, left, right, conditions: own, .. } => {
-                let (of_left, after) = apart(conditions, &right.written());
-                let left = self.optimize(*left, of_left, runs);
-                left.join(kind, self.optimize(*right, own, Runs::Often), Vec::new()).filter(after)
+                let (left_conditions, after) = split_independent(conditions, &right.written());
+                let left = self.optimize(*left, left_conditions, runs);
+                left.join(kind, self.optimize(*right, own, Runs::Repeatedly), Vec::new()).filter(after)
             }
-            Node::Project { input, computed } if self.passes(&conditions, &computed, runs) => {
-                let (before, after) = apart(conditions, &computed.iter().map(|(slot, _)| *slot).collect());
+            Node::Project { input, computed } if self.can_push_down(&conditions, &computed, runs) => {
+                let (before, after) =
+                    split_independent(conditions, &computed.iter().map(|(slot, _)| *slot).collect());
                 self.optimize(*input, before, runs).project(computed).filter(after)
             }
-            _ if runs == Runs::Often && self.is_worth_keeping(&node, &conditions) => {
-                self.keep(node, conditions)
+            _ if runs == Runs::Repeatedly && self.should_materialize(&node, &conditions) => {
+                self.materialize(node, conditions)
             }
             Node::Scan(mut scan) => {
                 self.plan_scan(&mut scan, conditions);
@@ -70,7 +72,8 @@ impl Optimizer<'_> {
         }
     }
 
-    /// Of the conditions, only those go below the node that choose whole groups or whole windows.
+    /// Optimizes the inputs of `node`. A condition is pushed below a grouping or window only if it selects
+    /// whole groups or window partitions.
     fn optimize_inputs(&mut self, mut node: Node, conditions: Vec<Expr>, runs: Runs) -> Node {
         let slot_of = |expr: &Expr| if let Expr::Slot(slot) = expr { Some(*slot) } else { None };
         let mut own = node.written();
@@ -89,7 +92,7 @@ impl Optimizer<'_> {
             }
             _ => return self.optimize_below(node, Vec::new(), runs).filter(conditions),
         }
-        let (before, after) = apart(conditions, &own);
+        let (before, after) = split_independent(conditions, &own);
         node = self.optimize_below(node, before, runs);
         node.filter(after)
     }
@@ -97,43 +100,45 @@ impl Optimizer<'_> {
     fn optimize_below(&mut self, mut node: Node, mut conditions: Vec<Expr>, runs: Runs) -> Node {
         let is_recursion = matches!(node, Node::Recursion { .. });
         for (number, input) in node.inputs_mut().into_iter().enumerate() {
-            let runs = if is_recursion && number == 1 { Runs::Often } else { runs };
+            let runs = if is_recursion && number == 1 { Runs::Repeatedly } else { runs };
             *input =
                 self.optimize(std::mem::replace(input, Node::unit()), std::mem::take(&mut conditions), runs);
         }
         node
     }
 
-    /// Whether the conditions can go past what is computed without leaving a join's key behind.
-    fn passes(&self, conditions: &[Expr], computed: &[(Slot, Expr)], runs: Runs) -> bool {
+    /// Returns whether the conditions can be pushed below a projection without leaving a join key above it.
+    fn can_push_down(&self, conditions: &[Expr], computed: &[(Slot, Expr)], runs: Runs) -> bool {
         let written: Slots = computed.iter().map(|(slot, _)| *slot).collect();
         let reads = |condition: &Expr| !condition.slots().is_disjoint(&written);
         runs == Runs::Once || !conditions.iter().any(reads)
     }
 
-    /// Whether the expression reads nothing but these slots and parameters.
-    fn is_within(&self, expr: &Expr, slots: &Slots) -> bool {
+    /// Returns whether `expr` reads only `slots` and parameters.
+    fn reads_only(&self, expr: &Expr, slots: &Slots) -> bool {
         expr.slots().range(self.parameters..).all(|slot| slots.contains(slot))
     }
 
-    /// The two sides of `own = other`, where the first is of these slots and the second of others.
+    /// Matches an equijoin condition and returns `(key, probe)`, where `key` reads the slots in `own` and
+    /// `probe` reads other slots.
     fn join_key<'e>(&self, condition: &'e Expr, own: &Slots) -> Option<(&'e Expr, &'e Expr)> {
         let Expr::Compare(CompareOp::Equal, sides) = condition else { return None };
         let [left, right] = &**sides;
         [(left, right), (right, left)].into_iter().find(|(key, probe)| {
-            self.is_within(key, own) && probe.slots().is_disjoint(own) && !self.is_within(probe, own)
+            self.reads_only(key, own) && probe.slots().is_disjoint(own) && !self.reads_only(probe, own)
         })
     }
 
-    /// Whether a node that runs often had better run once. A scan stays as it is if an index leads from what
-    /// changes to its rows, or to a single row.
-    fn is_worth_keeping(&self, node: &Node, conditions: &[Expr]) -> bool {
+    /// Returns whether a repeatedly run node should be materialized. A scan is not materialized if it finds a
+    /// single row by key, or if its index lookup depends on the outer row.
+    fn should_materialize(&self, node: &Node, conditions: &[Expr]) -> bool {
         let Node::Scan(scan) = node else { return node.outer(self.parameters).is_empty() };
         let (access, _) = self.access(scan, conditions);
-        access.path > Path::Group && access.expressions().all(|expr| self.is_within(expr, &Slots::new()))
+        access.path > Path::Group && access.expressions().all(|expr| self.reads_only(expr, &Slots::new()))
     }
 
-    fn keep(&mut self, node: Node, conditions: Vec<Expr>) -> Node {
+    /// Materializes `node` in a hash table, keyed by the equijoin conditions.
+    fn materialize(&mut self, node: Node, conditions: Vec<Expr>) -> Node {
         let own = node.written();
         let (mut before, mut after, mut keys, mut probes) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for condition in conditions {
@@ -142,7 +147,7 @@ impl Optimizer<'_> {
                     keys.push(key.clone());
                     probes.push(probe.clone());
                 }
-                None if self.is_within(&condition, &own) => before.push(condition),
+                None if self.reads_only(&condition, &own) => before.push(condition),
                 None => after.push(condition),
             }
         }
@@ -151,11 +156,12 @@ impl Optimizer<'_> {
         Node::HashLookup { input, keys, probes, carried: Vec::new(), cache: *self.caches - 1 }.filter(after)
     }
 
-    /// Takes, again and again, the input whose rows are found best from those that are taken already.
+    /// Orders inner joins greedily, always adding the input that is cheapest to reach from those already
+    /// joined.
     fn inner_joins(&mut self, node: Node, mut conditions: Vec<Expr>, mut runs: Runs) -> Node {
         let mut inputs = Vec::new();
         flatten(node, &mut inputs, &mut conditions);
-        self.spread_constants(&mut conditions);
+        self.propagate_constants(&mut conditions);
         let mut inputs: Vec<_> =
             inputs.into_iter().map(|node| (node.written(), node.outer(self.parameters), node)).collect();
         let mut conditions: Vec<(Slots, Expr)> =
@@ -171,7 +177,8 @@ impl Optimizer<'_> {
                     conditions.iter().filter(|(read, _)| is_ready(read, own) && !read.is_disjoint(own));
                 self.cost(node, own, &ready.map(|(_, expr)| expr.clone()).collect::<Vec<_>>())
             };
-            // A lateral input waits for those that it reads; the first of those that are left reads none.
+            // A lateral input must follow the inputs that it references. The first remaining input always
+            // qualifies.
             let candidates = inputs.iter().enumerate().filter(|(_, (own, outer, _))| is_ready(outer, own));
             let (own, _, next) =
                 inputs.remove(candidates.min_by_key(|(_, input)| cost(input)).map_or(0, |(at, _)| at));
@@ -182,37 +189,38 @@ impl Optimizer<'_> {
                 Some(left) => left.join(JoinKind::Inner, next, Vec::new()),
                 None => next,
             });
-            runs = Runs::Often;
+            runs = Runs::Repeatedly;
         }
         joined.expect("a join has inputs")
     }
 
-    /// The less, the sooner an input is joined. Of those that nothing leads to, the one that is likely to be
-    /// the largest comes first, so that the others are those in hash tables.
+    /// Ranks an input for join ordering, lowest first. Among equal access methods, the input that is probably
+    /// largest comes first, so that the smaller ones go into hash tables.
     fn cost(&self, node: &Node, own: &Slots, conditions: &[Expr]) -> (u8, u8) {
-        let mut smallness = u8::MAX;
+        let mut size_rank = u8::MAX;
         node.visit(&mut |node| {
             let Node::Scan(scan) = node else { return };
-            smallness = smallness.min(match (&scan.placement, &self.catalog.table(scan.table).kind) {
+            size_rank = size_rank.min(match (&scan.placement, &self.catalog.table(scan.table).kind) {
                 (Placement::Replicated, _) => 3,
                 (_, TableKind::View(_)) => 2,
                 (_, TableKind::Table(TableOrganization::Keyed)) => 1,
                 _ => 0,
             });
         });
-        let access = if let Node::Scan(scan) = node { self.access(scan, conditions).0 } else { Access::WALK };
-        let directness = match access.path {
+        let access =
+            if let Node::Scan(scan) = node { self.access(scan, conditions).0 } else { Access::FULL_SCAN };
+        let access_rank = match access.path {
             Path::PrimaryKey | Path::Group => 0,
             Path::History => 1,
             Path::Index(_) if !access.keys.is_empty() => 2,
             _ if conditions.iter().any(|condition| self.join_key(condition, own).is_some()) => 3,
             _ => 4,
         };
-        (directness, smallness)
+        (access_rank, size_rank)
     }
 
-    /// `a = b AND b = 7` says `a = 7`, too, which may lead to a partition and to an index.
-    fn spread_constants(&self, conditions: &mut Vec<Expr>) {
+    /// Derives `a = 7` from `a = b AND b = 7`, which may enable partition pruning or an index lookup.
+    fn propagate_constants(&self, conditions: &mut Vec<Expr>) {
         let (mut constants, mut pairs) = (Vec::new(), Vec::new());
         for condition in conditions.iter() {
             let Expr::Compare(CompareOp::Equal, sides) = condition else { continue };
@@ -239,7 +247,7 @@ impl Optimizer<'_> {
         }
     }
 
-    /// Lets a scan test the conditions, and find its partition and its rows by them.
+    /// Attaches `conditions` to a scan and uses them to select its partition and access path.
     pub(crate) fn plan_scan(&self, scan: &mut Scan, conditions: Vec<Expr>) {
         let table = self.catalog.table(scan.table);
         let is_key = |found: &Restriction<'_>| {
@@ -248,11 +256,11 @@ impl Optimizer<'_> {
         if let Some(key) = restrictions(scan, &conditions).into_iter().find(is_key) {
             scan.placement = Placement::Key(key.other.into_owned());
         }
-        let (access, fulfilled) = self.access(scan, &conditions);
+        let (access, satisfied) = self.access(scan, &conditions);
         // An index orders rows by its remaining columns, and equal entries by their location.
         scan.hides_order |= scan.mask.is_some() && matches!(access.path, Path::Index(_));
         scan.access = access;
-        let rest = conditions.into_iter().enumerate().filter(|(position, _)| !fulfilled.contains(position));
+        let rest = conditions.into_iter().enumerate().filter(|(position, _)| !satisfied.contains(position));
         for (_, condition) in rest {
             match range_of(scan, &condition) {
                 Some(range) => scan.ranges.push(range),
@@ -261,24 +269,24 @@ impl Optimizer<'_> {
         }
     }
 
-    /// The best access, and the positions of the conditions that all of its rows fulfil.
+    /// Returns the best access path and the indexes of the conditions that it fully enforces.
     fn access(&self, scan: &Scan, conditions: &[Expr]) -> (Access, Vec<usize>) {
         let table = self.catalog.table(scan.table);
         let restrictions = if self.has_indexes { restrictions(scan, conditions) } else { Vec::new() };
         let accesses = paths(table)
             .into_iter()
             .filter_map(|(path, columns)| access_by(path, &columns, table, &restrictions));
-        // An index is better than a history if it has more than the history's key.
+        // Prefer an index to the history key only if the index uses more keys or bounds.
         let best = accesses.min_by_key(|(access, _)| {
             let bounds = usize::from(access.from.is_some()) + usize::from(access.to.is_some());
             (access.path.min(Path::History), std::cmp::Reverse((access.keys.len(), bounds)), access.path)
         });
-        best.unwrap_or((Access::WALK, Vec::new()))
+        best.unwrap_or((Access::FULL_SCAN, Vec::new()))
     }
 }
 
-/// Those conditions that read none of the slots, and the others.
-fn apart(conditions: Vec<Expr>, slots: &Slots) -> (Vec<Expr>, Vec<Expr>) {
+/// Splits `conditions` into those that do not read `slots` and those that do.
+fn split_independent(conditions: Vec<Expr>, slots: &Slots) -> (Vec<Expr>, Vec<Expr>) {
     conditions.into_iter().partition(|condition| condition.slots().is_disjoint(slots))
 }
 
@@ -293,8 +301,8 @@ fn flatten(node: Node, inputs: &mut Vec<Node>, conditions: &mut Vec<Expr>) {
     }
 }
 
-/// What the conditions say of single columns. A masked column leads nowhere: where a row lies would tell its
-/// value.
+/// Extracts the single-column restrictions from `conditions`. Masked columns are excluded, because a lookup
+/// would reveal their real values.
 fn restrictions<'e>(scan: &Scan, conditions: &'e [Expr]) -> Vec<Restriction<'e>> {
     let own = scan.first..scan.first + scan.columns.len();
     let mut found = Vec::new();
@@ -321,8 +329,9 @@ fn restrictions<'e>(scan: &Scan, conditions: &'e [Expr]) -> Vec<Restriction<'e>>
     found
 }
 
-/// The numbers that a condition allows a column, if it compares one with a number that is written out. The
-/// parts of a view's groups and masked values are not the stored ones.
+/// Converts a comparison with an integer or timestamp literal into a range that can be tested on stored rows.
+/// Returns `None` for masked columns and partial view groups, whose stored values differ from the visible
+/// ones.
 fn range_of(scan: &Scan, condition: &Expr) -> Option<(Load, RangeInclusive<i64>)> {
     let Expr::Compare(op, sides) = condition else { return None };
     let [Expr::Slot(slot), Expr::Literal(Datum::Integer(number) | Datum::Timestamp(number))] = &**sides
@@ -330,7 +339,7 @@ fn range_of(scan: &Scan, condition: &Expr) -> Option<(Load, RangeInclusive<i64>)
         return None;
     };
     let column = slot.checked_sub(scan.first).filter(|column| *column < scan.columns.len())?;
-    if matches!(scan.placement, Placement::Parts) || is_masked(scan, column) {
+    if matches!(scan.placement, Placement::PartialGroups) || is_masked(scan, column) {
         return None;
     }
     let range = match op {
@@ -358,7 +367,7 @@ fn mirrored(op: CompareOp) -> CompareOp {
     }
 }
 
-/// The ways to the rows of a table, each with its columns.
+/// Returns the table's access paths with their key columns.
 fn paths(table: &TableDef) -> Vec<(Path, Vec<usize>)> {
     let mut paths =
         Vec::from_iter(table.primary_key.iter().map(|key| (Path::PrimaryKey, key.columns.clone())));
@@ -369,7 +378,7 @@ fn paths(table: &TableDef) -> Vec<(Path, Vec<usize>)> {
     };
     let indexes =
         table.indexes.iter().map(|index| &index.columns).chain(table.uniques.iter().map(|key| &key.columns));
-    // The index that makes a table a history is nothing but the order of its rows.
+    // The index that defines a history table has no separate structure. `Path::History` covers it.
     let indexes =
         indexes.enumerate().filter(|(_, columns)| history.is_empty() || !columns.starts_with(&history));
     paths.extend(indexes.map(|(position, columns)| (Path::Index(position), columns.clone())));
@@ -383,7 +392,7 @@ fn access_by(
     table: &TableDef,
     restrictions: &[Restriction<'_>],
 ) -> Option<(Access, Vec<usize>)> {
-    let (mut access, mut fulfilled) = (Access { path, ..Access::WALK }, Vec::new());
+    let (mut access, mut satisfied) = (Access { path, ..Access::FULL_SCAN }, Vec::new());
     let find = |column: usize, ops: &[Option<CompareOp>]| {
         let found = restrictions.iter().find(|found| found.column == column && ops.contains(&found.op))?;
         Some((found.condition, (found.other.clone().into_owned(), table.columns[column].column_type)))
@@ -398,17 +407,17 @@ fn access_by(
             _ => break,
         };
         access.keys.push(key);
-        fulfilled.push(condition);
+        satisfied.push(condition);
     }
     if let Some(&column) = columns.get(access.keys.len()) {
         use CompareOp::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual};
         access.from = find(column, &[Equal, Greater, GreaterOrEqual].map(Some)).map(|(_, bound)| bound);
         access.to = find(column, &[Equal, Less, LessOrEqual].map(Some)).map(|(_, bound)| bound);
     }
-    let leads = match path {
+    let is_usable = match path {
         Path::PrimaryKey | Path::Group => !columns.is_empty() && access.keys.len() == columns.len(),
         Path::History => !access.keys.is_empty(),
-        Path::Index(_) | Path::Walk => access.expressions().next().is_some(),
+        Path::Index(_) | Path::FullScan => access.expressions().next().is_some(),
     };
-    leads.then_some((access, fulfilled))
+    is_usable.then_some((access, satisfied))
 }

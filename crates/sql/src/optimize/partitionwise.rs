@@ -1,6 +1,5 @@
-//! Finds the part of a query that can run in one partition after the other: a walk, with its joins to
-//! replicated tables and to those that are partitioned by the same key. Its hash tables are smaller then, and
-//! it needs a frozen view of only one partition at a time. It never knows how many partitions there are.
+//! Finds the part of a query that can run one partition at a time: a full scan and its joins to replicated or
+//! co-partitioned tables. This makes hash tables smaller and needs only one read snapshot at a time.
 
 use super::Optimizer;
 use crate::{
@@ -8,26 +7,27 @@ use crate::{
     plan::{Node, Placement, visit_scans},
 };
 
-/// What is known of a node that gives the same rows when it is run for each partition.
+/// Properties of a subplan that can run on each partition independently.
 struct Locality {
-    /// The slots that hold a key of the partition, or NULL.
+    /// Slots that hold either NULL or a key of the current partition.
     keys: Slots,
-    /// How many scans of partitioned rows that holds for.
+    /// Number of partitioned scans in the subplan.
     scans: usize,
-    /// The caches of the hash tables that have such rows.
+    /// Caches of the hash tables that hold partitioned rows.
     caches: Vec<usize>,
 }
 
 impl Optimizer<'_> {
-    /// Puts [`Node::Partitionwise`] around the part of a whole query that reads all its partitioned rows, if
-    /// there is one.
+    /// Wraps a subplan in [`Node::Partitionwise`] if it can run per partition and contains all of the query's
+    /// partitioned scans.
     pub(crate) fn run_partitionwise(&self, query: &mut Node) {
         if !self.has_indexes {
             self.wrap(query, partitioned_scans(query));
         }
     }
 
-    /// The node runs once; `scans` is the number of the whole query.
+    /// Searches along the first inputs, which run only once. `scans` is the number of partitioned scans in
+    /// the whole query.
     fn wrap(&self, node: &mut Node, scans: usize) {
         if let Some(Locality { caches, .. }) = self.locality(node).filter(|found| found.scans == scans) {
             *node = Node::Partitionwise { input: Box::new(std::mem::replace(node, Node::unit())), caches };
@@ -36,7 +36,8 @@ impl Optimizer<'_> {
         }
     }
 
-    /// It looks at no subquery: one with partitioned rows leaves the count of scans short.
+    /// Returns `None` if `node` cannot run per partition. Scans in subqueries are not counted, so `wrap`
+    /// rejects a plan whose subqueries read partitioned tables.
     fn locality(&self, node: &Node) -> Option<Locality> {
         match node {
             Node::Scan(scan) if matches!(scan.placement, Placement::All) && !scan.hides_order => {
@@ -51,7 +52,8 @@ impl Optimizer<'_> {
         }
     }
 
-    /// The right side of a join stays in the partition if it is looked up by a key of the left side.
+    /// Extends `left` with the right side of a join, provided that the two are joined on their partition
+    /// keys.
     fn joined(&self, mut left: Locality, right: &Node) -> Option<Locality> {
         let (input, keys, probes, cache) = match right {
             Node::HashLookup { input, keys, probes, cache, .. } => (input, keys, probes, *cache),

@@ -1,6 +1,7 @@
-//! Lets a walk count and add up rows that are alike before they go through joins and expressions, so that ten
-//! million taps come to a GROUP BY as one row for each station (Yan and Larson, "Eager Aggregation and Lazy
-//! Aggregation", 1995). It never knows how many rows are alike.
+//! Pushes partial aggregation down into full scans, below joins and expressions.
+//!
+//! For example, ten million taps can reach the GROUP BY as one row per station. See Yan and Larson, "Eager
+//! Aggregation and Lazy Aggregation", 1995.
 
 use super::{Optimizer, is_masked};
 use crate::{
@@ -17,33 +18,35 @@ use tollgate_schema::{
 };
 
 impl Optimizer<'_> {
-    /// Gives a [`Summary`] to each walk below a GROUP BY that can have one. The plan is pruned already.
-    pub(crate) fn summarise(&mut self, node: &mut Node) {
+    /// Adds a [`Summary`] to each eligible full scan below a GROUP BY. The plan must already be pruned.
+    pub(crate) fn summarize(&mut self, node: &mut Node) {
         if !self.has_indexes {
-            node.inputs_mut().into_iter().for_each(|input| self.summarise(input));
-            self.summarise_group(node);
+            node.inputs_mut().into_iter().for_each(|input| self.summarize(input));
+            self.summarize_group(node);
         }
     }
 
-    fn summarise_group(&mut self, node: &mut Node) -> Option<()> {
+    fn summarize_group(&mut self, node: &mut Node) -> Option<()> {
         let Node::Group { input, keys, aggregates } = node else { return None };
         let scan = leading_scan(input)?;
-        if scan.access.path != Path::Walk
+        if scan.access.path != Path::FullScan
             || scan.hides_order
             || !matches!(self.catalog.table(scan.table).kind, TableKind::Table(_))
         {
             return None;
         }
-        let of = |((_, aggregate), cache): (&(Slot, Aggregate), usize)| subtotal(aggregate, scan, cache);
-        let subtotals: Vec<Option<Subtotal>> = aggregates.iter().zip(*self.caches..).map(of).collect();
+        let to_subtotal =
+            |((_, aggregate), cache): (&(Slot, Aggregate), usize)| subtotal(aggregate, scan, cache);
+        let subtotals: Vec<Option<Subtotal>> =
+            aggregates.iter().zip(*self.caches..).map(to_subtotal).collect();
         let columns = scan.columns.clone();
-        // All that is computed of a row after the walk.
+        // Collect every expression that is evaluated on the scan's output.
         let mut readers: Vec<&Expr> = keys.iter().map(|(_, key)| key).collect();
         input.visit(&mut |node| readers.extend(node.expressions()));
         for ((_, aggregate), subtotal) in aggregates.iter().zip(&subtotals) {
             match subtotal {
                 Some(_) => readers.extend(&aggregate.filter),
-                None if ignores_repetitions(aggregate) => readers.extend(aggregate.expressions()),
+                None if ignores_duplicates(aggregate) => readers.extend(aggregate.expressions()),
                 None => return None,
             }
         }
@@ -67,7 +70,8 @@ impl Optimizer<'_> {
     }
 }
 
-/// The scan each of whose rows is taken through all steps of the node before the next one is read.
+/// Returns the scan that drives the pipeline: each of its rows passes through all of `node` before the next
+/// is read.
 fn leading_scan(node: &mut Node) -> Option<&mut Scan> {
     match node {
         Node::Scan(scan) => Some(scan),
@@ -78,9 +82,9 @@ fn leading_scan(node: &mut Node) -> Option<&mut Scan> {
     }
 }
 
-/// `None`: hardly two rows would be alike in that column.
+/// Returns the grouping key for a column, or `None` if its values are probably too distinct to group.
 fn key(load: Load, readers: &[&Expr]) -> Option<SummaryKey> {
-    let (period, bits) = match (load.place, load.column_type) {
+    let (period, bits) = match (load.location, load.column_type) {
         (row::Slot::Tail { .. }, _) => (None, u32::BITS),
         (_, Type::Timestamp) => {
             let period = readers.iter().map(|expr| period_of(expr, load.slot)).min()??;
@@ -91,8 +95,8 @@ fn key(load: Load, readers: &[&Expr]) -> Option<SummaryKey> {
     Some(SummaryKey { load, period, bits })
 }
 
-/// The longest period in which the expression is the same for all times in that slot, as far as that is
-/// known.
+/// Returns the longest period within which `expr` is known to be constant as the timestamp in slot `time`
+/// varies.
 fn period_of(expr: &Expr, time: Slot) -> Option<Period> {
     let unit = |word: &Datum| UNITS[word.integer() as usize];
     let call = if let Expr::Call(function, arguments) = expr {
@@ -112,13 +116,15 @@ fn period_of(expr: &Expr, time: Slot) -> Option<Period> {
                 _ => Some(Period::Hour),
             }
         }
-        // Grafana writes `floor(extract(epoch from time) / 300) * 300`. With a larger divisor the quotient of
-        // a span's last microsecond would be rounded up, into the next one.
+        // Grafana generates `floor(extract(epoch from time) / 300) * 300`. The divisor is limited because a
+        // larger one would round the last microsecond of a bucket up into the next bucket.
         ("floor", [Expr::Arithmetic(ArithmeticOp::Divide, sides)])
-            if let [Expr::Call(extract, of), Expr::Literal(Datum::Integer(seconds @ 1..=1_000_000))] =
-                &**sides
+            if let [
+                Expr::Call(extract, operands),
+                Expr::Literal(Datum::Integer(seconds @ 1..=1_000_000)),
+            ] = &**sides
                 && let ("_extract_decimal", [Expr::Literal(word), Expr::Slot(slot)]) =
-                    (&*extract.name, &of[..])
+                    (&*extract.name, &operands[..])
                 && (unit(word).0, *slot) == ("epoch", time) =>
         {
             let divides = |period: &Period| seconds * Period::Second as i64 % *period as i64 == 0;
@@ -135,12 +141,12 @@ fn period_of(expr: &Expr, time: Slot) -> Option<Period> {
     }
 }
 
-fn ignores_repetitions(aggregate: &Aggregate) -> bool {
-    let is_extreme = matches!(aggregate.kind, AggregateKind::Min | AggregateKind::Max);
-    is_extreme || aggregate.is_distinct && aggregate.kind == AggregateKind::Count
+fn ignores_duplicates(aggregate: &Aggregate) -> bool {
+    let is_min_or_max = matches!(aggregate.kind, AggregateKind::Min | AggregateKind::Max);
+    is_min_or_max || aggregate.is_distinct && aggregate.kind == AggregateKind::Count
 }
 
-/// `None`: the walk can't compute it from the stored rows.
+/// Returns the partial form of `aggregate`, or `None` if the scan cannot compute it from stored rows.
 fn subtotal(aggregate: &Aggregate, scan: &Scan, cache: usize) -> Option<Subtotal> {
     use AggregateKind::{Average, Count, Max, Min, Sum};
     let kind = aggregate.kind;

@@ -1,7 +1,7 @@
-//! Calls of aggregates and window functions. Each is noted in the scope and stands for a slot, which the
-//! SELECT that it belongs to has filled by then. It never knows that SELECT.
+//! Planning of aggregate and window function calls. Each call is recorded in the current scope and replaced
+//! by a slot. The enclosing SELECT adds the node that fills the slot.
 
-use super::{Planner, Typed, call::arguments, settled, type_error};
+use super::{Planner, Typed, call::arguments, resolve_unknown, type_error};
 use crate::{
     Datum, SqlError, SqlType,
     error::Result,
@@ -31,18 +31,20 @@ fn aggregate_kind(name: &str) -> Option<AggregateKind> {
 }
 
 impl<'a> Planner<'a> {
-    /// `None`: the call is neither.
+    /// Plans an aggregate or window function call. Returns `None` for any other call.
     pub(super) fn aggregate_or_window(
         &mut self,
         name: &str,
         call: &'a ast::Function,
         list: Option<&'a ast::FunctionArgumentList>,
     ) -> Result<Option<Typed>> {
-        let misplaced = || SqlError::syntax(format!("{} can't stand here", name.to_uppercase()));
+        let misplaced =
+            || SqlError::syntax(format!("{} is not allowed in this context", name.to_uppercase()));
         let (Some(list), true) = (list, call.over.is_some() || aggregate_kind(name).is_some()) else {
             return Ok(None);
         };
-        // Neither stands in an aggregate, and no window function in another one.
+        // Taking the lists out of the scope forbids nesting. An aggregate cannot contain an aggregate or a
+        // window function, and window functions cannot contain each other.
         let (windows, functions) = (self.scope().windows.take(), self.scope().table_functions.take());
         let (slot, sql_type, declared) = if let Some(over) = &call.over {
             let mut windows = windows.ok_or_else(misplaced)?;
@@ -68,23 +70,23 @@ impl<'a> Planner<'a> {
         Ok(Some(Typed { expr: Expr::Slot(slot), sql_type, declared }))
     }
 
-    /// The aggregate, and the type of its result.
+    /// Plans an aggregate and returns it with its result type.
     fn aggregate(
         &mut self,
         name: &str,
         call: &'a ast::Function,
         list: &'a ast::FunctionArgumentList,
     ) -> Result<(Aggregate, Typed)> {
-        let shown = name.to_uppercase();
-        let kind =
-            aggregate_kind(name).ok_or_else(|| SqlError::syntax(format!("{shown} is no window function")))?;
+        let display_name = name.to_uppercase();
+        let kind = aggregate_kind(name)
+            .ok_or_else(|| SqlError::syntax(format!("{display_name} is not a window function")))?;
         let is_star =
             name == "count" && list.args == [ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Wildcard)];
         let mut given = if is_star { Vec::new() } else { self.exprs(arguments(&list.args)?)? };
         let mut order = match &list.clauses[..] {
             [] => self.sort_keys(&call.within_group)?,
             [ast::FunctionArgumentClause::OrderBy(keys)] => self.sort_keys(keys)?,
-            _ => return Err(SqlError::unsupported(format_args!("this form of {shown}"))),
+            _ => return Err(SqlError::unsupported(format_args!("this form of {display_name}"))),
         };
         match (kind, &call.within_group[..], given.first()) {
             (_, [], Some(value)) if name == "median" => {
@@ -98,23 +100,26 @@ impl<'a> Planner<'a> {
             (AggregateKind::Percentile { .. }, [key], _) => given.insert(0, self.expr(&key.expr)?),
             (AggregateKind::Percentile { .. }, ..) => {
                 return Err(SqlError::syntax(format!(
-                    "expected {shown}(fraction) WITHIN GROUP (ORDER BY value)"
+                    "expected {display_name}(fraction) WITHIN GROUP (ORDER BY value)"
                 )));
             }
             _ => {}
         }
-        let (types, sql_type) =
-            self.signature(kind, given.first().map_or(SqlType::Unknown, |value| value.sql_type), &shown)?;
+        let (types, sql_type) = self.signature(
+            kind,
+            given.first().map_or(SqlType::Unknown, |value| value.sql_type),
+            &display_name,
+        )?;
         let is_distinct = list.duplicate_treatment == Some(ast::DuplicateTreatment::Distinct)
             || name == "approx_count_distinct";
         if given.len() != types.len() && (!is_star || is_distinct) {
             return Err(SqlError::syntax(format!(
-                "{shown} takes {}",
-                ["one value", "two values"][types.len() - 1]
+                "{display_name} requires {}",
+                ["one argument", "two arguments"][types.len() - 1]
             )));
         }
-        let is_extreme = matches!(kind, AggregateKind::Min | AggregateKind::Max);
-        let declared = given.first().and_then(|value| value.declared).filter(|_| is_extreme);
+        let is_min_or_max = matches!(kind, AggregateKind::Min | AggregateKind::Max);
+        let declared = given.first().and_then(|value| value.declared).filter(|_| is_min_or_max);
         let arguments = given
             .into_iter()
             .zip(types)
@@ -127,14 +132,14 @@ impl<'a> Planner<'a> {
         ))
     }
 
-    /// The types that an aggregate takes and the one that it gives, if its first argument has that type.
+    /// Returns an aggregate's parameter types and result type, given the type of its first argument.
     fn signature(&self, kind: AggregateKind, given: SqlType, name: &str) -> Result<(Vec<SqlType>, SqlType)> {
         use SqlType::{BigInt, Decimal, Float, Interval, Text, Unknown};
         let is_number = given.is_number() || given == Unknown;
         let same = |sql_type| (vec![sql_type], sql_type);
         Ok(match kind {
             AggregateKind::Count => (vec![Unknown], BigInt),
-            AggregateKind::Min | AggregateKind::Max => same(settled(given)),
+            AggregateKind::Min | AggregateKind::Max => same(resolve_unknown(given)),
             AggregateKind::Sum | AggregateKind::Average if given == Interval => same(Interval),
             AggregateKind::Sum if is_number => same(given.max(BigInt)),
             AggregateKind::Average if is_number && self.is_postgresql() => same(given.max(Decimal)),
@@ -142,13 +147,13 @@ impl<'a> Planner<'a> {
             AggregateKind::Variance { .. } if is_number => same(Float),
             AggregateKind::Percentile { interpolates: true } if is_number => (vec![Float, Float], Float),
             AggregateKind::Percentile { interpolates: false } => {
-                (vec![settled(given), Float], settled(given))
+                (vec![resolve_unknown(given), Float], resolve_unknown(given))
             }
             AggregateKind::Array if given.element().is_none() => {
-                (vec![settled(given)], settled(given).array())
+                (vec![resolve_unknown(given)], resolve_unknown(given).array())
             }
             AggregateKind::Text => (vec![Text, Text], Text),
-            _ => return Err(type_error(format!("{name} does not take {given}"))),
+            _ => return Err(type_error(format!("{name} cannot be applied to type {given}"))),
         })
     }
 
@@ -166,7 +171,7 @@ impl<'a> Planner<'a> {
         let (function, arguments, sql_type) = if aggregate_kind(name).is_some() {
             let (aggregate, result) = self.aggregate(name, call, list)?;
             if aggregate.is_distinct {
-                return Err(SqlError::unsupported("DISTINCT in a window"));
+                return Err(SqlError::unsupported("DISTINCT in a window function"));
             }
             (WindowFunction::Aggregate(aggregate), Vec::new(), result.sql_type)
         } else if list.clauses.is_empty() && call.filter.is_none() {
@@ -175,18 +180,18 @@ impl<'a> Planner<'a> {
         } else {
             return Err(SqlError::unsupported(format_args!("this form of {}", name.to_uppercase())));
         };
-        // What the window does not say, the one that it names does.
+        // A window inherits missing clauses from the named window that it references.
         let specs = self.window_specs(over)?;
         let partition = self
             .exprs(specs.iter().flat_map(|spec| &spec.partition_by))?
             .into_iter()
             .map(|key| key.expr)
             .collect();
-        let written_order =
+        let order_by =
             specs.iter().map(|spec| &spec.order_by[..]).find(|order| !order.is_empty()).unwrap_or_default();
-        let order = self.sort_keys(written_order)?;
+        let order = self.sort_keys(order_by)?;
         let (counts_rows, bounds) = match specs.iter().find_map(|spec| spec.window_frame.as_ref()) {
-            Some(frame) => self.frame(frame, written_order)?,
+            Some(frame) => self.frame(frame, order_by)?,
             None => (false, [FrameBound::Unbounded, FrameBound::Current]),
         };
         Ok((
@@ -216,24 +221,24 @@ impl<'a> Planner<'a> {
             ("last_value", 1) => WindowFunction::LastValue,
             (_, count) => {
                 return Err(SqlError::syntax(format!(
-                    "there is no window function {} of {count} values",
+                    "window function {} with {count} argument(s) does not exist",
                     name.to_uppercase()
                 )));
             }
         };
         let distance = (given.len() > 1).then(|| self.convert(given.remove(1), BigInt)).transpose()?;
-        let (mut arguments, sql_type) = self.unify(given, "choose between")?;
+        let (mut arguments, sql_type) = self.unify(given, "combine")?;
         arguments.splice(1..1, distance);
         Ok((function, arguments, sql_type))
     }
 
-    /// A window, and those that it names in turn.
+    /// Returns the window's specification, followed by the chain of named windows that it references.
     fn window_specs(&mut self, over: &'a ast::WindowType) -> Result<Vec<&'a ast::WindowSpec>> {
         let (mut specs, mut name) = match over {
             ast::WindowType::WindowSpec(spec) => (vec![spec], spec.window_name.as_ref()),
             ast::WindowType::NamedWindow(name) => (Vec::new(), Some(name)),
         };
-        // A window names only those before it.
+        // A window can only reference windows defined before it.
         let mut known = self.scope().named_windows.iter().rev();
         while let Some(wanted) = name {
             name = match known
@@ -245,7 +250,9 @@ impl<'a> Planner<'a> {
                     specs.push(spec);
                     spec.window_name.as_ref()
                 }
-                None => return Err(SqlError::syntax(format!("there is no window {wanted}")).at(wanted.span)),
+                None => {
+                    return Err(SqlError::syntax(format!("window {wanted} does not exist")).at(wanted.span));
+                }
             };
         }
         Ok(specs)
@@ -258,7 +265,7 @@ impl<'a> Planner<'a> {
     ) -> Result<(bool, [FrameBound; 2])> {
         use ast::WindowFrameBound::{CurrentRow, Following, Preceding};
         let counts_rows = match frame.units {
-            ast::WindowFrameUnits::Groups => return Err(SqlError::unsupported("a frame of GROUPS")),
+            ast::WindowFrameUnits::Groups => return Err(SqlError::unsupported("GROUPS frame mode")),
             units => units == ast::WindowFrameUnits::Rows,
         };
         let mut bound = |bound: &'a ast::WindowFrameBound, is_end: bool| match bound {
@@ -271,7 +278,9 @@ impl<'a> Planner<'a> {
             Following(Some(distance)) => {
                 self.distance(distance, counts_rows, order).map(FrameBound::Following)
             }
-            _ => Err(SqlError::syntax("the frame ends before it begins")),
+            _ => Err(SqlError::syntax(
+                "a window frame cannot start at UNBOUNDED FOLLOWING or end at UNBOUNDED PRECEDING",
+            )),
         };
         Ok((
             counts_rows,
@@ -282,7 +291,7 @@ impl<'a> Planner<'a> {
         ))
     }
 
-    /// How far a frame reaches: in rows, or in the values of its one key.
+    /// Evaluates a frame offset, which is a row count for ROWS and a difference in the sort key for RANGE.
     fn distance(
         &mut self,
         distance: &'a ast::Expr,
@@ -296,10 +305,11 @@ impl<'a> Planner<'a> {
         };
         let to = match key {
             _ if key.is_number() => key.max(SqlType::BigInt),
-            _ if key.is_moment() => SqlType::Interval,
+            _ if key.is_datetime() => SqlType::Interval,
             _ => {
                 return Err(SqlError::syntax(
-                    "a RANGE with a distance is ordered by one number or timestamp",
+                    "RANGE with an offset requires exactly one ORDER BY column of a numeric or timestamp \
+                     type",
                 ));
             }
         };
@@ -309,7 +319,7 @@ impl<'a> Planner<'a> {
                 Ok(Datum::Interval(interval))
             }
             Expr::Literal(number) if SqlType::of(&number).is_number() && number.float() >= 0.0 => Ok(number),
-            _ => Err(SqlError::syntax("the distance of a frame is written out, and not negative")),
+            _ => Err(SqlError::syntax("window frame offset must be a non-negative constant")),
         }
     }
 

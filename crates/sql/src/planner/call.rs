@@ -1,7 +1,6 @@
-//! Calls of functions: which one a name and the types of the arguments mean. It never knows what a function
-//! computes.
+//! Planning of function calls, including overload resolution and special forms such as COALESCE.
 
-use super::{Field, Planner, Relation, Typed, settled, split_name, type_error};
+use super::{Field, Planner, Relation, Typed, resolve_unknown, split_name, type_error};
 use crate::{
     Datum, ErrorKind, Function, SqlError, SqlType,
     error::Result,
@@ -36,32 +35,32 @@ impl<'a> Planner<'a> {
         }
         let is_plain = list.is_none_or(|list| list.duplicate_treatment.is_none() && list.clauses.is_empty());
         if !is_plain || call.filter.is_some() || !call.within_group.is_empty() {
-            return Err(SqlError::syntax(format!("{} is no aggregate", name.to_uppercase())));
+            return Err(SqlError::syntax(format!("{} is not an aggregate function", name.to_uppercase())));
         }
-        let written = arguments(list.map_or(&[], |list| &list.args))?;
+        let ast_arguments = arguments(list.map_or(&[], |list| &list.args))?;
         self.spend(LOOKUP_STEPS)?;
         let candidates = self.candidates(&name);
         let is_unit = |position: usize| {
             candidates.iter().any(|function| {
-                takes_count(function, written.len()) && function.parameter(position) == Pattern::Unit
+                accepts_count(function, ast_arguments.len()) && function.parameter(position) == Pattern::Unit
             })
         };
         let argument = |(position, expr): (usize, &&'a E)| match expr {
             E::Identifier(word) if is_unit(position) => Ok(Typed::literal(word.value.as_str())),
             _ => self.expr(expr),
         };
-        let arguments = written.iter().enumerate().map(argument).collect::<Result<_>>()?;
+        let arguments = ast_arguments.iter().enumerate().map(argument).collect::<Result<_>>()?;
         self.named_call(&name, arguments)
     }
 
-    /// What a word means that is no column.
-    pub(super) fn word(&mut self, word: &str) -> Result<Option<Typed>> {
-        let is_function =
-            word == "now" || self.candidates(word).iter().any(|function| function.counts.1 == 0);
+    /// Resolves an identifier as a function that needs no parentheses, such as NOW.
+    pub(super) fn bare_function(&mut self, word: &str) -> Result<Option<Typed>> {
+        let is_function = word == "now" || self.candidates(word).iter().any(|function| function.arity.1 == 0);
         is_function.then(|| self.named_call(word, Vec::new())).transpose()
     }
 
-    /// Forms that do not compute all of their arguments, or that depend on more than those, come first.
+    /// Plans a call by name. Special forms, which short-circuit or depend on more than their arguments, take
+    /// precedence.
     fn named_call(&mut self, name: &str, mut arguments: Vec<Typed>) -> Result<Typed> {
         let now = Typed::new(Expr::Now, SqlType::Timestamp);
         match (name, arguments.len()) {
@@ -76,13 +75,13 @@ impl<'a> Planner<'a> {
             ("current_date", 0) => Ok(Typed::new(self.convert(now, SqlType::Date)?, SqlType::Date)),
             ("date", 1) => Ok(Typed::new(self.convert(arguments.remove(0), SqlType::Date)?, SqlType::Date)),
             ("coalesce" | "ifnull" | "nvl", 1..) => self
-                .unify(arguments, "choose between")
+                .unify(arguments, "combine")
                 .map(|(all, sql_type)| Typed::new(Expr::Coalesce(all), sql_type)),
             ("nullif", 2) => {
                 let (other, value) = (arguments.remove(1), arguments.remove(0));
-                let again = self.copy(&value)?;
-                let is_equal = Expr::Compare(CompareOp::Equal, self.pair(again, other)?);
-                self.choice(vec![is_equal], vec![Typed::literal(Datum::Null), value])
+                let value_copy = self.copy(&value)?;
+                let is_equal = Expr::Compare(CompareOp::Equal, self.comparison_operands(value_copy, other)?);
+                self.build_case(vec![is_equal], vec![Typed::literal(Datum::Null), value])
             }
             ("decode", 3..) => self.decode(arguments),
             ("greatest" | "least", 1..) => {
@@ -101,7 +100,7 @@ impl<'a> Planner<'a> {
                 Some(Relation { node, fields }) => {
                     let functions = self.scope().table_functions.as_mut().filter(|_| fields.len() == 1);
                     functions
-                        .ok_or_else(|| SqlError::syntax(format!("{name} gives rows: let it stand in FROM")))?
+                        .ok_or_else(|| SqlError::syntax(format!("set-returning function {name} is not allowed here; move it to the FROM clause")))?
                         .push(node);
                     Ok(fields[0].typed())
                 }
@@ -110,44 +109,44 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// `DECODE(value, search, result, … [, default])`, in which a NULL equals a NULL.
+    /// Plans `DECODE(value, search, result, … [, default])`, in which NULL matches NULL.
     fn decode(&mut self, arguments: Vec<Typed>) -> Result<Typed> {
         let mut arguments = arguments.into_iter();
         let (value, mut conditions, mut results) =
-            (arguments.next().expect("there are three"), Vec::new(), Vec::new());
+            (arguments.next().expect("DECODE has at least three arguments"), Vec::new(), Vec::new());
         while let Some(search) = arguments.next() {
             match arguments.next() {
                 Some(result) => {
-                    let again = self.copy(&value)?;
-                    conditions.push(Expr::Identical(self.pair(again, search)?));
+                    let value_copy = self.copy(&value)?;
+                    conditions.push(Expr::Identical(self.comparison_operands(value_copy, search)?));
                     results.push(result);
                 }
                 None => results.push(search),
             }
         }
-        // VoltDB prints numbers where other results are texts.
+        // As in VoltDB, all results are converted to strings if any of them is a string.
         if results.iter().any(|result| result.sql_type == SqlType::Text) {
             let texts = results
                 .into_iter()
                 .map(|result| Ok(Typed::new(self.convert(result, SqlType::Text)?, SqlType::Text)));
             results = texts.collect::<Result<_>>()?;
         }
-        self.choice(conditions, results)
+        self.build_case(conditions, results)
     }
 
-    /// The first argument names the part.
+    /// Plans EXTRACT. The first argument is the date part.
     fn extract(&mut self, arguments: Vec<Typed>) -> Result<Typed> {
         let name =
             if time::has_fraction(unit_of(&arguments[0])?) { "_extract_decimal" } else { "_extract_integer" };
         self.apply(name, arguments)
     }
 
-    /// The calls that SQL writes with words between their arguments.
-    pub(super) fn worded_call(&mut self, expr: &'a E) -> Result<Typed> {
+    /// Plans calls with keyword syntax, such as `SUBSTRING(x FROM 1 FOR 2)`.
+    pub(super) fn keyword_call(&mut self, expr: &'a E) -> Result<Typed> {
         let no_scale = |field: &ast::CeilFloorKind| {
             *field == ast::CeilFloorKind::DateTimeField(ast::DateTimeField::NoDateTime)
         };
-        let (name, written): (&str, Vec<&E>) = match expr {
+        let (name, ast_arguments): (&str, Vec<&E>) = match expr {
             E::Extract { field, expr, .. } => {
                 let arguments = vec![Typed::literal(field.to_string().trim_matches('\'')), self.expr(expr)?];
                 return self.extract(arguments);
@@ -167,10 +166,10 @@ impl<'a> Planner<'a> {
                     .map(|expr| &**expr)
                     .collect(),
             ),
-            E::Trim { expr, trim_characters: Some(letters), .. } => {
-                ("btrim", [&**expr].into_iter().chain(letters).collect())
+            E::Trim { expr, trim_characters: Some(characters), .. } => {
+                ("btrim", [&**expr].into_iter().chain(characters).collect())
             }
-            // VoltDB trims a whole text, PostgreSQL any of its characters.
+            // VoltDB trims a substring, whereas PostgreSQL trims a set of characters.
             E::Trim { expr, trim_where, trim_what, .. } => {
                 let names = match trim_where {
                     Some(ast::TrimWhereField::Leading) => ["ltrim", "_trim_leading"],
@@ -185,24 +184,26 @@ impl<'a> Planner<'a> {
             E::Floor { expr, field } if no_scale(field) => ("floor", vec![expr]),
             E::AtTimeZone { timestamp, time_zone } => ("timezone", vec![time_zone, timestamp]),
             E::Tuple(_) => {
-                return Err(SqlError::syntax("a row of values stands only beside another one, or before IN"));
+                return Err(SqlError::syntax(
+                    "a row constructor is only allowed in a row comparison or before IN",
+                ));
             }
             E::GroupingSets(_) | E::Cube(_) | E::Rollup(_) => {
-                return Err(SqlError::unsupported("grouping by several sets"));
+                return Err(SqlError::unsupported("GROUP BY with ROLLUP, CUBE or GROUPING SETS"));
             }
             _ => return Err(SqlError::unsupported("this kind of expression")),
         };
-        let arguments = self.exprs(written)?;
+        let arguments = self.exprs(ast_arguments)?;
         self.apply(name, arguments)
     }
 
     fn candidates(&self, name: &str) -> Vec<Function> {
-        let added = self.setting.extension.map_or(Vec::new(), |extension| extension.functions(name));
-        added.into_iter().chain(functions::named(name)).collect()
+        let from_extension = self.context.extension.map_or(Vec::new(), |extension| extension.functions(name));
+        from_extension.into_iter().chain(functions::named(name)).collect()
     }
 
-    /// Calls the first function of that name that takes the arguments, and best one that takes what stands in
-    /// quotes as a text.
+    /// Resolves and plans a function call. Selects the first matching overload among those that convert the
+    /// fewest string literals to other types.
     pub(super) fn apply(&mut self, name: &str, arguments: Vec<Typed>) -> Result<Typed> {
         self.spend(LOOKUP_STEPS)?;
         let candidates = self.candidates(name);
@@ -210,24 +211,24 @@ impl<'a> Planner<'a> {
             let hint = did_you_mean(name, functions::function_names());
             return Err(SqlError::new(
                 ErrorKind::UnknownFunction,
-                format!("there is no function {}{hint}", name.to_uppercase()),
+                format!("function {} does not exist{hint}", name.to_uppercase()),
             ));
         }
-        let takes = |function: &&Function| {
-            takes_count(function, arguments.len())
+        let accepts = |function: &&Function| {
+            accepts_count(function, arguments.len())
                 && arguments
                     .iter()
                     .enumerate()
-                    .all(|(position, argument)| takes(function.parameter(position), argument.sql_type))
+                    .all(|(position, argument)| accepts(function.parameter(position), argument.sql_type))
         };
-        let readings = |function: &&Function| {
-            let is_read = |(position, argument): &(usize, &Typed)| {
+        let coercion_count = |function: &&Function| {
+            let needs_coercion = |(position, argument): &(usize, &Typed)| {
                 matches!(argument.expr, Expr::Literal(Datum::Text(_)))
                     && function.parameter(*position) != Pattern::Type(SqlType::Text)
             };
-            arguments.iter().enumerate().filter(is_read).count()
+            arguments.iter().enumerate().filter(needs_coercion).count()
         };
-        let Some(function) = candidates.iter().filter(takes).min_by_key(readings) else {
+        let Some(function) = candidates.iter().filter(accepts).min_by_key(coercion_count) else {
             let given: Vec<String> = arguments.iter().map(|argument| argument.sql_type.to_string()).collect();
             let known: Vec<String> = candidates
                 .iter()
@@ -250,10 +251,10 @@ impl<'a> Planner<'a> {
                 (Pattern::Printable, _) => SqlType::Text,
                 (Pattern::Number, SqlType::Unknown) => SqlType::Float,
                 (Pattern::Number, number) => number.max(SqlType::BigInt),
-                (Pattern::Array, array) => settled(array.array()),
+                (Pattern::Array, array) => resolve_unknown(array.array()),
                 (Pattern::Element, _) => first.element().unwrap_or_default(),
                 (Pattern::Same, _) => first,
-                (Pattern::Any, any) => settled(any),
+                (Pattern::Any, any) => resolve_unknown(any),
             };
             first = if position == 0 { to } else { first };
             exprs.push(self.convert(argument, to)?);
@@ -266,7 +267,7 @@ impl<'a> Planner<'a> {
         Ok(Typed::new(Expr::Call(Arc::new(function), exprs), sql_type))
     }
 
-    /// A unit of time as functions get it. One that is a parameter is looked up when its value is there.
+    /// Converts a time unit to its index in `UNITS`. A non-literal unit is resolved at run time.
     fn unit(&mut self, word: Typed) -> Result<Expr> {
         if matches!(word.expr, Expr::Literal(_)) {
             return Ok(Expr::Literal(Datum::Integer(unit_of(&word)? as i64)));
@@ -276,45 +277,46 @@ impl<'a> Planner<'a> {
         Ok(Expr::Call(Arc::new(find), vec![self.convert(word, SqlType::Text)?]))
     }
 
-    /// The rows of a function, which takes the arguments away. `None`: no such function gives rows.
+    /// Plans a table function call, draining `arguments`. Returns `None` if no table function matches.
     pub(super) fn table_function(
         &mut self,
         name: &str,
         arguments: &mut Vec<Typed>,
-        is_numbered: bool,
+        with_ordinality: bool,
     ) -> Result<Option<Relation>> {
         let types: Vec<SqlType> = arguments.iter().map(|argument| argument.sql_type).collect();
-        let added = self.setting.extension.and_then(|extension| extension.table_function(name, &types));
-        let Some(function) = added.or_else(|| functions::table_function(name, &types)) else {
+        let from_extension =
+            self.context.extension.and_then(|extension| extension.table_function(name, &types));
+        let Some(function) = from_extension.or_else(|| functions::table_function(name, &types)) else {
             return Ok(None);
         };
         let converted =
             arguments.drain(..).zip(&function.parameters).map(|(argument, to)| self.convert(argument, *to));
         let arguments = converted.collect::<Result<_>>()?;
         let columns = function.columns.iter().map(|column| (column.name.as_str(), column.sql_type));
-        let columns = columns.chain(is_numbered.then_some(("ordinality", SqlType::BigInt)));
+        let columns = columns.chain(with_ordinality.then_some(("ordinality", SqlType::BigInt)));
         let fields: Vec<Field> =
-            columns.map(|(name, sql_type)| Field::new(self.folded(name), self.slot(), sql_type)).collect();
+            columns.map(|(name, sql_type)| Field::new(self.fold_case(name), self.slot(), sql_type)).collect();
         let slots = fields.iter().map(|field| field.slot).collect();
         Ok(Some(Relation { node: Node::Function { function, arguments, slots }, fields }))
     }
 }
 
-/// The arguments of a call, which have no names.
-pub(super) fn arguments(written: &[ast::FunctionArg]) -> Result<Vec<&E>> {
+/// Returns a call's positional arguments. Rejects named arguments and `*`.
+pub(super) fn arguments(ast_arguments: &[ast::FunctionArg]) -> Result<Vec<&E>> {
     let plain = |argument| match argument {
         &ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(ref expr)) => Ok(expr),
-        ast::FunctionArg::Unnamed(_) => Err(SqlError::syntax("only COUNT takes *")),
-        _ => Err(SqlError::unsupported("an argument with a name")),
+        ast::FunctionArg::Unnamed(_) => Err(SqlError::syntax("* is only allowed as the argument of COUNT")),
+        _ => Err(SqlError::unsupported("named argument notation")),
     };
-    written.iter().map(plain).collect()
+    ast_arguments.iter().map(plain).collect()
 }
 
-fn takes_count(function: &Function, count: usize) -> bool {
-    (function.counts.0..=function.counts.1).contains(&count)
+fn accepts_count(function: &Function, count: usize) -> bool {
+    (function.arity.0..=function.arity.1).contains(&count)
 }
 
-fn takes(pattern: Pattern, given: SqlType) -> bool {
+fn accepts(pattern: Pattern, given: SqlType) -> bool {
     match pattern {
         _ if given == SqlType::Unknown => true,
         Pattern::Type(wanted) => {
@@ -329,7 +331,7 @@ fn takes(pattern: Pattern, given: SqlType) -> bool {
 
 fn unit_of(argument: &Typed) -> Result<usize> {
     let Expr::Literal(Datum::Text(word)) = &argument.expr else {
-        return Err(SqlError::syntax("expected a unit of time such as SECOND, HOUR or DAY"));
+        return Err(SqlError::syntax("expected a time unit such as SECOND, HOUR or DAY"));
     };
     time::find_unit(word)
 }

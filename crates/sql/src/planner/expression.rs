@@ -1,7 +1,7 @@
-//! Expressions: names, literals, parameters, subqueries, and the conversions between types that need no CAST.
-//! It never knows which clause an expression stands in; the scope says what may stand there.
+//! Expression planning: name resolution, literals, parameters, subqueries, implicit casts and constant
+//! folding.
 
-use super::{Field, Planner, Relation, Typed, settled, type_error};
+use super::{Field, Planner, Relation, Typed, resolve_unknown, type_error};
 use crate::{
     Datum, ErrorKind, PlanBudget, SqlError, SqlType,
     error::Result,
@@ -13,10 +13,10 @@ use sqlparser::{ast, tokenizer::Span};
 use std::sync::Arc;
 use tollgate_schema::{
     suggest::did_you_mean,
-    value::{bytes_of_hex, number},
+    value::{decode_hex, number},
 };
 
-/// What is computed of literals while planning is at most this large, so that planning stays short.
+/// Maximum size of an operand or result in constant folding, which keeps planning fast.
 const FOLDED_BYTES_MAX: usize = 1_024;
 
 impl<'a> Planner<'a> {
@@ -26,7 +26,7 @@ impl<'a> Planner<'a> {
         if !matches!(expr, ast::Expr::Value(_)) {
             self.spend(self.scopes.iter().map(|scope| scope.fields.len() + scope.aliases.len()).sum())?;
         }
-        let typed = self.deeper(1, |planner| match expr {
+        let typed = self.nested(1, |planner| match expr {
             ast::Expr::Nested(inner) | ast::Expr::Collate { expr: inner, .. } => planner.expr(inner),
             ast::Expr::Value(value) => planner.literal(&value.value),
             ast::Expr::Identifier(name) => planner.name(None, name),
@@ -37,10 +37,12 @@ impl<'a> Planner<'a> {
             ast::Expr::Function(function) => planner.call(function),
             _ => planner.operator(expr),
         });
-        typed.and_then(|typed| folded(typed, &self.state.budget)).map_err(|error| error.at(start_of(expr)))
+        typed
+            .and_then(|typed| fold_constants(typed, &self.state.budget))
+            .map_err(|error| error.at(start_of(expr)))
     }
 
-    /// An expression that has to be true, false or NULL.
+    /// Plans an expression that must be of type BOOLEAN.
     pub(super) fn condition(&mut self, expr: &'a ast::Expr) -> Result<Expr> {
         let typed = self.expr(expr)?;
         if !matches!(typed.sql_type, SqlType::Boolean | SqlType::Unknown) {
@@ -51,7 +53,7 @@ impl<'a> Planner<'a> {
         self.convert(typed, SqlType::Boolean).map_err(|error| error.at(start_of(expr)))
     }
 
-    /// The conditions of a WHERE, which may be missing.
+    /// Plans an optional WHERE clause as a list of conjuncts.
     pub(super) fn conditions(&mut self, expr: Option<&'a ast::Expr>) -> Result<Vec<Expr>> {
         Ok(expr.map(|expr| self.condition(expr)).transpose()?.map_or(Vec::new(), Expr::conjuncts))
     }
@@ -64,16 +66,17 @@ impl<'a> Planner<'a> {
         use ast::Value as V;
         let datum = match value {
             V::Null => Datum::Null,
-            V::Boolean(truth) => Datum::Boolean(*truth),
-            V::Number(digits, _) => self.spend(digits.len()).and_then(|()| number_of(digits))?,
+            V::Boolean(flag) => Datum::Boolean(*flag),
+            V::Number(digits, _) => self.spend(digits.len()).and_then(|()| parse_number(digits))?,
             V::SingleQuotedString(text)
             | V::EscapedStringLiteral(text)
             | V::NationalStringLiteral(text)
             | V::UnicodeStringLiteral(text) => Datum::text(text),
 
             V::HexStringLiteral(digits) => {
-                let bytes = bytes_of_hex(digits)
-                    .ok_or_else(|| SqlError::syntax("expected two hexadecimal digits a byte"));
+                let bytes = decode_hex(digits).ok_or_else(|| {
+                    SqlError::syntax("invalid hexadecimal literal; expected two digits per byte")
+                });
                 Datum::Binary(bytes?.into())
             }
             V::Placeholder(name) => return self.parameter(name),
@@ -85,12 +88,11 @@ impl<'a> Planner<'a> {
     fn parameter(&mut self, name: &str) -> Result<Typed> {
         let slot = name.strip_prefix('$').and_then(|number| number.parse::<Slot>().ok()?.checked_sub(1));
         let slot = slot.filter(|slot| *slot < self.state.parameters.len());
-        let slot = slot.ok_or_else(|| {
-            SqlError::syntax(format!("{name}: parameters are written as ?, or as $1, $2, …"))
-        })?;
+        let slot =
+            slot.ok_or_else(|| SqlError::syntax(format!("invalid parameter {name}; use ? or $1, $2, …")))?;
         let sql_type = self.state.parameters[slot].sql_type;
-        self.spend(self.setting.values.map_or(0, |values| values[slot].steps()))?;
-        Ok(match self.setting.values {
+        self.spend(self.context.values.map_or(0, |values| values[slot].steps()))?;
+        Ok(match self.context.values {
             Some(values) if sql_type == SqlType::Unknown => Typed::literal(values[slot].clone()),
             Some(values) => {
                 Typed::new(Expr::Literal(self.cast_literal(values[slot].clone(), sql_type)?), sql_type)
@@ -99,30 +101,34 @@ impl<'a> Planner<'a> {
         })
     }
 
-    /// A column of the nearest query that has one of that name; else a function that needs no parentheses.
+    /// Resolves a name to a column of the innermost scope that has it, or else to a function that needs no
+    /// parentheses.
     pub(super) fn name(&mut self, table: Option<&ast::Ident>, name: &ast::Ident) -> Result<Typed> {
         for depth in (0..self.scopes.len()).rev() {
             let scope = &self.scopes[depth];
             if let Some(field) = find_field(&scope.fields, table, name)? {
                 return Ok(field.typed());
             }
-            let is_it = |(alias, _): &&(String, Typed)| alias.eq_ignore_ascii_case(&name.value);
-            if let Some((_, typed)) =
-                scope.aliases.iter().find(is_it).filter(|_| table.is_none() && depth + 1 == self.scopes.len())
+            let is_match = |(alias, _): &&(String, Typed)| alias.eq_ignore_ascii_case(&name.value);
+            if let Some((_, typed)) = scope
+                .aliases
+                .iter()
+                .find(is_match)
+                .filter(|_| table.is_none() && depth + 1 == self.scopes.len())
             {
                 return self.copy(&typed.clone());
             }
         }
         if table.is_none()
             && name.quote_style.is_none()
-            && let Some(typed) = self.word(&name.value.to_ascii_lowercase())?
+            && let Some(typed) = self.bare_function(&name.value.to_ascii_lowercase())?
         {
             return Ok(typed);
         }
-        Err(self.no_column(table, name))
+        Err(self.unknown_column(table, name))
     }
 
-    fn no_column(&self, table: Option<&ast::Ident>, name: &ast::Ident) -> SqlError {
+    fn unknown_column(&self, table: Option<&ast::Ident>, name: &ast::Ident) -> SqlError {
         let fields = self.scopes.iter().flat_map(|scope| &scope.fields);
         let fields: Vec<&Field> = fields
             .filter(|field| table.is_none_or(|table| field.table.eq_ignore_ascii_case(&table.value)))
@@ -132,7 +138,7 @@ impl<'a> Planner<'a> {
             (Some(table), None) => {
                 return SqlError::new(
                     ErrorKind::UnknownTable,
-                    format!("{} is no table that is read here", table.value),
+                    format!("missing FROM-clause entry for table {}", table.value),
                 );
             }
             (_, Some(first))
@@ -140,23 +146,24 @@ impl<'a> Planner<'a> {
             {
                 format!("{} has no column {}{hint}", first.table, name.value)
             }
-            _ => format!("there is no column {}{hint}", name.value),
+            _ => format!("column {} does not exist{hint}", name.value),
         };
         SqlError::new(ErrorKind::UnknownColumn, message)
     }
 
-    /// The expression as one of that type. An open parameter takes the type; a literal is converted now.
+    /// Coerces an expression to type `to`. An untyped parameter adopts the type, and a literal is converted
+    /// immediately.
     pub(super) fn convert(&mut self, typed: Typed, to: SqlType) -> Result<Expr> {
         let mut from = typed.sql_type;
         if let Expr::Slot(slot) = typed.expr
             && let Some(parameter) = self.state.parameters.get_mut(slot)
         {
             if parameter.sql_type == SqlType::Unknown {
-                parameter.sql_type = settled(to);
+                parameter.sql_type = resolve_unknown(to);
             }
             from = parameter.sql_type;
         }
-        if is_same_datum(from, to) {
+        if is_no_op_cast(from, to) {
             return Ok(typed.expr);
         }
         match typed.expr {
@@ -171,14 +178,15 @@ impl<'a> Planner<'a> {
         self.state.budget.hold(datum.bytes()).map(|()| datum)
     }
 
-    /// The expressions as ones of one type, and that type. `verb` says what they are for.
+    /// Coerces the expressions to a common type and returns them with that type. `verb` names the operation
+    /// in error messages.
     pub(super) fn unify(&mut self, all: Vec<Typed>, verb: &str) -> Result<(Vec<Expr>, SqlType)> {
-        let common = settled(common_type(all.iter().map(|typed| typed.sql_type), verb)?);
+        let common = resolve_unknown(common_type(all.iter().map(|typed| typed.sql_type), verb)?);
         let exprs = all.into_iter().map(|typed| self.convert(typed, common));
         Ok((exprs.collect::<Result<_>>()?, common))
     }
 
-    /// Lets an open parameter be called after a column.
+    /// Names an unbound parameter after `column`, unless it already has a name.
     pub(super) fn name_parameter(&mut self, typed: &Typed, column: &str) {
         if let Expr::Slot(slot) = typed.expr
             && let Some(parameter) = self.state.parameters.get_mut(slot)
@@ -187,15 +195,12 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// A subquery that has one column.
+    /// Plans a subquery that must return exactly one column.
     pub(super) fn column_query(&mut self, query: &'a ast::Query) -> Result<(Node, Typed)> {
         let Relation { node, fields } = self.query(query)?;
         match &fields[..] {
             [field] => Ok((node, field.typed())),
-            _ => Err(SqlError::syntax(format!(
-                "the subquery has {} columns, and stands for one",
-                fields.len()
-            ))),
+            _ => Err(SqlError::syntax(format!("subquery must return one column, found {}", fields.len()))),
         }
     }
 
@@ -217,18 +222,18 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// The one field of that name. Names are found in any case; of several, the one that is written so counts.
+/// Finds a field by case-insensitive name, preferring an exact match. Fails if the name is ambiguous.
 pub(super) fn find_field<'f>(
     fields: &'f [Field],
     table: Option<&ast::Ident>,
     name: &ast::Ident,
 ) -> Result<Option<&'f Field>> {
-    let is_of_table = |field: &Field| {
+    let matches_table = |field: &Field| {
         table.map_or(!field.is_replaced, |table| field.table.eq_ignore_ascii_case(&table.value))
     };
     let mut found: Vec<&Field> = fields
         .iter()
-        .filter(|field| field.name.eq_ignore_ascii_case(&name.value) && is_of_table(field))
+        .filter(|field| field.name.eq_ignore_ascii_case(&name.value) && matches_table(field))
         .collect();
     if found.iter().any(|field| field.name == name.value) {
         found.retain(|field| field.name == name.value);
@@ -236,7 +241,7 @@ pub(super) fn find_field<'f>(
     match found[..] {
         [first, second, ..] if first.slot != second.slot => Err(SqlError::new(
             ErrorKind::UnknownColumn,
-            format!("{} is ambiguous: write {}.{0} or {}.{0}", name.value, first.table, second.table),
+            format!("column {} is ambiguous; use {}.{0} or {}.{0}", name.value, first.table, second.table),
         )),
         _ => Ok(found.first().copied()),
     }
@@ -244,14 +249,14 @@ pub(super) fn find_field<'f>(
 
 pub(super) fn common_type(mut types: impl Iterator<Item = SqlType>, verb: &str) -> Result<SqlType> {
     types.try_fold(SqlType::Unknown, |common, next| {
-        common.common(next).ok_or_else(|| type_error(format!("can't {verb} {common} with {next}")))
+        common.common(next).ok_or_else(|| type_error(format!("cannot {verb} {common} with {next}")))
     })
 }
 
-/// Whether each datum of the one type is one of the other, as it is.
-fn is_same_datum(from: SqlType, to: SqlType) -> bool {
+/// Returns whether every value of type `from` is a valid value of type `to` without conversion.
+fn is_no_op_cast(from: SqlType, to: SqlType) -> bool {
     match (from, to) {
-        (SqlType::Array(from), SqlType::Array(to)) => is_same_datum(*from, *to),
+        (SqlType::Array(from), SqlType::Array(to)) => is_no_op_cast(*from, *to),
         (_, SqlType::Unknown) | (SqlType::Unknown, SqlType::Text) | (SqlType::Date, SqlType::Timestamp) => {
             true
         }
@@ -259,11 +264,12 @@ fn is_same_datum(from: SqlType, to: SqlType) -> bool {
     }
 }
 
-/// A number with an exponent is a FLOAT, one with a point a DECIMAL if it fits.
-fn number_of(digits: &str) -> Result<Datum> {
-    let datum = number::value_of(digits).as_ref().map(Datum::from);
+/// Parses a numeric literal. It is a FLOAT if it has an exponent, and a DECIMAL if it has a decimal point and
+/// fits.
+fn parse_number(digits: &str) -> Result<Datum> {
+    let datum = number::parse_value(digits).as_ref().map(Datum::from);
     let datum =
-        datum.ok_or_else(|| SqlError::value(format!("{digits:.40} is beyond every type of numbers")))?;
+        datum.ok_or_else(|| SqlError::value(format!("numeric literal {digits:.40} is out of range")))?;
     match datum {
         _ if digits.contains(['e', 'E']) => crate::cast(Datum::text(digits), SqlType::Float),
         Datum::Integer(_) if digits.contains('.') => crate::cast(datum, SqlType::Decimal),
@@ -271,9 +277,9 @@ fn number_of(digits: &str) -> Result<Datum> {
     }
 }
 
-/// Computes now what reads nothing but literals. What fails is left for when it is asked for, which may be
-/// never.
-fn folded(typed: Typed, budget: &PlanBudget) -> Result<Typed> {
+/// Evaluates an expression whose operands are all literals. Errors are deferred to run time, because the
+/// expression may never be evaluated.
+fn fold_constants(typed: Typed, budget: &PlanBudget) -> Result<Typed> {
     let is_small = |datum: &Datum| datum.bytes() <= FOLDED_BYTES_MAX;
     let is_constant =
         matches!(typed.expr, Expr::Arithmetic(..) | Expr::Cast(..) | Expr::Call(..) | Expr::Array(_))
@@ -288,7 +294,8 @@ fn folded(typed: Typed, budget: &PlanBudget) -> Result<Typed> {
     }
 }
 
-/// Where an expression begins, as far as its tree says. The parser's own way to that recurses over all of it.
+/// Returns the start position of an expression, if known. Avoids the parser's `span()`, which recurses over
+/// the whole tree.
 pub(super) fn start_of(mut expr: &ast::Expr) -> Span {
     use ast::Expr as E;
     loop {

@@ -1,5 +1,5 @@
-//! FROM: tables, views, subqueries and functions, and the joins between them. It never knows in which order
-//! they will be read.
+//! Planning of the FROM clause: tables, views, subqueries, functions and joins. The optimizer chooses the
+//! join order later.
 
 use super::{Field, Planner, Relation, call::arguments, expression::find_field, size_of_node, split_name};
 use crate::{
@@ -16,7 +16,7 @@ use tollgate_schema::{
     suggest::did_you_mean,
 };
 
-/// Which rows of a join stay without a partner.
+/// The sides of a join whose unmatched rows are preserved.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Outer {
     Neither,
@@ -38,9 +38,10 @@ impl<'a> Planner<'a> {
         Ok(relation)
     }
 
-    /// `before` are the columns to its left, which what is lateral may read.
-    fn joins(&mut self, item: &'a ast::TableWithJoins, before: &[Field]) -> Result<Relation> {
-        let mut left = self.factor(&item.relation, before)?;
+    /// Plans one FROM item and its joins. `preceding` holds the columns to its left, which LATERAL items may
+    /// reference.
+    fn joins(&mut self, item: &'a ast::TableWithJoins, preceding: &[Field]) -> Result<Relation> {
+        let mut left = self.factor(&item.relation, preceding)?;
         for join in &item.joins {
             let (outer, constraint) = match &join.join_operator {
                 JoinOperator::Join(on) | JoinOperator::Inner(on) | JoinOperator::CrossJoin(on) => {
@@ -51,7 +52,7 @@ impl<'a> Planner<'a> {
                 JoinOperator::FullOuter(on) => (Outer::Both, on),
                 _ => return Err(SqlError::unsupported("this kind of join")),
             };
-            let right = self.factor(&join.relation, &[before, &left.fields].concat())?;
+            let right = self.factor(&join.relation, &[preceding, &left.fields].concat())?;
             left = self.join(left, right, outer, constraint)?;
         }
         Ok(left)
@@ -65,7 +66,7 @@ impl<'a> Planner<'a> {
         constraint: &'a JoinConstraint,
     ) -> Result<Relation> {
         self.count_joins(1)?;
-        // The columns of both sides are copied, and searched for each shared name.
+        // Charge for copying the columns of both sides and searching them for each shared name.
         let searches = match constraint {
             JoinConstraint::Using(names) => names.len(),
             JoinConstraint::Natural => left.fields.len(),
@@ -88,14 +89,18 @@ impl<'a> Planner<'a> {
         };
         let (mut fields, mut conditions, mut computed) = (Vec::new(), Vec::new(), Vec::new());
         for name in &shared {
-            let [of_left, of_right] =
+            let [left_field, right_field] =
                 [replace_field(&mut left.fields, name)?, replace_field(&mut right.fields, name)?];
-            conditions.push(Expr::Compare(CompareOp::Equal, self.pair(of_left.typed(), of_right.typed())?));
+            conditions.push(Expr::Compare(
+                CompareOp::Equal,
+                self.comparison_operands(left_field.typed(), right_field.typed())?,
+            ));
             fields.push(match outer {
-                Outer::Neither | Outer::Left => of_left,
-                Outer::Right => of_right,
+                Outer::Neither | Outer::Left => left_field,
+                Outer::Right => right_field,
                 Outer::Both => {
-                    let (field, expr) = self.first_of(&of_left.name, [of_left.typed(), of_right.typed()])?;
+                    let (field, expr) =
+                        self.coalesce_field(&left_field.name, [left_field.typed(), right_field.typed()])?;
                     computed.push((field.slot, expr));
                     field
                 }
@@ -103,28 +108,30 @@ impl<'a> Planner<'a> {
         }
         fields.extend(left.fields.into_iter().chain(right.fields));
         if let JoinConstraint::On(on) = constraint {
-            conditions = self.within(fields.clone(), |planner| planner.conditions(Some(on)))?;
+            conditions = self.with_scope(fields.clone(), |planner| planner.conditions(Some(on)))?;
         }
         let (left, right) = (left.node, right.node);
         if matches!(outer, Outer::Right | Outer::Both) && !right.outer(0).is_disjoint(&left.written()) {
-            return Err(SqlError::syntax("the right side of a RIGHT or FULL join can't read the left one"));
+            return Err(SqlError::syntax(
+                "the right side of a RIGHT or FULL JOIN cannot reference the left side",
+            ));
         }
         let node = match outer {
             Outer::Neither => left.join(JoinKind::Inner, right, conditions),
             Outer::Left => left.join(JoinKind::Left, right, conditions),
             Outer::Right => right.join(JoinKind::Left, left, conditions),
             Outer::Both => {
-                let lonely = right.clone().join(JoinKind::Anti, left.clone(), conditions.clone());
+                let unmatched_right = right.clone().join(JoinKind::Anti, left.clone(), conditions.clone());
                 // Both sides are read twice.
                 self.count_joins(8)?;
-                self.grow(size_of_node(&lonely))?;
-                Node::Union { inputs: vec![left.join(JoinKind::Left, right, conditions), lonely] }
+                self.grow(size_of_node(&unmatched_right))?;
+                Node::Union { inputs: vec![left.join(JoinKind::Left, right, conditions), unmatched_right] }
             }
         };
         Ok(Relation { node: node.project(computed), fields })
     }
 
-    fn factor(&mut self, factor: &'a TableFactor, before: &[Field]) -> Result<Relation> {
+    fn factor(&mut self, factor: &'a TableFactor, preceding: &[Field]) -> Result<Relation> {
         self.count_relation()?;
         let (relation, alias) = match factor {
             TableFactor::Table {
@@ -143,12 +150,18 @@ impl<'a> Planner<'a> {
                     arguments(&list.args)?,
                     *with_ordinality,
                     alias.as_ref(),
-                    before,
+                    preceding,
                 )?,
                 alias,
             ),
             TableFactor::Function { name, args, alias, .. } => (
-                self.function(&split_name(name)?.1.value, arguments(args)?, false, alias.as_ref(), before)?,
+                self.function(
+                    &split_name(name)?.1.value,
+                    arguments(args)?,
+                    false,
+                    alias.as_ref(),
+                    preceding,
+                )?,
                 alias,
             ),
             TableFactor::UNNEST { alias, array_exprs, with_offset: false, with_ordinality, .. } => (
@@ -157,16 +170,16 @@ impl<'a> Planner<'a> {
                     array_exprs.iter().collect(),
                     *with_ordinality,
                     alias.as_ref(),
-                    before,
+                    preceding,
                 )?,
                 alias,
             ),
             TableFactor::Derived { lateral, subquery, alias } => {
-                let visible = if *lateral { before.to_vec() } else { Vec::new() };
-                (self.within(visible, |planner| planner.query(subquery))?, alias)
+                let visible = if *lateral { preceding.to_vec() } else { Vec::new() };
+                (self.with_scope(visible, |planner| planner.query(subquery))?, alias)
             }
             TableFactor::NestedJoin { table_with_joins, alias } => {
-                (self.deeper(4, |planner| planner.joins(table_with_joins, before))?, alias)
+                (self.nested(4, |planner| planner.joins(table_with_joins, preceding))?, alias)
             }
             _ => return Err(SqlError::unsupported("this kind of table")),
         };
@@ -183,7 +196,11 @@ impl<'a> Planner<'a> {
         let Some(alias) = alias else { return Ok(relation) };
         relation.fields.retain(|field| !field.is_replaced);
         if alias.columns.len() > relation.fields.len() {
-            let message = format!("{} has {} columns, and more are named", alias.name, relation.fields.len());
+            let message = format!(
+                "table {} has only {} columns, but more column aliases were specified",
+                alias.name,
+                relation.fields.len()
+            );
             return Err(SqlError::syntax(message).at(alias.name.span));
         }
         let table = self.name_of(&alias.name)?;
@@ -194,36 +211,36 @@ impl<'a> Planner<'a> {
         Ok(relation)
     }
 
-    /// The rows of a function; one that gives a value gives one row. A single column is called like the
-    /// table.
+    /// Plans a function call in FROM. A scalar function produces one row. A single output column is named
+    /// after the table alias.
     fn function(
         &mut self,
         name: &str,
-        written: Vec<&'a ast::Expr>,
-        is_numbered: bool,
+        ast_arguments: Vec<&'a ast::Expr>,
+        with_ordinality: bool,
         alias: Option<&ast::TableAlias>,
-        before: &[Field],
+        preceding: &[Field],
     ) -> Result<Relation> {
         let name = name.to_ascii_lowercase();
-        let mut arguments = self.within(before.to_vec(), |planner| planner.exprs(written))?;
-        let mut relation = match self.table_function(&name, &mut arguments, is_numbered)? {
+        let mut arguments = self.with_scope(preceding.to_vec(), |planner| planner.exprs(ast_arguments))?;
+        let mut relation = match self.table_function(&name, &mut arguments, with_ordinality)? {
             Some(relation) => relation,
             None => {
                 let (value, slot) = (self.apply(&name, arguments)?, self.slot());
-                let fields = vec![Field::new(self.folded(&name), slot, value.sql_type)];
+                let fields = vec![Field::new(self.fold_case(&name), slot, value.sql_type)];
                 Relation { node: Node::Values { rows: vec![vec![value.expr]], slots: vec![slot] }, fields }
             }
         };
         relation.fields.iter_mut().for_each(|field| field.table = name.clone());
-        if let Some(alias) = alias.filter(|_| relation.fields.len() == 1 + usize::from(is_numbered)) {
+        if let Some(alias) = alias.filter(|_| relation.fields.len() == 1 + usize::from(with_ordinality)) {
             relation.fields[0].name = self.name_of(&alias.name)?;
         }
         Ok(relation)
     }
 
-    /// What WITH has named comes first, then the user's tables and views, then those of the extension.
+    /// Resolves a table name, searching CTEs first, then user tables and views, then the extension's tables.
     fn table(&mut self, name: &ast::ObjectName) -> Result<Relation> {
-        let ((schema, last), catalog) = (split_name(name)?, self.setting.catalog);
+        let ((schema, last), catalog) = (split_name(name)?, self.context.catalog);
         if schema.is_none()
             && let Some(relation) = self.named_query(last)?
         {
@@ -233,7 +250,8 @@ impl<'a> Planner<'a> {
         let view = catalog
             .query_view(&last.value)
             .filter(|_| schema.as_ref().is_none_or(|schema| schema == "public"));
-        let added = || self.setting.extension?.table(schema.as_deref(), &last.value.to_ascii_lowercase());
+        let extension_table =
+            || self.context.extension?.table(schema.as_deref(), &last.value.to_ascii_lowercase());
         let mut relation = match (self.find_table(name), view) {
             (Ok(table), _) => {
                 let (scan, fields) = self.scan(table);
@@ -243,7 +261,7 @@ impl<'a> Planner<'a> {
                 self.query_view(view).map_err(|error| SqlError { position: None, ..error }.at(last.span))?
             }
             (Err(error), None) => {
-                let table = added().ok_or(error)?;
+                let table = extension_table().ok_or(error)?;
                 self.state.budget.hold(table.rows.iter().map(|row| crate::datum::bytes_of(row)).sum())?;
                 let field =
                     |column: &crate::Column| Field::new(column.name.clone(), self.slot(), column.sql_type);
@@ -254,13 +272,13 @@ impl<'a> Planner<'a> {
                 }
             }
         };
-        relation.fields.iter_mut().for_each(|field| field.table = self.folded(&last.value));
+        relation.fields.iter_mut().for_each(|field| field.table = self.fold_case(&last.value));
         Ok(relation)
     }
 
-    /// The server's own tables are not there for SQL.
+    /// Looks up a user table. System tables are not accessible from SQL.
     pub(super) fn find_table(&self, name: &ast::ObjectName) -> Result<TableId> {
-        let ((schema, last), catalog) = (split_name(name)?, self.setting.catalog);
+        let ((schema, last), catalog) = (split_name(name)?, self.context.catalog);
         let is_public = schema.is_none_or(|schema| schema.value.eq_ignore_ascii_case("public"));
         catalog
             .find(&last.value)
@@ -275,33 +293,33 @@ impl<'a> Planner<'a> {
                     &last.value,
                     tables.chain(catalog.query_views.iter().map(|view| view.name.as_str())),
                 );
-                SqlError::new(ErrorKind::UnknownTable, format!("there is no table {name}{hint}"))
+                SqlError::new(ErrorKind::UnknownTable, format!("table {name} does not exist{hint}"))
                     .at(last.span)
             })
     }
 
-    /// A walk over all of a table's rows, with the columns that clients know.
+    /// Returns a full scan of a table, and the fields for its non-hidden columns.
     pub(super) fn scan(&mut self, id: TableId) -> (Scan, Vec<Field>) {
-        let catalog = self.setting.catalog;
+        let catalog = self.context.catalog;
         let (table, first) = (catalog.table(id), self.state.frame.slots);
-        let load = |(column, place): (&ColumnDef, &_)| Load {
+        let load = |(column, location): (&ColumnDef, &_)| Load {
             slot: self.slot(),
-            place: *place,
+            location: *location,
             column_type: column.column_type,
         };
         let columns: Arc<[Load]> = table.columns.iter().zip(&table.layout.slots).map(load).collect();
         let fields = table.visible().iter().zip(&*columns).map(|(column, load)| Field {
-            table: self.folded(&table.name),
+            table: self.fold_case(&table.name),
             declared: Some(column.column_type),
-            ..Field::new(self.folded(&column.name), load.slot, column.column_type.into())
+            ..Field::new(self.fold_case(&column.name), load.slot, column.column_type.into())
         });
         let fields = fields.collect();
         let placement = match table.partition_column {
             _ if catalog.is_replicated(id) => Placement::Replicated,
-            None if table.is_view() => Placement::Parts,
+            None if table.is_view() => Placement::PartialGroups,
             _ => Placement::All,
         };
-        let mask = self.setting.masks_personal.then(|| Mask::of(catalog, id)).flatten().map(Arc::new);
+        let mask = self.context.masks_personal.then(|| Mask::of(catalog, id)).flatten().map(Arc::new);
         let (ranges, conditions, early, late) = Default::default();
         (
             Scan {
@@ -309,9 +327,9 @@ impl<'a> Planner<'a> {
                 first,
                 columns,
                 mask,
-                hides_order: self.setting.masks_personal && has_personal_order(catalog, id),
+                hides_order: self.context.masks_personal && has_personal_order(catalog, id),
                 placement,
-                access: Access::WALK,
+                access: Access::FULL_SCAN,
                 ranges,
                 conditions,
                 summary: None,
@@ -322,7 +340,7 @@ impl<'a> Planner<'a> {
         )
     }
 
-    /// The rows of a view that is not stored. Its query sees nothing of the statement that reads it.
+    /// Expands a non-materialized view. Its query cannot reference the enclosing statement.
     pub(super) fn query_view(&mut self, view: &QueryView) -> Result<Relation> {
         let in_view =
             |error: SqlError| SqlError { message: format!("view {}: {}", view.name, error.message), ..error };
@@ -334,30 +352,32 @@ impl<'a> Planner<'a> {
         else {
             return Err(in_view(SqlError::syntax("expected one query without parameters")));
         };
-        // A view gives the same to every client, but for the case of its names.
-        let setting =
-            super::PlanContext { conventions: super::Conventions::VoltDb, extension: None, ..*self.setting };
-        let mut planner = Planner::new(&setting, std::mem::take(&mut self.state));
+        // Views always use VoltDB conventions so that all clients get the same rows. Only the case of column
+        // names differs.
+        let context =
+            super::PlanContext { conventions: super::Conventions::VoltDb, extension: None, ..*self.context };
+        let mut planner = Planner::new(&context, std::mem::take(&mut self.state));
         let relation = script.with_stack(|| planner.query(query));
         self.state = planner.state;
         let mut relation = relation.map_err(in_view)?;
         if !view.columns.is_empty() && view.columns.len() != relation.fields.len() {
             let (named, selected) = (view.columns.len(), relation.fields.len());
             return Err(in_view(SqlError::syntax(format!(
-                "{named} columns are named, and {selected} selected"
+                "{named} column names are specified, but the query returns {selected} columns"
             ))));
         }
         for (position, field) in relation.fields.iter_mut().enumerate() {
-            field.name = self.folded(view.columns.get(position).unwrap_or(&field.name));
+            field.name = self.fold_case(view.columns.get(position).unwrap_or(&field.name));
         }
         Ok(relation)
     }
 }
 
-/// Takes the column that USING names out of sight, and gives one that may stand for it.
+/// Hides a USING column from unqualified lookups, and returns a copy to serve as the merged column.
 fn replace_field(fields: &mut [Field], name: &ast::Ident) -> Result<Field> {
-    let missing =
-        || SqlError::new(ErrorKind::UnknownColumn, format!("{name} is not on both sides of the join"));
+    let missing = || {
+        SqlError::new(ErrorKind::UnknownColumn, format!("column {name} must exist on both sides of the join"))
+    };
     let found = find_field(fields, None, name)
         .and_then(|found| found.ok_or_else(missing))
         .map_err(|error| error.at(name.span))?

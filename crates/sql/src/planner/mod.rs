@@ -1,5 +1,5 @@
-//! Turns syntax trees into plans: names become slots, every expression gets a type, and parameters get theirs
-//! from where they stand. It never knows rows, and leaves to the optimizer how they are found.
+//! The planner. It converts syntax trees into plans by resolving names to slots, type-checking expressions
+//! and inferring parameter types. Access paths and join order are left to the optimizer.
 
 mod aggregate;
 mod call;
@@ -30,7 +30,8 @@ use tollgate_schema::{
 /// The approximate memory for one expression or column of a plan.
 const EXPR_BYTES: usize = 96;
 
-/// The stack that planning one level may take, including the optimizer's recursion over the plan below it.
+/// Stack space guaranteed for planning one nesting level, including the optimizer's recursion over that
+/// subplan.
 const STACK_BYTES: usize = 1 << 20;
 
 /// The context in which a statement is planned.
@@ -50,7 +51,7 @@ pub struct PlanContext<'a> {
 }
 
 impl<'a> PlanContext<'a> {
-    /// For stores, with VoltDB's conventions and open parameters.
+    /// Creates a context for live stores, with VoltDB conventions and unbound parameters.
     pub fn new(catalog: &'a Catalog) -> PlanContext<'a> {
         let conventions = Conventions::VoltDb;
         PlanContext {
@@ -65,81 +66,93 @@ impl<'a> PlanContext<'a> {
     }
 }
 
-/// The few things in which the clients of the two databases expect different answers to the same text.
+/// The behavior to use where VoltDB and PostgreSQL interpret the same SQL differently.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Conventions {
-    /// Names are in upper case, and `C1`, `C2`, … where there is none. NULL sorts lowest. The average of
-    /// integers is an integer. CONCAT of a NULL is NULL. LOG is the natural one. LIKE has no escape.
+    /// Names are uppercase, and unnamed columns are called `C1`, `C2` and so on. NULL sorts lowest. AVG of
+    /// integers is an integer. CONCAT returns NULL if any argument is NULL. LOG is the natural logarithm.
+    /// LIKE has no default escape character.
     #[default]
     VoltDb,
-    /// Names are in lower case, and that of the function where there is none. NULL sorts highest. The average
-    /// of integers is a DECIMAL. CONCAT passes over NULLs. LOG is to the base 10. LIKE has the backslash.
+    /// Names are lowercase, and unnamed columns are named after their function. NULL sorts highest. AVG of
+    /// integers is a DECIMAL. CONCAT ignores NULLs. LOG uses base 10. The default escape character of LIKE is
+    /// the backslash.
     PostgreSql,
 }
 
-/// The statements of a text, planned.
+/// The planned statements of a script and their shared parameters.
 #[derive(Debug)]
 pub struct Plans {
     pub statements: Vec<Statement>,
     pub parameters: Vec<Parameter>,
 }
 
+/// A planned statement.
 #[derive(Debug)]
 pub enum Statement {
     Query(Query),
     Write(Write),
 }
 
-/// What a text says of one of its parameters.
+/// The inferred properties of a parameter.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Parameter {
-    /// VARCHAR, if nothing says more.
+    /// The declared or inferred type. Defaults to VARCHAR.
     pub sql_type: SqlType,
-    /// The first column that it is compared with or written to.
+    /// The first column that the parameter is compared with or assigned to.
     pub column: Option<String>,
 }
 
 /// Plans each statement of a script.
-pub fn plan(script: &Script, setting: &PlanContext<'_>) -> Result<Plans> {
-    if let Some(values) = setting.values.filter(|values| values.len() != script.parameters) {
-        let (wanted, given) = (script.parameters, values.len());
+///
+/// # Errors
+///
+/// Fails if a statement is invalid, is unsupported or exceeds a limit, or if the number of parameter values
+/// is wrong.
+pub fn plan(script: &Script, context: &PlanContext<'_>) -> Result<Plans> {
+    if let Some(values) = context.values.filter(|values| values.len() != script.parameters) {
+        let (expected, given) = (script.parameters, values.len());
         return Err(SqlError::syntax(format!(
-            "the statement has {wanted} parameters, {given} values were given"
+            "wrong number of parameters: expected {expected}, got {given}"
         )));
     }
     let parameter =
-        |at: usize| Parameter { sql_type: setting.types.get(at).copied().unwrap_or_default(), column: None };
+        |at: usize| Parameter { sql_type: context.types.get(at).copied().unwrap_or_default(), column: None };
     let (mut parameters, mut statements, mut size) =
         ((0..script.parameters).map(parameter).collect::<Vec<_>>(), Vec::new(), 0);
     for syntax in &script.statements {
         let frame = Frame { slots: parameters.len(), caches: 0 };
         let mut planner = Planner::new(
-            setting,
+            context,
             State { parameters, frame, size, budget: script.budget.clone(), ..State::default() },
         );
         statements.push(
             script
-                .with_stack(|| planner.deeper(0, |planner| planner.statement(syntax)))
+                .with_stack(|| planner.nested(0, |planner| planner.statement(syntax)))
                 .map_err(|error| error.at(syntax.span))?,
         );
         (parameters, size) = (planner.state.parameters, planner.state.size);
     }
-    parameters.iter_mut().for_each(|parameter| parameter.sql_type = settled(parameter.sql_type));
+    parameters.iter_mut().for_each(|parameter| parameter.sql_type = resolve_unknown(parameter.sql_type));
     Ok(Plans { statements, parameters })
 }
 
-/// The columns of a view that is not stored. An error says why its query can't run over this catalogue.
+/// Returns the columns of a non-materialized view.
+///
+/// # Errors
+///
+/// Fails if the view's query cannot be planned against the catalog.
 pub fn describe_view(
     view: &QueryView,
-    setting: &PlanContext<'_>,
+    context: &PlanContext<'_>,
     budget: &PlanBudget,
 ) -> Result<Vec<Column>> {
     let state = State { budget: budget.clone(), ..State::default() };
-    Ok(Planner::new(setting, state).query_view(view)?.fields.iter().map(Field::column).collect())
+    Ok(Planner::new(context, state).query_view(view)?.fields.iter().map(Field::column).collect())
 }
 
-/// What nothing has given a type is a text.
-fn settled(sql_type: SqlType) -> SqlType {
+/// Defaults an unknown type to VARCHAR.
+fn resolve_unknown(sql_type: SqlType) -> SqlType {
     match sql_type {
         SqlType::Unknown => SqlType::Text,
         SqlType::Array(SqlType::Unknown) => SqlType::Text.array(),
@@ -148,17 +161,17 @@ fn settled(sql_type: SqlType) -> SqlType {
 }
 
 struct Planner<'a> {
-    setting: &'a PlanContext<'a>,
+    context: &'a PlanContext<'a>,
     state: State,
-    /// What names mean, from the outermost query to the present one.
+    /// Name scopes, from the outermost query to the current one.
     scopes: Vec<Scope<'a>>,
-    /// What WITH has named so far.
+    /// The common table expressions (CTEs) in scope.
     named_queries: Vec<query::NamedQuery<'a>>,
-    /// The types that an INSERT wants of the next SELECT.
-    wanted: Vec<SqlType>,
+    /// Target column types for the next SELECT, if it feeds an INSERT.
+    insert_types: Vec<SqlType>,
 }
 
-/// What all parts of a statement share, those in its views too.
+/// State shared by all parts of a statement, including expanded views.
 #[derive(Default)]
 struct State {
     budget: PlanBudget,
@@ -173,25 +186,26 @@ struct State {
 #[derive(Default)]
 struct Scope<'a> {
     fields: Vec<Field>,
-    /// The columns of the result, which the clauses behind the SELECT list may name.
+    /// Output columns, which clauses after the SELECT list may reference.
     aliases: Vec<(String, Typed)>,
-    /// These three are `None` where no such call may stand.
+    /// Aggregate calls found so far, or `None` where they are not allowed. The next two fields work the same
+    /// way.
     aggregates: Option<Vec<(Slot, Aggregate)>>,
     windows: Option<Vec<Window>>,
     table_functions: Option<Vec<Node>>,
     named_windows: &'a [ast::NamedWindowDefinition],
 }
 
-/// A column that has a name.
+/// A named column of a relation.
 #[derive(Clone, Debug)]
 struct Field {
-    /// The name or alias of its table; it may be empty.
+    /// The table name or alias. May be empty.
     table: String,
     name: String,
     slot: Slot,
     sql_type: SqlType,
     declared: Option<Type>,
-    /// USING has put another one in its place: it is found only with its table's name.
+    /// Whether a merged USING column hides this one, so that only a qualified name finds it.
     is_replaced: bool,
 }
 
@@ -205,11 +219,11 @@ impl Field {
     }
 
     fn column(&self) -> Column {
-        Column { name: self.name.clone(), sql_type: settled(self.sql_type), declared: self.declared }
+        Column { name: self.name.clone(), sql_type: resolve_unknown(self.sql_type), declared: self.declared }
     }
 }
 
-/// A node with the columns of its rows.
+/// A plan node and its output columns.
 #[derive(Clone)]
 struct Relation {
     node: Node,
@@ -235,13 +249,13 @@ impl Typed {
         Typed::new(Expr::Literal(datum.clone()), SqlType::of(&datum))
     }
 
-    fn truth(expr: Expr) -> Typed {
+    fn boolean(expr: Expr) -> Typed {
         Typed::new(expr, SqlType::Boolean)
     }
 }
 
-fn too_large(what: &str) -> SqlError {
-    SqlError::new(ErrorKind::Limit, format!("the statement {what}"))
+fn too_large(problem: &str) -> SqlError {
+    SqlError::new(ErrorKind::Limit, format!("the statement {problem}"))
 }
 
 fn type_error(message: String) -> SqlError {
@@ -249,12 +263,12 @@ fn type_error(message: String) -> SqlError {
 }
 
 impl<'a> Planner<'a> {
-    fn new(setting: &'a PlanContext<'a>, state: State) -> Planner<'a> {
-        Planner { setting, state, scopes: Vec::new(), named_queries: Vec::new(), wanted: Vec::new() }
+    fn new(context: &'a PlanContext<'a>, state: State) -> Planner<'a> {
+        Planner { context, state, scopes: Vec::new(), named_queries: Vec::new(), insert_types: Vec::new() }
     }
 
     fn statement(&mut self, syntax: &'a Syntax) -> Result<Statement> {
-        let catalog = self.setting.catalog;
+        let catalog = self.context.catalog;
         let heading = if self.is_postgresql() { "QUERY PLAN" } else { "EXECUTION_PLAN" };
         let ast::Statement::Query(query) = &syntax.tree else {
             let write = self.write(syntax)?;
@@ -262,7 +276,7 @@ impl<'a> Planner<'a> {
                 return Ok(Statement::Write(write));
             }
             let query = Query::new(Node::unit(), self.state.frame, Vec::new(), Vec::new());
-            return Ok(Statement::Query(query.explained_by(heading, explain::write(&write, catalog))));
+            return Ok(Statement::Query(query.with_explanation(heading, explain::write(&write, catalog))));
         };
         let relation = self.query(query)?;
         let Relation { node, fields } = self.output(relation)?;
@@ -272,7 +286,7 @@ impl<'a> Planner<'a> {
         let explanation = syntax.is_explanation.then(|| explain::query(&node, catalog));
         let query = Query::new(node, self.state.frame, fields.iter().map(Field::column).collect(), slots);
         Ok(Statement::Query(match explanation {
-            Some(lines) => query.explained_by(heading, lines),
+            Some(lines) => query.with_explanation(heading, lines),
             None => query,
         }))
     }
@@ -282,7 +296,7 @@ impl<'a> Planner<'a> {
         let mut computed = Vec::new();
         for field in &mut fields {
             if let Some(function) =
-                self.setting.extension.and_then(|extension| extension.output(field.sql_type))
+                self.context.extension.and_then(|extension| extension.output(field.sql_type))
             {
                 let converted = self.invoke(function, vec![field.typed()])?;
                 (field.slot, field.sql_type) = (self.slot(), converted.sql_type);
@@ -294,34 +308,35 @@ impl<'a> Planner<'a> {
 
     fn optimizer(&mut self) -> Optimizer<'_> {
         let (PlanContext { catalog, has_indexes, .. }, State { parameters, frame, .. }) =
-            (*self.setting, &mut self.state);
+            (*self.context, &mut self.state);
         Optimizer { catalog, has_indexes, parameters: parameters.len(), caches: &mut frame.caches }
     }
 
-    /// Makes a query or a subquery ready to run. `needed` are the slots that are read of its rows.
+    /// Optimizes a query or subquery. `needed` lists the output slots that will be read.
     fn finish(&mut self, node: Node, needed: &[Slot]) -> Result<Node> {
         // At each level, the optimizer inspects the expressions and slots below it.
         self.spend(16 * height(&node) * (size_of_node(&node) + node.written().len()))?;
-        let runs = if node.outer(self.state.parameters.len()).is_empty() { Runs::Once } else { Runs::Often };
+        let runs =
+            if node.outer(self.state.parameters.len()).is_empty() { Runs::Once } else { Runs::Repeatedly };
         let mut node = self.optimizer().optimize(node, Vec::new(), runs);
         node.prune(&mut needed.iter().copied().collect());
-        self.optimizer().summarise(&mut node);
+        self.optimizer().summarize(&mut node);
         Ok(node)
     }
 
     fn is_postgresql(&self) -> bool {
-        self.setting.conventions == Conventions::PostgreSql
+        self.context.conventions == Conventions::PostgreSql
     }
 
-    /// A name without quotes, in the case that the client expects.
-    fn folded(&self, name: &str) -> String {
+    /// Converts an unquoted name to the case that the client expects.
+    fn fold_case(&self, name: &str) -> String {
         if self.is_postgresql() { name.to_ascii_lowercase() } else { name.to_ascii_uppercase() }
     }
 
     fn name_of(&self, ident: &ast::Ident) -> Result<String> {
         // An alias may be written as a string literal, whose length is not limited.
         check_name(&ident.value, ident.span)?;
-        Ok(if ident.quote_style.is_some() { ident.value.clone() } else { self.folded(&ident.value) })
+        Ok(if ident.quote_style.is_some() { ident.value.clone() } else { self.fold_case(&ident.value) })
     }
 
     fn spend(&self, steps: usize) -> Result<()> {
@@ -342,13 +357,13 @@ impl<'a> Planner<'a> {
     fn grow(&mut self, size: usize) -> Result<()> {
         self.state.size += size;
         if self.state.size > PLAN_SIZE_MAX {
-            Err(too_large("is too large, with all that it repeats"))
+            Err(too_large("is too large after expanding views, CTEs and repeated expressions"))
         } else {
             self.state.budget.hold(size * EXPR_BYTES)
         }
     }
 
-    /// A second one of an expression, which counts for the size of the plan.
+    /// Clones an expression and counts the clone toward the plan size limit.
     fn copy(&mut self, typed: &Typed) -> Result<Typed> {
         self.grow(size_of_expr(&typed.expr))?;
         Ok(typed.clone())
@@ -370,8 +385,8 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    /// Plans something that stands in something else. `weight` is how much stack that takes.
-    fn deeper<T>(&mut self, weight: usize, plan: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+    /// Runs `plan` one nesting level deeper. `weight` is the level's relative stack usage.
+    fn nested<T>(&mut self, weight: usize, plan: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
         if self.state.depth > DEPTH_MAX {
             return Err(too_large("is nested too deeply"));
         }
@@ -381,8 +396,8 @@ impl<'a> Planner<'a> {
         planned
     }
 
-    /// Plans something that sees these columns.
-    fn within<T>(&mut self, fields: Vec<Field>, plan: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+    /// Runs `plan` in a new scope that contains `fields`.
+    fn with_scope<T>(&mut self, fields: Vec<Field>, plan: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
         self.scopes.push(Scope { fields, ..Scope::default() });
         let planned = plan(self);
         self.scopes.pop();
@@ -394,7 +409,8 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// How many expressions it is made of. A subquery is shared by its copies, but each is walked over.
+/// Returns the number of nodes in an expression. Copies share a subquery, but it counts for each copy because
+/// traversals visit it each time.
 fn size_of_expr(expr: &Expr) -> usize {
     let mut size = 0;
     expr.visit(&mut |expr| {
@@ -425,7 +441,7 @@ fn size_of_node(node: &Node) -> usize {
     size
 }
 
-/// The last part of a name such as `pg_catalog.lower`, and the one before it.
+/// Splits a name such as `pg_catalog.lower` into its optional qualifier and its last part.
 fn split_name(name: &ast::ObjectName) -> Result<(Option<&ast::Ident>, &ast::Ident)> {
     let mut parts = name.0.iter().rev().filter_map(ast::ObjectNamePart::as_ident);
     let last = parts.next().ok_or_else(|| SqlError::syntax("expected a name"))?;

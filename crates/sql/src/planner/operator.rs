@@ -1,10 +1,10 @@
-//! Operators, and the forms that SQL writes in words of their own, such as CASE, CAST and BETWEEN. Most of
-//! them become a few kinds of expressions, or calls. It never knows what a name means.
+//! Planning of operators and keyword constructs such as CASE, CAST and BETWEEN. They are lowered to a small
+//! set of `Expr` variants and function calls.
 
 use super::{
     Planner, Relation, Typed,
     expression::{common_type, start_of},
-    settled, size_of_node, type_error,
+    resolve_unknown, size_of_node, type_error,
 };
 use crate::{
     Datum, Function, Interval, SqlError, SqlType,
@@ -16,17 +16,17 @@ use sqlparser::ast::{self, BinaryOperator as Op, Expr as E};
 use tollgate_schema::{catalog::CompareOp, timestamp::MICROS_PER_DAY, types::Type, value::ArithmeticOp};
 
 impl<'a> Planner<'a> {
-    /// What is true or false.
+    /// Plans predicates such as IS NULL, IN and LIKE, and delegates other expressions to `value_expr`.
     pub(super) fn operator(&mut self, expr: &'a E) -> Result<Typed> {
-        let truth = match expr {
+        let predicate = match expr {
             E::UnaryOp { op: ast::UnaryOperator::Not, expr } => self.condition(expr)?.negated_if(true),
-            E::IsNull(of) | E::IsUnknown(of) => Expr::IsNull(Box::new(self.expr(of)?.expr)),
-            E::IsNotNull(of) | E::IsNotUnknown(of) => {
-                Expr::IsNull(Box::new(self.expr(of)?.expr)).negated_if(true)
+            E::IsNull(operand) | E::IsUnknown(operand) => Expr::IsNull(Box::new(self.expr(operand)?.expr)),
+            E::IsNotNull(operand) | E::IsNotUnknown(operand) => {
+                Expr::IsNull(Box::new(self.expr(operand)?.expr)).negated_if(true)
             }
-            E::IsTrue(of) | E::IsFalse(of) | E::IsNotTrue(of) | E::IsNotFalse(of) => {
+            E::IsTrue(operand) | E::IsFalse(operand) | E::IsNotTrue(operand) | E::IsNotFalse(operand) => {
                 let wanted = Expr::Literal(matches!(expr, E::IsTrue(_) | E::IsNotTrue(_)).into());
-                Expr::Identical(Box::new([self.condition(of)?, wanted]))
+                Expr::Identical(Box::new([self.condition(operand)?, wanted]))
                     .negated_if(matches!(expr, E::IsNotTrue(_) | E::IsNotFalse(_)))
             }
             E::Between { expr, negated, low, high } => self.between(expr, low, high)?.negated_if(*negated),
@@ -48,21 +48,22 @@ impl<'a> Planner<'a> {
                 let arguments = self.exprs([&**text, pattern])?;
                 self.like(name, arguments, escape_char.as_ref())?.negated_if(*negated)
             }
-            _ => return self.form(expr),
+            _ => return self.value_expr(expr),
         };
-        Ok(Typed::truth(truth))
+        Ok(Typed::boolean(predicate))
     }
 
-    /// What has a value of any type.
-    fn form(&mut self, expr: &'a E) -> Result<Typed> {
+    /// Plans non-predicate constructs such as unary minus, CAST, CASE and ARRAY.
+    fn value_expr(&mut self, expr: &'a E) -> Result<Typed> {
         match expr {
             E::UnaryOp { op: op @ (ast::UnaryOperator::Minus | ast::UnaryOperator::Plus), expr } => {
-                let (sign, of) = (if *op == ast::UnaryOperator::Minus { -1 } else { 1 }, self.expr(expr)?);
+                let (sign, operand) =
+                    (if *op == ast::UnaryOperator::Minus { -1 } else { 1 }, self.expr(expr)?);
                 // As in materialized views, only a literal can be a negative zero.
-                if sign < 0 && of.sql_type == SqlType::Float && !matches!(**expr, E::Value(_)) {
-                    return self.arithmetic(ArithmeticOp::Subtract, Typed::literal(0), of);
+                if sign < 0 && operand.sql_type == SqlType::Float && !matches!(**expr, E::Value(_)) {
+                    return self.arithmetic(ArithmeticOp::Subtract, Typed::literal(0), operand);
                 }
-                self.arithmetic(ArithmeticOp::Multiply, of, Typed::literal(sign))
+                self.arithmetic(ArithmeticOp::Multiply, operand, Typed::literal(sign))
             }
             E::Cast {
                 kind: ast::CastKind::Cast | ast::CastKind::DoubleColon,
@@ -70,12 +71,12 @@ impl<'a> Planner<'a> {
                 data_type,
                 format: None,
             } => {
-                let of = self.expr(expr)?;
-                self.cast(of, data_type)
+                let operand = self.expr(expr)?;
+                self.cast(operand, data_type)
             }
             E::TypedString(text) => {
-                let of = self.literal(&text.value.value)?;
-                self.cast(of, &text.data_type)
+                let operand = self.literal(&text.value.value)?;
+                self.cast(operand, &text.data_type)
             }
             E::Interval(ast::Interval { value, leading_field, last_field: None, .. }) => {
                 let mut text = self.expr(value)?;
@@ -90,18 +91,18 @@ impl<'a> Planner<'a> {
             E::Subquery(query) => self.subquery_value(SubqueryUse::Value, query),
             E::Array(array) => {
                 let elements = self.exprs(&array.elem)?;
-                match self.unify(elements, "put together")? {
+                match self.unify(elements, "combine")? {
                     (_, SqlType::Array(_)) => Err(SqlError::unsupported("an array of arrays")),
                     (elements, element) => Ok(Typed::new(Expr::Array(elements), element.array())),
                 }
             }
             E::CompoundFieldAccess { root, access_chain } => self.element(root, access_chain),
-            _ => self.worded_call(expr),
+            _ => self.keyword_call(expr),
         }
     }
 
     pub(super) fn binary(&mut self, expr: &'a E) -> Result<Typed> {
-        let E::BinaryOp { left, op, right } = expr else { unreachable!("it is asked of binary operators") };
+        let E::BinaryOp { left, op, right } = expr else { unreachable!("only called for binary operators") };
         if matches!(op, Op::And | Op::Or | Op::StringConcat) {
             let operands = chain(expr, op).into_iter();
             if *op == Op::StringConcat {
@@ -110,7 +111,7 @@ impl<'a> Planner<'a> {
                 return self.apply(if are_arrays { "array_cat" } else { "concat" }, parts);
             }
             let conditions = operands.map(|operand| self.condition(operand)).collect::<Result<_>>()?;
-            return Ok(Typed::truth(if *op == Op::And {
+            return Ok(Typed::boolean(if *op == Op::And {
                 Expr::And(conditions)
             } else {
                 Expr::Or(conditions)
@@ -118,19 +119,19 @@ impl<'a> Planner<'a> {
         }
         if let (E::Tuple(left), E::Tuple(right), Ok(op)) = (&**left, &**right, comparison(op)) {
             let (left, right) = (self.exprs(left)?, self.exprs(right)?);
-            return self.compare_rows(op, left, right).map(Typed::truth);
+            return self.compare_rows(op, left, right).map(Typed::boolean);
         }
         let (left_value, right_value) = (self.expr(left)?, self.expr(right)?);
         let symbol = match op {
             Op::PGCustomBinaryOperator(parts) => parts.last().cloned().unwrap_or_default(),
             other => other.to_string(),
         };
-        self.by_symbol(&symbol, left_value, right_value).map_err(|error| error.at(start_of(right)))
+        self.binary_by_symbol(&symbol, left_value, right_value).map_err(|error| error.at(start_of(right)))
     }
 
-    fn by_symbol(&mut self, symbol: &str, left: Typed, right: Typed) -> Result<Typed> {
+    fn binary_by_symbol(&mut self, symbol: &str, left: Typed, right: Typed) -> Result<Typed> {
         if let Some(op) = comparison_of(symbol) {
-            return Ok(Typed::truth(Expr::Compare(op, self.pair(left, right)?)));
+            return Ok(Typed::boolean(Expr::Compare(op, self.comparison_operands(left, right)?)));
         }
         let (plain, is_negated) = (symbol.trim_start_matches('!'), symbol.starts_with('!'));
         let name = match plain {
@@ -141,17 +142,17 @@ impl<'a> Planner<'a> {
             "%" => return self.arithmetic(ArithmeticOp::Remainder, left, right),
             "~" | "~*" => {
                 let flags = Typed::literal(if plain == "~" { "" } else { "i" });
-                return Ok(Typed::truth(
+                return Ok(Typed::boolean(
                     self.apply("regexp_like", vec![left, right, flags])?.expr.negated_if(is_negated),
                 ));
             }
             "~~" | "~~*" => {
                 let name = if plain == "~~" { "_like" } else { "_ilike" };
-                return Ok(Typed::truth(self.like(name, vec![left, right], None)?.negated_if(is_negated)));
+                return Ok(Typed::boolean(self.like(name, vec![left, right], None)?.negated_if(is_negated)));
             }
             "distinct" | "identical" => {
-                return Ok(Typed::truth(
-                    Expr::Identical(self.pair(left, right)?).negated_if(plain == "distinct"),
+                return Ok(Typed::boolean(
+                    Expr::Identical(self.comparison_operands(left, right)?).negated_if(plain == "distinct"),
                 ));
             }
             "^@" => "starts_with",
@@ -165,8 +166,8 @@ impl<'a> Planner<'a> {
         self.apply(name, vec![left, right])
     }
 
-    /// Two values that are to be compared.
-    pub(super) fn pair(&mut self, left: Typed, right: Typed) -> Result<Box<[Expr; 2]>> {
+    /// Coerces the two operands of a comparison to a common type.
+    pub(super) fn comparison_operands(&mut self, left: Typed, right: Typed) -> Result<Box<[Expr; 2]>> {
         self.spend(self.scopes.last().map_or(0, |scope| scope.fields.len()))?;
         for (column, other) in [(&left, &right), (&right, &left)] {
             let mut fields = self.scopes.last().into_iter().flat_map(|scope| &scope.fields);
@@ -177,14 +178,14 @@ impl<'a> Planner<'a> {
             }
         }
         let (both, _) = self.unify(vec![left, right], "compare")?;
-        Ok(both.into_boxed_slice().try_into().expect("there are two"))
+        Ok(both.into_boxed_slice().try_into().expect("`unify` preserves the number of operands"))
     }
 
-    /// `(a, b) < (c, d)` is `a < c OR a = c AND b < d`.
+    /// Expands a row comparison. For example, `(a, b) < (c, d)` becomes `a < c OR a = c AND b < d`.
     fn compare_rows(&mut self, op: CompareOp, left: Vec<Typed>, right: Vec<Typed>) -> Result<Expr> {
         if left.len() != right.len() {
             return Err(SqlError::syntax(format!(
-                "can't compare {} values with {}",
+                "cannot compare a row of {} values with a row of {}",
                 left.len(),
                 right.len()
             )));
@@ -197,7 +198,7 @@ impl<'a> Planner<'a> {
         let pairs = left
             .into_iter()
             .zip(right)
-            .map(|(left, right)| self.pair(left, right))
+            .map(|(left, right)| self.comparison_operands(left, right))
             .collect::<Result<Vec<_>>>()?;
         let equal =
             |count: usize| pairs[..count].iter().map(|pair| Expr::Compare(CompareOp::Equal, pair.clone()));
@@ -216,7 +217,7 @@ impl<'a> Planner<'a> {
     fn arithmetic(&mut self, op: ArithmeticOp, left: Typed, right: Typed) -> Result<Typed> {
         use ArithmeticOp::{Add, Divide, Multiply, Subtract};
         use SqlType::{BigInt, Date, Interval as Length, Timestamp, Unknown};
-        let guess = |own: &Typed, other: SqlType| match (own.sql_type, other) {
+        let infer_type = |own: &Typed, other: SqlType| match (own.sql_type, other) {
             (Unknown, Length) if matches!(op, Add | Subtract) => Timestamp,
             (Unknown, Length) => SqlType::Float,
             (Unknown, Date | Timestamp) => match &own.expr {
@@ -227,7 +228,7 @@ impl<'a> Planner<'a> {
             (Unknown, _) => BigInt,
             (known, _) => known,
         };
-        let types = (guess(&left, right.sql_type), guess(&right, left.sql_type));
+        let types = (infer_type(&left, right.sql_type), infer_type(&right, left.sql_type));
         let mut sides = Box::new([self.convert(left, types.0)?, self.convert(right, types.1)?]);
         let result = match (types.0, op, types.1) {
             (left, _, right) if left.is_number() && right.is_number() => left.max(right).max(BigInt),
@@ -240,21 +241,27 @@ impl<'a> Planner<'a> {
             (Date | Timestamp, Add | Subtract, Length) | (Length, Add, Date | Timestamp) => Timestamp,
             (Date | Timestamp, Subtract, Date | Timestamp) | (Length, Add | Subtract, Length) => Length,
             (Length, Multiply | Divide, number) | (number, Multiply, Length) if number.is_number() => Length,
-            (left, _, right) if left.is_moment() || right.is_moment() => {
+            (left, _, right) if left.is_datetime() || right.is_datetime() => {
                 return Err(type_error(format!(
-                    "can't compute with {left} and {right}: use DATEADD, SINCE_EPOCH or an INTERVAL"
+                    "invalid operand types for arithmetic: {left} and {right}; use DATEADD, SINCE_EPOCH \
+                     or an INTERVAL"
                 )));
             }
-            (left, _, right) => return Err(type_error(format!("can't compute with {left} and {right}"))),
+            (left, _, right) => {
+                return Err(type_error(format!("invalid operand types for arithmetic: {left} and {right}")));
+            }
         };
         Ok(Typed::new(Expr::Arithmetic(op, sides), result))
     }
 
     fn between(&mut self, value: &'a E, low: &'a E, high: &'a E) -> Result<Expr> {
         let (value, low, high) = (self.expr(value)?, self.expr(low)?, self.expr(high)?);
-        let again = self.copy(&value)?;
-        let from = Expr::Compare(CompareOp::GreaterOrEqual, self.pair(value, low)?);
-        Ok(Expr::And(vec![from, Expr::Compare(CompareOp::LessOrEqual, self.pair(again, high)?)]))
+        let value_copy = self.copy(&value)?;
+        let from = Expr::Compare(CompareOp::GreaterOrEqual, self.comparison_operands(value, low)?);
+        Ok(Expr::And(vec![
+            from,
+            Expr::Compare(CompareOp::LessOrEqual, self.comparison_operands(value_copy, high)?),
+        ]))
     }
 
     fn in_list(&mut self, value: &'a E, list: &'a [E]) -> Result<Expr> {
@@ -297,23 +304,23 @@ impl<'a> Planner<'a> {
     fn in_subquery(&mut self, value: &'a E, query: &'a ast::Query) -> Result<Expr> {
         let E::Tuple(values) = value else {
             let (value, (node, column)) = (self.expr(value)?, self.column_query(query)?);
-            let [value, column] = *self.pair(value, column)?;
+            let [value, column] = *self.comparison_operands(value, column)?;
             return Ok(Expr::InSubquery(Box::new(value), self.subquery(node, Some(column))?));
         };
-        // A row is in it if one equals it. Else that is unknown if one would but for NULLs.
+        // The result is true if any row is equal, NULL if any comparison is unknown, and false otherwise.
         let (values, Relation { node, fields }) = (self.exprs(values)?, self.query(query)?);
         let equal =
             self.compare_rows(CompareOp::Equal, values, fields.iter().map(super::Field::typed).collect())?;
         self.grow(size_of_node(&node) + super::size_of_expr(&equal))?;
-        let maybe = Expr::Coalesce(vec![equal.clone(), Expr::Literal(true.into())]);
-        let [surely, maybe] = [equal.conjuncts(), vec![maybe]].map(|conditions| {
+        let possible_match = Expr::Coalesce(vec![equal.clone(), Expr::Literal(true.into())]);
+        let [definite_match, possible_match] = [equal.conjuncts(), vec![possible_match]].map(|conditions| {
             self.subquery(node.clone().filter(conditions), None)
                 .map(|subquery| Expr::Subquery(SubqueryUse::Exists, subquery))
         });
         Ok(Expr::Case(vec![
-            surely?,
+            definite_match?,
             Expr::Literal(true.into()),
-            maybe?,
+            possible_match?,
             Expr::NULL,
             Expr::Literal(false.into()),
         ]))
@@ -330,7 +337,7 @@ impl<'a> Planner<'a> {
             array.sql_type.element().or((array.sql_type == SqlType::Unknown).then_some(SqlType::Unknown));
         let element =
             element.ok_or_else(|| type_error(format!("expected an array, found {}", array.sql_type)))?;
-        let common = settled(common_type([value.sql_type, element].into_iter(), "compare")?);
+        let common = resolve_unknown(common_type([value.sql_type, element].into_iter(), "compare")?);
         Ok(Expr::Any(op, Box::new([self.convert(value, common)?, self.convert(array, common.array())?])))
     }
 
@@ -354,20 +361,20 @@ impl<'a> Planner<'a> {
             conditions.push(match &operand {
                 Some(operand) => {
                     let (left, right) = (self.copy(operand)?, self.expr(condition)?);
-                    Expr::Compare(CompareOp::Equal, self.pair(left, right)?)
+                    Expr::Compare(CompareOp::Equal, self.comparison_operands(left, right)?)
                 }
                 None => self.condition(condition)?,
             });
             values.push(self.expr(result)?);
         }
         values.extend(self.exprs(otherwise)?);
-        self.choice(conditions, values)
+        self.build_case(conditions, values)
     }
 
-    /// The value of the first condition that holds. If none does, it is the value that is left over, or NULL.
-    pub(super) fn choice(&mut self, conditions: Vec<Expr>, mut values: Vec<Typed>) -> Result<Typed> {
+    /// Builds a CASE expression. An extra element in `values` is the ELSE result, which defaults to NULL.
+    pub(super) fn build_case(&mut self, conditions: Vec<Expr>, mut values: Vec<Typed>) -> Result<Typed> {
         values.resize(conditions.len() + 1, Typed::literal(Datum::Null));
-        let (values, sql_type) = self.unify(values, "choose between")?;
+        let (values, sql_type) = self.unify(values, "combine")?;
         let mut values = values.into_iter();
         let mut parts: Vec<Expr> =
             conditions.into_iter().zip(&mut values).flat_map(<[Expr; 2]>::from).collect();
@@ -375,33 +382,36 @@ impl<'a> Planner<'a> {
         Ok(Typed::new(Expr::Case(parts), sql_type))
     }
 
-    fn cast(&mut self, mut of: Typed, to: &ast::DataType) -> Result<Typed> {
-        let written = to.to_string().to_ascii_lowercase().replace("pg_catalog.", "").replace('"', "");
-        self.spend(written.len())?;
-        let (name, rest) = written.split_once('(').unwrap_or((&written, ")"));
+    fn cast(&mut self, mut operand: Typed, to: &ast::DataType) -> Result<Typed> {
+        let type_text = to.to_string().to_ascii_lowercase().replace("pg_catalog.", "").replace('"', "");
+        self.spend(type_text.len())?;
+        let (name, rest) = type_text.split_once('(').unwrap_or((&type_text, ")"));
         let (sizes, rest) = rest.split_once(')').unwrap_or_default();
         let name = format!("{name}{rest}");
         if let Some(function) =
-            self.setting.extension.and_then(|extension| extension.cast(of.sql_type, &name))
+            self.context.extension.and_then(|extension| extension.cast(operand.sql_type, &name))
         {
-            return self.invoke(function, vec![of]);
+            return self.invoke(function, vec![operand]);
         }
-        let to = SqlType::named(&name).ok_or_else(|| type_error(format!("there is no type {name}")))?;
-        let from = of.sql_type;
-        of = Typed::new(self.convert(of, to)?, to);
-        of = match (from, to, sizes.split_once(',').and_then(|(_, places)| places.trim().parse::<i64>().ok()))
-        {
-            (_, SqlType::Decimal, Some(places)) => self.apply("round", vec![of, Typed::literal(places)])?,
-            (SqlType::Date, SqlType::Text, _) => self.apply("left", vec![of, Typed::literal(10)])?,
-            _ => of,
-        };
-        let Some(sized) = sized_type(to, sizes) else { return Ok(of) };
+        let to = SqlType::named(&name).ok_or_else(|| type_error(format!("type {name} does not exist")))?;
+        let from = operand.sql_type;
+        operand = Typed::new(self.convert(operand, to)?, to);
+        operand =
+            match (from, to, sizes.split_once(',').and_then(|(_, places)| places.trim().parse::<i64>().ok()))
+            {
+                (_, SqlType::Decimal, Some(places)) => {
+                    self.apply("round", vec![operand, Typed::literal(places)])?
+                }
+                (SqlType::Date, SqlType::Text, _) => self.apply("left", vec![operand, Typed::literal(10)])?,
+                _ => operand,
+            };
+        let Some(sized) = sized_type(to, sizes) else { return Ok(operand) };
         let check =
             Function::metered(&sized.to_string(), "any -> same", move |a, _| cast_to_column(&a[0], sized));
-        self.invoke(check, vec![of])
+        self.invoke(check, vec![operand])
     }
 
-    /// `array[n]`, where the array may be `table.column`.
+    /// Plans `array[n]`, where the array may be a qualified column.
     fn element(&mut self, root: &'a E, chain: &'a [ast::AccessExpr]) -> Result<Typed> {
         use ast::{AccessExpr, Subscript};
         let (array, index) = match (root, chain) {
@@ -410,12 +420,12 @@ impl<'a> Planner<'a> {
                 E::Identifier(table),
                 [AccessExpr::Dot(E::Identifier(name)), AccessExpr::Subscript(Subscript::Index { index })],
             ) => (self.name(Some(table), name)?, index),
-            // There are no records, but an extension may have a function that stands for a field.
+            // There is no record type, but an extension can emulate a field with a function named `.field`.
             (E::Nested(value), [AccessExpr::Dot(E::Identifier(field))]) => {
                 let value = self.expr(value)?;
                 return self.apply(&format!(".{}", field.value.to_ascii_lowercase()), vec![value]);
             }
-            _ => return Err(SqlError::unsupported("this way into a value")),
+            _ => return Err(SqlError::unsupported("this kind of subscript or field access")),
         };
         let index = self.expr(index)?;
         self.apply("_element", vec![array, index])
@@ -433,7 +443,7 @@ fn sized_type(to: SqlType, length: &str) -> Option<Type> {
     }
 }
 
-/// The operands of `a op b op c …`. The tree is as deep as the chain is long, so this does not recurse.
+/// Flattens `a op b op c …` into its operands. It uses a loop because long chains produce very deep trees.
 fn chain<'e>(mut expr: &'e E, op: &Op) -> Vec<&'e E> {
     let mut operands = Vec::new();
     while let E::BinaryOp { left, op: next, right } = expr

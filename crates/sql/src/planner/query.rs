@@ -1,27 +1,27 @@
-//! Whole queries: WITH, set operations, VALUES, ORDER BY and LIMIT around SELECTs. It never knows what a
-//! SELECT has inside.
+//! Planning of query-level constructs: WITH, set operations, VALUES, ORDER BY and LIMIT.
 
 use super::{
     Field, Planner, Relation, Typed,
     expression::{common_type, start_of},
-    settled,
+    resolve_unknown,
 };
 use crate::{
     Datum, SqlError, SqlType,
     error::Result,
     expression::{Expr, Slot},
-    plan::{Node, Round, SortKey},
+    plan::{Node, SortKey, WorkTable},
 };
 use sqlparser::ast::{self, SetExpr, SetOperator, SetQuantifier};
 
-/// A query that WITH has named. It is planned anew wherever it is read, like a view.
+/// A common table expression (CTE). Like a view, it is expanded at every reference.
 pub(super) struct NamedQuery<'a> {
     definition: &'a ast::Cte,
     may_recurse: bool,
-    /// How many scopes there were where it was named.
+    /// Number of scopes that were open at its definition.
     scopes: usize,
-    /// While the step of its recursion is planned: the rows of the last round, and whether they were read.
-    last_round: Option<(Round, Vec<Field>, bool)>,
+    /// The work table, its columns and whether it has been referenced. Set only while the recursive term is
+    /// planned.
+    work_table: Option<(WorkTable, Vec<Field>, bool)>,
 }
 
 /// ORDER BY, OFFSET and LIMIT.
@@ -57,35 +57,35 @@ impl<'a> Planner<'a> {
         self.query_as(query, None)
     }
 
-    /// `recursion`: the position of the named query that this is, if it may read itself.
+    /// Plans a query. If it is the body of a recursive CTE, `recursion` is that CTE's index.
     fn query_as(&mut self, query: &'a ast::Query, recursion: Option<usize>) -> Result<Relation> {
         self.count_relation()?;
         let (known, scopes) = (self.named_queries.len(), self.scopes.len());
         if let Some(with) = &query.with {
             let named =
-                |definition| NamedQuery { definition, may_recurse: with.recursive, scopes, last_round: None };
+                |definition| NamedQuery { definition, may_recurse: with.recursive, scopes, work_table: None };
             self.named_queries.extend(with.cte_tables.iter().map(named));
         }
-        let ending = self.ending(query)?;
-        let relation = self.deeper(4, |planner| match (&*query.body, recursion) {
-            (SetExpr::Select(select), _) => planner.select(select, ending),
+        let order_and_limit = self.order_and_limit(query)?;
+        let relation = self.nested(4, |planner| match (&*query.body, recursion) {
+            (SetExpr::Select(select), _) => planner.select(select, order_and_limit),
             (
                 SetExpr::SetOperation { op: SetOperator::Union, set_quantifier, left, right },
                 Some(position),
             ) => {
                 let relation = planner.recursion(position, [left, right], is_all(*set_quantifier)?)?;
-                planner.sorted(relation, ending)
+                planner.sorted(relation, order_and_limit)
             }
-            (body, _) => planner.body(body).and_then(|relation| planner.sorted(relation, ending)),
+            (body, _) => planner.body(body).and_then(|relation| planner.sorted(relation, order_and_limit)),
         });
         self.named_queries.truncate(known);
         relation
     }
 
-    fn ending(&mut self, query: &'a ast::Query) -> Result<OrderAndLimit<'a>> {
-        let has_foreign_clause =
+    fn order_and_limit(&mut self, query: &'a ast::Query) -> Result<OrderAndLimit<'a>> {
+        let has_unsupported_clause =
             !query.locks.is_empty() || query.for_clause.is_some() || query.settings.is_some();
-        if has_foreign_clause || query.format_clause.is_some() || !query.pipe_operators.is_empty() {
+        if has_unsupported_clause || query.format_clause.is_some() || !query.pipe_operators.is_empty() {
             return Err(SqlError::unsupported("a query with FOR, SETTINGS, FORMAT or a pipe"));
         }
         let order = match query.order_by.as_ref().map(|order| &order.kind) {
@@ -112,38 +112,44 @@ impl<'a> Planner<'a> {
         Ok(OrderAndLimit { order, offset: self.count(offset)?, limit })
     }
 
-    /// A number of rows; NULL if none is written.
+    /// Plans a LIMIT or OFFSET expression. Returns NULL if there is none.
     pub(super) fn count(&mut self, count: Option<&'a ast::Expr>) -> Result<Expr> {
-        let Some(written) = count else { return Ok(Expr::NULL) };
-        let typed = self.within(Vec::new(), |planner| planner.expr(written))?;
+        let Some(syntax) = count else { return Ok(Expr::NULL) };
+        let typed = self.with_scope(Vec::new(), |planner| planner.expr(syntax))?;
         self.name_parameter(&typed, "rows");
         let is_negative = matches!(typed.expr, Expr::Literal(Datum::Integer(..0)));
         if is_negative || !typed.sql_type.is_integer() && typed.sql_type != SqlType::Unknown {
-            return Err(SqlError::syntax("expected a number of rows, from 0").at(start_of(written)));
+            return Err(
+                SqlError::syntax("LIMIT and OFFSET must be non-negative integers").at(start_of(syntax))
+            );
         }
         self.convert(typed, SqlType::BigInt)
     }
 
-    fn sorted(&mut self, Relation { node, fields }: Relation, ending: OrderAndLimit<'a>) -> Result<Relation> {
-        let keys = self.within(fields.clone(), |planner| {
+    fn sorted(
+        &mut self,
+        Relation { node, fields }: Relation,
+        order_and_limit: OrderAndLimit<'a>,
+    ) -> Result<Relation> {
+        let keys = self.with_scope(fields.clone(), |planner| {
             planner.scope().aliases =
                 fields.iter().map(|field| (field.name.clone(), field.typed())).collect();
             let key = |key: &'a ast::OrderByExpr| {
                 planner.result_key(&key.expr).map(|expr| planner.sort_key(expr, key.options))
             };
-            ending.order.iter().map(key).collect()
+            order_and_limit.order.iter().map(key).collect()
         })?;
-        Ok(Relation { node: ending.sort(node, keys), fields })
+        Ok(Relation { node: order_and_limit.sort(node, keys), fields })
     }
 
     fn body(&mut self, body: &'a SetExpr) -> Result<Relation> {
         self.count_relation()?;
-        self.deeper(2, |planner| match body {
+        self.nested(2, |planner| match body {
             SetExpr::Select(select) => planner.select(select, OrderAndLimit::default()),
             SetExpr::Query(query) => planner.query(query),
             SetExpr::Values(values) => planner.values(&values.rows),
             SetExpr::SetOperation { op, set_quantifier, left, right } => {
-                // A chain of unions is one node, and takes no stack.
+                // Flatten a chain of unions into one node to avoid deep recursion.
                 let (mut first, mut operands) = (&**left, vec![&**right]);
                 while let SetExpr::SetOperation { op: SetOperator::Union, set_quantifier: next, left, right } = first
                     && (op, set_quantifier) == (&SetOperator::Union, next)
@@ -155,22 +161,22 @@ impl<'a> Planner<'a> {
                 let operands = operands.into_iter().rev().map(|operand| planner.body(operand)).collect::<Result<_>>()?;
                 planner.set_operation(*op, is_all(*set_quantifier)?, operands)
             }
-            _ => Err(SqlError::unsupported("a change of rows inside a query")),
+            _ => Err(SqlError::unsupported("a data-modifying statement inside a query")),
         })
     }
 
-    fn values(&mut self, written: &'a [Vec<ast::Expr>]) -> Result<Relation> {
-        self.wanted.clear();
-        let width = written.first().map_or(0, Vec::len);
-        if width == 0 || written.iter().any(|row| row.len() != width) {
-            return Err(SqlError::syntax("all rows of VALUES have the same number of values, one at least"));
+    fn values(&mut self, syntax: &'a [Vec<ast::Expr>]) -> Result<Relation> {
+        self.insert_types.clear();
+        let width = syntax.first().map_or(0, Vec::len);
+        if width == 0 || syntax.iter().any(|row| row.len() != width) {
+            return Err(SqlError::syntax("VALUES lists must be non-empty and all have the same length"));
         }
         super::check_width(width)?;
-        let (mut rows, mut fields) = (vec![Vec::new(); written.len()], Vec::new());
+        let (mut rows, mut fields) = (vec![Vec::new(); syntax.len()], Vec::new());
         for column in 0..width {
             let cells =
-                self.within(Vec::new(), |planner| planner.exprs(written.iter().map(|row| &row[column])))?;
-            let (cells, sql_type) = self.unify(cells, "put together")?;
+                self.with_scope(Vec::new(), |planner| planner.exprs(syntax.iter().map(|row| &row[column])))?;
+            let (cells, sql_type) = self.unify(cells, "combine")?;
             rows.iter_mut().zip(cells).for_each(|(row, cell)| row.push(cell));
             let name = format!("{}{}", if self.is_postgresql() { "column" } else { "C" }, column + 1);
             fields.push(Field::new(name, self.slot(), sql_type));
@@ -183,7 +189,7 @@ impl<'a> Planner<'a> {
         let mut fields = Vec::new();
         for (column, first) in operands[0].fields.iter().enumerate() {
             let types = operands.iter().filter_map(|operand| Some(operand.fields.get(column)?.sql_type));
-            fields.push(Field::new(first.name.clone(), self.slot(), common_type(types, "put together")?));
+            fields.push(Field::new(first.name.clone(), self.slot(), common_type(types, "combine")?));
         }
         let inputs =
             operands.into_iter().map(|operand| self.aligned(operand, &fields)).collect::<Result<Vec<_>>>()?;
@@ -194,7 +200,8 @@ impl<'a> Planner<'a> {
                 Node::Distinct { input: Box::new(Node::Union { inputs }), keys }
             }
             _ => {
-                let inputs = inputs.into_boxed_slice().try_into().expect("only unions have more than two");
+                let inputs =
+                    inputs.into_boxed_slice().try_into().expect("only a union has more than two inputs");
                 Node::Intersection {
                     inputs,
                     is_except: op != SetOperator::Intersect,
@@ -206,12 +213,12 @@ impl<'a> Planner<'a> {
         Ok(Relation { node, fields })
     }
 
-    /// A node that gives the rows of a relation in the slots and types of these fields.
+    /// Projects a relation onto the slots and types of `fields`.
     fn aligned(&mut self, relation: Relation, fields: &[Field]) -> Result<Node> {
         if relation.fields.len() != fields.len() {
             let (one, other) = (fields.len(), relation.fields.len());
             return Err(SqlError::syntax(format!(
-                "a query of {one} columns can't be put together with one of {other}"
+                "queries in a set operation must have the same number of columns, found {one} and {other}"
             )));
         }
         let computed = fields
@@ -221,19 +228,19 @@ impl<'a> Planner<'a> {
         Ok(relation.node.project(computed.collect::<Result<_>>()?))
     }
 
-    /// The rows of the query that WITH has named so. `None`: there is none.
+    /// Expands the CTE called `name`, or returns `None` if there is none.
     pub(super) fn named_query(&mut self, name: &ast::Ident) -> Result<Option<Relation>> {
-        let is_it =
+        let is_match =
             |named: &NamedQuery<'_>| named.definition.alias.name.value.eq_ignore_ascii_case(&name.value);
-        let Some(position) = self.named_queries.iter().rposition(is_it) else { return Ok(None) };
-        let NamedQuery { definition, may_recurse, scopes, ref mut last_round } = self.named_queries[position];
-        let relation = if let Some((round, fields, is_read)) = last_round {
+        let Some(position) = self.named_queries.iter().rposition(is_match) else { return Ok(None) };
+        let NamedQuery { definition, may_recurse, scopes, ref mut work_table } = self.named_queries[position];
+        let relation = if let Some((round, fields, is_read)) = work_table {
             *is_read = true;
             let (round, mut fields) = (*round, fields.clone());
             fields.iter_mut().for_each(|field| field.slot = self.slot());
-            Relation { node: Node::LastRound { slots: slots_of(&fields), round }, fields }
+            Relation { node: Node::WorkTableScan { slots: slots_of(&fields), round }, fields }
         } else {
-            // It sees what there was where it was named.
+            // Temporarily hide the CTEs and scopes that were introduced after this CTE's definition.
             let later = (
                 self.named_queries.split_off(position + usize::from(may_recurse)),
                 self.scopes.split_off(scopes),
@@ -246,7 +253,7 @@ impl<'a> Planner<'a> {
         self.aliased(relation, Some(&definition.alias)).map(Some)
     }
 
-    /// `first UNION [ALL] step`, where the step may read the named query at that position.
+    /// Plans `first UNION [ALL] step`, where `step` may reference the CTE at `position`.
     fn recursion(
         &mut self,
         position: usize,
@@ -257,13 +264,13 @@ impl<'a> Planner<'a> {
         let mut fields = Vec::new();
         for field in &first.fields {
             let sql_type =
-                if field.sql_type.is_integer() { SqlType::BigInt } else { settled(field.sql_type) };
+                if field.sql_type.is_integer() { SqlType::BigInt } else { resolve_unknown(field.sql_type) };
             fields.push(Field::new(field.name.clone(), self.slot(), sql_type));
         }
-        let round = Round { slot: self.slot(), cache: self.cache() };
-        self.named_queries[position].last_round = Some((round, fields.clone(), false));
+        let round = WorkTable { slot: self.slot(), cache: self.cache() };
+        self.named_queries[position].work_table = Some((round, fields.clone(), false));
         let step = self.body(step)?;
-        if !self.named_queries[position].last_round.take().is_some_and(|(.., is_read)| is_read) {
+        if !self.named_queries[position].work_table.take().is_some_and(|(.., is_read)| is_read) {
             return self.set_operation(SetOperator::Union, is_all, vec![first, step]);
         }
         self.count_joins(1)?;
@@ -271,8 +278,8 @@ impl<'a> Planner<'a> {
         Ok(Relation { node: Node::Recursion { inputs, is_all, slots: slots_of(&fields), round }, fields })
     }
 
-    /// The one expression that is the first of these that is not NULL, in a slot of its own.
-    pub(super) fn first_of(&mut self, name: &str, both: [Typed; 2]) -> Result<(Field, Expr)> {
+    /// Returns a new field and the COALESCE expression that computes it from the two operands.
+    pub(super) fn coalesce_field(&mut self, name: &str, both: [Typed; 2]) -> Result<(Field, Expr)> {
         let (both, sql_type) = self.unify(both.into(), "compare")?;
         Ok((Field::new(name.to_string(), self.slot(), sql_type), Expr::Coalesce(both)))
     }

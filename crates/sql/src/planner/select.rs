@@ -1,5 +1,5 @@
-//! One SELECT, clause by clause: WHERE, groups, HAVING, windows, the list, DISTINCT, the order. It never
-//! knows what stands around it.
+//! Planning of a single SELECT: WHERE, GROUP BY, HAVING, window functions, the select list, DISTINCT and
+//! ORDER BY.
 
 use super::{
     Field, Planner, Relation, Scope, Typed, expression::start_of, query::OrderAndLimit, size_of_expr,
@@ -13,12 +13,12 @@ use crate::{
 };
 use sqlparser::ast;
 
-/// The clauses behind FROM and WHERE, before they are put together.
+/// The planned expressions of all clauses except FROM and WHERE, before they are assembled into nodes.
 struct Clauses {
     columns: Vec<(String, Typed)>,
     keys: Vec<Expr>,
     having: Vec<Expr>,
-    /// `None`: there is no DISTINCT ON.
+    /// The DISTINCT ON keys, if any.
     distinct: Option<Vec<Expr>>,
     order: Vec<SortKey>,
 }
@@ -27,24 +27,24 @@ impl<'a> Planner<'a> {
     pub(super) fn select(
         &mut self,
         select: &'a ast::Select,
-        mut ending: OrderAndLimit<'a>,
+        mut order_and_limit: OrderAndLimit<'a>,
     ) -> Result<Relation> {
-        let wanted = std::mem::take(&mut self.wanted);
-        refuse_foreign_clauses(select)?;
+        let target_types = std::mem::take(&mut self.insert_types);
+        reject_unsupported_clauses(select)?;
         match select.top.as_ref().and_then(|top| top.quantity.as_ref()) {
             Some(ast::TopQuantity::Constant(count)) => {
-                ending.limit = Expr::Literal(i64::try_from(*count).ok().into())
+                order_and_limit.limit = Expr::Literal(i64::try_from(*count).ok().into())
             }
-            Some(ast::TopQuantity::Expr(count)) => ending.limit = self.count(Some(count))?,
+            Some(ast::TopQuantity::Expr(count)) => order_and_limit.limit = self.count(Some(count))?,
             None => {}
         }
         let Relation { node, fields } = self.from(&select.from)?;
-        self.within(fields, |planner| {
+        self.with_scope(fields, |planner| {
             let node = node.filter(planner.conditions(select.selection.as_ref())?);
-            let clauses = planner.clauses(select, &wanted, ending.order)?;
+            let clauses = planner.clauses(select, &target_types, order_and_limit.order)?;
             let is_distinct = select.distinct == Some(ast::Distinct::Distinct);
             planner
-                .assemble(node, clauses, is_distinct, ending)
+                .assemble(node, clauses, is_distinct, order_and_limit)
                 .map_err(|error| error.at(select.select_token.0.span))
         })
     }
@@ -52,7 +52,7 @@ impl<'a> Planner<'a> {
     fn clauses(
         &mut self,
         select: &'a ast::Select,
-        wanted: &[SqlType],
+        target_types: &[SqlType],
         order: &'a [ast::OrderByExpr],
     ) -> Result<Clauses> {
         let scope = self.scope();
@@ -65,11 +65,11 @@ impl<'a> Planner<'a> {
             super::check_width(columns.len())?;
             self.spend(self.scopes.iter().map(|scope| scope.fields.len()).sum())?;
         }
-        // A parameter that an INSERT selects has the type of its column.
-        for ((_, typed), wanted) in
-            columns.iter_mut().zip(wanted).filter(|((_, typed), _)| typed.sql_type == SqlType::Unknown)
+        // In INSERT … SELECT, an untyped value takes the type of its target column.
+        for ((_, typed), target) in
+            columns.iter_mut().zip(target_types).filter(|((_, typed), _)| typed.sql_type == SqlType::Unknown)
         {
-            *typed = Typed::new(self.convert(typed.clone(), *wanted)?, *wanted);
+            *typed = Typed::new(self.convert(typed.clone(), *target)?, *target);
         }
         self.scope().aliases = columns.clone();
         let order =
@@ -81,13 +81,14 @@ impl<'a> Planner<'a> {
             }
             _ => None,
         };
-        let written = match &select.group_by {
+        let group_by = match &select.group_by {
             ast::GroupByExpr::Expressions(keys, modifiers) if modifiers.is_empty() => keys,
             _ => return Err(SqlError::unsupported("this form of GROUP BY")),
         };
         let windows = self.scope().windows.take();
         let having = self.conditions(select.having.as_ref())?;
-        let keys = written.iter().map(|key| self.position(key)?.map_or_else(|| Ok(self.expr(key)?.expr), Ok));
+        let keys =
+            group_by.iter().map(|key| self.position(key)?.map_or_else(|| Ok(self.expr(key)?.expr), Ok));
         let keys = keys.collect::<Result<_>>()?;
         self.scope().windows = windows;
         Ok(Clauses { columns, keys, having, distinct, order })
@@ -110,29 +111,30 @@ impl<'a> Planner<'a> {
                 options,
             ) => (Some(split_name(table)?.1), options),
             ast::SelectItem::QualifiedWildcard(..) => {
-                return Err(SqlError::unsupported("* of an expression"));
+                return Err(SqlError::unsupported("applying .* to an expression"));
             }
         };
         if !options.to_string().is_empty() {
-            return Err(SqlError::unsupported("* with exceptions").at(options.wildcard_token.0.span));
+            return Err(SqlError::unsupported("* with a modifier such as EXCEPT or EXCLUDE")
+                .at(options.wildcard_token.0.span));
         }
-        let is_meant = |field: &&Field| {
+        let is_selected = |field: &&Field| {
             table.map_or(!field.is_replaced, |table| field.table.eq_ignore_ascii_case(&table.value))
         };
         let before = columns.len();
         columns.extend(
-            self.scope().fields.iter().filter(is_meant).map(|field| (field.name.clone(), field.typed())),
+            self.scope().fields.iter().filter(is_selected).map(|field| (field.name.clone(), field.typed())),
         );
         if columns.len() == before {
-            let message = table.map_or("* needs a FROM".to_string(), |table| {
-                format!("{table} is no table that is read here")
+            let message = table.map_or("SELECT * requires a FROM clause".to_string(), |table| {
+                format!("missing FROM-clause entry for table {table}")
             });
             return Err(SqlError::new(ErrorKind::UnknownTable, message).at(options.wildcard_token.0.span));
         }
         self.grow(columns.len() - before)
     }
 
-    /// The name of a column of the result that has no alias.
+    /// Returns the name of an output column that has no alias.
     fn default_name(&mut self, mut expr: &ast::Expr, typed: &Typed, position: usize) -> String {
         let is_postgresql = self.is_postgresql();
         loop {
@@ -154,11 +156,11 @@ impl<'a> Planner<'a> {
                 ast::Expr::Extract { .. } if is_postgresql => return "extract".to_string(),
                 _ => None,
             };
-            let is_it = |field: &&Field| {
+            let is_match = |field: &&Field| {
                 typed.expr == Expr::Slot(field.slot)
                     && name.is_some_and(|name| field.name.eq_ignore_ascii_case(&name.value))
             };
-            return match (self.scopes.iter().flat_map(|scope| &scope.fields).find(is_it), name) {
+            return match (self.scopes.iter().flat_map(|scope| &scope.fields).find(is_match), name) {
                 (Some(field), _) => field.name.clone(),
                 (None, Some(name)) if is_postgresql => self.name_of(name).unwrap_or_default(),
                 _ if is_postgresql => "?column?".to_string(),
@@ -167,7 +169,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// The column of the result that a number stands for. `None`: the expression is no number.
+    /// Resolves a positional reference such as `ORDER BY 2`. Returns `None` if `expr` is not a number.
     fn position(&mut self, expr: &ast::Expr) -> Result<Option<Expr>> {
         let ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, _), span }) = expr else {
             return Ok(None);
@@ -177,12 +179,13 @@ impl<'a> Planner<'a> {
             .parse::<usize>()
             .ok()
             .and_then(|number| self.scope().aliases.get(number.checked_sub(1)?).cloned());
-        let (_, typed) = column
-            .ok_or_else(|| SqlError::syntax(format!("the result has no column number {digits}")).at(*span))?;
+        let (_, typed) = column.ok_or_else(|| {
+            SqlError::syntax(format!("position {digits} is not in the select list")).at(*span)
+        })?;
         Ok(Some(self.copy(&typed)?.expr))
     }
 
-    /// A key of ORDER BY, in which the names of the result come before those of the tables.
+    /// Plans an ORDER BY or DISTINCT ON key. Output column names take precedence over input column names.
     pub(super) fn result_key(&mut self, expr: &'a ast::Expr) -> Result<Expr> {
         if let ast::Expr::Identifier(name) = expr {
             self.spend(self.scopes.last().map_or(0, |scope| scope.aliases.len()))?;
@@ -191,9 +194,8 @@ impl<'a> Planner<'a> {
             if let Some((_, typed)) = found.next().cloned() {
                 let mut compared = 0;
                 if found.inspect(|_| compared += 1).any(|(_, other)| other.expr != typed.expr) {
-                    return Err(
-                        SqlError::syntax(format!("the result has several columns {name}")).at(start_of(expr))
-                    );
+                    return Err(SqlError::syntax(format!("column {name} is ambiguous in the select list"))
+                        .at(start_of(expr)));
                 }
                 self.spend(compared * size_of_expr(&typed.expr))?;
                 return Ok(self.copy(&typed)?.expr);
@@ -207,11 +209,11 @@ impl<'a> Planner<'a> {
         mut node: Node,
         mut clauses: Clauses,
         is_distinct: bool,
-        ending: OrderAndLimit<'a>,
+        order_and_limit: OrderAndLimit<'a>,
     ) -> Result<Relation> {
         let functions = self.scope().table_functions.take().unwrap_or_default();
         self.count_joins(functions.len())?;
-        for function in side_by_side(functions) {
+        for function in zip_table_functions(functions) {
             node = node.join(JoinKind::Inner, function, Vec::new());
         }
         node = self.group(node, &mut clauses)?;
@@ -221,7 +223,8 @@ impl<'a> Planner<'a> {
         let Clauses { columns, distinct, mut order, .. } = clauses;
         let (written, mut computed, mut fields) = (node.written(), Vec::new(), Vec::new());
         for (name, Typed { expr, sql_type, declared }) in columns {
-            // A slot of the query around it is copied: an outer join would make NULL of it.
+            // Slots of an enclosing query must be copied, because an outer join may overwrite output slots
+            // with NULL.
             let slot = match expr {
                 Expr::Slot(slot) if written.contains(&slot) => slot,
                 _ => {
@@ -239,7 +242,9 @@ impl<'a> Planner<'a> {
                 .iter()
                 .any(|key| key.expr.slots().intersection(&written).any(|slot| !slots.contains(slot)))
             {
-                return Err(SqlError::syntax("with DISTINCT, what ORDER BY names must stand in the result"));
+                return Err(SqlError::syntax(
+                    "for SELECT DISTINCT, ORDER BY expressions must appear in the select list",
+                ));
             }
             node =
                 Node::Distinct { input: Box::new(node), keys: slots.into_iter().map(Expr::Slot).collect() };
@@ -248,21 +253,21 @@ impl<'a> Planner<'a> {
             let sorted = OrderAndLimit::default().sort(node, std::mem::take(&mut order));
             node = Node::Distinct { input: Box::new(sorted), keys };
         }
-        Ok(Relation { node: ending.sort(node, order), fields })
+        Ok(Relation { node: order_and_limit.sort(node, order), fields })
     }
 
-    /// Groups the rows if the clauses ask for that, and lets the clauses read the groups instead of the rows.
+    /// Adds a grouping node if the query aggregates, and rewrites the clauses to read that node's output.
     fn group(&mut self, node: Node, clauses: &mut Clauses) -> Result<Node> {
         let aggregates = self.scope().aggregates.take().unwrap_or_default();
         if aggregates.is_empty() && clauses.keys.is_empty() && clauses.having.is_empty() {
             return Ok(node);
         }
-        let mut of_rows = node.written();
+        let mut ungrouped = node.written();
         let mut keys: Vec<(Slot, Expr)> = Vec::new();
         for key in clauses.keys.drain(..) {
-            // A column keeps its slot, so that subqueries and conditions find it there.
+            // A plain column keeps its slot, because subqueries and conditions already refer to it.
             keys.push(match key {
-                Expr::Slot(slot) if of_rows.contains(&slot) => (slot, key),
+                Expr::Slot(slot) if ungrouped.contains(&slot) => (slot, key),
                 _ => (self.slot(), key),
             });
         }
@@ -276,21 +281,21 @@ impl<'a> Planner<'a> {
             .chain(aggregates.iter().flat_map(|(_, aggregate)| aggregate.expressions()));
         if !before.flat_map(Expr::slots).all(|slot| !results.contains(&slot)) {
             return Err(SqlError::syntax(
-                "an aggregate or a window function can't stand in GROUP BY, nor in an aggregate",
+                "aggregate and window functions are not allowed in GROUP BY or inside an aggregate",
             ));
         }
-        keys.iter().for_each(|(slot, _)| _ = of_rows.remove(slot));
+        keys.iter().for_each(|(slot, _)| _ = ungrouped.remove(slot));
         let exprs = clauses.columns.iter_mut().map(|(_, typed)| &mut typed.expr).chain(&mut clauses.having);
         let exprs = exprs
             .chain(clauses.distinct.iter_mut().flatten())
             .chain(clauses.order.iter_mut().map(|key| &mut key.expr));
         for expr in exprs.chain(windows.iter_mut().flatten().flat_map(|window| window.expressions_mut())) {
             replace(expr, &keys, &budget)?;
-            if let Some(slot) = expr.slots().intersection(&of_rows).next() {
+            if let Some(slot) = expr.slots().intersection(&ungrouped).next() {
                 let name =
                     fields.iter().find(|field| field.slot == *slot).map_or("a column", |field| &field.name);
                 return Err(SqlError::syntax(format!(
-                    "{name} must stand in GROUP BY, or in an aggregate, to have one value"
+                    "{name} must appear in the GROUP BY clause or be used in an aggregate function"
                 )));
             }
         }
@@ -299,8 +304,9 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// The functions of a SELECT list give their rows in step with each other, but for one that reads another.
-fn side_by_side(functions: Vec<Node>) -> Vec<Node> {
+/// Merges the set-returning functions of a select list so that they run in lockstep. A function that reads
+/// another's output stays separate.
+fn zip_table_functions(functions: Vec<Node>) -> Vec<Node> {
     let mut nodes: Vec<Node> = Vec::new();
     for next in functions {
         match (nodes.last_mut(), next) {
@@ -308,7 +314,7 @@ fn side_by_side(functions: Vec<Node>) -> Vec<Node> {
                 Some(Node::Function { function, arguments, slots }),
                 Node::Function { function: other, arguments: more, slots: own },
             ) if more.iter().all(|argument| !argument.slots().iter().any(|slot| slots.contains(slot))) => {
-                *function = function.clone().beside(other);
+                *function = function.clone().zip(other);
                 arguments.extend(more);
                 slots.extend(own);
             }
@@ -318,7 +324,7 @@ fn side_by_side(functions: Vec<Node>) -> Vec<Node> {
     nodes
 }
 
-/// Lets an expression read the slots of what is computed already.
+/// Replaces subexpressions that appear in `computed` with their slots.
 fn replace(expr: &mut Expr, computed: &[(Slot, Expr)], budget: &PlanBudget) -> Result<()> {
     budget.spend(computed.len() * size_of_expr(expr))?;
     match computed.iter().find(|(_, known)| known == expr && !matches!(known, Expr::Literal(_))) {
@@ -328,8 +334,8 @@ fn replace(expr: &mut Expr, computed: &[(Slot, Expr)], budget: &PlanBudget) -> R
     Ok(())
 }
 
-/// The parser reads the clauses of many dialects. None of those is passed over in silence.
-fn refuse_foreign_clauses(select: &ast::Select) -> Result<()> {
+/// Rejects clauses from other SQL dialects, which the parser accepts and the planner would otherwise ignore.
+fn reject_unsupported_clauses(select: &ast::Select) -> Result<()> {
     let clauses = [
         ("SELECT INTO", select.into.is_some()),
         ("EXCLUDE", select.exclude.is_some()),
@@ -341,9 +347,9 @@ fn refuse_foreign_clauses(select: &ast::Select) -> Result<()> {
         ("QUALIFY", select.qualify.is_some()),
         ("CONNECT BY", select.connect_by.is_some()),
         ("this form of TOP", select.top.as_ref().is_some_and(|top| top.percent || top.with_ties)),
-        ("a SELECT of no column", select.projection.is_empty()),
+        ("an empty select list", select.projection.is_empty()),
     ];
-    match clauses.into_iter().find(|(_, is_there)| *is_there) {
+    match clauses.into_iter().find(|(_, is_present)| *is_present) {
         Some((clause, _)) => Err(SqlError::unsupported(clause).at(select.select_token.0.span)),
         None => Ok(()),
     }

@@ -1,5 +1,5 @@
-//! INSERT, UPSERT, UPDATE, DELETE and TRUNCATE. What is written out is checked against its column here,
-//! before any row is looked at. It never knows a store.
+//! Planning of INSERT, UPSERT, UPDATE, DELETE and TRUNCATE. Literals are validated against their target
+//! columns at planning time.
 
 use super::{Planner, Relation, Typed, expression::start_of, split_name};
 use crate::{
@@ -17,7 +17,7 @@ use tollgate_schema::{
     value::convert,
 };
 
-/// What UPDATE, DELETE and TRUNCATE say.
+/// The clauses of an UPDATE, DELETE or TRUNCATE.
 #[derive(Default)]
 struct ChangeSyntax<'a> {
     assignments: &'a [ast::Assignment],
@@ -78,12 +78,15 @@ impl<'a> Planner<'a> {
         Ok(Write { table, verb, action, frame: self.state.frame })
     }
 
-    /// A table whose rows may be written.
-    fn written_table(&self, name: &ast::ObjectName, verb: Verb) -> Result<(TableId, &'a TableDef)> {
-        let (catalog, last) = (self.setting.catalog, split_name(name)?.1);
+    /// Resolves the target table and checks that it supports `verb`.
+    fn target_table(&self, name: &ast::ObjectName, verb: Verb) -> Result<(TableId, &'a TableDef)> {
+        let (catalog, last) = (self.context.catalog, split_name(name)?.1);
         if let Some(view) = catalog.query_view(&last.value) {
-            return Err(SqlError::syntax(format!("{} is a view: change the rows of its tables", view.name))
-                .at(last.span));
+            return Err(SqlError::syntax(format!(
+                "{} is a view and cannot be modified; modify its base tables instead",
+                view.name
+            ))
+            .at(last.span));
         }
         let id = self.find_table(name)?;
         let table = catalog.table(id);
@@ -96,18 +99,22 @@ impl<'a> Planner<'a> {
             TableKind::View(view) if catalog.table(view.source).is_stream() => {
                 let stream = &catalog.table(view.source).name;
                 format!(
-                    "is a view: append rows to {stream}. Its rows can only be deleted, and only if it groups by the \
-                     partitioning column and has no COUNT(DISTINCT)"
+                    "is a view; insert into {stream} instead. A view over a stream supports only DELETE \
+                     and TRUNCATE, and only if it groups by the partitioning column and has no \
+                     COUNT(DISTINCT)"
                 )
             }
             TableKind::View(view) => {
-                format!("is a view: change the rows of {}", catalog.table(view.source).name)
+                format!(
+                    "is a view and cannot be modified; modify {} instead",
+                    catalog.table(view.source).name
+                )
             }
             _ if verb == Verb::Upsert && table.primary_key.is_none() => {
-                "has no primary key to upsert by".to_string()
+                "has no primary key, which UPSERT requires".to_string()
             }
             TableKind::Stream { .. } if verb != Verb::Insert => {
-                "is a stream: its rows stay as they are, until the oldest go by themselves".to_string()
+                "is an append-only stream; its rows cannot be updated or deleted".to_string()
             }
             _ => return Ok((id, table)),
         };
@@ -115,7 +122,8 @@ impl<'a> Planner<'a> {
     }
 
     fn insert(&mut self, insert: &'a ast::Insert, is_upsert: bool) -> Result<(TableId, Verb, Action)> {
-        let form = "INSERT INTO table [(columns)] and VALUES or a query; UPSERT changes a row that is there";
+        let form = "INSERT INTO table [(columns)] followed by VALUES or a query; use UPSERT to update an \
+             existing row";
         let ast::Insert {
             or: None,
             ignore: false,
@@ -133,15 +141,15 @@ impl<'a> Planner<'a> {
             return Err(expected(form));
         };
         let verb = if is_upsert { Verb::Upsert } else { Verb::Insert };
-        let (id, table) = self.written_table(name, verb)?;
-        let mut targets = columns_of(table, columns.iter(), "named")?;
+        let (id, table) = self.target_table(name, verb)?;
+        let mut targets = columns_of(table, columns.iter(), "specified")?;
         if columns.is_empty() {
             targets = (0..table.visible().len()).collect();
         }
-        let others: Vec<usize> =
+        let omitted: Vec<usize> =
             (0..table.visible().len()).filter(|column| !targets.contains(column)).collect();
         let key = table.primary_key.iter().flat_map(|key| &key.columns);
-        if let Some(column) = key.filter(|_| is_upsert).find(|column| others.contains(column)) {
+        if let Some(column) = key.filter(|_| is_upsert).find(|column| omitted.contains(column)) {
             return Err(SqlError::syntax(format!(
                 "UPSERT must specify a value for primary key \"{}\"",
                 table.columns[*column].name
@@ -150,8 +158,8 @@ impl<'a> Planner<'a> {
         let mut cells: Vec<Expr> = table.visible().iter().map(default_of).collect();
         let default_bytes = |cell: &Expr| if let Expr::Literal(datum) = cell { datum.bytes() } else { 0 };
         self.state.budget.hold(cells.iter().map(default_bytes).sum())?;
-        // Whether an UPSERT lacks a value shows when its row is looked for.
-        if let Some(column) = others
+        // An UPSERT may update an existing row, so its missing values can only be detected at run time.
+        if let Some(column) = omitted
             .iter()
             .find(|column| !is_upsert && cells[**column] == Expr::NULL && !table.columns[**column].nullable)
         {
@@ -172,22 +180,22 @@ impl<'a> Planner<'a> {
         Ok((
             id,
             verb,
-            Action::Insert(Insert { source, cells, kept: if is_upsert { others } else { Vec::new() } }),
+            Action::Insert(Insert { source, cells, preserved: if is_upsert { omitted } else { Vec::new() } }),
         ))
     }
 
     fn inserted_values(
         &mut self,
-        written: &'a [Vec<ast::Expr>],
+        ast_rows: &'a [Vec<ast::Expr>],
         table: &TableDef,
         targets: &[usize],
     ) -> Result<(Node, Vec<Expr>)> {
         let mut rows = Vec::new();
-        for row in written {
+        for row in ast_rows {
             check_count(table, targets, row.len())
                 .map_err(|error| row.iter().fold(error, |error, cell| error.at(start_of(cell))))?;
             let cells = row.iter().zip(targets).map(|(cell, column)| (cell, &table.columns[*column]));
-            rows.push(self.within(Vec::new(), |planner| {
+            rows.push(self.with_scope(Vec::new(), |planner| {
                 cells.map(|(cell, column)| planner.cell(cell, table, column)).collect()
             })?);
         }
@@ -202,7 +210,7 @@ impl<'a> Planner<'a> {
         table: &TableDef,
         targets: &[usize],
     ) -> Result<(Node, Vec<Expr>)> {
-        self.wanted = targets.iter().map(|column| table.columns[*column].column_type.into()).collect();
+        self.insert_types = targets.iter().map(|column| table.columns[*column].column_type.into()).collect();
         let Relation { node, fields } = self.query(query)?;
         check_count(table, targets, fields.len())?;
         let values = fields
@@ -212,7 +220,7 @@ impl<'a> Planner<'a> {
         Ok((node, values.collect::<Result<_>>()?))
     }
 
-    /// What is written to a column, or the word DEFAULT.
+    /// Plans the value assigned to a column, which may be the keyword DEFAULT.
     fn cell(&mut self, expr: &'a ast::Expr, table: &TableDef, column: &ColumnDef) -> Result<Expr> {
         let typed = match expr {
             ast::Expr::Identifier(word)
@@ -225,8 +233,8 @@ impl<'a> Planner<'a> {
         self.assigned(typed, table, column).map_err(|error| error.at(start_of(expr)))
     }
 
-    /// A number that is computed loses its fraction in a column of integers; one that is written out must
-    /// have none.
+    /// Coerces a value to its column's type. For an integer column, computed values are truncated, but a
+    /// literal with a fraction is an error.
     fn assigned(&mut self, typed: Typed, table: &TableDef, column: &ColumnDef) -> Result<Expr> {
         let (to, from) = (SqlType::from(column.column_type), typed.sql_type);
         let in_column =
@@ -252,20 +260,23 @@ impl<'a> Planner<'a> {
         (name, alias): (&ast::ObjectName, Option<&ast::TableAlias>),
         syntax: &ChangeSyntax<'a>,
     ) -> Result<(TableId, Verb, Action)> {
-        let (id, table) = self.written_table(name, verb)?;
+        let (id, table) = self.target_table(name, verb)?;
         let (mut scan, fields) = self.scan(id);
         let fields = self.aliased(Relation { node: Node::unit(), fields }, alias)?.fields;
         let target = |assignment: &'a ast::Assignment| match &assignment.target {
             ast::AssignmentTarget::ColumnName(name) => Ok(split_name(name)?.1),
             ast::AssignmentTarget::Tuple(_) => Err(expected("one column before each =")),
         };
-        let columns =
-            columns_of(table, syntax.assignments.iter().map(target).collect::<Result<Vec<_>>>()?, "set")?;
+        let columns = columns_of(
+            table,
+            syntax.assignments.iter().map(target).collect::<Result<Vec<_>>>()?,
+            "assigned",
+        )?;
         if let (Some(key), None) = (syntax.order.first(), syntax.limit) {
-            return Err(expected("LIMIT with ORDER BY: without it all rows go, in whatever order")
+            return Err(expected("LIMIT after ORDER BY; without LIMIT, all matching rows would be deleted")
                 .at(start_of(&key.expr)));
         }
-        let (assignments, conditions, order) = self.within(fields, |planner| {
+        let (assignments, conditions, order) = self.with_scope(fields, |planner| {
             let assigned = |(assignment, column): (&'a ast::Assignment, usize)| {
                 Ok((column, planner.cell(&assignment.value, table, &table.columns[column])?))
             };
@@ -281,8 +292,8 @@ impl<'a> Planner<'a> {
             .chain(order.iter().map(|key| &key.expr))
             .for_each(|expr| expr.add_slots(&mut needed));
         scan.choose_columns(&needed);
-        let (limit, is_of_view) = (self.count(syntax.limit)?, table.is_view());
-        let mut change = Change { scan, assignments, order, limit, is_of_view, is_in_place: false };
+        let (limit, targets_view) = (self.count(syntax.limit)?, table.is_view());
+        let mut change = Change { scan, assignments, order, limit, targets_view, is_in_place: false };
         change.is_in_place = change.sets_numbers_by_key(table);
         Ok((id, verb, Action::Change(Box::new(change))))
     }
@@ -293,11 +304,11 @@ fn target(item: &ast::TableWithJoins) -> Result<(&ast::ObjectName, Option<&ast::
         TableFactor::Table { name, alias, args: None, sample: None, .. } if item.joins.is_empty() => {
             Ok((name, alias.as_ref()))
         }
-        _ => Err(expected("the name of one table; conditions may read others, by subqueries")),
+        _ => Err(expected("a single table name; use subqueries to reference other tables")),
     }
 }
 
-/// The positions of the columns that are `named` or `set`.
+/// Resolves column names to indexes and rejects duplicates. `participle` is used in the error message.
 fn columns_of<'n>(
     table: &TableDef,
     names: impl IntoIterator<Item = &'n ast::Ident>,
@@ -314,8 +325,11 @@ fn columns_of<'n>(
             .at(name.span));
         };
         if columns.contains(&column) {
-            return Err(SqlError::syntax(format!("{} is {participle} twice", table.columns[column].name))
-                .at(name.span));
+            return Err(SqlError::syntax(format!(
+                "column {} is {participle} more than once",
+                table.columns[column].name
+            ))
+            .at(name.span));
         }
         columns.push(column);
     }
@@ -336,6 +350,6 @@ fn default_of(column: &ColumnDef) -> Expr {
 fn not_null(table: &TableDef, column: &ColumnDef) -> SqlError {
     SqlError::new(
         ErrorKind::Constraint(Constraint::NotNull),
-        format!("{}.{} is NOT NULL", table.name, column.name),
+        format!("{}.{} must not be NULL", table.name, column.name),
     )
 }

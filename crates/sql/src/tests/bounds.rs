@@ -1,4 +1,5 @@
-//! No text, however long, deep or wild, does harm. Tests have the stack that the server's threads have.
+//! Tests that long, deeply nested or malformed SQL cannot crash the engine or exhaust its resources. Test
+//! threads have the same stack size as the server's threads.
 
 use super::Database;
 use crate::{Datum, ErrorKind, PlanBudget, PlanContext, Script, SqlError, plan};
@@ -16,7 +17,7 @@ fn database() -> Database {
 }
 
 #[test]
-fn long_and_deep_texts_run_or_are_refused() {
+fn long_and_deep_statements_run_or_hit_a_limit() {
     let mut database = database();
     let chain = |part: &str, between: &str, count: usize| vec![part; count].join(between);
     let nested = |open: &str, inner: &str, close: &str, count: usize| {
@@ -65,7 +66,7 @@ fn list(item: &str, count: usize) -> String {
     vec![item; count].join(",")
 }
 
-/// Plans a text, and returns the outcome with the work that it took, in rows.
+/// Plans `text` and returns the outcome and the work done, in rows.
 fn planned(text: &str, catalog: &Catalog) -> (Result<(), SqlError>, usize) {
     let rows = Rc::new(Cell::new(0));
     let counter = rows.clone();
@@ -79,7 +80,7 @@ fn planned(text: &str, catalog: &Catalog) -> (Result<(), SqlError>, usize) {
 }
 
 #[test]
-fn no_keyword_makes_the_parser_overflow_or_backtrack_without_bound() {
+fn parser_work_is_bounded_for_every_keyword() {
     let catalog = database().catalog;
     for keyword in sqlparser::keywords::ALL_KEYWORDS {
         for (level, count) in [("# ", 700), ("#(", 40), ("#<", 700), ("(# t JOIN ", 40)] {
@@ -93,7 +94,7 @@ fn no_keyword_makes_the_parser_overflow_or_backtrack_without_bound() {
 }
 
 #[test]
-fn deep_trees_need_no_stack_of_the_caller() {
+fn deep_trees_do_not_overflow_a_small_stack() {
     let mut database = database();
     let check = move || {
         for text in [
@@ -159,7 +160,7 @@ fn work_within_one_row_can_be_canceled() {
 }
 
 #[test]
-fn values_count_as_memory_for_as_long_as_they_are_referenced() {
+fn referenced_values_count_toward_memory_limit() {
     let mut database = database();
     let values = list("repeat(name, 1000000)", 6);
     for text in [
@@ -180,14 +181,15 @@ fn values_count_as_memory_for_as_long_as_they_are_referenced() {
 }
 
 #[test]
-fn no_text_can_make_it_panic() {
-    let words = "SELECT FROM t t t u WHERE id id name rate worth at ( ( ) ) , , * = < AND OR NOT IN BETWEEN LIKE IS NULL \
-        COUNT SUM MIN AVG GROUP_BY ORDER_BY HAVING LIMIT OFFSET DISTINCT 1 -1.5 'a' '%' x'00' ? + - / % ; INSERT_INTO \
-        VALUES UPDATE_t_SET DELETE_FROM AS é CAST CASE WHEN THEN END NOW DEFAULT JOIN FULL_JOIN ON USING(id) UNION \
-        OVER() RANK() (SELECT_id_FROM_t) EXISTS || ::text ::date ::int[] ARRAY[1] [1] ANY INTERVAL generate_series(1,3)";
+fn random_input_does_not_panic() {
+    let words = "SELECT FROM t t t u WHERE id id name rate worth at ( ( ) ) , , * = < AND OR NOT IN BETWEEN LIKE \
+         IS NULL COUNT SUM MIN AVG GROUP_BY ORDER_BY HAVING LIMIT OFFSET DISTINCT 1 -1.5 'a' '%' x'00' ? + \
+         - / % ; INSERT_INTO VALUES UPDATE_t_SET DELETE_FROM AS é CAST CASE WHEN THEN END NOW DEFAULT JOIN \
+         FULL_JOIN ON USING(id) UNION OVER() RANK() (SELECT_id_FROM_t) EXISTS || ::text ::date ::int[] \
+         ARRAY[1] [1] ANY INTERVAL generate_series(1,3)";
     let words: Vec<String> =
         words.split(' ').map(|word| word.replace('_', " ").replace("generate ", "generate_")).collect();
-    let (mut database, mut random, mut answered) = (database(), SmallRng::seed_from_u64(6), 0);
+    let (mut database, mut random, mut succeeded) = (database(), SmallRng::seed_from_u64(6), 0);
     for _ in 0..15_000 {
         let mut text = ["SELECT ", "SELECT name FROM t WHERE ", "SELECT id FROM t ", ""]
             .choose(&mut random)
@@ -196,11 +198,11 @@ fn no_text_can_make_it_panic() {
         (0..random.random_range(0..8))
             .for_each(|_| text += &format!("{} ", words.choose(&mut random).unwrap()));
         text += if random.random() { "FROM t" } else { "" };
-        // Which rows a LIMIT leaves is open, so the two ways need not agree.
+        // LIMIT and OFFSET may select different rows with and without indexes, so skip those statements.
         if !text.contains("LIMIT") && !text.contains("OFFSET") {
-            answered +=
+            succeeded +=
                 u32::from(database.run(&text, &vec![Datum::Integer(3); text.matches('?').count()]).is_ok());
         }
     }
-    assert!(answered > 300, "{answered} of the texts made sense");
+    assert!(succeeded > 300, "only {succeeded} random statements were valid");
 }

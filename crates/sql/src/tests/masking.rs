@@ -1,4 +1,4 @@
-//! Databases that differ only in masked values give the same results and errors, in the same order.
+//! Tests that databases differing only in masked values return the same rows and errors in the same order.
 
 use super::Database;
 

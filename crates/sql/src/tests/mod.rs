@@ -1,10 +1,15 @@
-//! The text scripts in `crates/sql/scripts`: statements, each with its answer below it. Every statement runs
-//! on one partition and on four, and every query with indexes and on frozen views; all must answer the same.
-//! `UPDATE_EXPECT=1` writes the answers into the scripts, where they are then read with care.
+//! Runs the golden scripts in `crates/sql/scripts`, in which each statement is followed by its expected
+//! output.
 //!
-//! A statement ends with the line that ends with a semicolon. The lines of its answer begin with `>`.
-//! `-- with VALUES` gives the next statement parameters, `-- as PostgreSQL` lets the rest of the script have
-//! those conventions, and `-- masked` lets it see no personal values.
+//! Every statement runs on one and on four partitions, and every query runs both with indexes and on read
+//! snapshots. All results must agree. Set `UPDATE_EXPECT=1` to regenerate the output, then review the diff.
+//!
+//! A statement ends at a line that ends with a semicolon. Output lines start with `>`. These directives are
+//! supported:
+//!
+//! - `-- with VALUES` binds parameters for the next statement.
+//! - `-- as PostgreSQL` uses PostgreSQL conventions for the rest of the script.
+//! - `-- masked` masks personal columns for the rest of the script.
 
 mod bounds;
 mod masking;
@@ -38,72 +43,80 @@ impl Database {
     fn new(schema: &str, partitions: u16) -> Database {
         let (catalog, ring) = (Arc::new(ddl::parse(schema).unwrap()), Arc::new(Ring::new(partitions)));
         let mut stores: Vec<Store> = (0..partitions).map(|_| Store::new(catalog.clone())).collect();
-        stores.iter_mut().zip(0..).for_each(|(store, partition)| store.set_home(ring.clone(), partition));
+        stores
+            .iter_mut()
+            .zip(0..)
+            .for_each(|(store, partition)| store.set_partition(ring.clone(), partition));
         Database { catalog, ring, stores, conventions: Conventions::VoltDb, masks_personal: false }
     }
 
-    /// The lines of the answer. Rows are sorted unless the text orders them.
+    /// Runs `text` and returns its output lines. Rows are sorted unless it has an ORDER BY.
     fn run(&mut self, text: &str, values: &[Datum]) -> Result<Vec<String>, SqlError> {
         let script = Script::parse(text, &Default::default())?.ok_or_else(|| SqlError::value("DDL"))?;
         let catalog = self.catalog.clone();
         let (conventions, masks_personal) = (self.conventions, self.masks_personal);
-        let setting =
+        let context =
             PlanContext { conventions, masks_personal, values: Some(values), ..PlanContext::new(&catalog) };
-        let without_indexes = plan(&script, &PlanContext { has_indexes: false, ..setting })?.statements;
+        let without_indexes = plan(&script, &PlanContext { has_indexes: false, ..context })?.statements;
         let mut lines = Vec::new();
-        for pair in plan(&script, &setting)?.statements.into_iter().zip(without_indexes) {
+        for pair in plan(&script, &context)?.statements.into_iter().zip(without_indexes) {
             match pair {
-                (Statement::Query(query), Statement::Query(walking)) => {
-                    let show = |answer| shown(answer, is_ordered(text) || query.explanation().is_some());
-                    let answer = self.ask(&query, false).map(show);
+                (Statement::Query(query), Statement::Query(unindexed)) => {
+                    let show = |result| render(result, is_ordered(text) || query.explanation().is_some());
+                    let result = self.run_query(&query, false).map(show);
                     assert!(
-                        query.explanation().is_some() || answer == self.ask(&walking, true).map(show),
+                        query.explanation().is_some() || result == self.run_query(&unindexed, true).map(show),
                         "{text}"
                     );
-                    lines.extend(answer?);
+                    lines.extend(result?);
                 }
                 (Statement::Write(write), _) => {
                     lines.push(format!("{} {}", write.verb(), self.write(write)?))
                 }
-                _ => unreachable!("it is the same statement"),
+                _ => unreachable!("both plans are for the same statement"),
             }
         }
         Ok(lines)
     }
 
-    /// Sees only the partitions that the query says it needs.
-    fn ask(&mut self, query: &Query, is_frozen: bool) -> Result<ResultSet, SqlError> {
-        let needed = match query.reach(&self.ring) {
+    /// Runs a query on only the partitions in its scope.
+    fn run_query(&mut self, query: &Query, uses_snapshots: bool) -> Result<ResultSet, SqlError> {
+        let needed = match query.partition_scope(&self.ring) {
             PartitionScope::None => 0..0,
             PartitionScope::Any => self.stores.len() - 1..self.stores.len(),
             PartitionScope::One(partition) => partition.into()..usize::from(partition) + 1,
             PartitionScope::All => 0..self.stores.len(),
         };
         let stores: Vec<&mut Store> = self.stores[needed].iter_mut().collect();
-        let views: Vec<ReadSnapshot> = stores.iter().map(|store| store.freeze()).collect();
-        let views: Vec<&ReadSnapshot> = views.iter().collect();
-        let partitions = if is_frozen { Partitions::Frozen(&views) } else { Partitions::Stores(&stores) };
-        let ask =
-            |partitions| query.answer(partitions, &mut environment(&self.ring, &mut impatience()), 1_000);
-        let answer = ask(partitions);
+        let snapshots: Vec<ReadSnapshot> = stores.iter().map(|store| store.freeze()).collect();
+        let snapshots: Vec<&ReadSnapshot> = snapshots.iter().collect();
+        let partitions =
+            if uses_snapshots { Partitions::Snapshots(&snapshots) } else { Partitions::Stores(&stores) };
+        let run_query =
+            |partitions| query.execute(partitions, &mut environment(&self.ring, &mut work_limit()), 1_000);
+        let result = run_query(partitions);
         if query.is_partitionwise() {
-            assert_eq!(ask(Partitions::InTurn(&stores)), answer, "it is the same with one view at a time");
+            assert_eq!(
+                run_query(Partitions::Sequential(&stores)),
+                result,
+                "sequential snapshots gave a different result"
+            );
         }
-        answer
+        result
     }
 
     fn write(&mut self, write: Write) -> Result<u64, SqlError> {
         let mut transaction = Transaction::new(vec![write], &self.catalog, &self.ring);
-        let (needed, scope) = match transaction.home() {
+        let (needed, scope) = match transaction.single_partition() {
             Some(partition) => (partition.into()..usize::from(partition) + 1, Scope::One),
             None => (0..self.stores.len(), Scope::All),
         };
         let mut stores: Vec<&mut Store> = self.stores[needed].iter_mut().collect();
         let marks: Vec<_> = stores.iter().map(|store| store.mark()).collect();
         stores.iter_mut().for_each(|store| store.guard(scope));
-        let counts = transaction.run(&mut stores, &mut environment(&self.ring, &mut impatience()));
+        let counts = transaction.run(&mut stores, &mut environment(&self.ring, &mut work_limit()));
         for (store, mark) in stores.iter_mut().zip(marks) {
-            assert_eq!(store.unguard(), None, "each row is where it belongs");
+            assert_eq!(store.unguard(), None, "a row was written to the wrong partition");
             if counts.is_err() {
                 store.rollback_to(mark);
             }
@@ -129,52 +142,61 @@ impl SnapshotSource for Vec<&mut Store> {
         1
     }
 
-    fn freeze_slice(&self, partition: usize, place: SliceCursor) -> Result<HistorySlice, SqlError> {
-        Ok(self[partition].freeze_slice(&place).expect("nothing changes"))
+    fn freeze_slice(&self, partition: usize, cursor: SliceCursor) -> Result<HistorySlice, SqlError> {
+        Ok(self[partition].freeze_slice(&cursor).expect("the store is not modified during the query"))
     }
 }
 
-/// Ends a statement after about 200,000 rows.
-fn impatience() -> impl FnMut(Usage) -> Result<(), SqlError> {
+/// Returns a progress callback that cancels the statement after about 200,000 rows.
+fn work_limit() -> impl FnMut(Usage) -> Result<(), SqlError> {
     let mut rows = 0;
     move |usage| {
         rows += usage.rows;
-        if rows < 200 * 1_024 { Ok(()) } else { Err(SqlError::new(ErrorKind::Cancellation, "it was ended")) }
+        if rows < 200 * 1_024 {
+            Ok(())
+        } else {
+            Err(SqlError::new(ErrorKind::Cancellation, "work limit exceeded"))
+        }
     }
 }
 
-/// Whether an ORDER BY stands outside of all parentheses.
+/// Returns whether `text` has a top-level ORDER BY.
 fn is_ordered(text: &str) -> bool {
     text.match_indices("ORDER BY")
         .any(|(at, _)| text[..at].matches('(').count() == text[..at].matches(')').count())
 }
 
-fn shown(ResultSet { columns, rows }: ResultSet, is_ordered: bool) -> Vec<String> {
+fn render(ResultSet { columns, rows }: ResultSet, is_ordered: bool) -> Vec<String> {
     let mut rows = rows;
     if !is_ordered {
         rows.sort();
     }
-    let heads: Vec<String> =
+    let headers: Vec<String> =
         columns.iter().map(|column| format!("{} {}", column.name, column.sql_type)).collect();
     let line = |row: Vec<Datum>| {
         for (datum, column) in row.iter().zip(&columns) {
             let as_declared = cast(datum.clone(), column.sql_type);
-            assert_eq!(as_declared.as_ref(), Ok(datum), "a value of {} is of its type", column.name);
+            assert_eq!(
+                as_declared.as_ref(),
+                Ok(datum),
+                "a value does not match the type of column {}",
+                column.name
+            );
         }
         row.iter().map(ToString::to_string).collect::<Vec<_>>().join(" | ")
     };
-    std::iter::once(heads.join(" | ")).chain(rows.into_iter().map(line)).collect()
+    std::iter::once(headers.join(" | ")).chain(rows.into_iter().map(line)).collect()
 }
 
-/// The script with the answers that its statements have now. What stands before the line `-- end of schema`
-/// is DDL.
-fn answered(script: &str) -> String {
+/// Runs a script and returns it with the actual output filled in. Everything before `-- end of schema` is
+/// DDL.
+fn run_script(script: &str) -> String {
     let (schema, statements) = script.split_once("-- end of schema\n").unwrap_or(("", script));
     let mut databases = [1, 4].map(|partitions| Database::new(schema, partitions));
-    let (mut written, mut text, mut values) =
+    let (mut output, mut text, mut values) =
         (script[..script.len() - statements.len()].to_string(), String::new(), Vec::new());
     for line in statements.lines().filter(|line| !line.starts_with('>')) {
-        writeln!(written, "{line}").unwrap();
+        writeln!(output, "{line}").unwrap();
         match line.strip_prefix("-- ") {
             Some("as PostgreSQL") => {
                 databases.iter_mut().for_each(|database| database.conventions = Conventions::PostgreSql)
@@ -188,12 +210,12 @@ fn answered(script: &str) -> String {
             let [one, four] = databases.each_mut().map(|database| database.run(&text, &values));
             assert_eq!(one, four, "{text}");
             for line in one.unwrap_or_else(|error| vec![format!("error: {error}")]) {
-                writeln!(written, "{}", format!("> {line}").trim_end()).unwrap();
+                writeln!(output, "{}", format!("> {line}").trim_end()).unwrap();
             }
             (text, values) = (String::new(), Vec::new());
         }
     }
-    written
+    output
 }
 
 fn literals(text: &str) -> Vec<Datum> {
@@ -204,24 +226,24 @@ fn literals(text: &str) -> Vec<Datum> {
         panic!("{text}")
     };
     query
-        .answer(Partitions::Frozen(&[]), &mut environment(&Ring::new(1), &mut |_| Ok(())), 1)
+        .execute(Partitions::Snapshots(&[]), &mut environment(&Ring::new(1), &mut |_| Ok(())), 1)
         .unwrap()
         .rows
         .remove(0)
 }
 
 #[test]
-fn the_scripts_have_their_answers() {
+fn scripts_match_expected_output() {
     let paths = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts")).unwrap();
     let paths: Vec<_> = paths.map(|entry| entry.unwrap().path()).collect();
-    assert!(paths.len() >= 5, "the scripts are there");
+    assert!(paths.len() >= 5, "script files are missing");
     for path in paths {
-        expect_test::expect_file![&path].assert_eq(&answered(&std::fs::read_to_string(&path).unwrap()));
+        expect_test::expect_file![&path].assert_eq(&run_script(&std::fs::read_to_string(&path).unwrap()));
     }
 }
 
 #[test]
-fn open_parameters_take_their_types_and_names_from_where_they_stand() {
+fn parameter_types_and_names_are_inferred() {
     let catalog =
         ddl::parse("CREATE TABLE t (id INTEGER, at TIMESTAMP, name VARCHAR(5), worth DECIMAL)").unwrap();
     let check = |text: &str, expected: &str| {
@@ -229,10 +251,10 @@ fn open_parameters_take_their_types_and_names_from_where_they_stand() {
             plan(&Script::parse(text, &Default::default()).unwrap().unwrap(), &PlanContext::new(&catalog))
                 .unwrap()
                 .parameters;
-        let shown = |parameter: &Parameter| {
+        let render = |parameter: &Parameter| {
             format!("{} {}", parameter.column.as_deref().unwrap_or("-"), parameter.sql_type)
         };
-        assert_eq!(parameters.iter().map(shown).collect::<Vec<_>>().join(", "), expected, "{text}");
+        assert_eq!(parameters.iter().map(render).collect::<Vec<_>>().join(", "), expected, "{text}");
     };
     check(
         "SELECT ? FROM t WHERE ? = id AND at > DATEADD(HOUR, ?, ?) LIMIT ?",
@@ -248,41 +270,47 @@ fn open_parameters_take_their_types_and_names_from_where_they_stand() {
 }
 
 #[test]
-fn walks_go_partition_by_partition_and_make_subtotals_where_they_can() {
+fn eligible_scans_are_partitionwise_and_pre_aggregated() {
     let script = include_str!("../../scripts/summaries.sql");
     let catalog = ddl::parse(script.split_once("-- end of schema").unwrap().0).unwrap();
-    let ways = |text: &str| {
+    let optimizations = |text: &str| {
         let script = Script::parse(&format!("EXPLAIN {text}"), &Default::default()).unwrap().unwrap();
         let mut plans =
             plan(&script, &PlanContext { has_indexes: false, ..PlanContext::new(&catalog) }).unwrap();
         let Statement::Query(query) = plans.statements.remove(0) else { panic!("{text}") };
         let mut lines = query.explanation().unwrap().rows.iter();
-        (query.is_partitionwise(), lines.any(|line| line[0].as_str().ends_with("with subtotals")))
+        (query.is_partitionwise(), lines.any(|line| line[0].as_str().ends_with("with pre-aggregation")))
     };
     assert_eq!(
-        ways("SELECT gate, kind, AVG(cents) FROM taps WHERE at > '2020-01-01' GROUP BY 1, 2"),
+        optimizations("SELECT gate, kind, AVG(cents) FROM taps WHERE at > '2020-01-01' GROUP BY 1, 2"),
         (true, true)
     );
     assert_eq!(
-        ways(
+        optimizations(
             "SELECT tariff, line, COUNT(*) FROM taps NATURAL JOIN cards NATURAL JOIN stations GROUP BY 1, 2"
         ),
         (true, true)
     );
-    assert_eq!(ways("SELECT SUM(friend) FROM taps JOIN cards USING (card)"), (true, false));
-    assert_eq!(ways("SELECT TRUNCATE(HOUR, at), COUNT(*) FROM taps GROUP BY 1"), (true, true));
+    assert_eq!(optimizations("SELECT SUM(friend) FROM taps JOIN cards USING (card)"), (true, false));
+    assert_eq!(optimizations("SELECT TRUNCATE(HOUR, at), COUNT(*) FROM taps GROUP BY 1"), (true, true));
     assert_eq!(
-        ways("SELECT FLOOR(EXTRACT(EPOCH FROM at) / 90) * 90, COUNT(*) FROM taps GROUP BY 1"),
+        optimizations("SELECT FLOOR(EXTRACT(EPOCH FROM at) / 90) * 90, COUNT(*) FROM taps GROUP BY 1"),
         (true, true)
     );
-    assert_eq!(ways("SELECT TRUNCATE(HOUR, at), COUNT(DISTINCT at) FROM taps GROUP BY 1"), (true, false));
-    assert_eq!(ways("SELECT COUNT(*) FROM taps JOIN cards ON friend = taps.card"), (false, true));
-    assert_eq!(ways("SELECT COUNT(*) FROM taps WHERE card IN (SELECT friend FROM cards)"), (false, true));
-    assert_eq!(ways("SELECT card FROM taps UNION SELECT card FROM cards"), (false, false));
+    assert_eq!(
+        optimizations("SELECT TRUNCATE(HOUR, at), COUNT(DISTINCT at) FROM taps GROUP BY 1"),
+        (true, false)
+    );
+    assert_eq!(optimizations("SELECT COUNT(*) FROM taps JOIN cards ON friend = taps.card"), (false, true));
+    assert_eq!(
+        optimizations("SELECT COUNT(*) FROM taps WHERE card IN (SELECT friend FROM cards)"),
+        (false, true)
+    );
+    assert_eq!(optimizations("SELECT card FROM taps UNION SELECT card FROM cards"), (false, false));
 }
 
 #[test]
-fn deleted_groups_come_back_by_a_rollback_and_are_gone_on_a_replica() {
+fn view_group_deletion_rolls_back_and_replicates() {
     let schema = "CREATE STREAM moves PARTITION ON COLUMN who (who VARCHAR(9) NOT NULL, cents INTEGER);
         CREATE VIEW sums AS SELECT who, COUNT(*) AS n, SUM(cents) AS cents, MIN(cents) AS least FROM moves GROUP BY who";
     let [mut leader, mut replica] = [(); 2].map(|()| Database::new(schema, 1));

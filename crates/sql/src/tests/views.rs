@@ -50,7 +50,8 @@ fn check(domains: &[Domain], expressions: &str) {
     }
 }
 
-/// Returns the query's result with each row alone in the table, or `None` if the insert or the query fails.
+/// Runs the query once per row, with only that row in the table. A result is `None` if the insert or the
+/// query fails.
 fn results(schema: &str, text: &str, rows: &[Vec<Value>]) -> Vec<Option<String>> {
     let mut database = Database::new(schema, 1);
     assert!(database.catalog.query_views.is_empty(), "the view is not materialized: {schema}");
@@ -62,9 +63,9 @@ fn results(schema: &str, text: &str, rows: &[Vec<Value>]) -> Vec<Option<String>>
         let mark = database.stores[0].mark();
         let is_inserted = dynamic::insert(&mut database.stores[0], 0, row, 0).is_ok();
         assert!(is_inserted || schema.contains("VIEW"), "{row:?} does not fit {schema}");
-        let answer = database.ask(&query, false).ok().filter(|_| is_inserted);
+        let output = database.run_query(&query, false).ok().filter(|_| is_inserted);
         database.stores[0].rollback_to(mark);
-        answer.map(|answer| format!("{:?}", answer.rows))
+        output.map(|output| format!("{:?}", output.rows))
     };
     rows.iter().map(result).collect()
 }

@@ -1,5 +1,5 @@
-//! Changes beside a naive model: lists of rows, and each statement written a second time as code. Between the
-//! look for rows and the transaction others change rows, too.
+//! Model-based tests for write transactions. Each statement is also implemented on a plain list of rows, and
+//! other transactions modify the data between the prescan and the commit.
 
 use super::Transaction;
 use crate::{
@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use tollgate_schema::{catalog::Catalog, ddl, record::decode_row, ring::Ring, value::Value};
 use tollgate_storage::{Scope, Store, dynamic};
 
-/// The same columns in a table of each kind.
+/// One table of each kind, all with the same columns.
 const DDL: &str = "
     CREATE TABLE keyed (id INTEGER NOT NULL, at TIMESTAMP NOT NULL, cents INTEGER NOT NULL, nr INTEGER NOT NULL,
         PRIMARY KEY (id));
@@ -30,7 +30,7 @@ const TABLES: [&str; 4] = ["KEYED", "HISTORY", "HEAP", "REPLICATED"];
 /// `id`, `at`, `cents`, `nr`. No two rows of a table have the same `nr`.
 type Row = [i64; 4];
 
-struct World {
+struct Fixture {
     catalog: Arc<Catalog>,
     ring: Arc<Ring>,
     stores: Vec<Store>,
@@ -38,11 +38,14 @@ struct World {
     last_nr: i64,
 }
 
-/// What a statement makes of the rows of its table, and how many it changes.
-type Naive = Box<dyn Fn(&mut Vec<Row>) -> i64>;
+/// A statement's effect on the model. It returns the number of affected rows.
+type ModelUpdate = Box<dyn Fn(&mut Vec<Row>) -> i64>;
 
-/// Changes rows one by one; `None`: it goes.
-fn each(changes: impl Fn(&Row) -> bool + 'static, new: impl Fn(&Row) -> Option<Row> + 'static) -> Naive {
+/// Returns an update that maps each matching row through `new`, where `None` deletes the row.
+fn update_each(
+    changes: impl Fn(&Row) -> bool + 'static,
+    new: impl Fn(&Row) -> Option<Row> + 'static,
+) -> ModelUpdate {
     Box::new(move |rows: &mut Vec<Row>| {
         let count = rows.iter().filter(|row| changes(row)).count() as i64;
         *rows = rows.iter().filter_map(|row| if changes(row) { new(row) } else { Some(*row) }).collect();
@@ -51,44 +54,46 @@ fn each(changes: impl Fn(&Row) -> bool + 'static, new: impl Fn(&Row) -> Option<R
 }
 
 fn transaction(text: &str, catalog: &Catalog, ring: &Ring) -> Transaction {
-    let script = Script::parse(text, &Default::default()).expect(text).expect("it is no DDL");
+    let script = Script::parse(text, &Default::default()).expect(text).expect("the statement is not DDL");
     let statements = plan(&script, &PlanContext::new(catalog)).expect(text).statements.into_iter();
     let writes = statements
         .map(|statement| if let Statement::Write(write) = statement { write } else { panic!("{text}") });
     Transaction::new(writes.collect(), catalog, ring)
 }
 
-impl World {
-    fn new(partitions: u16) -> World {
+impl Fixture {
+    fn new(partitions: u16) -> Fixture {
         let catalog = Arc::new(ddl::parse(DDL).expect("the schema is valid"));
         let ring = Arc::new(Ring::new(partitions));
         let store = |partition| {
             let mut store = Store::new(catalog.clone());
-            store.set_home(ring.clone(), partition);
+            store.set_partition(ring.clone(), partition);
             store
         };
         let model = TABLES.map(|table| (table, Vec::new())).into();
-        World { stores: (0..partitions).map(store).collect(), catalog, ring, model, last_nr: 0 }
+        Fixture { stores: (0..partitions).map(store).collect(), catalog, ring, model, last_nr: 0 }
     }
 
     fn plan(&self, text: &str) -> Transaction {
         transaction(text, &self.catalog, &self.ring)
     }
 
-    fn look(&self, transaction: &mut Transaction) {
-        if transaction.wants_views() {
-            let stores = transaction.home().map_or(&self.stores[..], |p| &self.stores[usize::from(p)..][..1]);
+    fn prescan(&self, transaction: &mut Transaction) {
+        if transaction.needs_prescan() {
+            let stores = transaction
+                .single_partition()
+                .map_or(&self.stores[..], |p| &self.stores[usize::from(p)..][..1]);
             transaction
-                .look(
+                .prescan(
                     stores.iter().map(Store::freeze).collect(),
                     &mut Environment { memory_bytes: 64 << 20, ..environment(&self.ring, &mut |_| Ok(())) },
                 )
-                .expect("few rows");
+                .expect("the prescan stays within the limits");
         }
     }
 
     fn run(&mut self, mut transaction: Transaction) -> Vec<i64> {
-        let (home, scope) = match transaction.home() {
+        let (home, scope) = match transaction.single_partition() {
             Some(partition) => (usize::from(partition)..usize::from(partition) + 1, Scope::One),
             None => (0..self.stores.len(), Scope::All),
         };
@@ -96,46 +101,51 @@ impl World {
         stores.iter_mut().for_each(|store| store.guard(scope));
         let changed = transaction
             .run(&mut stores, &mut environment(&self.ring, &mut |_| Ok(())))
-            .expect("nothing is refused");
-        assert!(stores.iter_mut().all(|store| store.unguard().is_none()), "each row is where it belongs");
+            .expect("the transaction succeeds");
+        assert!(
+            stores.iter_mut().all(|store| store.unguard().is_none()),
+            "a row was written to the wrong partition"
+        );
         changed.into_iter().map(|rows| rows as i64).collect()
     }
 
-    /// A statement, its table, and the same as code.
-    fn statement(&mut self, random: &mut SmallRng) -> (String, &'static str, Naive) {
+    /// Returns a random statement, its table and the equivalent model update.
+    fn statement(&mut self, random: &mut SmallRng) -> (String, &'static str, ModelUpdate) {
         let table = TABLES[random.random_range(0..TABLES.len())];
         let (id, cents) = (random.random_range(0..40), random.random_range(0..10));
-        let (text, naive): (String, Naive) = match random.random_range(0..14) {
+        let (text, update): (String, ModelUpdate) = match random.random_range(0..14) {
             0 => (
                 format!("UPDATE {table} SET cents = (cents + {id}) % 10 WHERE id % 7 = {cents}"),
-                each(move |r| r[0] % 7 == cents, move |r| Some([r[0], r[1], (r[2] + id) % 10, r[3]])),
+                update_each(move |r| r[0] % 7 == cents, move |r| Some([r[0], r[1], (r[2] + id) % 10, r[3]])),
             ),
             1 => (
                 format!(
                     "UPDATE {table} SET at = {id}, cents = 3, id = id WHERE id = {id} AND cents <> {cents}"
                 ),
-                each(move |r| r[0] == id && r[2] != cents, move |r| Some([r[0], id, 3, r[3]])),
+                update_each(move |r| r[0] == id && r[2] != cents, move |r| Some([r[0], id, 3, r[3]])),
             ),
             2 => (
                 format!("DELETE FROM {table} WHERE cents = {cents} AND nr % 3 = 0"),
-                each(move |r| r[2] == cents && r[3] % 3 == 0, |_| None),
+                update_each(move |r| r[2] == cents && r[3] % 3 == 0, |_| None),
             ),
-            3 => (format!("DELETE FROM {table} WHERE id = {id}"), each(move |r| r[0] == id, |_| None)),
+            3 => (format!("DELETE FROM {table} WHERE id = {id}"), update_each(move |r| r[0] == id, |_| None)),
             4 => (
                 format!("DELETE FROM {table} WHERE id > 5 ORDER BY cents DESC, nr LIMIT {cents}"),
                 Box::new(move |rows: &mut Vec<Row>| {
                     rows.sort_by_key(|row| (row[0] <= 5, -row[2], row[3]));
-                    let gone = rows.iter().filter(|row| row[0] > 5).count().min(cents as usize);
-                    rows.drain(..gone);
-                    gone as i64
+                    let deleted = rows.iter().filter(|row| row[0] > 5).count().min(cents as usize);
+                    rows.drain(..deleted);
+                    deleted as i64
                 }),
             ),
-            // Each number goes to the next row: no two have the same at the end.
+            // Values may collide during the statement, but are unique again when it ends.
             5 => (
                 format!("UPDATE {table} SET nr = nr + 1"),
-                each(|_| true, |r| Some([r[0], r[1], r[2], r[3] + 1])),
+                update_each(|_| true, |r| Some([r[0], r[1], r[2], r[3] + 1])),
             ),
-            6 if random.random_ratio(1, 4) => (format!("TRUNCATE TABLE {table}"), each(|_| true, |_| None)),
+            6 if random.random_ratio(1, 4) => {
+                (format!("TRUNCATE TABLE {table}"), update_each(|_| true, |_| None))
+            }
             _ => {
                 self.last_nr += 100;
                 let (nr, keys) = (self.last_nr, ["KEYED", "REPLICATED"].contains(&table));
@@ -151,17 +161,17 @@ impl World {
                 )
             }
         };
-        (text, table, naive)
+        (text, table, update)
     }
 
-    /// Runs statements as one transaction, others between its look for rows and itself.
+    /// Runs a random transaction, interleaving other transactions between its prescans and its execution.
     fn step(&mut self, random: &mut SmallRng, depth: u32) {
         let statements: Vec<_> = (0..random.random_range(1..4)).map(|_| self.statement(random)).collect();
         let texts: Vec<_> = statements.iter().map(|(text, ..)| text.as_str()).collect();
         let text = texts.join("; ");
         let mut transaction = self.plan(&text);
         for _ in 0..random.random_range(0..3) {
-            self.look(&mut transaction);
+            self.prescan(&mut transaction);
             for _ in 0..if depth == 0 { random.random_range(0..3) } else { 0 } {
                 self.step(random, depth + 1);
             }
@@ -169,14 +179,16 @@ impl World {
         let changed = self.run(transaction);
         let expected: Vec<i64> = statements
             .iter()
-            .map(|(_, table, naive)| naive(self.model.get_mut(table).expect("a table of the model")))
+            .map(|(_, table, update)| {
+                update(self.model.get_mut(table).expect("the table exists in the model"))
+            })
             .collect();
         assert_eq!(changed, expected, "{text}");
         self.check(&text);
     }
 
     fn rows(&self, store: &Store, table: &str) -> Vec<Row> {
-        let table = self.catalog.find(table).expect("the table is there");
+        let table = self.catalog.find(table).expect("the table exists");
         let number = |value: &Value| match value {
             Value::Timestamp(micros) => *micros,
             other => other.as_integer().expect("a number"),
@@ -200,7 +212,7 @@ impl World {
             rows.sort_unstable();
             assert_eq!(rows, expected, "{table} after {text}");
         }
-        let sums = self.catalog.find("SUMS").expect("the view is there");
+        let sums = self.catalog.find("SUMS").expect("the view exists");
         let counted = self
             .stores
             .iter()
@@ -211,56 +223,57 @@ impl World {
 }
 
 #[test]
-fn changes_are_those_of_a_naive_model_whatever_others_do_meanwhile() {
+fn writes_match_model_under_concurrent_changes() {
     for seed in 0..12 {
         let mut random = SmallRng::seed_from_u64(seed);
-        let mut world = World::new([1, 3, 4][seed as usize % 3]);
+        let mut world = Fixture::new([1, 3, 4][seed as usize % 3]);
         for _ in 0..40 {
             world.step(&mut random, 0);
         }
     }
 }
 
-/// Where such a row belongs depends on when it is written.
+/// The row's partition is unknown until the transaction runs.
 #[test]
-fn a_row_partitioned_by_the_transaction_s_time_is_written_where_it_belongs() {
+fn insert_with_now_as_partition_key_is_multi_partition() {
     let ddl = "CREATE TABLE t (at BIGINT NOT NULL); PARTITION TABLE t ON COLUMN at;";
     let catalog = Arc::new(ddl::parse(ddl).expect("the schema is valid"));
     let ring = Arc::new(Ring::new(4));
-    let home = |text: &str| transaction(text, &catalog, &ring).home();
+    let home = |text: &str| transaction(text, &catalog, &ring).single_partition();
     assert_eq!(home("INSERT INTO t VALUES (NOW)"), None);
     assert_eq!(home("INSERT INTO t VALUES (7)"), Some(ring.partition_of_int(7)));
 }
 
 #[test]
-fn no_more_rows_change_than_a_transaction_may() {
-    let mut world = World::new(1);
-    let most = CHANGED_ROWS_MAX;
-    let heap = world.catalog.find("HEAP").expect("the table is there");
-    for nr in 0..=most as i32 {
+fn changed_row_limit_is_enforced() {
+    let mut world = Fixture::new(1);
+    let limit = CHANGED_ROWS_MAX;
+    let heap = world.catalog.find("HEAP").expect("the table exists");
+    for nr in 0..=limit as i32 {
         let values = [Value::Integer(1), Value::Timestamp(0), Value::Integer(nr % 10), Value::Integer(nr)];
-        dynamic::insert(&mut world.stores[0], heap, &values, 0).expect("a row of the table");
+        dynamic::insert(&mut world.stores[0], heap, &values, 0).expect("the row is valid");
     }
-    let mut refused = |text: &str| {
+    let mut rejection_message = |text: &str| {
         let mut transaction = world.plan(text);
         let (ring, watch) = (world.ring.clone(), &mut |_| Ok(()));
-        let looked =
-            transaction.look(vec![world.stores[0].freeze()], &mut environment(&ring, watch)).expect_err(text);
+        let prescan_error = transaction
+            .prescan(vec![world.stores[0].freeze()], &mut environment(&ring, watch))
+            .expect_err(text);
         let abort = world
             .plan(text)
             .run(&mut [&mut world.stores[0]], &mut environment(&ring, watch))
             .expect_err(text);
-        assert_eq!(abort.to_string(), looked.to_string());
-        looked.to_string()
+        assert_eq!(abort.to_string(), prescan_error.to_string());
+        prescan_error.to_string()
     };
-    let text = refused("DELETE FROM heap");
-    assert!(text.ends_with("or end it with LIMIT 100000 and repeat it until it changes none"), "{text}");
-    let text = refused("TRUNCATE TABLE heap");
-    assert!(text.ends_with("repeat DELETE FROM HEAP LIMIT 100000 until it changes none"), "{text}");
-    refused("UPDATE heap SET cents = 5");
-    for expected in [most, 1, 0] {
-        let mut transaction = world.plan(&format!("DELETE FROM heap LIMIT {most}"));
-        world.look(&mut transaction);
+    let text = rejection_message("DELETE FROM heap");
+    assert!(text.ends_with("or add LIMIT 100000 and repeat until no rows are affected"), "{text}");
+    let text = rejection_message("TRUNCATE TABLE heap");
+    assert!(text.ends_with("repeat DELETE FROM HEAP LIMIT 100000 until no rows are affected"), "{text}");
+    rejection_message("UPDATE heap SET cents = 5");
+    for expected in [limit, 1, 0] {
+        let mut transaction = world.plan(&format!("DELETE FROM heap LIMIT {limit}"));
+        world.prescan(&mut transaction);
         assert_eq!(world.run(transaction), [expected as i64]);
     }
 }

@@ -1,6 +1,7 @@
-//! Searches for a time in the histories of many keys at once. Each step of a search waits for memory, so it
-//! is taken for all keys before the next: the processor then waits for many addresses in the time of one.
-//! Never knows why the rows are wanted.
+//! Batched timestamp searches in the histories of many keys.
+//!
+//! Each step of a search is likely to miss the cache. Running one step for all keys before starting the next
+//! lets the CPU overlap the misses.
 
 use super::{History, HistoryRows};
 use crate::{
@@ -15,59 +16,62 @@ use std::hint::select_unpredictable;
 type PerSearch<T> = ArrayVec<T, BATCH_KEYS>;
 
 impl HistoryRows {
-    /// [`HistoryRows::up_to`] for up to [`BATCH_KEYS`] keys and times.
-    pub(crate) fn up_to_each(&self, wanted: &[(Probe<'_>, i64)]) -> PerSearch<History<'_>> {
+    /// Runs [`HistoryRows::up_to`] for up to [`BATCH_KEYS`] pairs of key and timestamp.
+    pub(crate) fn up_to_each(&self, searches: &[(Probe<'_>, i64)]) -> PerSearch<History<'_>> {
         let (pages, width) = (&self.chunks.pages, self.chunks.pages.row_width());
-        wanted.iter().for_each(|(probe, _)| prefetch_entry(&self.heads, probe.tag));
-        // To compare keys would wait for the chunk.
-        let heads = wanted.iter().filter_map(|(probe, _)| self.heads.find(probe.tag, |_| true));
+        searches.iter().for_each(|(probe, _)| prefetch_entry(&self.heads, probe.tag));
+        // Match by tag only, because comparing keys would stall on the chunk.
+        let heads = searches.iter().filter_map(|(probe, _)| self.heads.find(probe.tag, |_| true));
         heads.for_each(|head| pages.prefetch_oldest(head));
-        let mut chunks: PerSearch<_> = wanted.iter().map(|(probe, _)| self.head(*probe)).collect();
-        let times_us: PerSearch<_> = wanted.iter().map(|(_, time_us)| *time_us).collect();
-        self.take_shortcuts(&mut chunks, &times_us);
-        self.go_back(&mut chunks, &times_us);
+        let mut chunks: PerSearch<_> = searches.iter().map(|(probe, _)| self.head(*probe)).collect();
+        let times_us: PerSearch<_> = searches.iter().map(|(_, time_us)| *time_us).collect();
+        self.seek_chunks(&mut chunks, &times_us);
+        self.follow_older_links(&mut chunks, &times_us);
 
         let mut found: PerSearch<_> =
             chunks.iter().map(|chunk| History::new(pages, *chunk, self.time)).collect();
         let counts =
             partition_points(found.iter().map(|history| history.rows.len() / width), |search, row| {
-                self.time.of(&found[search].rows[row * width..]) <= times_us[search]
+                self.time.read(&found[search].rows[row * width..]) <= times_us[search]
             });
         for (history, count) in found.iter_mut().zip(counts) {
             history.rows = &history.rows[..count * width];
-            // The row before tells whether there are more of that time.
+            // Include the preceding row, which callers read to check for more rows with the same timestamp.
             prefetch_lines(history.rows[count.saturating_sub(2) * width..].as_ptr_range());
         }
         found
     }
 
-    /// As [`HistoryRows::shortcut`], from each head.
-    fn take_shortcuts(&self, chunks: &mut [ChunkId], times_us: &[i64]) {
+    /// Applies [`HistoryRows::seek_chunk`] to each head in `chunks`.
+    fn seek_chunks(&self, chunks: &mut [ChunkId], times_us: &[i64]) {
         let directory =
             |(search, head): (usize, &ChunkId)| Some((search, self.directory_for(*head, times_us[search])?));
         let directories: PerSearch<_> = chunks.iter().enumerate().filter_map(directory).collect();
-        let counts = partition_points(directories.iter().map(|(_, listed)| listed.len()), |number, place| {
-            let (search, listed) = directories[number];
-            self.oldest_time(listed[place]) <= times_us[search]
-        });
-        for ((search, listed), count) in directories.into_iter().zip(counts) {
-            chunks[search] = listed[count.saturating_sub(1)];
+        let counts =
+            partition_points(directories.iter().map(|(_, chunk_ids)| chunk_ids.len()), |number, index| {
+                let (search, chunk_ids) = directories[number];
+                self.oldest_time(chunk_ids[index]) <= times_us[search]
+            });
+        for ((search, chunk_ids), count) in directories.into_iter().zip(counts) {
+            chunks[search] = chunk_ids[count.saturating_sub(1)];
         }
     }
 
-    /// Goes from each chunk to the last one that begins no later than its time, or else to the key's first.
-    fn go_back(&self, chunks: &mut [ChunkId], times_us: &[i64]) {
+    /// Moves each search back to the last chunk that starts at or before its timestamp, or to the key's
+    /// oldest chunk.
+    fn follow_older_links(&self, chunks: &mut [ChunkId], times_us: &[i64]) {
         let pages = &self.chunks.pages;
-        let mut open: PerSearch<_> =
+        let mut pending: PerSearch<_> =
             chunks.iter_mut().zip(times_us).filter(|(chunk, _)| **chunk != NO_CHUNK).collect();
-        while !open.is_empty() {
-            open.retain(|(chunk, time_us)| {
+        while !pending.is_empty() {
+            pending.retain(|(chunk, time_us)| {
                 let Chunk { older, rows } = pages.chunk(**chunk);
-                let oldest_us = self.time.of(rows);
+                let oldest_us = self.time.read(rows);
                 if oldest_us < **time_us || older == NO_CHUNK {
                     return false;
                 }
-                // Even if this chunk begins with that time, the one before may have more rows of it.
+                // Even if this chunk starts exactly at the timestamp, the older one may have more matching
+                // rows.
                 pages.prefetch_oldest(older);
                 if oldest_us > **time_us {
                     **chunk = older;
@@ -78,15 +82,16 @@ impl HistoryRows {
     }
 }
 
-/// For each search, the first of `0..len` for which `is_before(search, place)` says no. No branch depends on
-/// what it says, so the processor goes on to the next search while it waits.
+/// Returns, for each search, the first index in `0..len` for which `is_before(search, index)` is false.
+///
+/// The comparison is branchless, so the CPU can proceed to the next search during a cache miss.
 #[inline]
 fn partition_points(
     lens: impl Iterator<Item = usize>,
     is_before: impl Fn(usize, usize) -> bool,
 ) -> PerSearch<usize> {
     let mut ranges: PerSearch<_> = lens.map(|len| (0, len)).collect();
-    // Each round halves what is left, so that the number of rounds does not depend on the answers either.
+    // Every round halves the range, so the number of rounds is also independent of the comparisons.
     while ranges.iter().any(|(_, len)| *len > 0) {
         for (search, (first, len)) in ranges.iter_mut().enumerate().filter(|(_, (_, len))| *len > 0) {
             let half = *len / 2;

@@ -1,4 +1,4 @@
-//! A history beside plain lists of the same rows.
+//! Model-based tests that compare a history table with sorted vectors.
 
 use super::*;
 use crate::{RowPrefetch, key::KeyColumn};
@@ -8,7 +8,7 @@ use tollgate_schema::{
     types::Type,
 };
 
-/// Rows of an INTEGER key, a time and a number; with a text if they have tails.
+/// Creates a table with an INTEGER key, a timestamp, an INTEGER value and, if `has_tails`, a string.
 fn history(has_tails: bool) -> HistoryRows {
     let key = KeyColumn { slot: Slot::Fixed { offset: 0 }, column_type: Type::Integer };
     HistoryRows::new(16, has_tails, Keying::new(vec![key]), TimeColumn { offset: 4 })
@@ -23,13 +23,13 @@ fn row(key: i32, time: i64, number: i32, has_tails: bool) -> RowBuf {
     row
 }
 
-fn of(history: &HistoryRows, key: i32) -> History<'_> {
-    history.of(history.keying.probe_integer(i64::from(key)).expect("an integer key"))
+fn key_history(history: &HistoryRows, key: i32) -> History<'_> {
+    history.rows_of(history.keying.probe_integer(i64::from(key)).expect("an integer key"))
 }
 
 fn check(history: &HistoryRows, model: &[Vec<(i64, RowBuf)>]) {
     for (key, rows) in model.iter().enumerate() {
-        let found = of(history, key as i32);
+        let found = key_history(history, key as i32);
         assert_eq!(found.len(), rows.len());
         let probe = history.keying.probe_integer(key as i64).expect("an integer key");
         assert!(rows.len() < 1000 || history.directories.get(history.head(probe)).is_some());
@@ -43,16 +43,16 @@ fn check(history: &HistoryRows, model: &[Vec<(i64, RowBuf)>]) {
         assert_eq!(found.is_empty(), rows.is_empty());
         assert!(found.eq(rows.iter().rev().map(|(_, row)| row.as_ref())));
     }
-    check_searches_together(history, model);
+    check_batched_searches(history, model);
     assert_eq!(history.count(), model.iter().map(|rows| rows.len() as u64).sum::<u64>());
     assert_eq!(history.keys().count(), model.iter().filter(|rows| !rows.is_empty()).count());
 }
 
-/// Times before, among and behind the rows of each key, and a key without rows.
-fn check_searches_together(history: &HistoryRows, model: &[Vec<(i64, RowBuf)>]) {
+/// Searches for timestamps before, within and after each key's rows, and for a missing key.
+fn check_batched_searches(history: &HistoryRows, model: &[Vec<(i64, RowBuf)>]) {
     let rows_of = |key: usize| model.get(key).map_or(&[][..], Vec::as_slice);
-    let among = |key| rows_of(key).iter().step_by(rows_of(key).len() / 7 + 1).map(|(time, _)| *time);
-    let times = |key| among(key).chain([i64::MIN, i64::MAX]).map(move |time| (key, time));
+    let sampled_times = |key| rows_of(key).iter().step_by(rows_of(key).len() / 7 + 1).map(|(time, _)| *time);
+    let times = |key| sampled_times(key).chain([i64::MIN, i64::MAX]).map(move |time| (key, time));
     let probe = |key| history.keying.probe_integer(key as i64).expect("an integer key");
     for searches in Vec::from_iter((0..=model.len()).flat_map(times)).chunks(RowPrefetch::KEYS) {
         let wanted = Vec::from_iter(searches.iter().map(|(key, time)| (probe(*key), *time)));
@@ -66,7 +66,7 @@ fn check_searches_together(history: &HistoryRows, model: &[Vec<(i64, RowBuf)>]) 
 }
 
 #[test]
-fn it_holds_what_lists_hold() {
+fn random_operations_match_model() {
     for (seed, has_tails, times) in [(1, false, 3000), (2, true, 40), (3, false, 1)] {
         let mut random = SmallRng::seed_from_u64(seed);
         let mut history = history(has_tails);
@@ -78,39 +78,39 @@ fn it_holds_what_lists_hold() {
             let late = random.random_range(0..4) == 0;
             let time = if late { random.random_range(0..times) } else { i64::from(step) * times / 12_000 };
             let new = row(key as i32, time, random.random_range(0..3), has_tails);
-            let place = model[key].partition_point(|(other, _)| *other <= time);
+            let position = model[key].partition_point(|(other, _)| *other <= time);
             let grows = step % 4000 < 2500;
             match random.random_range(0..10) {
                 n if n < if grows { 7 } else { 3 } => {
                     assert!(history.insert(new.as_ref()));
-                    model[key].insert(place, (time, new.clone()));
+                    model[key].insert(position, (time, new.clone()));
                     undo.push((key, new, None));
                 }
                 7 if !undo.is_empty() => {
                     // Undo the last change.
-                    let (key, row, equals_after) = undo.pop().expect("it is not empty");
-                    let time = history.time.of(&row.fixed);
-                    let place = model[key].partition_point(|(other, _)| *other <= time);
+                    let (key, row, equals_after) = undo.pop().expect("the undo list is not empty");
+                    let time = history.time.read(&row.fixed);
+                    let position = model[key].partition_point(|(other, _)| *other <= time);
                     match equals_after {
                         None => {
                             history.remove_last(row.as_ref());
-                            model[key].remove(place - 1);
+                            model[key].remove(position - 1);
                         }
                         Some(equals_after) => {
                             assert!(history.insert_before(row.as_ref(), equals_after));
-                            model[key].insert(place - equals_after, (time, row));
+                            model[key].insert(position - equals_after, (time, row));
                         }
                     }
                 }
                 _ if !model[key].is_empty() => {
                     let any = model[key][random.random_range(0..model[key].len())].1.clone();
                     let (time, at) =
-                        (history.time.of(&any.fixed), model[key].iter().rposition(|(_, r)| *r == any));
-                    let at = at.expect("it is one of them");
-                    let place = model[key].partition_point(|(other, _)| *other <= time);
-                    assert_eq!(history.remove_equal(any.as_ref()), Some(place - 1 - at));
+                        (history.time.read(&any.fixed), model[key].iter().rposition(|(_, r)| *r == any));
+                    let at = at.expect("the row was picked from the model");
+                    let position = model[key].partition_point(|(other, _)| *other <= time);
+                    assert_eq!(history.remove_equal(any.as_ref()), Some(position - 1 - at));
                     model[key].remove(at);
-                    undo.push((key, any, Some(place - 1 - at)));
+                    undo.push((key, any, Some(position - 1 - at)));
                     if model[key].iter().all(|(_, other)| *other != new) {
                         assert_eq!(history.remove_equal(new.as_ref()), None);
                     }
@@ -124,31 +124,31 @@ fn it_holds_what_lists_hold() {
         check(&history, &model);
         let late = random.random_range(0..times);
         let early = model[5].iter().rev().filter(|(time, _)| *time <= late);
-        assert!(of(&history, 5).up_to(late).eq(early.map(|(_, row)| row.as_ref())));
+        assert!(key_history(&history, 5).up_to(late).eq(early.map(|(_, row)| row.as_ref())));
     }
 }
 
 #[test]
-fn rows_loaded_at_once_are_rows_inserted() {
+fn bulk_load_matches_model() {
     let mut history = history(true);
     let mut model = vec![Vec::new(); 300];
-    for (key, of_key) in model.iter_mut().enumerate() {
+    for (key, key_rows) in model.iter_mut().enumerate() {
         let rows: Vec<RowBuf> =
             (0..key as i32 + 1).map(|n| row(key as i32, i64::from(n / 3), n, true)).collect();
         let refs: Vec<RowRef<'_>> = rows.iter().map(RowBuf::as_ref).collect();
-        // In two goes, as when a section ends between them.
+        // Load in two parts, as when a key spans two snapshot sections.
         let (first, second) = refs.split_at(refs.len() - refs.len() / 3);
         assert!(history.load_key(first));
         assert!(second.is_empty() || history.load_key(second));
-        of_key.extend(rows.into_iter().map(|row| (history.time.of(&row.fixed), row)));
+        key_rows.extend(rows.into_iter().map(|row| (history.time.read(&row.fixed), row)));
     }
     check(&history, &model);
 }
 
 #[test]
-fn wide_rows_fit_too() {
+fn supports_maximum_row_width() {
     let key = KeyColumn { slot: Slot::Fixed { offset: 0 }, column_type: Type::BigInt };
-    let width = tollgate_schema::row::HISTORY_ROW_BYTES_MAX - tollgate_schema::row::TAIL_PLACE_BYTES;
+    let width = tollgate_schema::row::HISTORY_ROW_BYTES_MAX - tollgate_schema::row::TAIL_REF_BYTES;
     let mut history = HistoryRows::new(width, true, Keying::new(vec![key]), TimeColumn { offset: 8 });
     let mut rows = Vec::new();
     for n in 0..20u8 {
@@ -158,12 +158,12 @@ fn wide_rows_fit_too() {
     }
     rows.iter().for_each(|row| assert!(history.insert(row.as_ref())));
     rows.sort_by_key(|row| row.fixed[8]);
-    let found = history.of(history.keying.probe_integer(0).expect("an integer key"));
+    let found = history.rows_of(history.keying.probe_integer(0).expect("an integer key"));
     assert!(found.eq(rows.iter().rev().map(RowBuf::as_ref)));
 }
 
 #[test]
-fn loads_and_inserts_use_the_highest_addresses_and_borrow_from_other_classes() {
+fn exhausted_size_class_falls_back_to_other_classes() {
     for pages_left in [[100, 1, 1, 1, 1, 1], [1, 0, 0, 0, 0, 100]] {
         let mut history = history(false);
         history.chunks.skip_addresses(pages_left);

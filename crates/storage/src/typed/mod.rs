@@ -1,5 +1,5 @@
-//! What the code that `tollgate_schema_macros::schema!` generates stands on: access to a store, and columns
-//! of fixed width as plain loads. Never knows a table; generated code is the only caller of most of it.
+//! Runtime support for the code that `tollgate_schema_macros::schema!` generates: store access, row images,
+//! and direct loads of fixed-width columns. Most items are meant to be called only by generated code.
 
 mod scalar;
 mod tail;
@@ -27,33 +27,33 @@ pub mod macro_support {
     pub use tollgate_schema::{catalog, codec, row, types, value};
 }
 
-/// Whoever has a partition's rows at hand: a transaction. The generated trait `Tables` is there for all of
-/// them.
+/// Access to a partition's store, typically through a transaction. The generated `Tables` trait is
+/// implemented for every type that implements this trait.
 pub trait Access {
     fn store(&self) -> &Store;
     fn store_mut(&mut self) -> &mut Store;
-    /// The store's number of each table of the generated module, in the module's order.
+    /// Returns the table ID of each table in the generated module, in declaration order.
     fn tables(&self) -> &[TableId];
-    /// The transaction's time, microseconds since 1970-01-01 UTC.
+    /// Returns the transaction timestamp, in microseconds since the Unix epoch.
     fn now_us(&self) -> i64;
 }
 
-/// Stands in a row to write for the transaction's time: the default of a column with `DEFAULT NOW`.
+/// A placeholder that is replaced by the transaction timestamp when written to a `DEFAULT NOW` column.
 pub const NOW: i64 = NULL_BIGINT;
 
-/// A moment, or the transaction's time where [`NOW`] stands for it.
+/// Returns `now_us` if `timestamp_us` is [`NOW`], and otherwise `timestamp_us`.
 #[inline]
-pub fn or_now(moment: i64, now_us: i64) -> i64 {
-    if moment == NOW { now_us } else { moment }
+pub fn or_now(timestamp_us: i64, now_us: i64) -> i64 {
+    if timestamp_us == NOW { now_us } else { timestamp_us }
 }
 
-/// The columns of fixed width that were there when the code was compiled; those added since lie behind them.
+/// Returns the fixed-width columns known at compile time. Columns added later are stored after them.
 #[inline(always)]
 pub fn fixed_part<const WIDTH: usize>(row: RowRef<'_>) -> &[u8; WIDTH] {
-    row.fixed.first_chunk().expect("the store's table has all columns that the code was generated from")
+    row.fixed.first_chunk().expect("the table has all columns known to the generated code")
 }
 
-/// A row with strings as it is stored, before it is.
+/// An encoded row with variable-length columns, ready to be written.
 pub struct Image<const WIDTH: usize> {
     pub fixed: [u8; WIDTH],
     pub tail: Tail,
@@ -66,7 +66,7 @@ impl<const WIDTH: usize> Image<WIDTH> {
     }
 }
 
-/// A row without strings as it is stored, before it is.
+/// An encoded row with only fixed-width columns, ready to be written.
 pub struct FixedImage<const WIDTH: usize> {
     pub fixed: [u8; WIDTH],
 }
@@ -78,21 +78,25 @@ impl<const WIDTH: usize> FixedImage<WIDTH> {
     }
 }
 
-/// A VARCHAR of a tail.
+/// Returns the VARCHAR at position `ordinal` in the row's tail, or `None` for NULL.
 pub fn text(row: RowRef<'_>, ordinal: usize) -> Option<&str> {
-    let text = |bytes| std::str::from_utf8(bytes).expect("nothing but text is written to a VARCHAR");
+    let text = |bytes| std::str::from_utf8(bytes).expect("VARCHAR values are valid UTF-8");
     row.tail_value(ordinal).map(text)
 }
 
-/// A stored row: a table holds no others.
+/// Unwraps a row from a table scan.
+///
+/// # Panics
+///
+/// Panics if the row was computed by a virtual view.
 pub fn stored(row: RowCow<'_>) -> RowRef<'_> {
     match row {
         RowCow::Stored(row) => row,
-        RowCow::Made(_) => unreachable!("only views make rows up"),
+        RowCow::Computed(_) => unreachable!("only views have computed rows"),
     }
 }
 
-/// Appends one key column of fixed width.
+/// Appends the key encoding of a fixed-width value.
 pub fn push_key<V: Scalar>(value: V, column_type: Type, key: &mut Vec<u8>) {
     let mut bytes = [0; 16];
     value.write(&mut bytes[..V::WIDTH]);
@@ -100,12 +104,16 @@ pub fn push_key<V: Scalar>(value: V, column_type: Type, key: &mut Vec<u8>) {
     key::push_column(row, KeyColumn { slot: Slot::Fixed { offset: 0 }, column_type }, key);
 }
 
-/// Appends one key column that is a VARCHAR or VARBINARY.
+/// Appends the key encoding of a VARCHAR or VARBINARY value.
 pub fn push_text_key(value: Option<&[u8]>, key: &mut Vec<u8>) {
     key::push_text(value, key);
 }
 
-/// A text's length against its column's limit.
+/// Checks a string against its column's length limit.
+///
+/// # Errors
+///
+/// Returns [`WriteError::TooLong`] if it exceeds `max` characters, or `max` bytes if `in_bytes` is set.
 pub fn check_text(
     text: &str,
     max: u32,
@@ -117,7 +125,11 @@ pub fn check_text(
     if fits { Ok(()) } else { Err(WriteError::TooLong { table, column }) }
 }
 
-/// A binary value's length against its column's limit.
+/// Checks a binary value against its column's length limit.
+///
+/// # Errors
+///
+/// Returns [`WriteError::TooLong`] if it exceeds `max` bytes.
 pub fn check_binary(bytes: &[u8], max: u32, table: TableId, column: u16) -> Result<(), WriteError> {
     let fits = tollgate_schema::value::check_binary_length(bytes, max).is_ok();
     if fits { Ok(()) } else { Err(WriteError::TooLong { table, column }) }

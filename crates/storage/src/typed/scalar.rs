@@ -1,4 +1,5 @@
-//! Columns of fixed width: loads and stores at an offset that is a constant where they are called.
+//! Loads and stores of fixed-width columns. Generated code passes constant offsets, so they compile to plain
+//! memory accesses.
 
 use crate::WriteError;
 use tollgate_schema::{
@@ -6,13 +7,13 @@ use tollgate_schema::{
     value::{Decimal, NULL_BIGINT, NULL_DECIMAL, NULL_FLOAT, NULL_INTEGER, NULL_SMALLINT, NULL_TINYINT},
 };
 
-/// The Rust type of a column of fixed width.
+/// The Rust type of a fixed-width column.
 pub trait Scalar: Copy {
     const WIDTH: usize;
     const NULL: Self;
-    /// From exactly [`Scalar::WIDTH`] bytes.
+    /// Decodes a value from exactly [`Scalar::WIDTH`] bytes.
     fn read(bytes: &[u8]) -> Self;
-    /// To exactly [`Scalar::WIDTH`] bytes.
+    /// Encodes the value into exactly [`Scalar::WIDTH`] bytes.
     fn write(self, bytes: &mut [u8]);
     fn is_null(self) -> bool;
 }
@@ -25,7 +26,7 @@ macro_rules! scalar {
 
             #[inline(always)]
             fn read(bytes: &[u8]) -> $rust {
-                <$rust>::from_le_bytes(bytes.try_into().expect("as many bytes as the type is wide"))
+                <$rust>::from_le_bytes(bytes.try_into().expect("the slice has the type's width"))
             }
 
             #[inline(always)]
@@ -53,7 +54,7 @@ impl Scalar for Decimal {
 
     #[inline(always)]
     fn read(bytes: &[u8]) -> Decimal {
-        Decimal(i128::from_le_bytes(bytes.try_into().expect("as many bytes as the type is wide")))
+        Decimal(i128::from_le_bytes(bytes.try_into().expect("the slice has the type's width")))
     }
 
     #[inline(always)]
@@ -67,24 +68,26 @@ impl Scalar for Decimal {
     }
 }
 
-/// The value at `offset`.
+/// Reads the value at `offset`.
 #[inline(always)]
 pub fn load<V: Scalar, const WIDTH: usize>(fixed: &[u8; WIDTH], offset: usize) -> V {
     V::read(&fixed[offset..offset + V::WIDTH])
 }
 
-/// The value at `offset`, or NULL.
+/// Reads the value at `offset`, returning `None` for NULL.
 #[inline(always)]
 pub fn load_nullable<V: Scalar, const WIDTH: usize>(fixed: &[u8; WIDTH], offset: usize) -> Option<V> {
     let value: V = load(fixed, offset);
     if value.is_null() { None } else { Some(value) }
 }
 
+/// Writes `value` at `offset`.
 #[inline(always)]
 pub fn store<V: Scalar, const WIDTH: usize>(fixed: &mut [u8; WIDTH], offset: usize, value: V) {
     value.write(&mut fixed[offset..offset + V::WIDTH]);
 }
 
+/// Writes `value` at `offset`, storing `None` as NULL.
 #[inline(always)]
 pub fn store_nullable<V: Scalar, const WIDTH: usize>(
     fixed: &mut [u8; WIDTH],
@@ -94,13 +97,17 @@ pub fn store_nullable<V: Scalar, const WIDTH: usize>(
     store(fixed, offset, value.unwrap_or(V::NULL));
 }
 
-/// Whether the number is its type's NULL.
+/// Returns whether the value at `offset` is its type's NULL sentinel.
 #[inline(always)]
 pub fn is_null<V: Scalar, const WIDTH: usize>(fixed: &[u8; WIDTH], offset: usize) -> bool {
     load::<V, WIDTH>(fixed, offset).is_null()
 }
 
-/// Refuses a NULL in a column that is NOT NULL: it came as its type's smallest number.
+/// Checks the value of a NOT NULL column.
+///
+/// # Errors
+///
+/// Returns [`WriteError::NotNull`] if the value is its type's minimum, which represents NULL.
 #[inline(always)]
 pub fn null_check<V: Scalar, const WIDTH: usize>(
     fixed: &[u8; WIDTH],

@@ -1,15 +1,15 @@
-//! The strings of a row under way, on the stack as long as they are short.
+//! A builder for a row's variable-length values that keeps short tails on the stack.
 
 use tollgate_schema::row::{RowRef, TAIL_NULL};
 
-/// Bytes of strings that need no heap.
+/// Maximum tail size that needs no heap allocation.
 const INLINE_BYTES: usize = 256;
 
 /// A row's tail, written value by value.
 pub struct Tail {
     inline: [u8; INLINE_BYTES],
     inline_length: usize,
-    /// All of the tail, once it is too long to be kept inline.
+    /// The entire tail, once it has outgrown `inline`.
     spilled: Vec<u8>,
 }
 
@@ -25,7 +25,7 @@ impl Tail {
         Tail { inline: [0; INLINE_BYTES], inline_length: 0, spilled: Vec::new() }
     }
 
-    /// Appends a value, `None` for NULL. Its length has been checked.
+    /// Appends a value, or NULL for `None`. The caller must have checked its length.
     pub fn push(&mut self, value: Option<&[u8]>) {
         let length = value.map_or(TAIL_NULL, |value| value.len() as u32);
         self.extend(&length.to_le_bytes());
@@ -35,8 +35,8 @@ impl Tail {
     fn extend(&mut self, bytes: &[u8]) {
         if self.spilled.is_empty() {
             let end = self.inline_length + bytes.len();
-            if let Some(place) = self.inline.get_mut(self.inline_length..end) {
-                place.copy_from_slice(bytes);
+            if let Some(target) = self.inline.get_mut(self.inline_length..end) {
+                target.copy_from_slice(bytes);
                 self.inline_length = end;
                 return;
             }
@@ -51,7 +51,7 @@ impl Tail {
         if self.spilled.is_empty() { &self.inline[..self.inline_length] } else { &self.spilled }
     }
 
-    /// Appends what becomes of each string of `old`.
+    /// Appends the values of `old` with `changes` applied. There is one change per value.
     pub fn push_changed(&mut self, old: RowRef<'_>, changes: &[Change<'_>]) {
         for (ordinal, change) in changes.iter().enumerate() {
             match change {
@@ -62,7 +62,7 @@ impl Tail {
     }
 }
 
-/// What becomes of one string in an update.
+/// An update to one variable-length column.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Change<'s> {
     #[default]
@@ -83,7 +83,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn as_a_row_buffer_writes_it(values in proptest::collection::vec(any_value(), 0..5)) {
+        fn encoding_matches_row_buf(values in proptest::collection::vec(any_value(), 0..5)) {
             let (mut tail, mut expected) = (Tail::new(), RowBuf::default());
             for value in &values {
                 tail.push(value.as_deref());

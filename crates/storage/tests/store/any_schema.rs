@@ -1,12 +1,11 @@
-//! Whatever schema the reader accepts, a store keeps its rows: random tables, some as wide as can be, with
-//! keys, indexes and views.
+//! Runs the random workload on random schemas with keys, indexes, views and very wide tables.
 
 use std::sync::Arc;
 
 use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 use tollgate_schema::{catalog::Catalog, ddl};
 
-use crate::random_work::Work;
+use crate::random_work::Workload;
 
 const TYPES: [&str; 9] = [
     "TINYINT",
@@ -20,15 +19,15 @@ const TYPES: [&str; 9] = [
     "VARBINARY(30)",
 ];
 
-/// The DDL of a random table or stream, and of what hangs on it.
-struct Text<'r> {
+/// A generator for the DDL of a random table or stream, with its indexes and views.
+struct DdlGenerator<'r> {
     random: &'r mut SmallRng,
     name: String,
     types: Vec<&'static str>,
     ddl: String,
 }
 
-impl Text<'_> {
+impl DdlGenerator<'_> {
     fn column(&mut self) -> String {
         format!("c{}", self.random.random_range(0..self.types.len()))
     }
@@ -61,7 +60,7 @@ impl Text<'_> {
             let columns = self.columns().join(", ");
             self.ddl += &format!("CREATE INDEX {name}_{index} ON {name} ({columns});");
         }
-        // With a time behind the key, and no primary key, it is a history.
+        // An index on the partition key and a timestamp makes a table without a primary key a history table.
         if let Some(time) =
             self.types.iter().rposition(|column_type| *column_type == "TIMESTAMP").filter(|at| *at > 0)
         {
@@ -87,7 +86,8 @@ impl Text<'_> {
         let names = (0..groups.len() + count).map(|n| format!("v{n}")).collect::<Vec<_>>().join(", ");
         let (name, groups) = (self.name.clone(), groups.join(", "));
         self.ddl += &format!(
-            "CREATE VIEW {name}_view{number} ({names}) AS SELECT {groups}{aggregates} FROM {name} GROUP BY {groups};"
+            "CREATE VIEW {name}_view{number} ({names}) AS SELECT {groups}{aggregates} FROM {name} GROUP BY \
+             {groups};"
         );
     }
 }
@@ -97,22 +97,22 @@ fn any_schema(random: &mut SmallRng) -> Catalog {
     for table in 0..random.random_range(1..4) {
         let wide = random.random_range(0..3) == 0;
         let count = if wide { random.random_range(400..=600) } else { random.random_range(1..8) };
-        let types = (0..count).map(|_| *TYPES.choose(random).expect("there are types")).collect();
-        let mut text = Text { random, name: format!("t{table}"), types, ddl: String::new() };
-        text.source();
-        for view in 0..text.random.random_range(0..3) {
-            let wide = text.random.random_range(0..6) == 0;
-            text.view(view, wide);
+        let types = (0..count).map(|_| *TYPES.choose(random).expect("the list is not empty")).collect();
+        let mut generator = DdlGenerator { random, name: format!("t{table}"), types, ddl: String::new() };
+        generator.source();
+        for view in 0..generator.random.random_range(0..3) {
+            let wide = generator.random.random_range(0..6) == 0;
+            generator.view(view, wide);
         }
-        all += &text.ddl;
+        all += &generator.ddl;
     }
     ddl::parse(&all).unwrap_or_else(|error| panic!("{error} in {all}"))
 }
 
 #[test]
-fn a_store_keeps_the_rows_of_any_schema_that_reads() {
+fn random_schemas_match_model() {
     for seed in 0..10 {
         let catalog = any_schema(&mut SmallRng::seed_from_u64(seed));
-        Work::new(Arc::new(catalog), seed).run(6);
+        Workload::new(Arc::new(catalog), seed).run(6);
     }
 }

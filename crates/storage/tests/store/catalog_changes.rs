@@ -1,6 +1,8 @@
-//! Random changes of a schema between random changes of rows, beside a model that knows each row by the names
-//! of its columns. Another store gets the effects, a third one is loaded from a snapshot: all three are the
-//! same, and a rollback brings back what was there. Some changes are prepared beside the work.
+//! Interleaves random schema changes and writes, and compares the store with a model that keys values by
+//! column name.
+//!
+//! A replica that applies the effects and a store loaded from a snapshot must both match, and rollback must
+//! restore the previous state. Some of the schema changes are prepared in advance.
 
 use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 use std::{collections::BTreeMap, sync::Arc};
@@ -12,21 +14,21 @@ use tollgate_schema::{
 };
 use tollgate_storage::{Preparation, Store, dynamic};
 
-/// The time of every transaction.
+/// The timestamp of every transaction.
 const NOW_US: i64 = 1_700_000_000_000_000;
 
 type Row = BTreeMap<String, Value>;
 
 #[derive(Clone)]
-struct World {
+struct Model {
     catalog: Arc<Catalog>,
-    /// By table: its name, its rows.
+    /// Rows by table name.
     rows: BTreeMap<String, Vec<Row>>,
 }
 
 struct Run {
     random: SmallRng,
-    world: World,
+    model: Model,
     store: Store,
     replica: Store,
     last_name: u32,
@@ -45,16 +47,16 @@ const TYPES: [&str; 10] = [
     "VARBINARY(4)",
 ];
 
-/// What a column's type may become; some values of the first do not fit.
+/// Target types for `ALTER COLUMN`. Not all existing values can be converted to them.
 const OTHER_TYPES: [&str; 6] =
     ["BIGINT", "VARCHAR(40)", "SMALLINT", "DECIMAL", "INTEGER NOT NULL", "TIMESTAMP"];
 
 impl Run {
     fn new(seed: u64) -> Run {
         let catalog = Arc::new(Catalog::default());
-        let world = World { catalog: catalog.clone(), rows: BTreeMap::new() };
+        let model = Model { catalog: catalog.clone(), rows: BTreeMap::new() };
         let (store, replica) = (Store::new(catalog.clone()), Store::new(catalog));
-        Run { random: SmallRng::seed_from_u64(seed), world, store, replica, last_name: 0 }
+        Run { random: SmallRng::seed_from_u64(seed), model, store, replica, last_name: 0 }
     }
 
     fn name(&mut self, prefix: &str) -> String {
@@ -62,20 +64,20 @@ impl Run {
         format!("{prefix}{}", self.last_name)
     }
 
-    fn a_table(&mut self) -> Option<TableDef> {
+    fn random_table(&mut self) -> Option<TableDef> {
         let tables: Vec<&TableDef> = self
-            .world
+            .model
             .catalog
             .tables
             .iter()
-            .filter(|table| self.world.rows.contains_key(&table.name))
+            .filter(|table| self.model.rows.contains_key(&table.name))
             .collect();
         tables.choose(&mut self.random).map(|table| (*table).clone())
     }
 
     fn statement(&mut self) -> String {
-        let new_type = TYPES.choose(&mut self.random).expect("there are some");
-        let Some(table) = self.a_table() else { return self.create_table() };
+        let new_type = TYPES.choose(&mut self.random).expect("the list is not empty");
+        let Some(table) = self.random_table() else { return self.create_table() };
         let column = table.columns.choose(&mut self.random).expect("a table has columns").name.clone();
         let table = table.name;
         match self.random.random_range(0..14) {
@@ -85,7 +87,7 @@ impl Run {
             7 => format!("ALTER TABLE {table} ADD COLUMN {} {new_type} BEFORE {column}", self.name("c")),
             8 | 9 => format!("ALTER TABLE {table} DROP COLUMN {column} CASCADE"),
             10 => {
-                let other = OTHER_TYPES.choose(&mut self.random).expect("there are some");
+                let other = OTHER_TYPES.choose(&mut self.random).expect("the list is not empty");
                 format!("ALTER TABLE {table} ALTER COLUMN {column} {other}")
             }
             11 => format!("CREATE INDEX {} ON {table} ({column})", self.name("i")),
@@ -97,7 +99,7 @@ impl Run {
         }
     }
 
-    /// A keyed table, a heap or a history.
+    /// Returns the DDL for a new keyed table, heap or history table.
     fn create_table(&mut self) -> String {
         let name = self.name("t");
         let columns =
@@ -112,17 +114,17 @@ impl Run {
         }
     }
 
-    /// Changes the schema, or finds that it can't be.
+    /// Attempts a random schema change.
     fn change_schema(&mut self) {
         let statement = self.statement();
-        let mut catalog = (*self.world.catalog).clone();
+        let mut catalog = (*self.model.catalog).clone();
         if ddl::change(&mut catalog, &statement).is_err() {
             return;
         }
         let catalog = Arc::new(catalog);
         let mut preparation = self.prepare(&catalog);
         let (before, mark) = (self.store.state_digest(), self.store.mark());
-        let expected = self.world.under(&catalog);
+        let expected = self.model.migrate(&catalog);
         let changed = match &mut preparation {
             Some(preparation) => self.store.change_catalog_prepared(&catalog, NOW_US, preparation),
             None => self.store.change_catalog(&catalog, NOW_US),
@@ -131,26 +133,28 @@ impl Run {
             Ok(()) => {}
             Err(error) => {
                 assert!(!error.message(&catalog).is_empty());
-                assert_eq!(self.store.state_digest(), before, "a change that is refused changes nothing");
+                assert_eq!(self.store.state_digest(), before, "a rejected change must not modify the store");
                 return;
             }
         }
-        let Some(expected) = expected else { panic!("{statement}: some row does not fit") };
+        let Some(expected) = expected else {
+            panic!("{statement}: accepted by the store but rejected by the model")
+        };
         if self.random.random_range(0..4) == 0 {
-            // Others write under the new catalogue before all is undone.
-            let before_rows = std::mem::replace(&mut self.world, expected);
+            // Write some rows under the new catalog, then roll everything back.
+            let previous_model = std::mem::replace(&mut self.model, expected);
             (0..3).for_each(|_| self.write());
             self.store.rollback_to(mark);
-            self.world = before_rows;
-            assert_eq!(self.store.state_digest(), before, "{statement} was undone");
-            assert_eq!(**self.store.catalog(), *self.world.catalog);
+            self.model = previous_model;
+            assert_eq!(self.store.state_digest(), before, "state differs after rolling back {statement}");
+            assert_eq!(**self.store.catalog(), *self.model.catalog);
             return;
         }
-        self.world = expected;
+        self.model = expected;
     }
 
-    /// Prepares every other change beside some writes. `None`, too, when a view has a row that does not fit:
-    /// the row may be gone by now.
+    /// Prepares the change while writing rows, and returns the preparation half of the time. Returns `None`
+    /// if a snapshot contains an incompatible row.
     fn prepare(&mut self, after: &Arc<Catalog>) -> Option<Preparation> {
         let mut preparation = Preparation::new(self.store.catalog(), after, NOW_US)?;
         for _ in 0..self.random.random_range(0..4) {
@@ -164,14 +168,14 @@ impl Run {
     }
 
     fn write(&mut self) {
-        let Some(table) = self.a_table() else { return };
-        let id = self.world.catalog.find(&table.name).expect("it is there");
-        let rows = &self.world.rows[&table.name];
+        let Some(table) = self.random_table() else { return };
+        let id = self.model.catalog.find(&table.name).expect("the table exists");
+        let rows = &self.model.rows[&table.name];
         if !rows.is_empty() && self.random.random_range(0..4) == 0 {
-            let place = self.random.random_range(0..rows.len());
-            let image = image(&table, &rows[place]);
-            assert!(dynamic::delete_row(&mut self.store, id, image.as_ref()).expect("it can go"));
-            self.world.rows.get_mut(&table.name).expect("it is there").remove(place);
+            let position = self.random.random_range(0..rows.len());
+            let image = image(&table, &rows[position]);
+            assert!(dynamic::delete_row(&mut self.store, id, image.as_ref()).expect("the delete succeeds"));
+            self.model.rows.get_mut(&table.name).expect("the table exists").remove(position);
             return;
         }
         let values: Vec<Value> = table
@@ -189,25 +193,25 @@ impl Run {
             .collect();
         if dynamic::insert(&mut self.store, id, &values, NOW_US).is_ok() {
             let all = table.columns.iter().enumerate();
-            let row = all.map(|(place, column)| {
+            let row = all.map(|(position, column)| {
                 let value =
-                    values.get(place).cloned().unwrap_or_else(|| record::default_value(column, NOW_US));
+                    values.get(position).cloned().unwrap_or_else(|| record::default_value(column, NOW_US));
                 (column.name.clone(), value)
             });
-            self.world.rows.get_mut(&table.name).expect("it is there").push(row.collect());
+            self.model.rows.get_mut(&table.name).expect("the table exists").push(row.collect());
         }
     }
 
-    /// Commits, and compares all that should be the same.
+    /// Commits, then checks that the store, replica and model agree.
     fn commit(&mut self) {
         let effects = self.store.take_effects();
         self.store.release_to(self.store.mark());
-        self.replica.apply(&effects).expect("effects of a store");
+        self.replica.apply(&effects).expect("the effects apply");
         assert_eq!(self.replica.catalog(), self.store.catalog());
         assert_eq!(self.replica.fingerprint(), self.store.fingerprint());
         assert_eq!(self.replica.state_digest(), self.store.state_digest());
-        for (name, rows) in &self.world.rows {
-            let id = self.world.catalog.find(name).expect("the model's tables are the catalogue's");
+        for (name, rows) in &self.model.rows {
+            let id = self.model.catalog.find(name).expect("every model table is in the catalog");
             assert_eq!(stored(&self.store, id), sorted(rows.clone()), "{name}");
         }
     }
@@ -218,15 +222,15 @@ impl Run {
             sections.push((kind, bytes.to_vec()));
             Ok(())
         });
-        written.expect("the sink takes all");
-        let loaded = Store::load(self.store.catalog().clone(), sections).expect("it was just written");
+        written.expect("the sink never fails");
+        let loaded = Store::load(self.store.catalog().clone(), sections).expect("the snapshot loads");
         assert_eq!(loaded.state_digest(), self.store.state_digest());
     }
 }
 
-impl World {
-    /// The same rows under another catalogue; `None`: some value does not fit.
-    fn under(&self, catalog: &Arc<Catalog>) -> Option<World> {
+impl Model {
+    /// Converts the rows to a new catalog. Returns `None` if a value is incompatible.
+    fn migrate(&self, catalog: &Arc<Catalog>) -> Option<Model> {
         let tables = catalog.tables.iter().filter(|table| !table.is_view() && !table.is_dropped());
         let rows = tables.map(|table| {
             let rows = self.rows.get(&table.name).map_or(&[][..], |rows| rows);
@@ -242,7 +246,7 @@ impl World {
             });
             Some((table.name.clone(), rows.collect::<Option<Vec<Row>>>()?))
         });
-        Some(World { catalog: catalog.clone(), rows: rows.collect::<Option<_>>()? })
+        Some(Model { catalog: catalog.clone(), rows: rows.collect::<Option<_>>()? })
     }
 }
 
@@ -266,7 +270,7 @@ fn sorted(mut rows: Vec<Row>) -> Vec<Row> {
 }
 
 #[test]
-fn rows_follow_their_schema() {
+fn random_schema_changes_match_model() {
     for seed in 0..60 {
         let mut run = Run::new(seed);
         for _ in 0..80 {
@@ -284,12 +288,12 @@ fn rows_follow_their_schema() {
     }
 }
 
-/// `ALTER TABLE` can't say it, but a schema's file can.
+/// `ALTER TABLE` cannot add such a column, but a schema file can.
 #[test]
-fn rows_get_no_column_that_would_have_no_value() {
+fn rejects_new_not_null_column_without_default() {
     let with = |column: &str| {
         let text = format!("CREATE TABLE t (k INTEGER NOT NULL, {column} PRIMARY KEY (k))");
-        Arc::new(ddl::parse(&text).expect("a schema"))
+        Arc::new(ddl::parse(&text).expect("valid DDL"))
     };
     let with_a_row = || {
         let mut store = Store::new(with(""));
@@ -298,27 +302,27 @@ fn rows_get_no_column_that_would_have_no_value() {
     };
     let (mut store, strict) = (with_a_row(), with("fee INTEGER NOT NULL,"));
     let error = store.change_catalog(&strict, 0).expect_err("the row has no fee");
-    assert!(error.message(&strict).starts_with("the rows of T would have no value for the new column FEE"));
+    assert!(error.message(&strict).starts_with("existing rows of T have no value for new column FEE"));
     assert_eq!(store.catalog().table(0).columns.len(), 1);
     for column in ["fee INTEGER,", "fee INTEGER DEFAULT 0 NOT NULL,", "at TIMESTAMP DEFAULT NOW NOT NULL,"] {
         assert_eq!(with_a_row().change_catalog(&with(column), 0), Ok(()), "{column}");
     }
-    // A table without rows may have it, and so may a replica whose leader has allowed it.
+    // An empty table accepts the column, and a replica must apply whatever its leader committed.
     let (mut empty, mut effects) = (Store::new(with("")), Vec::new());
-    empty.change_catalog(&strict, 0).expect("there is no row");
+    empty.change_catalog(&strict, 0).expect("the table is empty");
     empty.drain_effects_into(&mut effects);
     store.release_to(store.mark());
     assert_eq!(store.apply(&effects), Ok(()));
 }
 
 #[test]
-fn a_partitioning_column_gets_no_type_that_leads_to_other_partitions() {
+fn rejects_partition_key_type_that_hashes_differently() {
     let with = |key: &str| {
         let text =
             format!("CREATE TABLE t (k {key} NOT NULL, PRIMARY KEY (k)); PARTITION TABLE t ON COLUMN k");
-        Arc::new(ddl::parse(&text).expect("a schema"))
+        Arc::new(ddl::parse(&text).expect("valid DDL"))
     };
-    for (old, new, is_taken) in [
+    for (old, new, is_accepted) in [
         ("INTEGER", "BIGINT", true),
         ("VARCHAR(9)", "VARCHAR(20 BYTES)", true),
         ("INTEGER", "VARCHAR(9)", false),
@@ -327,47 +331,46 @@ fn a_partitioning_column_gets_no_type_that_leads_to_other_partitions() {
     ] {
         let (mut store, next) = (Store::new(with(old)), with(new));
         dynamic::insert(&mut store, 0, &[Value::from("77")], 0).expect("a new row");
-        let refusal = store.change_catalog(&next, 0).err().map(|error| error.message(&next));
-        assert_eq!(refusal.is_none(), is_taken, "{old} to {new}");
-        assert!(refusal.is_none_or(|refusal| refusal.contains("would belong to other partitions")));
-        assert_eq!(Store::new(with(old)).change_catalog(&next, 0), Ok(()), "it has no rows");
+        let message = store.change_catalog(&next, 0).err().map(|error| error.message(&next));
+        assert_eq!(message.is_none(), is_accepted, "{old} to {new}");
+        assert!(message.is_none_or(|message| message.contains("cannot change the partitioning of T")));
+        assert_eq!(Store::new(with(old)).change_catalog(&next, 0), Ok(()), "an empty table accepts any type");
     }
 }
 
-/// Code that was compiled before a column was added goes on, and neither loses nor changes what it does not
-/// know.
+/// Code compiled before a column was added keeps working and leaves that column intact.
 #[test]
-fn compiled_code_goes_on_when_columns_are_added() {
+fn typed_writes_preserve_added_columns() {
     use tollgate_storage::typed;
     let before =
-        ddl::parse("CREATE TABLE t (k INTEGER NOT NULL, s VARCHAR(9), PRIMARY KEY (k))").expect("a schema");
+        ddl::parse("CREATE TABLE t (k INTEGER NOT NULL, s VARCHAR(9), PRIMARY KEY (k))").expect("valid DDL");
     let mut after = before.clone();
     ddl::change(
         &mut after,
         "ALTER TABLE t ADD COLUMN n SMALLINT DEFAULT 4 NOT NULL; ALTER TABLE t ADD COLUMN x VARCHAR(9)",
     )
-    .expect("a change");
+    .expect("valid DDL");
     let mut store = Store::new(Arc::new(after));
     let table = before.table(0);
-    let known = |k: i32, s: &str| {
+    let compiled_row = |k: i32, s: &str| {
         let mut row = RowBuf::default();
         let values = [Value::Integer(k), Value::Varchar(s.to_owned())];
         record::encode_row(table, &values, 0, &mut row.fixed, &mut row.tail).expect("a row");
         row
     };
-    typed::insert(&mut store, 0, known(1, "one").as_ref(), 0).expect("a new row");
+    typed::insert(&mut store, 0, compiled_row(1, "one").as_ref(), 0).expect("a new row");
     let all = |store: &Store| {
-        record::decode_row(store.catalog().table(0), store.scan(0).next().expect("one").row())
+        record::decode_row(store.catalog().table(0), store.scan(0).next().expect("one row").row())
     };
     let expected =
         |s: &str, n, x| vec![Value::Integer(1), Value::Varchar(s.to_owned()), Value::SmallInt(n), x];
     assert_eq!(all(&store), expected("one", 4, Value::Null));
     let x = Value::Varchar("x".to_owned());
     let values = [Value::Integer(1), Value::Null, Value::SmallInt(5), x.clone()];
-    assert!(dynamic::update(&mut store, 0, &[Value::Integer(1)], &values, 0).expect("it is there"));
-    let id = store.find_int(0, 1).expect("it is there");
-    typed::update(&mut store, 0, id, known(1, "eins").as_ref()).expect("it can be changed");
+    assert!(dynamic::update(&mut store, 0, &[Value::Integer(1)], &values, 0).expect("the row exists"));
+    let id = store.find_int(0, 1).expect("the row exists");
+    typed::update(&mut store, 0, id, compiled_row(1, "eins").as_ref()).expect("the update succeeds");
     assert_eq!(all(&store), expected("eins", 5, x.clone()));
-    typed::update_fixed(&mut store, 0, id, &known(1, "").fixed).expect("it can be changed");
+    typed::update_fixed(&mut store, 0, id, &compiled_row(1, "").fixed).expect("the update succeeds");
     assert_eq!(all(&store), expected("eins", 5, x));
 }

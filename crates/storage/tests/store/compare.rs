@@ -1,4 +1,4 @@
-//! Whether a store, or a frozen view of one, is what the model is.
+//! Assertions that a store or read snapshot matches the model.
 
 use crate::model::{Model, Rows, columns, key};
 use rand::{Rng, rngs::SmallRng};
@@ -20,7 +20,7 @@ fn bufs<'a>(rows: impl Iterator<Item = RowRef<'a>>) -> Vec<RowBuf> {
     rows.map(|row| row.to_buf()).collect()
 }
 
-/// Rows of tables, streams and views.
+/// Checks a full scan of a table, stream or view.
 fn check_scan<'a>(model: &Model, table: TableId, rows: impl Iterator<Item = RowCow<'a>>) {
     let def = model.def(table);
     match &def.kind {
@@ -29,8 +29,8 @@ fn check_scan<'a>(model: &Model, table: TableId, rows: impl Iterator<Item = RowC
             assert_eq!(found, sorted(model.rows(table).iter().cloned()), "{}", def.name);
         }
         TableKind::Stream { .. } => {
-            let of = &model.tables[usize::from(table)];
-            let expected = of.appended[of.first_offset as usize..].iter().map(|(_, row)| row.clone());
+            let stream = &model.tables[usize::from(table)];
+            let expected = stream.appended[stream.first_offset as usize..].iter().map(|(_, row)| row.clone());
             assert!(rows.map(|row| row.row().to_buf()).eq(expected), "{}", def.name);
         }
         TableKind::View(_) => {
@@ -38,7 +38,7 @@ fn check_scan<'a>(model: &Model, table: TableId, rows: impl Iterator<Item = RowC
             let mut found: Vec<String> = found.collect();
             found.sort();
             let expected = model.view_rows(table).expect("no sum overflows").into_iter();
-            // Zeros are one value; which of the two a view shows is of no account.
+            // 0.0 and -0.0 are equal, so a view may return either.
             let mut expected: Vec<String> = expected.map(|row| format!("{row:?}")).collect();
             expected.sort();
             let plain = |rows: Vec<String>| rows.join("\n").replace("Float(-0.0)", "Float(0.0)");
@@ -47,14 +47,14 @@ fn check_scan<'a>(model: &Model, table: TableId, rows: impl Iterator<Item = RowC
     }
 }
 
-pub(crate) fn check_frozen(model: &Model, frozen: &ReadSnapshot) {
+pub(crate) fn check_snapshot(model: &Model, snapshot: &ReadSnapshot) {
     for table in 0..model.catalog.tables.len() as TableId {
-        check_scan(model, table, frozen.scan(table));
+        check_scan(model, table, snapshot.scan(table));
         if model.def(table).is_stream() {
-            let of = &model.tables[usize::from(table)];
-            assert_eq!(frozen.stream_bounds(table), (of.first_offset, of.appended.len() as u64));
-            let rows = frozen.stream_read(table, 0, usize::MAX);
-            let expected = of.appended.iter().enumerate().skip(of.first_offset as usize);
+            let stream = &model.tables[usize::from(table)];
+            assert_eq!(snapshot.stream_bounds(table), (stream.first_offset, stream.appended.len() as u64));
+            let rows = snapshot.stream_read(table, 0, usize::MAX);
+            let expected = stream.appended.iter().enumerate().skip(stream.first_offset as usize);
             let expected = expected.map(|(offset, (at, row))| (offset as u64, *at, row.as_ref()));
             assert!(rows.eq(expected));
         }
@@ -85,8 +85,8 @@ fn check_table(model: &Model, store: &Store, table: TableId, random: &mut SmallR
         check_history(model, store, table, random);
     }
     let indexes = def.indexes.iter().map(|index| &index.columns);
-    for (index, of) in indexes.chain(def.uniques.iter().map(|k| &k.columns)).enumerate() {
-        check_index(model, store, table, index, of, random);
+    for (index, index_columns) in indexes.chain(def.uniques.iter().map(|k| &k.columns)).enumerate() {
+        check_index(model, store, table, index, index_columns, random);
     }
 }
 
@@ -114,18 +114,18 @@ fn check_index(
     store: &Store,
     table: TableId,
     index: usize,
-    of: &[usize],
+    index_columns: &[usize],
     random: &mut SmallRng,
 ) {
     let def = model.def(table);
-    let key_of = |row: &RowBuf| key(def, of, row);
+    let key_of = |row: &RowBuf| key(def, index_columns, row);
     let mut rows: Vec<(Vec<u8>, &RowBuf)> = model.rows(table).iter().map(|row| (key_of(row), row)).collect();
     rows.sort_by(|a, b| a.0.cmp(&b.0));
-    // Prefixes of whole columns, as callers have them.
+    // Like real callers, use bounds that consist of whole columns.
     let mut bound = || -> Bound<Vec<u8>> {
         let row = crate::generate::row(&model.catalog, table, random);
-        let count = random.random_range(1..=of.len());
-        let prefix = key(def, &of[..count], &row);
+        let count = random.random_range(1..=index_columns.len());
+        let prefix = key(def, &index_columns[..count], &row);
         match random.random_range(0..5) {
             0 => Bound::Unbounded,
             1 | 2 => Bound::Included(prefix),
@@ -161,27 +161,26 @@ fn check_index(
 }
 
 fn check_stream(model: &Model, store: &Store, table: TableId, random: &mut SmallRng) {
-    let of = &model.tables[usize::from(table)];
-    let end = of.appended.len() as u64;
-    assert_eq!(store.stream_bounds(table), (of.first_offset, end));
+    let stream = &model.tables[usize::from(table)];
+    let end = stream.appended.len() as u64;
+    assert_eq!(store.stream_bounds(table), (stream.first_offset, end));
     let from = random.random_range(0..=end + 2);
-    let expected = of.appended.iter().enumerate().skip(from.max(of.first_offset) as usize).take(10);
+    let expected = stream.appended.iter().enumerate().skip(from.max(stream.first_offset) as usize).take(10);
     let expected = expected.map(|(offset, (at, row))| (offset as u64, *at, row.as_ref()));
     assert!(store.stream_read(table, from, 10).eq(expected));
-    check_slice(of, store, table, random);
+    check_slice(stream, store, table, random);
 }
 
-/// Rows of a slice are the stream's, as many as the bytes say but one at least, and none that it may not
-/// have.
-fn check_slice(of: &Rows, store: &Store, table: TableId, random: &mut SmallRng) {
-    let end = of.appended.len() as u64;
+/// Checks that a slice has the right rows and respects its offset and size limits.
+fn check_slice(stream: &Rows, store: &Store, table: TableId, random: &mut SmallRng) {
+    let end = stream.appended.len() as u64;
     let (from, before) = (random.random_range(0..=end + 2), random.random_range(0..=end + 2));
     let bytes = random.random_range(0..6000);
     let slice = store.stream_slice(table, from, before, bytes);
-    let before = before.clamp(of.first_offset, end);
-    assert_eq!(slice.bounds(), (of.first_offset, before));
-    let first = from.max(of.first_offset).min(end);
-    let all = of.appended.iter().enumerate().take(before as usize).skip(first as usize);
+    let before = before.clamp(stream.first_offset, end);
+    assert_eq!(slice.bounds(), (stream.first_offset, before));
+    let first = from.max(stream.first_offset).min(end);
+    let all = stream.appended.iter().enumerate().take(before as usize).skip(first as usize);
     let expected: Vec<_> = all.map(|(offset, (at, row))| (offset as u64, *at, row.as_ref())).collect();
     let rows: Vec<_> = slice.rows().collect();
     assert_eq!(rows, expected[..rows.len()]);
@@ -192,13 +191,13 @@ fn check_slice(of: &Rows, store: &Store, table: TableId, random: &mut SmallRng) 
     let without_last = taken - rows.last().map_or(0, |(_, _, row)| image(row));
     assert!(
         rows.len() <= 1 || without_last < bytes,
-        "{without_last} bytes would have been enough for {bytes}"
+        "the slice already had {without_last} bytes before its last row, but the limit is {bytes}"
     );
 }
 
 fn check_view(model: &Model, store: &Store, table: TableId) {
     let def = model.def(table);
-    let TableKind::View(view) = &def.kind else { panic!("a view") };
+    let TableKind::View(view) = &def.kind else { panic!("expected a view") };
     let groups: Vec<usize> = (0..view.groups.len()).collect();
     assert!(columns(def, &groups).len() == groups.len());
     for row in store.scan(table) {

@@ -1,4 +1,4 @@
-//! Rows of a history that have one time stay in the order in which they came, whatever is updated.
+//! Tests that updates preserve the insertion order of history rows with equal timestamps.
 
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 use std::sync::Arc;
@@ -14,13 +14,13 @@ use tollgate_storage::{
     dynamic::{self, RowChange},
 };
 
-/// A key, a time, and a text.
+/// A key, a timestamp and a note.
 type Row = (i32, i64, String);
 
 fn catalog() -> Arc<Catalog> {
     let text = "CREATE TABLE t (k INTEGER NOT NULL, at TIMESTAMP NOT NULL, note VARCHAR(200));
         PARTITION TABLE t ON COLUMN k; CREATE INDEX history ON t (k, at); CREATE INDEX notes ON t (note, at);";
-    Arc::new(ddl::parse(text).expect("a schema"))
+    Arc::new(ddl::parse(text).expect("valid DDL"))
 }
 
 fn values((key, at, note): &Row) -> Vec<Value> {
@@ -47,7 +47,7 @@ fn check(store: &Store, model: &[Row]) {
 }
 
 #[test]
-fn updated_rows_keep_their_places_on_every_replica() {
+fn updates_preserve_row_order_on_all_replicas() {
     let (catalog, mut random) = (catalog(), SmallRng::seed_from_u64(1));
     let [mut leader, mut follower] = [(); 2].map(|()| Store::new(catalog.clone()));
     let mut model: Vec<Row> = Vec::new();
@@ -56,7 +56,7 @@ fn updated_rows_keep_their_places_on_every_replica() {
             (random.random_range(0..2), random.random_range(0..4), random.random_range(0..9).to_string());
         dynamic::insert(&mut leader, 0, &values(&row), 0).unwrap();
         model.push(row);
-        // As a statement does, this changes all rows that are alike, or none of them.
+        // Like a SQL statement, change either all or none of a set of identical rows.
         let notes: u32 = random.random_range(0..1 << 9);
         let changed = |(key, at, note): &Row| {
             let note: u32 = note.parse().unwrap();
@@ -81,11 +81,11 @@ fn updated_rows_keep_their_places_on_every_replica() {
 }
 
 #[test]
-fn an_update_among_very_many_rows_of_one_time_writes_only_its_own() {
+fn update_does_not_rewrite_large_runs_of_equal_timestamps() {
     let mut store = Store::new(catalog());
     let row = |number: usize| (0, 0, format!("{number:0100}"));
     (0..1_000).for_each(|number| dynamic::insert(&mut store, 0, &values(&row(number)), 0).unwrap());
-    // Those of another time keep their places all the same.
+    // Rows with a different timestamp must still keep their order.
     let [first, second, changed] = ["a", "b", "c"].map(|note| (0, -1, note.to_string()));
     [&first, &second].into_iter().for_each(|row| dynamic::insert(&mut store, 0, &values(row), 0).unwrap());
     store.take_effects();

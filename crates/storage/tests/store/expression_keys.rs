@@ -1,4 +1,4 @@
-//! A unique index on expressions refuses what a walk over all rows would refuse, however the table is kept.
+//! Compares unique expression indexes with a brute-force duplicate check, for each table organization.
 
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 use std::sync::Arc;
@@ -25,12 +25,12 @@ fn has_duplicates(rows: &[Vec<Value>]) -> bool {
 
 fn key_bytes(value: &Value) -> Vec<u8> {
     let mut bytes = Vec::new();
-    key::push_integer(value.as_integer().expect("it is a number"), Type::Integer, &mut bytes);
+    key::push_integer(value.as_integer().expect("the key is an integer"), Type::Integer, &mut bytes);
     bytes
 }
 
 #[test]
-fn it_refuses_what_a_walk_would_refuse() {
+fn unique_expression_index_matches_brute_force() {
     for (seed, keys) in (0..).zip([", PRIMARY KEY (k, n))", ")", "); CREATE INDEX history ON t (k, at)"]) {
         let text = format!(
             "CREATE TABLE t (k INTEGER NOT NULL, n INTEGER NOT NULL, at TIMESTAMP, name VARCHAR(4), state TINYINT{keys};
@@ -43,7 +43,7 @@ fn it_refuses_what_a_walk_would_refuse() {
             encode_row(indexed.table(0), row, 0, &mut image.fixed, &mut image.tail).unwrap();
             image
         };
-        let (mut rows, mut refusals) = (Vec::<Vec<Value>>::new(), 0);
+        let (mut rows, mut rejections) = (Vec::<Vec<Value>>::new(), 0);
         for n in 0..600 {
             let name = [Value::Null, "a".into(), "A".into(), "ab".into()][random.random_range(0..4)].clone();
             let state = [Value::Null, Value::TinyInt(0), Value::TinyInt(1), Value::TinyInt(2)]
@@ -51,7 +51,7 @@ fn it_refuses_what_a_walk_would_refuse() {
             .clone();
             let mut new = vec![Value::Integer(n % 2), Value::Integer(n), Value::Timestamp(7), name, state];
             let (mut after, mark) = (rows.clone(), store.mark());
-            let is_done = if random.random_range(0..12) < rows.len() {
+            let is_accepted = if random.random_range(0..12) < rows.len() {
                 let old = after.swap_remove(random.random_range(0..rows.len()));
                 new[..2].clone_from_slice(&old[..2]);
                 let new = random.random_bool(0.6).then_some(new);
@@ -68,21 +68,22 @@ fn it_refuses_what_a_walk_would_refuse() {
                 after.push(new.clone());
                 store.insert(0, image(&new).as_ref()).is_ok()
             };
-            assert_eq!(is_done, !has_duplicates(&after), "{keys} {after:?}");
-            refusals += usize::from(!is_done);
-            if is_done && random.random_bool(0.8) {
+            assert_eq!(is_accepted, !has_duplicates(&after), "{keys} {after:?}");
+            rejections += usize::from(!is_accepted);
+            if is_accepted && random.random_bool(0.8) {
                 rows = after
             } else {
                 store.rollback_to(mark)
             }
             if n % 50 == 0 {
-                // The index is filled from the rows that are there.
+                // Rebuild the index from the existing rows.
                 store.change_catalog(&plain, 0).unwrap();
                 store.change_catalog(&indexed, 0).unwrap();
             }
         }
         assert!(
-            refusals > 20 && store.scan(0).all(|row| rows.contains(&decode_row(indexed.table(0), row.row())))
+            rejections > 20
+                && store.scan(0).all(|row| rows.contains(&decode_row(indexed.table(0), row.row())))
         );
         store.change_catalog(&plain, 0).unwrap();
         for (n, name) in [(-1, "x"), (-2, "X")] {
@@ -90,7 +91,7 @@ fn it_refuses_what_a_walk_would_refuse() {
                 [Value::Integer(0), Value::Integer(n), Value::Timestamp(7), name.into(), Value::TinyInt(1)];
             store.insert(0, image(&row).as_ref()).unwrap();
         }
-        let refusal = store.change_catalog(&indexed, 0).unwrap_err().message(&indexed);
-        assert!(refusal.contains("ONCE"), "{refusal}");
+        let message = store.change_catalog(&indexed, 0).unwrap_err().message(&indexed);
+        assert!(message.contains("ONCE"), "{message}");
     }
 }

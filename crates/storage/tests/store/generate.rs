@@ -1,4 +1,5 @@
-//! A catalogue with every kind of table, and random rows of it from few values, so that keys meet often.
+//! A test catalog with every kind of table, and a row generator that uses few distinct values so that keys
+//! often collide.
 
 use std::sync::Arc;
 
@@ -74,10 +75,10 @@ CREATE VIEW pair_months (m, n) AS SELECT TRUNCATE(MONTH, at), COUNT(*) FROM pair
 ";
 
 pub(crate) fn catalog() -> Arc<Catalog> {
-    Arc::new(ddl::parse(DDL).expect("the DDL is right"))
+    Arc::new(ddl::parse(DDL).expect("the DDL is valid"))
 }
 
-/// A random row of a table or stream.
+/// Generates a random row for a table or stream.
 pub(crate) fn row(catalog: &Catalog, table: TableId, random: &mut SmallRng) -> RowBuf {
     let mut row = RowBuf::default();
     for column in &catalog.table(table).columns {
@@ -106,8 +107,8 @@ pub(crate) fn row(catalog: &Catalog, table: TableId, random: &mut SmallRng) -> R
                 row.fixed.extend_from_slice(&value.to_le_bytes());
             }
             Type::Timestamp => {
-                // Some seconds, whose halves and equal times are likely; some of another month, and before
-                // 1970.
+                // Mostly half-second steps, so that timestamps often repeat. A few fall in another month or
+                // before 1970.
                 let time = match small {
                     -4 => -1,
                     -3 => -2_000_001,

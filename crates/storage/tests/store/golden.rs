@@ -1,5 +1,5 @@
-//! The bytes of `docs/internals/storage-format.md`, "Effects" and "Snapshot sections", version 1. They change only by a new
-//! version.
+//! Golden tests for version 1 of the effect and snapshot section formats (see
+//! `docs/internals/storage-format.md`). Changing these bytes requires a new format version.
 
 use expect_test::expect_file;
 use std::{fmt::Write as _, sync::Arc};
@@ -36,43 +36,44 @@ fn tap(card: i32, time_us: i64, code: i8) -> RowBuf {
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("a string takes everything");
+        write!(text, "{byte:02x}").expect("writing to a string never fails");
         text
     })
 }
 
-/// A store after one change of each kind, and each change's effects.
+/// Applies one change of each kind. Returns the store and a hex dump of each change's effects.
 fn changed() -> (Store, String) {
-    let mut store = Store::new(Arc::new(ddl::parse(DDL).expect("the DDL is right")));
+    let mut store = Store::new(Arc::new(ddl::parse(DDL).expect("the DDL is valid")));
     let mut text = String::new();
-    let mut step = |store: &mut Store, what: &str, change: &dyn Fn(&mut Store)| {
+    let mut step = |store: &mut Store, label: &str, change: &dyn Fn(&mut Store)| {
         change(store);
-        writeln!(text, "{what}: {}", hex(&store.take_effects())).expect("a string takes everything");
+        writeln!(text, "{label}: {}", hex(&store.take_effects())).expect("writing to a string never fails");
     };
-    let id = |store: &Store, name: &str| store.catalog().find(name).expect("it is declared");
+    let id = |store: &Store, name: &str| store.catalog().find(name).expect("the table exists");
     let [cards, accounts, taps, loose, alerts] =
         ["cards", "accounts", "taps", "loose", "alerts"].map(|name| id(&store, name));
-    let insert =
-        |store: &mut Store, table, row: &RowBuf| store.insert(table, row.as_ref()).expect("it is new");
-    let found = |store: &Store, key: i64| -> RowId { store.find_int(cards, key).expect("it is there") };
+    let insert = |store: &mut Store, table, row: &RowBuf| {
+        store.insert(table, row.as_ref()).expect("the insert succeeds")
+    };
+    let found = |store: &Store, key: i64| -> RowId { store.find_int(cards, key).expect("the row exists") };
 
     step(&mut store, "insert", &|s| insert(s, cards, &card(1, 500, Some(b"Ann"))));
     step(&mut store, "insert", &|s| insert(s, cards, &card(-2, i16::MIN, None)));
     step(&mut store, "update_fixed", &|s| {
-        s.update_fixed(cards, found(s, 1), &card(1, 250, None).fixed).expect("it is let in");
+        s.update_fixed(cards, found(s, 1), &card(1, 250, None).fixed).expect("the write succeeds");
     });
     step(&mut store, "update", &|s| {
-        s.update(cards, found(s, 1), card(1, 250, Some(b"Bob")).as_ref()).expect("it is let in");
+        s.update(cards, found(s, 1), card(1, 250, Some(b"Bob")).as_ref()).expect("the write succeeds");
     });
     step(&mut store, "update the key", &|s| {
-        s.update(cards, found(s, 1), card(3, 250, Some(b"Bob")).as_ref()).expect("it is let in");
+        s.update(cards, found(s, 1), card(3, 250, Some(b"Bob")).as_ref()).expect("the write succeeds");
     });
-    step(&mut store, "delete", &|s| s.delete(cards, found(s, -2)).expect("it is let go"));
+    step(&mut store, "delete", &|s| s.delete(cards, found(s, -2)).expect("the delete succeeds"));
     step(&mut store, "insert", &|s| insert(s, accounts, &row(&[&[2]], &[Some(b"a\0b")])));
     step(&mut store, "insert", &|s| insert(s, accounts, &row(&[&[0x80]], &[Some(b"c")])));
     step(&mut store, "delete by text", &|s| {
-        let id = s.find(accounts, b"\x01a\0\xFFb\0\0").expect("it is there");
-        s.delete(accounts, id).expect("it is let go");
+        let id = s.find(accounts, b"\x01a\0\xFFb\0\0").expect("the row exists");
+        s.delete(accounts, id).expect("the delete succeeds");
     });
     for (time_us, code) in [(20, 1), (10, 2), (20, 3)] {
         step(&mut store, "insert", &|s| insert(s, taps, &tap(7, time_us, code)));
@@ -84,19 +85,19 @@ fn changed() -> (Store, String) {
     for words in ["x", "y", "x"] {
         step(&mut store, "append", &|s| {
             let row = row(&[&9i32.to_le_bytes()], &[Some(words.as_bytes())]);
-            s.append(alerts, row.as_ref(), 1_000_000).expect("it is let in");
+            s.append(alerts, row.as_ref(), 1_000_000).expect("the write succeeds");
         });
     }
     step(&mut store, "trim_stream", &|s| s.trim_stream(alerts, 1));
     (store, text)
 }
 
-/// The bytes of each line, after what comes before the colon.
+/// Parses lines of the form `label: hex`.
 fn lines(text: &str) -> impl Iterator<Item = (&str, Vec<u8>)> {
     text.lines().map(|line| {
-        let (what, digits) = line.split_once(": ").expect("a line has a colon");
+        let (label, digits) = line.split_once(": ").expect("a line has a colon");
         let byte = |at| u8::from_str_radix(&digits[at..at + 2], 16).expect("two digits");
-        (what, (0..digits.len()).step_by(2).map(byte).collect())
+        (label, (0..digits.len()).step_by(2).map(byte).collect())
     })
 }
 
@@ -109,8 +110,8 @@ fn effects_are_written_as_version_1() {
 fn effects_of_version_1_apply() {
     let (store, _) = changed();
     let mut follower = Store::new(store.catalog().clone());
-    for (what, effects) in lines(include_str!("golden/effects-v1.txt")) {
-        assert_eq!(follower.apply(&effects), Ok(()), "{what}");
+    for (label, effects) in lines(include_str!("golden/effects-v1.txt")) {
+        assert_eq!(follower.apply(&effects), Ok(()), "{label}");
     }
     assert_eq!(follower.state_digest(), store.state_digest());
 }
@@ -119,10 +120,10 @@ fn effects_of_version_1_apply() {
 fn sections_are_written_as_version_1() {
     let mut text = String::new();
     let result: Result<(), ()> = changed().0.freeze().write(&mut |kind, bytes| {
-        writeln!(text, "{kind}: {}", hex(bytes)).expect("a string takes everything");
+        writeln!(text, "{kind}: {}", hex(bytes)).expect("writing to a string never fails");
         Ok(())
     });
-    result.expect("the sink takes everything");
+    result.expect("the sink never fails");
     expect_file!["golden/sections-v1.txt"].assert_eq(&text);
 }
 
@@ -136,12 +137,16 @@ fn sections_of_version_1_load() {
     let loaded = Store::load(store.catalog().clone(), sections()).expect("the golden sections load");
     assert_eq!(loaded.state_digest(), store.state_digest());
 
-    // A catalogue that has grown since loads them too; another one does not.
+    // The sections also load with an extended catalog, but not with a reordered one.
     let mut grown = Catalog::clone(store.catalog());
-    ddl::extend(&mut grown, "CREATE TABLE more (n TINYINT); CREATE VIEW sums (card, n) AS SELECT card, COUNT(*) FROM taps GROUP BY card;")
-        .expect("the DDL is right");
+    ddl::extend(
+        &mut grown,
+        "CREATE TABLE more (n TINYINT); CREATE VIEW sums (card, n) AS SELECT card, COUNT(*) FROM taps \
+         GROUP BY card;",
+    )
+    .expect("the DDL is valid");
     let loaded = Store::load(Arc::new(grown.clone()), sections()).expect("the golden sections load");
-    let sums = grown.find("sums").expect("it is declared");
+    let sums = grown.find("sums").expect("the table exists");
     assert_eq!(loaded.scan(sums).count(), 1);
     grown.tables.swap(0, 1);
     assert!(Store::load(Arc::new(grown), sections()).is_err());

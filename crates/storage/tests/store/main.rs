@@ -1,14 +1,13 @@
-//! The store beside a naive model under random work: rows, indexes, views, streams, undo, effects, frozen
-//! views, snapshots.
+//! Integration tests for the store. Most run random workloads and compare the result with a naive model.
 
-#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
+#![allow(clippy::unwrap_used, reason = "tests report failures by panicking")]
 
 mod any_schema;
 mod catalog_changes;
 mod compare;
+mod corrupt_input;
 mod equal_times;
 mod expression_keys;
-mod garbage;
 mod generate;
 mod golden;
 mod guarded;

@@ -1,4 +1,4 @@
-//! The naive model: rows in a list in the order they came, everything else computed from scratch.
+//! A naive reference model that keeps rows in insertion order and recomputes everything else from scratch.
 
 use std::{cmp::Ordering, collections::BTreeMap, sync::Arc};
 use tollgate_schema::{
@@ -28,7 +28,7 @@ pub(crate) struct Model {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rows {
     pub rows: Vec<RowBuf>,
-    /// Of a stream: everything ever appended, with timestamps.
+    /// For a stream, every row ever appended, with its timestamp.
     pub appended: Vec<(i64, RowBuf)>,
     pub first_offset: u64,
 }
@@ -39,8 +39,8 @@ pub(crate) fn columns(table: &TableDef, columns: &[usize]) -> Vec<KeyColumn> {
     columns.iter().map(column).collect()
 }
 
-pub(crate) fn key(table: &TableDef, of: &[usize], row: &RowBuf) -> Vec<u8> {
-    key::of_row(row.as_ref(), &columns(table, of))
+pub(crate) fn key(table: &TableDef, key_columns: &[usize], row: &RowBuf) -> Vec<u8> {
+    key::of_row(row.as_ref(), &columns(table, key_columns))
 }
 
 impl Model {
@@ -66,8 +66,7 @@ impl Model {
         primary.chain(indexes).chain(uniques).collect()
     }
 
-    /// Replaces one row by another (or none by one, or one by none): what the store must answer, and then
-    /// must hold.
+    /// Inserts, updates or deletes a row, and returns the result that the store is expected to return.
     pub(crate) fn change(
         &mut self,
         table: TableId,
@@ -75,10 +74,10 @@ impl Model {
         new: Option<RowBuf>,
     ) -> Result<(), WriteError> {
         if let Some(new) = &new {
-            for (unique, of) in self.unique_keys(table) {
-                let wanted = key(self.def(table), &of, new);
+            for (unique, key_columns) in self.unique_keys(table) {
+                let wanted = key(self.def(table), &key_columns, new);
                 let others = self.rows(table).iter().enumerate().filter(|(at, _)| Some(*at) != old);
-                if others.into_iter().any(|(_, other)| key(self.def(table), &of, other) == wanted) {
+                if others.into_iter().any(|(_, other)| key(self.def(table), &key_columns, other) == wanted) {
                     return Err(WriteError::Duplicate { table, key: unique });
                 }
             }
@@ -116,7 +115,7 @@ impl Model {
         Ok(())
     }
 
-    /// A history's key and time columns.
+    /// Returns the key and timestamp columns of a history table.
     pub(crate) fn history(&self, table: TableId) -> Option<(usize, usize)> {
         match self.def(table).kind {
             TableKind::Table(TableOrganization::History { key, time }) => Some((key, time)),
@@ -124,7 +123,7 @@ impl Model {
         }
     }
 
-    /// The rows of each key of a history, oldest first.
+    /// Returns the rows of a history table by key, oldest first.
     pub(crate) fn histories(&self, table: TableId) -> BTreeMap<Vec<u8>, Vec<RowBuf>> {
         let (key_column, time) = self.history(table).expect("a history");
         let mut keys: BTreeMap<Vec<u8>, Vec<RowBuf>> = BTreeMap::new();
@@ -137,12 +136,12 @@ impl Model {
         keys
     }
 
-    /// Where the last row equal to that one is.
+    /// Returns the position of the last row equal to `row`.
     pub(crate) fn last_equal(&self, table: TableId, row: &RowBuf) -> Option<usize> {
         self.rows(table).iter().rposition(|other| other == row)
     }
 
-    /// The rows of a view, in the order of their groups.
+    /// Computes the rows of a view, ordered by group.
     pub(crate) fn view_rows(&self, view: TableId) -> Result<Vec<Vec<Value>>, WriteError> {
         let TableKind::View(definition) = &self.def(view).kind else { panic!("not a view") };
         let source = self.def(definition.source);
@@ -164,9 +163,9 @@ impl Model {
             };
             let group: Vec<Value> =
                 definition.groups.iter().map(|group| group_value(group, &values)).collect();
-            let of_group = groups.entry(sort_key(&group)).or_default();
-            of_group.0 = group;
-            of_group.1.push(values);
+            let entry = groups.entry(sort_key(&group)).or_default();
+            entry.0 = group;
+            entry.1.push(values);
         }
         let rows = groups.into_values().map(|(group, rows)| view_row(definition, group, &rows));
         rows.collect::<Option<_>>().ok_or(WriteError::SumOverflow { view })
@@ -176,19 +175,19 @@ impl Model {
 /// The values of a group, and its rows.
 type Group = (Vec<Value>, Vec<Vec<Value>>);
 
-/// The row with what the view computes of it, if it belongs to the view.
+/// Appends the view's computed values to a row. Returns `None` if the filter excludes it.
 fn with_computed(
     view: &ViewDef,
     mut values: Vec<Value>,
     semantics: Semantics,
 ) -> Result<Option<Vec<Value>>, ExpressionError> {
-    let own = values.len();
+    let source_columns = values.len();
     let compute = |count: usize, values: &mut Vec<Value>| {
         while values.len() < count {
-            let computed = &view.computed[values.len() - own];
+            let computed = &view.computed[values.len() - source_columns];
             let column = &|column: usize| values[column].clone();
             let value = computed.expression.value(&RowContext { column, semantics })?;
-            values.push(convert(&value, computed.column_type).expect("its type is known"));
+            values.push(convert(&value, computed.column_type).expect("the value has the expression's type"));
         }
         Ok::<_, ExpressionError>(())
     };
@@ -198,7 +197,7 @@ fn with_computed(
             return Ok(None);
         }
     }
-    compute(own + view.computed.len(), &mut values)?;
+    compute(source_columns + view.computed.len(), &mut values)?;
     Ok(Some(values))
 }
 
@@ -222,13 +221,13 @@ fn holds(comparison: &Comparison, values: &[Value]) -> bool {
             CompareOp::LessOrEqual => order != Ordering::Greater,
             CompareOp::Greater => order == Ordering::Greater,
             CompareOp::GreaterOrEqual => order != Ordering::Less,
-            CompareOp::IsNull | CompareOp::IsNotNull => unreachable!("answered above"),
+            CompareOp::IsNull | CompareOp::IsNotNull => unreachable!("handled above"),
         }
 }
 
 fn group_value(group: &GroupExpr, values: &[Value]) -> Value {
-    let time = |column: usize, of: &dyn Fn(i64) -> i64| match values[column] {
-        Value::Timestamp(time_us) => Value::Timestamp(of(time_us)),
+    let time = |column: usize, window: &dyn Fn(i64) -> i64| match values[column] {
+        Value::Timestamp(time_us) => Value::Timestamp(window(time_us)),
         _ => Value::Null,
     };
     match *group {
@@ -266,14 +265,14 @@ fn view_row(view: &ViewDef, group: Vec<Value>, rows: &[Vec<Value>]) -> Option<Ve
 
 fn sum(values: impl Iterator<Item = Value>) -> Option<Value> {
     let (mut integers, mut floats, mut decimals) = (None::<i128>, None::<f64>, None::<(i128, i128)>);
-    const CUT: i128 = 10i128.pow(30);
+    const SPLIT: i128 = 10i128.pow(30);
     for value in values {
         match value {
-            // The terms are such that neither loses a digit.
+            // The generated values are chosen so that these sums are exact.
             Value::Float(value) => floats = Some(floats.unwrap_or(0.0) + value),
             Value::Decimal(Decimal(value)) => {
                 let (high, low) = decimals.unwrap_or_default();
-                decimals = Some((high + value / CUT, low + value % CUT));
+                decimals = Some((high + value / SPLIT, low + value % SPLIT));
             }
             value => {
                 integers = Some(integers.unwrap_or(0) + i128::from(value.as_integer().expect("a number")));
@@ -284,14 +283,14 @@ fn sum(values: impl Iterator<Item = Value>) -> Option<Value> {
         (Some(sum), ..) => Value::BigInt(i64::try_from(sum).ok().filter(|sum| *sum != i64::MIN)?),
         (_, Some(sum), _) => Value::Float(sum),
         (.., Some((high, low))) => {
-            let sum = high.checked_mul(CUT)?.checked_add(low)?;
+            let sum = high.checked_mul(SPLIT)?.checked_add(low)?;
             Value::Decimal(Decimal::from_unscaled(sum)?)
         }
         _ => Value::Null,
     })
 }
 
-/// Whether a column is in a row's fixed part.
+/// Returns whether a column is stored in the fixed part of a row.
 pub(crate) fn is_fixed(table: &TableDef, column: usize) -> bool {
     matches!(table.layout.slots[column], Slot::Fixed { .. })
 }

@@ -1,5 +1,5 @@
-//! Changes of a schema that are prepared from frozen views while rows change: what comes of it is the same as
-//! of a change that does all at once, on a copy and on a follower, and a rollback brings back what was there.
+//! Tests for schema changes that are prepared during concurrent writes. The result must match an unprepared
+//! change and replicate to a follower, and rollback must restore the previous state.
 
 use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 use std::sync::Arc;
@@ -13,7 +13,6 @@ use tollgate_storage::{CatalogChangeError, Preparation, RowCounts, Store, Unique
 
 const NOW_US: i64 = 1_700_000_000_000_000;
 
-/// Few keys and times, so that many rows have the same.
 const DDL: &str = "
     CREATE TABLE keyed (k INTEGER NOT NULL, at TIMESTAMP NOT NULL, n BIGINT, s VARCHAR(99), PRIMARY KEY (k));
     CREATE UNIQUE INDEX keyed_n ON keyed (k, n);
@@ -29,7 +28,8 @@ const DDL: &str = "
 
 const CHANGES: [&str; 16] = [
     "ALTER TABLE heap ADD COLUMN c VARCHAR(9) DEFAULT 'c'",
-    "DROP VIEW sums; ALTER TABLE keyed ADD COLUMN c BIGINT; CREATE VIEW v AS SELECT s, MAX(n) FROM keyed GROUP BY s",
+    "DROP VIEW sums; ALTER TABLE keyed ADD COLUMN c BIGINT; CREATE VIEW v AS SELECT s, MAX(n) FROM keyed \
+     GROUP BY s",
     "ALTER TABLE keyed ADD COLUMN c SMALLINT DEFAULT 4 NOT NULL",
     "ALTER TABLE keyed ADD COLUMN c VARCHAR(9) DEFAULT 'c' BEFORE n; ALTER TABLE heap DROP COLUMN s",
     "ALTER TABLE keyed ADD COLUMN c TIMESTAMP DEFAULT NOW; CREATE INDEX s ON history (s)",
@@ -58,8 +58,8 @@ fn copy(store: &Store) -> Store {
         sections.push((kind, bytes.to_vec()));
         Ok(())
     });
-    written.expect("the sink takes all");
-    Store::load(store.catalog().clone(), sections).expect("it was just written")
+    written.expect("the sink never fails");
+    Store::load(store.catalog().clone(), sections).expect("the snapshot loads")
 }
 
 fn changed(catalog: &Catalog, statement: &str) -> Arc<Catalog> {
@@ -70,12 +70,12 @@ fn changed(catalog: &Catalog, statement: &str) -> Arc<Catalog> {
 
 impl Run {
     fn new(seed: u64) -> Run {
-        let catalog = Arc::new(ddl::parse(DDL).expect("a schema"));
+        let catalog = Arc::new(ddl::parse(DDL).expect("valid DDL"));
         let (store, follower) = (Store::new(catalog.clone()), Store::new(catalog));
         Run { random: SmallRng::seed_from_u64(seed), store, follower }
     }
 
-    /// A row of any of the tables; a keyed table's by chance one that is there.
+    /// Generates a random row. There are few keys and timestamps, so collisions are common.
     fn row(&mut self, table: TableId) -> RowBuf {
         let catalog = self.store.catalog().clone();
         let definition = catalog.table(table);
@@ -85,14 +85,14 @@ impl Run {
             "at" | "at2" => Value::Timestamp(self.random.random_range(0..3)),
             "n" | "c" if column.column_type.is_integer() => Value::BigInt(self.random.random_range(0..9)),
             "s" => {
-                let length = *[0, 1, 5, 40, 41].choose(&mut self.random).expect("there are some");
+                let length = *[0, 1, 5, 40, 41].choose(&mut self.random).expect("the list is not empty");
                 Value::Varchar(["a", "b"][self.random.random_range(0..2)].repeat(length))
             }
             _ => record::default_value(column, NOW_US),
         });
         let values: Vec<Value> = values.collect();
         let converted = values.iter().zip(&definition.columns).map(|(value, column)| {
-            tollgate_schema::value::convert(value, column.column_type).expect("it fits")
+            tollgate_schema::value::convert(value, column.column_type).expect("the value converts")
         });
         let mut row = RowBuf::default();
         let values: Vec<Value> = converted.collect();
@@ -101,17 +101,21 @@ impl Run {
     }
 
     fn write(&mut self) {
-        let name = *["keyed", "heap", "history", "history"].choose(&mut self.random).expect("some");
-        let table = self.store.catalog().find(name).expect("it is there");
+        let name =
+            *["keyed", "heap", "history", "history"].choose(&mut self.random).expect("the list is not empty");
+        let table = self.store.catalog().find(name).expect("the table exists");
         let row = self.row(table);
         let rows: Vec<RowBuf> = self.store.scan(table).map(|row| row.row().to_buf()).collect();
         let other = rows.choose(&mut self.random);
         match (self.random.random_range(0..10), other) {
             (0..4, Some(other)) => {
-                assert!(dynamic::delete_row(&mut self.store, table, other.as_ref()).expect("it can go"));
-                // Often it comes again at once, behind the others of its time, or where it was.
+                assert!(
+                    dynamic::delete_row(&mut self.store, table, other.as_ref()).expect("the delete succeeds")
+                );
+                // Often reinsert the row, which reuses its slot or moves it after rows with the same
+                // timestamp.
                 if self.random.random() {
-                    self.store.insert(table, other.as_ref()).expect("it was there before");
+                    self.store.insert(table, other.as_ref()).expect("the row was just deleted");
                 }
             }
             (4..7, Some(other)) if name == "keyed" => {
@@ -123,7 +127,7 @@ impl Run {
         }
     }
 
-    /// Some writes, of which some are undone.
+    /// Performs random writes and rolls some of them back.
     fn work(&mut self, writes: usize) {
         for _ in 0..writes {
             let mark = self.store.mark();
@@ -139,40 +143,40 @@ impl Run {
     }
 
     fn commit(&mut self) {
-        self.follower.apply(&self.store.take_effects()).expect("effects of a store");
+        self.follower.apply(&self.store.take_effects()).expect("the effects apply");
         self.store.release_to(self.store.mark());
         assert_eq!(self.follower.state_digest(), self.store.state_digest());
     }
 
-    /// The store remembers what is written, and takes some of it in from time to time.
-    fn follow(&mut self, preparation: &mut Preparation) {
-        preparation.catch_up(self.store.freeze(), &mut || ()).expect("all rows fit");
+    /// Switches the preparation to write tracking and copies some of the tracked rows.
+    fn start_tracking(&mut self, preparation: &mut Preparation) {
+        preparation.catch_up(self.store.freeze(), &mut || ()).expect("all rows convert");
         self.work(20);
-        preparation.follow(&mut self.store);
+        preparation.start_tracking(&mut self.store);
         for _ in 0..self.random.random_range(0..3) {
             self.work(20);
-            preparation.catch_up(self.store.freeze(), &mut || ()).expect("all rows fit");
+            preparation.catch_up(self.store.freeze(), &mut || ()).expect("all rows convert");
         }
-        self.take_in_written(preparation);
+        self.copy_written(preparation);
     }
 
-    fn take_in_written(&mut self, preparation: &mut Preparation) {
+    fn copy_written(&mut self, preparation: &mut Preparation) {
         for _ in 0..self.random.random_range(0..9) {
             self.work(10);
             let counts = RowCounts { written: 7, unlisted: self.random.random_range(0..2) };
-            preparation.take_in_written(&mut self.store, counts).expect("all rows fit");
+            preparation.copy_written(&mut self.store, counts).expect("all rows convert");
         }
         self.work(5);
     }
 
-    fn take_in_views(&mut self, preparation: &mut Preparation) {
+    fn copy_snapshots(&mut self, preparation: &mut Preparation) {
         for _ in 0..self.random.random_range(0..5) {
-            preparation.catch_up(self.store.freeze(), &mut || ()).expect("all rows fit");
-            let writes = *[0, 1, 10, 100].choose(&mut self.random).expect("there are some");
+            preparation.catch_up(self.store.freeze(), &mut || ()).expect("all rows convert");
+            let writes = *[0, 1, 10, 100].choose(&mut self.random).expect("the list is not empty");
             self.work(writes);
         }
         if self.random.random() {
-            self.follow(preparation);
+            self.start_tracking(preparation);
         }
     }
 
@@ -181,30 +185,30 @@ impl Run {
         let after = changed(&before, statement);
         let preparation = Preparation::new(&before, &after, NOW_US);
         let Some(mut preparation) = preparation else {
-            assert_eq!(statement, "DROP INDEX clustering", "only that one is quick");
+            assert_eq!(statement, "DROP INDEX clustering", "only this change needs no preparation");
             return;
         };
-        if preparation.needs_views() {
-            self.take_in_views(&mut preparation);
+        if preparation.needs_snapshots() {
+            self.copy_snapshots(&mut preparation);
         } else {
-            assert!(preparation.follow(&mut self.store));
-            self.take_in_written(&mut preparation);
+            assert!(preparation.start_tracking(&mut self.store));
+            self.copy_written(&mut preparation);
         }
         let mut expected = copy(&self.store);
-        expected.change_catalog(&after, NOW_US).expect("all rows fit");
+        expected.change_catalog(&after, NOW_US).expect("all rows convert");
         let (digest, mark) = (self.store.state_digest(), self.store.mark());
         let changed = self.store.change_catalog_prepared(&after, NOW_US, &mut preparation);
-        changed.expect("all rows fit");
+        changed.expect("all rows convert");
         assert_eq!(self.store.state_digest(), expected.state_digest(), "{statement}");
         assert_eq!(self.store.catalog(), &after);
         let is_undone = self.random.random();
         if is_undone {
             (0..30).for_each(|_| self.write());
             self.store.rollback_to(mark);
-            assert_eq!(self.store.state_digest(), digest, "{statement} was undone");
-            // What was used is of no more use, and no harm.
+            assert_eq!(self.store.state_digest(), digest, "state differs after rolling back {statement}");
+            // A preparation that was already used is ignored.
             let changed = self.store.change_catalog_prepared(&after, NOW_US, &mut preparation);
-            changed.expect("all rows fit");
+            changed.expect("all rows convert");
             assert_eq!(self.store.state_digest(), expected.state_digest(), "{statement}");
         }
         self.work(50);
@@ -212,12 +216,12 @@ impl Run {
         let replaced = self.store.take_replaced();
         assert!(replaced.is_some() || is_undone || statement.starts_with("CREATE VIEW"), "{statement}");
         assert!(self.store.take_replaced().is_none());
-        // Indexes are as they would be if they were made now.
+        // Views and indexes must match freshly built ones.
         assert_eq!(copy(&self.store).state_digest(), self.store.state_digest());
         self.check_indexes();
     }
 
-    /// Every row is found by every index, and nothing else.
+    /// Checks that every index returns the same rows as a freshly built one.
     fn check_indexes(&self) {
         use std::ops::Bound::Unbounded;
         let (catalog, fresh) = (self.store.catalog(), copy(&self.store));
@@ -236,7 +240,7 @@ impl Run {
 }
 
 #[test]
-fn a_prepared_change_is_the_same_change() {
+fn prepared_change_matches_direct_change() {
     for seed in 0..12 {
         for statement in CHANGES {
             let mut run = Run::new(seed);
@@ -246,15 +250,16 @@ fn a_prepared_change_is_the_same_change() {
     }
 }
 
-/// A store with two rows, and the change that is to come.
+/// Returns a store with two rows, the catalog after `statement`, and a preparation for it.
 fn small(statement: &str) -> (Store, Arc<Catalog>, Preparation) {
     let ddl = "CREATE TABLE t (k INTEGER NOT NULL, n BIGINT, PRIMARY KEY (k))";
-    let mut store = Store::new(Arc::new(ddl::parse(ddl).expect("a schema")));
+    let mut store = Store::new(Arc::new(ddl::parse(ddl).expect("valid DDL")));
     for k in [1, 2] {
         insert(&mut store, k, k.into());
     }
     let after = changed(store.catalog(), statement);
-    let preparation = Preparation::new(store.catalog(), &after, NOW_US).expect("it has something to do");
+    let preparation =
+        Preparation::new(store.catalog(), &after, NOW_US).expect("the change needs preparation");
     (store, after, preparation)
 }
 
@@ -263,7 +268,7 @@ fn insert(store: &mut Store, k: i32, n: i64) {
 }
 
 #[test]
-fn what_does_not_fit_is_refused_by_a_view_or_in_the_transaction() {
+fn incompatible_row_fails_catch_up_or_transaction() {
     let value = CatalogChangeError::Value { table: 0, column: 1 };
     let duplicate = WriteError::Duplicate { table: 0, key: UniqueKey::Index(0) };
     let cases = [
@@ -271,14 +276,14 @@ fn what_does_not_fit_is_refused_by_a_view_or_in_the_transaction() {
         ("CREATE UNIQUE INDEX u ON t (n)", 2, duplicate.into()),
     ];
     for (statement, n, error) in cases {
-        for views_before in 0..2 {
-            for views_after in 0..2 {
+        for snapshots_before in 0..2 {
+            for snapshots_after in 0..2 {
                 let (mut store, after, mut preparation) = small(statement);
-                for _ in 0..views_before {
+                for _ in 0..snapshots_before {
                     assert_eq!(preparation.catch_up(store.freeze(), &mut || ()), Ok(2));
                 }
                 insert(&mut store, 3, n);
-                for _ in 0..views_after {
+                for _ in 0..snapshots_after {
                     assert_eq!(preparation.catch_up(store.freeze(), &mut || ()), Err(error));
                 }
                 let (digest, effects) = (store.state_digest(), store.effect_bytes());
@@ -290,15 +295,17 @@ fn what_does_not_fit_is_refused_by_a_view_or_in_the_transaction() {
     }
 }
 
-/// Two rows exchange what is unique, and a sum overflows only if one of two changes is looked at.
+/// Two rows swap unique values, and a sum would overflow if only one of two updates were applied.
 #[test]
-fn rows_that_change_together_are_in_nobodys_way() {
+fn transient_conflicts_and_overflows_are_ignored() {
     let (mut store, after, mut preparation) =
         small("CREATE UNIQUE INDEX u ON t (n); CREATE VIEW v AS SELECT SUM(n) FROM t");
-    preparation.catch_up(store.freeze(), &mut || ()).expect("all rows fit");
+    preparation.catch_up(store.freeze(), &mut || ()).expect("all rows convert");
     let update = |store: &mut Store, k: i32, n: i64| {
         let values = [Value::Integer(k), Value::BigInt(n)];
-        assert!(dynamic::update(store, 0, &[Value::Integer(k)], &values, NOW_US).expect("it can be changed"));
+        assert!(
+            dynamic::update(store, 0, &[Value::Integer(k)], &values, NOW_US).expect("the update succeeds")
+        );
     };
     update(&mut store, 1, 2);
     update(&mut store, 2, 1);
@@ -308,45 +315,48 @@ fn rows_that_change_together_are_in_nobodys_way() {
     assert_eq!(preparation.catch_up(store.freeze(), &mut || ()), Ok(2));
     update(&mut store, 1, -7);
     update(&mut store, 2, i64::MAX);
-    store.change_catalog_prepared(&after, NOW_US, &mut preparation).expect("all rows fit");
-    let view = store.catalog().find("v").expect("it is there");
-    let sum = record::decode_row(store.catalog().table(view), store.scan(view).next().expect("one").row());
+    store.change_catalog_prepared(&after, NOW_US, &mut preparation).expect("all rows convert");
+    let view = store.catalog().find("v").expect("the table exists");
+    let sum =
+        record::decode_row(store.catalog().table(view), store.scan(view).next().expect("one row").row());
     assert_eq!(sum, [Value::BigInt(i64::MAX - 7)]);
 }
 
-/// The store takes in a row as it is now, whose key another one had that is taken in later.
+/// A row takes over the key of another row whose update has not been copied yet.
 #[test]
-fn a_row_waits_until_its_key_is_free() {
+fn conflicting_row_is_retried() {
     let (mut store, after, mut preparation) = small("ALTER TABLE t ADD COLUMN c BIGINT DEFAULT 7 NOT NULL");
-    preparation.catch_up(store.freeze(), &mut || ()).expect("all rows fit");
-    assert!(preparation.follow(&mut store), "all its tables are followed");
-    preparation.catch_up(store.freeze(), &mut || ()).expect("all rows fit");
+    preparation.catch_up(store.freeze(), &mut || ()).expect("all rows convert");
+    assert!(preparation.start_tracking(&mut store), "all tables should support tracking");
+    preparation.catch_up(store.freeze(), &mut || ()).expect("all rows convert");
     let update = |store: &mut Store, k: i32, new_k: i32| {
         let values = [Value::Integer(new_k), Value::BigInt(0)];
-        assert!(dynamic::update(store, 0, &[Value::Integer(k)], &values, NOW_US).expect("it can be changed"));
+        assert!(
+            dynamic::update(store, 0, &[Value::Integer(k)], &values, NOW_US).expect("the update succeeds")
+        );
     };
     update(&mut store, 1, 1);
     update(&mut store, 2, 3);
     update(&mut store, 1, 2);
     let rows = |written| RowCounts { written, unlisted: 0 };
-    assert_eq!(preparation.take_in_written(&mut store, rows(1)), Ok(rows(2)), "the key is another row's");
-    assert_eq!(preparation.take_in_written(&mut store, rows(1)), Ok(rows(1)));
+    assert_eq!(preparation.copy_written(&mut store, rows(1)), Ok(rows(2)), "the conflicting row is requeued");
+    assert_eq!(preparation.copy_written(&mut store, rows(1)), Ok(rows(1)));
     let mut expected = copy(&store);
-    expected.change_catalog(&after, NOW_US).expect("all rows fit");
-    store.change_catalog_prepared(&after, NOW_US, &mut preparation).expect("all rows fit");
+    expected.change_catalog(&after, NOW_US).expect("all rows convert");
+    store.change_catalog_prepared(&after, NOW_US, &mut preparation).expect("all rows convert");
     assert_eq!(store.state_digest(), expected.state_digest());
 }
 
-/// A row too wide for a page lies elsewhere, and may change there.
+/// Rows too wide for a page are stored out of line and updated in place.
 #[test]
-fn changes_of_very_wide_rows_are_seen() {
+fn detects_changes_to_out_of_line_rows() {
     let columns: String = (0..300).map(|n| format!(", c{n} DECIMAL")).collect();
     let ddl = format!("CREATE TABLE t (k INTEGER NOT NULL{columns}, PRIMARY KEY (k))");
-    let mut store = Store::new(Arc::new(ddl::parse(&ddl).expect("a schema")));
+    let mut store = Store::new(Arc::new(ddl::parse(&ddl).expect("valid DDL")));
     let row = |k: i32, n: i64| {
-        let definition = ddl::parse(&ddl).expect("a schema").table(0).clone();
+        let definition = ddl::parse(&ddl).expect("valid DDL").table(0).clone();
         let n = tollgate_schema::value::convert(&Value::BigInt(n), definition.columns[1].column_type);
-        let mut values = vec![n.expect("it fits"); 301];
+        let mut values = vec![n.expect("the value converts"); 301];
         values[0] = Value::Integer(k);
         let mut row = RowBuf::default();
         record::encode_row(&definition, &values, 0, &mut row.fixed, &mut row.tail).expect("a row");
@@ -354,22 +364,22 @@ fn changes_of_very_wide_rows_are_seen() {
     };
     (0..9).for_each(|k| store.insert(0, row(k, 1).as_ref()).expect("a new row"));
     let after = changed(store.catalog(), "ALTER TABLE t ADD COLUMN s VARCHAR(9) DEFAULT 's'");
-    let mut preparation = Preparation::new(store.catalog(), &after, 0).expect("it has something to do");
+    let mut preparation = Preparation::new(store.catalog(), &after, 0).expect("the change needs preparation");
     assert_eq!(preparation.catch_up(store.freeze(), &mut || ()), Ok(9));
     for n in 2..4 {
-        let id = store.find_int(0, 5).expect("it is there");
-        store.update_fixed(0, id, &row(5, n).fixed).expect("it can be changed");
+        let id = store.find_int(0, 5).expect("the row exists");
+        store.update_fixed(0, id, &row(5, n).fixed).expect("the update succeeds");
         assert_eq!(preparation.catch_up(store.freeze(), &mut || ()), Ok(1));
     }
     let mut expected = copy(&store);
-    expected.change_catalog(&after, 0).expect("all rows fit");
-    store.change_catalog_prepared(&after, 0, &mut preparation).expect("all rows fit");
+    expected.change_catalog(&after, 0).expect("all rows convert");
+    store.change_catalog_prepared(&after, 0, &mut preparation).expect("all rows convert");
     assert_eq!(store.state_digest(), expected.state_digest());
 }
 
-/// Keys move between pages that are taken in and pages that are not, for the numbers of rows are used again.
+/// Row IDs are reused, so keys move between copied and uncopied pages.
 #[test]
-fn a_table_of_many_pages_gets_a_column_without_a_view_while_it_is_written() {
+fn adds_column_without_snapshot_during_writes() {
     let before = Arc::new(
         ddl::parse("CREATE TABLE t (k INTEGER NOT NULL, s VARCHAR(9), h INTEGER HIDDEN, PRIMARY KEY (k))")
             .unwrap(),
@@ -389,12 +399,12 @@ fn a_table_of_many_pages_gets_a_column_without_a_view_while_it_is_written() {
         };
         (0..4_000).for_each(|_| write(&mut store));
         let mut preparation = Preparation::new(&before, &after, NOW_US).unwrap();
-        assert!(!preparation.needs_views() && preparation.follow(&mut store));
+        assert!(!preparation.needs_snapshots() && preparation.start_tracking(&mut store));
         let only_written = RowCounts { unlisted: 0, ..RowCounts::ALL };
-        assert!(preparation.take_in_written(&mut store, only_written).unwrap().unlisted > 1_000);
+        assert!(preparation.copy_written(&mut store, only_written).unwrap().unlisted > 1_000);
         for step in 0..steps {
             let count = [20, 400][step as usize % 2];
-            let left = preparation.take_in_written(&mut store, RowCounts { written: count, unlisted: count });
+            let left = preparation.copy_written(&mut store, RowCounts { written: count, unlisted: count });
             let left = left.map(|left| left.written + left.unlisted).unwrap();
             assert!((step > 0 || left > 1_000) && (step != 27 || left == 0), "{left} after step {step}");
             (0..150).for_each(|_| write(&mut store));

@@ -18,7 +18,7 @@ fn sorted(mut catalog: Catalog) -> Catalog {
     catalog
 }
 
-/// Whatever reads is well-formed, and reads the same when it is rendered.
+/// Checks that `text`, if it parses, yields a well-formed catalog that survives a round trip.
 fn check_any(text: &str) {
     let Ok(catalog) = parse(text) else { return };
     for table in &catalog.tables {
@@ -32,7 +32,7 @@ fn check_any(text: &str) {
     Store::new(Arc::new(parse(&rendered).unwrap()));
 }
 
-/// Words with what separates them, so that they make the text again.
+/// Splits `text` into words with their trailing separators, so that they concatenate to the original.
 fn pieces(text: &str) -> Vec<&str> {
     text.split_inclusive(|c: char| c.is_whitespace() || "(),;.".contains(c)).collect()
 }
@@ -51,14 +51,14 @@ fn any_mutation() -> impl Strategy<Value = (Mutation, Index, Index)> {
 }
 
 proptest! {
-    /// Metro's text without some of its statements, with words dropped, doubled, replaced or swapped.
+    /// Tests the metro schema with some statements omitted and words removed, doubled, replaced or swapped.
     #[test]
     fn mutated_ddl(
-        kept in prop::collection::vec(prop::bool::weighted(0.9), 64),
+        included in prop::collection::vec(prop::bool::weighted(0.9), 64),
         mutations in prop::collection::vec(any_mutation(), 0..4),
     ) {
         let statements = METRO.split_inclusive(';').filter(|statement| !statement.contains("DROP"));
-        let text: String = statements.zip(kept).filter(|(_, kept)| *kept).map(|(statement, _)| statement).collect();
+        let text: String = statements.zip(included).filter(|(_, keep)| *keep).map(|(statement, _)| statement).collect();
         let (mut words, all) = (pieces(&text), pieces(METRO));
         for (mutation, at, other) in mutations {
             let at = at.index(words.len().max(1));
@@ -97,7 +97,7 @@ proptest! {
     }
 }
 
-/// Expressions of random parts; about one in five has types that agree.
+/// Generates random expressions. About one in five is well typed.
 fn expression() -> impl Strategy<Value = String> {
     let leaves =
         prop::sample::select(vec!["a", "b", "c", "d", "7", "-2.5", "1e3", "'x'", "'2024-01-01'", "NULL"]);

@@ -1,7 +1,8 @@
-//! Random transactions on a leader that runs ahead of its commits, beside the model and a follower.
+//! Runs random transactions on a leader that executes ahead of its commits, and compares it with the model
+//! and a follower.
 
 use crate::{
-    compare::{check_frozen, check_store},
+    compare::{check_snapshot, check_store},
     generate,
     model::{Model, is_fixed, key},
 };
@@ -13,16 +14,16 @@ use tollgate_schema::{
 };
 use tollgate_storage::{ReadSnapshot, Savepoint, Store};
 
-pub(crate) struct Work {
+pub(crate) struct Workload {
     random: SmallRng,
     catalog: Arc<Catalog>,
     store: Store,
     model: Model,
     follower: Store,
-    /// Blocks not committed yet: the state before, and what they changed.
+    /// Uncommitted blocks, oldest first.
     blocks: VecDeque<Block>,
     frozen: Vec<(ReadSnapshot, Model, u64)>,
-    refusals: u32,
+    rejections: u32,
 }
 
 struct Block {
@@ -32,9 +33,9 @@ struct Block {
     digest: u64,
 }
 
-impl Work {
-    pub(crate) fn new(catalog: Arc<Catalog>, seed: u64) -> Work {
-        Work {
+impl Workload {
+    pub(crate) fn new(catalog: Arc<Catalog>, seed: u64) -> Workload {
+        Workload {
             random: SmallRng::seed_from_u64(seed),
             store: Store::new(catalog.clone()),
             model: Model::new(catalog.clone()),
@@ -42,7 +43,7 @@ impl Work {
             catalog,
             blocks: VecDeque::new(),
             frozen: Vec::new(),
-            refusals: 0,
+            rejections: 0,
         }
     }
 
@@ -62,14 +63,14 @@ impl Work {
         }
         let row = generate::row(&self.catalog, table, &mut self.random);
         let count = self.model.rows(table).len();
-        // More inserts than deletes up to a size, then fewer.
+        // Favor inserts while the table is small, and deletes once it is large.
         let deletes = if count > 80 { 5 } else { 2 };
         match self.random.random_range(0..10) {
             n if n < deletes && count > 0 => self.delete(table),
             n if n < 6 && count > 0 && self.model.history(table).is_none() => self.update(table, row),
             _ => {
                 let expected = self.model.change(table, None, Some(row.clone()));
-                self.refusals += u32::from(expected.is_err());
+                self.rejections += u32::from(expected.is_err());
                 assert_eq!(self.store.insert(table, row.as_ref()), expected);
             }
         }
@@ -79,7 +80,7 @@ impl Work {
         self.catalog.table(table).primary_key.is_some()
     }
 
-    /// A row of a keyed table that is there, and its place in the model.
+    /// Picks a random existing row and returns it with its position in the model.
     fn pick(&mut self, table: TableId) -> (usize, RowBuf) {
         let at = self.random.random_range(0..self.model.rows(table).len());
         (at, self.model.rows(table)[at].clone())
@@ -90,7 +91,7 @@ impl Work {
         if self.is_keyed(table) {
             let expected = self.model.change(table, Some(at), None);
             let id = self.store.find(table, &self.primary(table, &row)).expect("the row is found");
-            self.refusals += u32::from(expected.is_err());
+            self.rejections += u32::from(expected.is_err());
             assert_eq!(self.store.delete(table, id), expected);
             return;
         }
@@ -117,37 +118,39 @@ impl Work {
         let def = self.catalog.table(table).clone();
         let primary = &def.primary_key.as_ref().expect("a keyed table").columns;
         if self.random.random() && primary.iter().all(|column| is_fixed(&def, *column)) {
-            // The key's first column stays, as in most updates.
+            // Keep the first key column unchanged, as most updates do.
             let width = def.columns[primary[0]].column_type.fixed_width().expect("a fixed column");
-            let Slot::Fixed { offset } = def.layout.slots[primary[0]] else { panic!("a fixed column") };
+            let Slot::Fixed { offset } = def.layout.slots[primary[0]] else {
+                panic!("expected a fixed-width column")
+            };
             let first = offset as usize..offset as usize + width;
             row.fixed[first.clone()].copy_from_slice(&old.fixed[first]);
         }
         if self.random.random() {
             row.tail = old.tail;
             let expected = self.model.change(table, Some(at), Some(row.clone()));
-            self.refusals += u32::from(expected.is_err());
+            self.rejections += u32::from(expected.is_err());
             assert_eq!(self.store.update_fixed(table, id, &row.fixed), expected);
         } else {
             let expected = self.model.change(table, Some(at), Some(row.clone()));
-            self.refusals += u32::from(expected.is_err());
+            self.rejections += u32::from(expected.is_err());
             assert_eq!(self.store.update(table, id, row.as_ref()), expected);
         }
     }
 
     fn change_stream(&mut self, stream: TableId) {
-        let of = &mut self.model.tables[usize::from(stream)];
+        let model_rows = &mut self.model.tables[usize::from(stream)];
         if self.random.random_range(0..12) == 0 {
-            let next = of.appended.len() as u64;
-            of.first_offset = self.random.random_range(of.first_offset..=next);
-            self.store.trim_stream(stream, of.first_offset);
+            let next = model_rows.appended.len() as u64;
+            model_rows.first_offset = self.random.random_range(model_rows.first_offset..=next);
+            self.store.trim_stream(stream, model_rows.first_offset);
             return;
         }
-        let offset = of.appended.len() as u64;
+        let offset = model_rows.appended.len() as u64;
         let timestamp_us = self.random.random_range(0..1000);
         let row = generate::row(&self.catalog, stream, &mut self.random);
         let expected = self.model.append(stream, timestamp_us, row.clone());
-        self.refusals += u32::from(expected.is_err());
+        self.rejections += u32::from(expected.is_err());
         assert_eq!(self.store.append(stream, row.as_ref(), timestamp_us), expected.map(|()| offset));
     }
 
@@ -180,12 +183,12 @@ impl Work {
     fn commit(&mut self) {
         let Some(block) = self.blocks.pop_front() else { return };
         self.store.release_to(block.after);
-        self.follower.apply(&block.effects).expect("what a store gave applies");
+        self.follower.apply(&block.effects).expect("the effects apply");
         assert_eq!(self.follower.state_digest(), block.digest);
     }
 
-    /// The leader has lost its term: all blocks after a committed one are gone.
-    fn lose(&mut self) {
+    /// Simulates a loss of leadership by rolling back all uncommitted blocks.
+    fn lose_leadership(&mut self) {
         let Some(block) = self.blocks.pop_front() else { return };
         self.blocks.clear();
         let (mark, model) = block.before;
@@ -199,19 +202,19 @@ impl Work {
         if self.frozen.len() > 4 {
             let at = self.random.random_range(0..self.frozen.len());
             let (frozen, model, digest) = self.frozen.swap_remove(at);
-            check_frozen(&model, &frozen);
+            check_snapshot(&model, &frozen);
             let loaded = reload(&self.catalog, &frozen);
             assert_eq!(loaded.state_digest(), digest);
             check_store(&model, &loaded, &mut self.random);
             if self.blocks.is_empty() && self.random.random() {
-                // Someone who was sent a snapshot follows on.
+                // Simulate a follower that installs a snapshot and then continues to replicate.
                 self.follower = reload(&self.catalog, &self.store.freeze());
                 assert_eq!(self.follower.state_digest(), self.store.state_digest());
             }
         }
     }
 
-    /// Works, and compares all there is with the model.
+    /// Runs `steps` random steps and compares the stores and snapshots with the model.
     pub(crate) fn run(&mut self, steps: u32) {
         for step in 0..steps {
             self.step();
@@ -224,7 +227,7 @@ impl Work {
         }
         check_store(&self.model, &self.follower, &mut self.random);
         for (frozen, model, _) in &self.frozen {
-            check_frozen(model, frozen);
+            check_snapshot(model, frozen);
         }
     }
 
@@ -233,7 +236,7 @@ impl Work {
             0..10 => self.block(),
             10..18 => self.commit(),
             18 => self.freeze(),
-            _ => self.lose(),
+            _ => self.lose_leadership(),
         }
     }
 }
@@ -244,31 +247,32 @@ fn reload(catalog: &Arc<Catalog>, frozen: &ReadSnapshot) -> Store {
         sections.push((kind, bytes.to_vec()));
         Ok(())
     });
-    result.expect("the sink takes everything");
-    Store::load(catalog.clone(), sections).expect("what was written loads")
+    result.expect("the sink never fails");
+    Store::load(catalog.clone(), sections).expect("the snapshot loads")
 }
 
 fn work(seed: u64, steps: u32) {
-    let mut work = Work::new(generate::catalog(), seed);
+    let mut work = Workload::new(generate::catalog(), seed);
     work.run(steps);
-    assert!(work.refusals > 0, "some changes are refused");
-    let is_used = |(table, of): (usize, &crate::model::Rows)| {
-        matches!(work.catalog.tables[table].kind, TableKind::View(_)) || of.rows.len() + of.appended.len() > 0
+    assert!(work.rejections > 0, "the workload should include rejected writes");
+    let is_used = |(table, model_rows): (usize, &crate::model::Rows)| {
+        matches!(work.catalog.tables[table].kind, TableKind::View(_))
+            || model_rows.rows.len() + model_rows.appended.len() > 0
     };
-    assert!(work.model.tables.iter().enumerate().all(is_used), "every table has rows");
+    assert!(work.model.tables.iter().enumerate().all(is_used), "every table should have rows");
 }
 
 #[test]
-fn the_store_is_what_the_model_is_1() {
+fn random_workload_matches_model_1() {
     work(1, 300);
 }
 
 #[test]
-fn the_store_is_what_the_model_is_2() {
+fn random_workload_matches_model_2() {
     work(2, 300);
 }
 
 #[test]
-fn the_store_is_what_the_model_is_3() {
+fn random_workload_matches_model_3() {
     work(3, 300);
 }

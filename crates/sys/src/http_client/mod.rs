@@ -27,9 +27,9 @@ pub struct Request {
     pub headers: Vec<(String, String)>,
     pub body: Bytes,
     /// Timeout for the whole exchange.
-    pub time_max: Duration,
+    pub timeout: Duration,
     /// Size limit of the response body.
-    pub answer_bytes_max: usize,
+    pub response_bytes_max: usize,
 }
 
 impl Request {
@@ -40,8 +40,8 @@ impl Request {
             url,
             headers: Vec::new(),
             body: Bytes::new(),
-            time_max: Duration::from_secs(10),
-            answer_bytes_max: 4 << 20,
+            timeout: Duration::from_secs(10),
+            response_bytes_max: 4 << 20,
         }
     }
 
@@ -104,9 +104,9 @@ impl Client {
 
     /// Sends the request once and reads the whole response.
     pub async fn send(&self, request: Request) -> Result<Response, RequestError> {
-        let time_max = request.time_max;
-        let response = tokio::time::timeout(time_max, self.exchange(request)).await;
-        response.map_err(|_| RequestError(format!("it did not answer within {} s", time_max.as_secs())))?
+        let timeout = request.timeout;
+        let response = tokio::time::timeout(timeout, self.exchange(request)).await;
+        response.map_err(|_| RequestError(format!("no response within {} s", timeout.as_secs())))?
     }
 
     /// Like [`Client::send`], for threads without a runtime.
@@ -120,7 +120,7 @@ impl Client {
     }
 
     async fn exchange(&self, request: Request) -> Result<Response, RequestError> {
-        let Request { method, url, headers, body, answer_bytes_max, .. } = request;
+        let Request { method, url, headers, body, response_bytes_max, .. } = request;
         let client = builder::builder(&url, self.tls.as_deref(), builder::Peer::Service);
         let client =
             client.map_err(|error| RequestError(error.to_string()))?.pool_max_idle_per_host(0).build()?;
@@ -138,9 +138,9 @@ impl Client {
         let mut response = request.body(body).send().await?;
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await? {
-            if body.len() + chunk.len() > answer_bytes_max {
+            if body.len() + chunk.len() > response_bytes_max {
                 return Err(RequestError(format!(
-                    "the response exceeds the length limit of {answer_bytes_max} bytes"
+                    "the response exceeds the length limit of {response_bytes_max} bytes"
                 )));
             }
             body.extend_from_slice(&chunk);

@@ -1,4 +1,4 @@
-//! The client against a server that answers once, rightly or not.
+//! Tests of the HTTP client against a stub server that sends one canned response.
 
 use super::{builder::Peer, url::UrlError, *};
 use rcgen::{CertificateParams, KeyPair};
@@ -22,66 +22,66 @@ async fn listen() -> (TcpListener, SocketAddr) {
     (listener, address)
 }
 
-/// Answers one request, which ends in `body`, with some bytes and closes; what was asked.
-async fn answer_once(mut stream: impl AsyncRead + AsyncWrite + Unpin, answer: &[u8]) -> String {
-    let mut asked = Vec::new();
-    while !asked.ends_with(b"body") {
-        assert_ne!(stream.read_buf(&mut asked).await.expect("it can be read"), 0, "the request is cut");
+/// Reads one request ending in `body`, sends `response`, and closes the stream. Returns the request.
+async fn respond_once(mut stream: impl AsyncRead + AsyncWrite + Unpin, response: &[u8]) -> String {
+    let mut received = Vec::new();
+    while !received.ends_with(b"body") {
+        assert_ne!(stream.read_buf(&mut received).await.expect("read"), 0, "truncated request");
     }
-    stream.write_all(answer).await.expect("it can be written");
-    stream.shutdown().await.expect("it can be closed");
-    String::from_utf8(asked).expect("a text")
+    stream.write_all(response).await.expect("write");
+    stream.shutdown().await.expect("shutdown");
+    String::from_utf8(received).expect("valid UTF-8")
 }
 
 fn request(url: &str) -> Request {
     Request::new("POST", url.parse().expect("a URL")).header("x-key", "secret").body("body")
 }
 
-/// What became of a request that is answered so, and what was asked.
-fn asked(answer: &[u8]) -> (Result<Response, RequestError>, String) {
+/// Sends a request to a server that replies with `response`. Returns the result and the raw request.
+fn exchange(response: &[u8]) -> (Result<Response, RequestError>, String) {
     run(async {
-        let (listener, at) = listen().await;
-        let serve = async { answer_once(listener.accept().await.expect("a connection").0, answer).await };
-        let request = Request { answer_bytes_max: 2, ..request(&format!("http://{at}/a%2Fb?x=1")) };
-        let client = Client::new(None).expect("nothing is read yet");
+        let (listener, address) = listen().await;
+        let serve = async { respond_once(listener.accept().await.expect("a connection").0, response).await };
+        let request = Request { response_bytes_max: 2, ..request(&format!("http://{address}/a%2Fb?x=1")) };
+        let client = Client::new(None).expect("a client");
         tokio::join!(client.send(request), serve)
     })
 }
 
 #[test]
-fn what_is_asked_and_answered() {
-    let (response, asked) = asked(OK);
+fn request_and_response_round_trip() {
+    let (response, received) = exchange(OK);
     let response = response.unwrap();
     assert_eq!((response.status, &response.body[..]), (200, &b"{}"[..]));
     assert_eq!(response.headers["etag"], "x");
-    assert!(asked.starts_with("POST /a%2Fb?x=1 HTTP/1.1\r\nhost: 127.0.0.1:"), "{asked}");
-    assert!(asked.contains("x-key: secret\r\n"), "{asked}");
+    assert!(received.starts_with("POST /a%2Fb?x=1 HTTP/1.1\r\nhost: 127.0.0.1:"), "{received}");
+    assert!(received.contains("x-key: secret\r\n"), "{received}");
 }
 
 #[test]
-fn answers_that_are_none() {
+fn invalid_responses_fail_without_leaking_secrets() {
     let long = b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\n{ }";
-    for (answer, part) in
+    for (response, part) in
         [(&b"nonsense\r\n\r\n"[..], "invalid HTTP version"), (b"", "closed"), (long, "length limit")]
     {
-        let text = asked(answer).0.unwrap_err().to_string();
+        let text = exchange(response).0.unwrap_err().to_string();
         assert!(text.contains(part), "{part}: {text}");
         assert!(!text.contains("x=1") && !text.contains("secret"), "{text}");
     }
 }
 
 #[test]
-fn a_server_that_never_answers_is_given_up_on() {
+fn unresponsive_server_times_out() {
     run(async {
-        let (_listener, at) = listen().await;
-        let request = Request { time_max: Duration::from_millis(20), ..request(&format!("http://{at}")) };
+        let (_listener, address) = listen().await;
+        let request = Request { timeout: Duration::from_millis(20), ..request(&format!("http://{address}")) };
         let error = Client::new(None).unwrap().send(request).await.unwrap_err();
-        assert!(error.to_string().contains("did not answer"), "{error}");
+        assert!(error.to_string().contains("no response within"), "{error}");
     });
 }
 
 #[test]
-fn over_tls_only_a_server_of_a_known_authority_is_spoken_to() {
+fn tls_requires_trusted_ca() {
     let directory = tempfile::tempdir().unwrap();
     let (chain, private) = (directory.path().join("server.pem"), directory.path().join("server.key"));
     let key = KeyPair::generate().unwrap();
@@ -90,23 +90,23 @@ fn over_tls_only_a_server_of_a_known_authority_is_spoken_to() {
     std::fs::write(&private, key.serialize_pem()).unwrap();
     let server = tls::server_config(&chain, &private, tls::ClientCertificates::None).unwrap();
     run(async {
-        let (listener, at) = listen().await;
+        let (listener, address) = listen().await;
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 if let Ok(stream) = TlsAcceptor::from(server.clone()).accept(stream).await {
-                    answer_once(stream, OK).await;
+                    respond_once(stream, OK).await;
                 }
             }
         });
-        let request = request(&format!("https://{at}"));
+        let request = request(&format!("https://{address}"));
         assert_eq!(Client::new(Some(&chain)).unwrap().send(request.clone()).await.unwrap().status, 200);
         let error = Client::new(None).unwrap().send(request).await.unwrap_err().to_string();
-        assert!(error.contains("certificate"), "the system does not know it: {error}");
+        assert!(error.contains("certificate"), "expected an untrusted certificate: {error}");
     });
 }
 
 #[test]
-fn urls() {
+fn urls_are_parsed_and_validated() {
     let url: Url = "https://[::1]:9000/base/?key=secret".parse().unwrap();
     assert_eq!((url.host.as_str(), url.port, url.query.as_str()), ("[::1]", 9000, "key=secret"));
     assert_eq!(url.to_string(), "https://[::1]:9000/base");
@@ -127,7 +127,7 @@ fn urls() {
 #[test]
 fn redirects_are_not_followed() {
     let redirect = b"HTTP/1.1 307 Moved\r\nLocation: http://127.0.0.1:1/\r\nContent-Length: 0\r\n\r\n";
-    assert_eq!(asked(redirect).0.unwrap().status, 307);
+    assert_eq!(exchange(redirect).0.unwrap().status, 307);
 }
 
 #[test]

@@ -3,27 +3,27 @@
 use hyper::Uri;
 use std::{fmt, net::IpAddr, str::FromStr};
 
-/// An `http` or `https` URL without a user.
+/// An `http` or `https` URL without credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Url {
     pub is_https: bool,
-    /// An IPv6 address has its brackets.
+    /// The host name or address. An IPv6 address includes its brackets.
     pub host: String,
     pub port: u16,
-    /// Escaped, as it is sent; it begins with `/`.
+    /// The percent-encoded path, starting with `/`.
     pub path: String,
-    /// Escaped, without the `?`; empty: there is none.
+    /// The percent-encoded query without the `?`. Empty if there is none.
     pub query: String,
 }
 
-/// Why a text is no [`Url`]. It never repeats the text, which may have a password in it.
+/// The reason a string is not a valid [`Url`]. The message omits the input, which may contain a password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UrlError {
     #[error("must begin with http:// or https://")]
     Scheme,
-    #[error("is no URL such as https://host:port/path")]
+    #[error("is not a valid URL; expected https://host:port/path")]
     Malformed,
-    #[error("may not have a user or a password in it")]
+    #[error("must not contain a user name or password")]
     User,
     #[error("must not contain a backslash, or `.` or `..` as a path segment")]
     Traversal,
@@ -45,7 +45,7 @@ impl FromStr for Url {
             return Err(UrlError::User);
         }
         let port = match authority.as_str() == authority.host() {
-            true => usual_port(is_https),
+            true => default_port(is_https),
             false => authority.port_u16().ok_or(UrlError::Malformed)?,
         };
         let (host, path) = (authority.host().to_string(), uri.path().to_string());
@@ -53,25 +53,26 @@ impl FromStr for Url {
     }
 }
 
-fn usual_port(is_https: bool) -> u16 {
+fn default_port(is_https: bool) -> u16 {
     if is_https { 443 } else { 80 }
 }
 
 impl Url {
-    /// With an escaped path, which begins with `/`, behind its own, and with this query.
+    /// Returns this URL with `path` appended and the query replaced. `path` must be percent-encoded and start
+    /// with `/`.
     pub fn join(&self, path: &str, query: &str) -> Url {
         let path = format!("{}{path}", self.path.trim_end_matches('/'));
         Url { path, query: query.to_string(), ..self.clone() }
     }
 
-    /// Whether nobody between here and there can read or change what is said.
-    pub fn is_private(&self) -> bool {
+    /// Returns whether the URL uses HTTPS or a loopback host, so that its traffic cannot be intercepted.
+    pub fn is_secure(&self) -> bool {
         self.is_https || ["localhost", "127.0.0.1", "[::1]"].contains(&self.host.as_str())
     }
 
-    /// What the header `Host` says.
+    /// Returns the value of the `Host` header.
     pub fn authority(&self) -> String {
-        match self.port == usual_port(self.is_https) {
+        match self.port == default_port(self.is_https) {
             true => self.host.clone(),
             false => format!("{}:{}", self.host, self.port),
         }
@@ -101,7 +102,7 @@ impl Url {
     }
 }
 
-/// For messages, so without the query.
+/// Omits the query, which may contain secrets.
 impl fmt::Display for Url {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = if self.is_https { "https" } else { "http" };

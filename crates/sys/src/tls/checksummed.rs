@@ -9,7 +9,8 @@ use std::{
 };
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
-/// The length, its complement, and the CRC-32C of all data so far, which also detects a missing chunk.
+/// Size of a chunk header: the length, its complement, and a running CRC-32C. The checksum covers all data so
+/// far, so it also detects a missing chunk.
 const HEADER_BYTES: usize = 12;
 const CHUNK_BYTES_MAX: usize = 128 << 10;
 const READ_BYTES_MIN: usize = 8 << 10;
@@ -57,7 +58,7 @@ impl<S> Checksummed<S> {
     }
 }
 
-/// Logs the error too, because callers treat a broken connection as routine.
+/// Returns the error for a corrupt chunk. Also logs it, because callers treat a broken connection as routine.
 fn checksum_mismatch() -> io::Error {
     const TEXT: &str =
         "checksum mismatch in data from another node; if this recurs, check the network hardware";
@@ -84,7 +85,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Checksummed<S> {
                 this.input.advance(count);
                 this.verified_bytes -= count;
             } else if buffer.filled().len() > filled {
-                // The next read finds an error again.
+                // Return the verified bytes first. Any error recurs on the next read.
                 break;
             } else {
                 this.input.reserve(missing?.max(READ_BYTES_MIN));

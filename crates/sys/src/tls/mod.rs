@@ -1,9 +1,6 @@
-//! TLS for listeners and for connections that the server makes: certificates, private key and authorities,
-//! from PEM files to what a handshake needs. Every error names the file and what is wrong in it. Never knows
-//! a protocol or users.
+//! Builds TLS server and client configurations from PEM files. Every error names the offending file.
 //!
-//! `error` has what can be wrong; `pem`, how files are read; `reload`, how they are read again; `subject`,
-//! whose a certificate is; `stream`, a connection with or without TLS.
+//! [`Reloadable`] picks up renewed certificates, and [`Stream`] is a connection with or without TLS.
 
 mod checksummed;
 mod error;
@@ -29,18 +26,22 @@ use rustls::{
 };
 use std::{path::Path, sync::Arc};
 
-/// Whether clients show certificates.
+/// The policy for client certificates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientCertificates<'a> {
-    /// Clients are not asked.
+    /// No certificate is requested.
     None,
-    /// A client that shows one must have it of an authority in this file.
+    /// A certificate is optional. If present, it must be signed by a CA in `authorities`.
     Optional { authorities: &'a Path },
-    /// Every client must.
+    /// A certificate signed by a CA in `authorities` is required.
     Required { authorities: &'a Path },
 }
 
-/// Reads the files. TLS 1.2 and 1.3 are spoken.
+/// Builds a server configuration for TLS 1.2 and 1.3.
+///
+/// # Errors
+///
+/// Fails if a file is unreadable or invalid, or if the key does not match the certificate.
 pub fn server_config(
     certificate: &Path,
     key: &Path,
@@ -49,14 +50,14 @@ pub fn server_config(
     let chain = pem::certificates(certificate)?;
     let private_key = pem::private_key(key)?;
     let provider = Arc::new(ring::default_provider());
-    // Loaded by itself first, so that the error names the file that is wrong.
+    // Load the key separately first, so that an invalid key is attributed to the key file.
     provider
         .key_provider
         .load_private_key(private_key.clone_key())
-        .map_err(|e| TlsFault::Key(e.to_string()).of(key))?;
+        .map_err(|e| TlsFault::Key(e.to_string()).in_file(key))?;
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&TLS13, &TLS12])
-        .map_err(|e| TlsFault::Setup(e.to_string()).of(certificate))?;
+        .map_err(|e| TlsFault::Setup(e.to_string()).in_file(certificate))?;
     let builder = match clients {
         ClientCertificates::None => builder.with_no_client_auth(),
         ClientCertificates::Optional { authorities } => {
@@ -67,18 +68,20 @@ pub fn server_config(
         }
     };
     let config = builder.with_single_cert(chain, private_key).map_err(|e| match e {
-        rustls::Error::InconsistentKeys(_) => TlsFault::OtherKey { key: key.to_owned() }.of(certificate),
-        other => TlsFault::Certificate { number: 1, reason: other.to_string() }.of(certificate),
+        rustls::Error::InconsistentKeys(_) => {
+            TlsFault::KeyMismatch { key: key.to_owned() }.in_file(certificate)
+        }
+        other => TlsFault::Certificate { number: 1, reason: other.to_string() }.in_file(certificate),
     })?;
     Ok(Arc::new(config))
 }
 
-/// For connections to a server whose certificate is of an authority in this file.
+/// Builds a client configuration that trusts the CAs in the PEM file `authorities`.
 pub fn client_config(authorities: &Path) -> Result<Arc<ClientConfig>, TlsError> {
     Ok(Arc::new(client_builder(authorities)?.with_no_client_auth()))
 }
 
-/// The same for a server that asks who connects.
+/// Like [`client_config`], but also presents a client certificate (mutual TLS).
 pub fn mutual_client_config(
     authorities: &Path,
     certificate: &Path,
@@ -86,14 +89,14 @@ pub fn mutual_client_config(
 ) -> Result<Arc<ClientConfig>, TlsError> {
     let (chain, private_key) = (pem::certificates(certificate)?, pem::private_key(key)?);
     let config = client_builder(authorities)?.with_client_auth_cert(chain, private_key);
-    config.map(Arc::new).map_err(|e| TlsFault::Key(e.to_string()).of(key))
+    config.map(Arc::new).map_err(|e| TlsFault::Key(e.to_string()).in_file(key))
 }
 
 fn client_builder(authorities: &Path) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, TlsError> {
     let roots = roots(authorities)?;
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_protocol_versions(&[&TLS13, &TLS12])
-        .map_err(|e| TlsFault::Setup(e.to_string()).of(authorities))?;
+        .map_err(|e| TlsFault::Setup(e.to_string()).in_file(authorities))?;
     Ok(builder.with_root_certificates(roots))
 }
 
@@ -101,7 +104,7 @@ fn roots(authorities: &Path) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
     for (index, certificate) in pem::certificates(authorities)?.into_iter().enumerate() {
         roots.add(certificate).map_err(|e| {
-            TlsFault::Certificate { number: index + 1, reason: e.to_string() }.of(authorities)
+            TlsFault::Certificate { number: index + 1, reason: e.to_string() }.in_file(authorities)
         })?;
     }
     Ok(roots)
@@ -115,5 +118,5 @@ fn verifier(
     let roots = roots(authorities)?;
     let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
     let builder = if optional { builder.allow_unauthenticated() } else { builder };
-    builder.build().map_err(|e: VerifierBuilderError| TlsFault::Setup(e.to_string()).of(authorities))
+    builder.build().map_err(|e: VerifierBuilderError| TlsFault::Setup(e.to_string()).in_file(authorities))
 }

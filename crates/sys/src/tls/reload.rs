@@ -7,9 +7,10 @@ use std::{fs, path::PathBuf, time::SystemTime};
 
 type Load<T> = Box<dyn Fn() -> Result<T, TlsError> + Send + Sync>;
 
-/// When each file was written, and its length; `None`: it is not there.
+/// The modification time and size of each file, or `None` if it is missing.
 type Stamps = Vec<Option<(SystemTime, u64)>>;
 
+/// A value that is built from files and can be rebuilt when they change.
 pub struct Reloadable<T> {
     files: Vec<PathBuf>,
     load: Load<T>,
@@ -23,7 +24,7 @@ fn stamps(files: &[PathBuf]) -> Stamps {
 }
 
 impl<T: Clone> Reloadable<T> {
-    /// `files`: those that `load` reads.
+    /// Loads the initial value. `files` lists the files that `load` reads.
     pub fn new(
         files: Vec<PathBuf>,
         load: impl Fn() -> Result<T, TlsError> + Send + Sync + 'static,
@@ -36,19 +37,19 @@ impl<T: Clone> Reloadable<T> {
         self.current.lock().clone()
     }
 
-    /// Reads the files if one has changed. Files that do not fit, as while a certificate is replaced and its
-    /// key is not yet, leave things as they are.
-    pub fn renew(&self) {
+    /// Reloads the value if any file has changed. Keeps the current value if loading fails, for example when
+    /// a certificate has been replaced but its key has not.
+    pub fn reload(&self) {
         let now = stamps(&self.files);
         if std::mem::replace(&mut *self.stamps.lock(), now.clone()) == now {
             return;
         }
         match (self.load)() {
-            Ok(renewed) => {
-                *self.current.lock() = renewed;
-                tracing::info!("{} is read again", self.files[0].display());
+            Ok(reloaded) => {
+                *self.current.lock() = reloaded;
+                tracing::info!("reloaded {}", self.files[0].display());
             }
-            Err(error) => tracing::warn!("the certificate stays as it was: {error}"),
+            Err(error) => tracing::warn!("cannot reload the certificate, keeping the current one: {error}"),
         }
     }
 }

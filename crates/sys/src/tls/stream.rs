@@ -1,4 +1,4 @@
-//! A connection, encrypted or not. Whoever writes to one flushes, for TLS holds bytes back.
+//! A common stream type for plain, TLS and checksummed TCP connections.
 
 use super::subject;
 use crate::tls::Checksummed;
@@ -13,6 +13,7 @@ use tokio::{
 };
 use tokio_rustls::TlsStream;
 
+/// A TCP connection with optional TLS. Writers must flush it, because writes may be buffered.
 pub enum Stream {
     Plain(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
@@ -36,13 +37,13 @@ impl Stream {
         }
     }
 
-    /// The common name in the certificate that the other end has shown.
+    /// Returns the common name in the peer's certificate, if it presented one.
     pub fn peer_name(&self) -> Option<String> {
         let Stream::Tls(stream) = self else { return None };
         subject::common_name(stream.get_ref().1.peer_certificates()?.first()?)
     }
 
-    /// For two tasks. The halves of a plain socket share no lock.
+    /// Splits the stream for use by two tasks. The halves of a plain socket do not share a lock.
     pub fn into_split(self) -> (ReadHalf, WriteHalf) {
         match self {
             Stream::Plain(socket) => {

@@ -28,7 +28,7 @@ mod tests {
     use rcgen::{CertificateParams, DnType, DnValue, Issuer, KeyPair};
 
     #[test]
-    fn it_is_the_subject_s_name_and_no_bytes_make_it_panic() {
+    fn returns_subject_name_and_tolerates_corrupt_input() {
         let named = |name: &str| {
             let mut params = CertificateParams::default();
             params.distinguished_name.push(DnType::OrganizationName, "metro");
@@ -37,12 +37,12 @@ mod tests {
         };
         let authority = Issuer::new(named("admin"), KeyPair::generate().unwrap());
         let certificate = named("gate-7").signed_by(&KeyPair::generate().unwrap(), &authority).unwrap();
-        let whole = certificate.der().to_vec();
-        assert_eq!(common_name(&whole).as_deref(), Some("gate-7"));
-        for at in 0..whole.len() {
-            assert_eq!(common_name(&whole[..at]), None);
+        let der = certificate.der().to_vec();
+        assert_eq!(common_name(&der).as_deref(), Some("gate-7"));
+        for at in 0..der.len() {
+            assert_eq!(common_name(&der[..at]), None);
             for byte in [0, 0x7f, 0x80, 0x83, 0xff] {
-                common_name(&[&whole[..at], &[byte], &whole[at + 1..]].concat());
+                common_name(&[&der[..at], &[byte], &der[at + 1..]].concat());
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Handshakes with certificates made for the occasion.
+//! TLS handshake and file error tests, using generated certificates.
 
 use super::*;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
@@ -53,16 +53,21 @@ fn files() -> Files {
     }
 }
 
-/// Whether both sides shake hands and a word gets across and back.
-fn shake(server: Arc<ServerConfig>, trusted: &Authority, client_of: Option<&Authority>, old: bool) -> bool {
+/// Returns whether the handshake succeeds and a byte is echoed back.
+fn can_connect(
+    server: Arc<ServerConfig>,
+    trusted: &Authority,
+    client_issuer: Option<&Authority>,
+    use_tls12: bool,
+) -> bool {
     let mut roots = RootCertStore::empty();
     roots.add(trusted.der().clone()).unwrap();
-    let versions = if old { [&TLS12] } else { [&TLS13] };
+    let versions = if use_tls12 { [&TLS12] } else { [&TLS13] };
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_protocol_versions(&versions)
         .unwrap()
         .with_root_certificates(roots);
-    let client = match client_of.map(signed) {
+    let client = match client_issuer.map(signed) {
         None => builder.with_no_client_auth(),
         Some((certificate, key)) => {
             let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
@@ -75,40 +80,52 @@ fn shake(server: Arc<ServerConfig>, trusted: &Authority, client_of: Option<&Auth
         let (near, far) = tokio::io::duplex(16 << 10);
         let serve = async {
             let mut stream = TlsAcceptor::from(server).accept(near).await?;
-            let word = stream.read_u8().await?;
-            stream.write_u8(word).await?;
+            let byte = stream.read_u8().await?;
+            stream.write_u8(byte).await?;
             stream.flush().await
         };
-        let ask = async {
+        let request = async {
             let name = ServerName::try_from("localhost").unwrap();
             let mut stream = TlsConnector::from(Arc::new(client)).connect(name, far).await?;
             stream.write_u8(7).await?;
             stream.flush().await?;
             stream.read_u8().await
         };
-        let (served, asked) = tokio::join!(serve, ask);
-        served.is_ok() && asked.is_ok_and(|word| word == 7)
+        let (served, echoed) = tokio::join!(serve, request);
+        served.is_ok() && echoed.is_ok_and(|byte| byte == 7)
     })
 }
 
 #[test]
 fn handshakes_need_the_right_certificates() {
     let files = files();
-    let stranger = authority();
-    let (own, other) = (Some(&files.authority), Some(&stranger));
+    let untrusted = authority();
+    let (own, other) = (Some(&files.authority), Some(&untrusted));
     let authorities = files.client_ca.as_path();
-    for old in [false, true] {
+    for use_tls12 in [false, true] {
         for (clients, none_works, own_works, other_works) in [
             (ClientCertificates::None, true, true, true),
             (ClientCertificates::Optional { authorities }, true, true, false),
             (ClientCertificates::Required { authorities }, false, true, false),
         ] {
             let config = server_config(&files.certificate, &files.key, clients).unwrap();
-            assert_eq!(shake(config.clone(), &files.authority, None, old), none_works, "{clients:?}");
-            assert_eq!(shake(config.clone(), &files.authority, own, old), own_works, "{clients:?}");
-            // With no rule, a client is not asked and its certificate is not seen.
-            assert_eq!(shake(config.clone(), &files.authority, other, old), other_works, "{clients:?}");
-            assert!(!shake(config, &stranger, own, old), "the client trusts another authority");
+            assert_eq!(
+                can_connect(config.clone(), &files.authority, None, use_tls12),
+                none_works,
+                "{clients:?}"
+            );
+            assert_eq!(
+                can_connect(config.clone(), &files.authority, own, use_tls12),
+                own_works,
+                "{clients:?}"
+            );
+            // With `ClientCertificates::None`, the server never requests the untrusted certificate.
+            assert_eq!(
+                can_connect(config.clone(), &files.authority, other, use_tls12),
+                other_works,
+                "{clients:?}"
+            );
+            assert!(!can_connect(config, &untrusted, own, use_tls12), "the client trusts another authority");
         }
     }
 }
@@ -121,7 +138,7 @@ fn errors_name_the_file() {
         server_config(certificate, key, clients).unwrap_err().to_string()
     };
     let (certificate, key, garbage) = (&*files.certificate, &*files.key, &*files.garbage);
-    assert!(error(garbage, key, none).ends_with("garbage.pem: no CERTIFICATE in it (PEM is expected)"));
+    assert!(error(garbage, key, none).ends_with("garbage.pem: no CERTIFICATE found (expected PEM)"));
     assert!(error(certificate, garbage, none).contains("garbage.pem: no PRIVATE KEY"));
     assert!(error(certificate, certificate, none).contains("server.pem: no PRIVATE KEY"));
     let clients = ClientCertificates::Required { authorities: garbage };
@@ -137,7 +154,7 @@ fn errors_name_the_file() {
     fs::write(&broken, "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n").unwrap();
     assert!(error(certificate, &broken, none).contains("broken.pem: the private key cannot be used"));
     fs::write(&broken, signed(&files.authority).1.serialize_pem()).unwrap();
-    assert!(error(certificate, &broken, none).contains("server.pem: its first certificate is not of"));
+    assert!(error(certificate, &broken, none).contains("server.pem: the first certificate does not match"));
     fs::write(&broken, vec![b'x'; (1 << 20) + 1]).unwrap();
-    assert!(error(&broken, key, none).contains("more than 1048576 bytes"));
+    assert!(error(&broken, key, none).contains("larger than 1048576 bytes"));
 }

@@ -1,11 +1,11 @@
-//! The Debian package, by Debian's own tools, of the files in `packaging/debian`.
+//! Builds the Debian package from `packaging/debian` with `dpkg-deb`.
 
 use super::{Compression, Release, VERSION, copy, write};
-use crate::steps::{printed, succeed};
+use crate::steps::{capture_stdout, run_checked};
 use anyhow::{Context as _, Result};
 use std::{fs, process::Command};
 
-/// From `packaging/debian`, to where in the package's tree.
+/// The files in `packaging/debian` and their destinations in the package.
 const FILES: [(&str, &str); 6] = [
     ("conffiles", "DEBIAN/conffiles"),
     ("postinst", "DEBIAN/postinst"),
@@ -15,26 +15,25 @@ const FILES: [(&str, &str); 6] = [
     ("tollgate.service", "usr/lib/systemd/system/tollgate.service"),
 ];
 
-/// The packages of the shared libraries that the server needs, as `Depends` lists them.
+/// Returns the packages that provide the server's shared libraries, in `Depends` format.
 pub(super) fn libraries(release: &Release<'_>) -> Result<String> {
-    // dpkg-shlibdeps works only where a source package seems to be, and wants a package's tree around the
-    // server.
+    // dpkg-shlibdeps requires a `debian/control` file and expects the binary to be inside a package tree.
     fs::create_dir_all(release.staging.join("DEBIAN"))?;
     write(&release.staging.join("debian/control"), "")?;
     let mut shlibdeps = Command::new("dpkg-shlibdeps");
     shlibdeps.args(["-O", "--warnings=0"]).arg(release.server()).current_dir(&release.staging);
-    let answer = printed(&mut shlibdeps)?;
-    Ok(answer.strip_prefix("shlibs:Depends=").context("dpkg-shlibdeps names no library")?.to_string())
+    let output = capture_stdout(&mut shlibdeps)?;
+    Ok(output.strip_prefix("shlibs:Depends=").context("dpkg-shlibdeps reported no dependencies")?.to_string())
 }
 
-/// Answers the name of the file.
+/// Builds the package and returns its file name.
 pub(super) fn build(release: &Release<'_>, libraries: &str) -> Result<String> {
     let tree = release.staging.join("deb");
     copy(&release.usr(), &tree.join("usr"))?;
     for (from, to) in FILES {
         copy(&release.sources.join("packaging/debian").join(from), &tree.join(to))?;
     }
-    let listing = printed(Command::new("find").args(["usr", "-type", "f"]).current_dir(&tree))?;
+    let listing = capture_stdout(Command::new("find").args(["usr", "-type", "f"]).current_dir(&tree))?;
     let mut files: Vec<&str> = listing.lines().collect();
     files.sort_unstable();
     let sizes = files.iter().map(|file| Ok(fs::metadata(tree.join(file))?.len().div_ceil(1024)));
@@ -42,17 +41,17 @@ pub(super) fn build(release: &Release<'_>, libraries: &str) -> Result<String> {
     let control =
         release.template("debian/control", &[("LIBRARIES", libraries), ("KIBIBYTES", &kibibytes)])?;
     write(&tree.join("DEBIAN/control"), &control)?;
-    // `dpkg --verify` compares with these.
-    let sums = printed(Command::new("md5sum").args(&files).current_dir(&tree))?;
+    // `dpkg --verify` uses these checksums.
+    let sums = capture_stdout(Command::new("md5sum").args(&files).current_dir(&tree))?;
     write(&tree.join("DEBIAN/md5sums"), &format!("{sums}\n"))?;
-    succeed(Command::new("chmod").args(["--recursive", "u+rw,go=rX,a-s"]).arg(&tree))?;
+    run_checked(Command::new("chmod").args(["--recursive", "u+rw,go=rX,a-s"]).arg(&tree))?;
 
     let name = format!("tollgate_{VERSION}_{}.deb", release.architecture);
     let mut dpkg = Command::new("dpkg-deb");
     dpkg.env("SOURCE_DATE_EPOCH", &release.time).arg("--root-owner-group");
-    // xz would be a little smaller, and take most of an installation's time.
+    // xz would be slightly smaller, but decompressing it would dominate the installation time.
     let best = release.compression == Compression::Best;
     dpkg.args(["-Zzstd", if best { "-z19" } else { "-z1" }]);
-    printed(dpkg.arg("--build").arg(&tree).arg(release.output.join(&name)))?;
+    capture_stdout(dpkg.arg("--build").arg(&tree).arg(release.output.join(&name)))?;
     Ok(name)
 }

@@ -1,12 +1,13 @@
-//! A built server becomes the files of a release: an archive, a Debian package ([`debian`]), a container's
-//! image ([`image`]), the Helm chart, and their checksums. What they hold beside the server is in
-//! `packaging/`. The same server and sources give the same bytes. It never knows: how the server was built.
+//! Packages a server binary as an archive, a Debian package, a container image and a Helm chart, with
+//! checksums.
+//!
+//! Supporting files come from `packaging/`. The output is reproducible for a given binary and source tree.
 
 mod debian;
 mod image;
 mod licenses;
 
-use crate::steps::{Steps, Workspace, printed, succeed};
+use crate::steps::{Steps, Workspace, capture_stdout, run_checked};
 use anyhow::{Context as _, Result, bail, ensure};
 use std::{
     fs,
@@ -16,7 +17,7 @@ use std::{
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// What goes with the server into the archive and the Debian package: from where, and to where below `share`.
+/// The files that ship with the server, and their destinations under `share`.
 const SHARED_FILES: [(&str, &str); 10] = [
     ("procedures/packs", "tollgate/packs"),
     ("crates/config/src/sample.toml", "tollgate/sample.toml"),
@@ -33,21 +34,21 @@ const SHARED_FILES: [(&str, &str); 10] = [
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Compression {
     Best,
-    /// For tests, whose server is large and whose time is short.
+    /// For tests, which package a large debug binary.
     Fastest,
 }
 
-/// What all packages are made of.
+/// The inputs shared by all package formats.
 struct Release<'a> {
     sources: &'a Path,
-    /// Where the finished files go.
+    /// The directory for the finished packages.
     output: PathBuf,
-    /// Where their trees are put together. `usr` in it has the server and the shared files.
+    /// The working directory. Its `usr` subdirectory holds the server and the shared files.
     staging: PathBuf,
     compression: Compression,
-    /// As Debian and OCI both call it.
+    /// The architecture name used by both Debian and OCI.
     architecture: &'static str,
-    /// The time of every file, in seconds since 1970.
+    /// The modification time of every file, in seconds since the Unix epoch.
     time: String,
 }
 
@@ -61,7 +62,9 @@ pub(crate) fn run(steps: &mut Steps<'_>, arguments: &[String]) {
         match paths {
             [server] => build(workspace, Path::new(server), &workspace.target.join("packages"), compression),
             [server, output] => build(workspace, Path::new(server), Path::new(output), compression),
-            _ => bail!("name the server, as in `cargo xtask package target/dist/tollgate`"),
+            _ => bail!(
+                "expected the path of a server binary, as in `cargo xtask package target/dist/tollgate`"
+            ),
         }
     });
 }
@@ -72,12 +75,15 @@ pub(crate) fn build(
     output: &Path,
     compression: Compression,
 ) -> Result<()> {
-    let says = printed(Command::new(std::path::absolute(server)?).arg("--version"))?;
-    ensure!(says.ends_with(&format!(" {VERSION}")), "the server says {says:?}, the sources are of {VERSION}");
+    let reported = capture_stdout(Command::new(std::path::absolute(server)?).arg("--version"))?;
+    ensure!(
+        reported.ends_with(&format!(" {VERSION}")),
+        "version mismatch: the binary reports {reported:?}, but the sources are {VERSION}"
+    );
     let architecture = match std::env::consts::ARCH {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
-        other => bail!("packages are made for x86_64 and aarch64, not for {other}"),
+        other => bail!("unsupported architecture {other}; expected x86_64 or aarch64"),
     };
     let output = std::path::absolute(output)?;
     let staging = output.join(".staging");
@@ -94,18 +100,20 @@ pub(crate) fn build(
         image::build(&release, &libraries)?,
         release.chart()?,
     ];
-    let sums = printed(Command::new("sha256sum").args(&files).current_dir(&release.output))?;
+    let sums = capture_stdout(Command::new("sha256sum").args(&files).current_dir(&release.output))?;
     write(&release.output.join("SHA256SUMS"), &format!("{sums}\n"))?;
     fs::remove_dir_all(&release.staging)?;
-    println!("{} has SHA256SUMS:\n{sums}", release.output.display());
+    println!("wrote packages to {}:\n{sums}", release.output.display());
     Ok(())
 }
 
-/// `SOURCE_DATE_EPOCH`, or the time of the last commit; sources without a history have the first second.
+/// Returns `SOURCE_DATE_EPOCH`, falling back to the last commit time and then to 1.
 fn source_time(sources: &Path) -> String {
     let mut git = Command::new("git");
     git.args(["log", "-1", "--format=%ct"]).current_dir(sources);
-    std::env::var("SOURCE_DATE_EPOCH").or_else(|_| printed(&mut git)).unwrap_or_else(|_| "1".to_string())
+    std::env::var("SOURCE_DATE_EPOCH")
+        .or_else(|_| capture_stdout(&mut git))
+        .unwrap_or_else(|_| "1".to_string())
 }
 
 impl Release<'_> {
@@ -119,9 +127,9 @@ impl Release<'_> {
 
     fn stage(&self, workspace: &Workspace, server: &Path) -> Result<()> {
         fs::create_dir_all(self.usr().join("bin"))?;
-        // The names of functions stay in a release, for backtraces and profiles.
-        let what = if self.compression == Compression::Best { "--strip-debug" } else { "--strip-all" };
-        succeed(Command::new("strip").arg(what).arg(server).arg("-o").arg(self.server()))?;
+        // Releases keep their symbols for backtraces and profiling.
+        let strip_flag = if self.compression == Compression::Best { "--strip-debug" } else { "--strip-all" };
+        run_checked(Command::new("strip").arg(strip_flag).arg(server).arg("-o").arg(self.server()))?;
         let share = self.usr().join("share");
         SHARED_FILES.iter().try_for_each(|(from, to)| copy(&self.sources.join(from), &share.join(to)))?;
         write(&share.join("doc/tollgate/third-party-licenses"), &licenses::gather(workspace)?)
@@ -131,11 +139,11 @@ impl Release<'_> {
         let directory = format!("tollgate-{VERSION}");
         let name = format!("{directory}-linux-{}.tar.gz", self.architecture);
         copy(&self.usr(), &self.staging.join(&directory))?;
-        succeed(self.compressing_tar(&name).arg("--directory").arg(&self.staging).arg(directory))?;
+        run_checked(self.compressing_tar(&name).arg("--directory").arg(&self.staging).arg(directory))?;
         Ok(name)
     }
 
-    /// A chart's archive is a plain one, so a release needs no Helm.
+    /// Packages the Helm chart. A chart is a plain tarball, so this does not require Helm.
     fn chart(&self) -> Result<String> {
         let description = self.template("chart/Chart.yaml", &[])?;
         ensure!(
@@ -144,11 +152,11 @@ impl Release<'_> {
         );
         let name = format!("tollgate-{VERSION}.tgz");
         copy(&self.sources.join("packaging/chart"), &self.staging.join("tollgate"))?;
-        succeed(self.compressing_tar(&name).arg("--directory").arg(&self.staging).arg("tollgate"))?;
+        run_checked(self.compressing_tar(&name).arg("--directory").arg(&self.staging).arg("tollgate"))?;
         Ok(name)
     }
 
-    /// A file of `packaging/` with its `@WORD@`s filled in.
+    /// Reads a file from `packaging/` and substitutes its `@WORD@` placeholders.
     fn template(&self, path: &str, values: &[(&str, &str)]) -> Result<String> {
         let path = self.sources.join("packaging").join(path);
         let text = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
@@ -159,7 +167,7 @@ impl Release<'_> {
             .fold(text, |text, (word, value)| text.replace(&format!("@{word}@"), value)))
     }
 
-    /// A `tar` that keeps nothing of the machine: no order, time, owner or umask of its.
+    /// Returns a reproducible `tar` command with fixed ordering, times, ownership and permissions.
     fn tar(&self, owner: u32) -> Command {
         let mut tar = Command::new("tar");
         tar.args(["--sort=name", "--format=gnu", "--numeric-owner", "--mode=u+rw,go=rX,a-s"]);
@@ -182,15 +190,15 @@ impl Release<'_> {
     }
 }
 
-/// Copies a file or a tree, and what links lead to in place of the links.
+/// Copies a file or directory tree, following symbolic links.
 fn copy(from: &Path, to: &Path) -> Result<()> {
-    fs::create_dir_all(to.parent().context("a copy is in a directory")?)?;
-    succeed(
+    fs::create_dir_all(to.parent().context("the destination has no parent directory")?)?;
+    run_checked(
         Command::new("cp").args(["--recursive", "--dereference", "--no-target-directory"]).arg(from).arg(to),
     )
 }
 
 fn write(path: &Path, text: &str) -> Result<()> {
-    fs::create_dir_all(path.parent().context("a file is in a directory")?)?;
+    fs::create_dir_all(path.parent().context("the path has no parent directory")?)?;
     fs::write(path, text).with_context(|| format!("writing {}", path.display()))
 }

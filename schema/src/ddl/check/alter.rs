@@ -1,5 +1,7 @@
-//! `ALTER TABLE`. The whole catalogue is written down, the table's statement is changed in it, and all of it
-//! is read again: so every rule holds afterwards, and what depends on the table follows it.
+//! Applies `ALTER TABLE`.
+//!
+//! The catalog is rendered as DDL, the table's `CREATE TABLE` statement is edited, and the catalog is rebuilt
+//! from the result. This reruns all validation and updates dependent objects.
 
 use super::{
     super::{
@@ -12,10 +14,10 @@ use crate::catalog::{Catalog, TableDef, TableKind};
 
 impl Builder {
     pub(super) fn alter_table(&mut self, alter: &AlterTable) -> Result<(), DdlError> {
-        let id = self.find_own(&alter.name, "table")?;
+        let id = self.find_modifiable(&alter.name, "table")?;
         let table = self.catalog.table(id);
         if !matches!(table.kind, TableKind::Table(_)) {
-            let message = format!("{} is a {}: only a table can be altered", table.name, table.kind_word());
+            let message = format!("cannot alter {}: it is a {}, not a table", table.name, table.kind_word());
             return Err(DdlError::at(alter.name.at, message));
         }
         let mut statements = read::statements(&render(&self.catalog))?;
@@ -23,32 +25,34 @@ impl Builder {
             Statement::CreateTable(create) if create.name.text == table.name => Some(create),
             _ => None,
         });
-        let create = create.expect("the catalogue has the table");
+        let create = create.expect("the rendered catalog contains the table");
         let ttl_before = create.ttl.as_ref().map(|ttl| ttl.column.text.clone());
-        apply(create, table, alter, self.keeps_numbers)?;
+        apply(create, table, alter, self.stable_ids)?;
         if let Some(column) = create.ttl.as_ref().map(|ttl| &ttl.column.text)
             && ttl_before.as_ref() == Some(column)
-            && create.columns.iter().all(|kept| kept.name.text != *column)
+            && create.columns.iter().all(|remaining| remaining.name.text != *column)
         {
-            let message = format!("rows expire by {column}: first ALTER TABLE {} DROP TTL", table.name);
+            let message =
+                format!("cannot drop TTL column {column}; run ALTER TABLE {} DROP TTL first", table.name);
             return Err(DdlError::at(alter.name.at, message));
         }
-        self.read_again(&statements, alter)
+        self.rebuild_catalog(&statements, alter)
     }
 
-    /// Makes the catalogue anew of what it consists of.
-    fn read_again(&mut self, statements: &[Statement], alter: &AlterTable) -> Result<(), DdlError> {
+    /// Rebuilds the catalog from `statements`. With CASCADE, drops dependent objects that became invalid.
+    fn rebuild_catalog(&mut self, statements: &[Statement], alter: &AlterTable) -> Result<(), DdlError> {
         let mut builder = Builder::new(Catalog::default());
         for statement in statements {
             let Err(error) = builder.apply(statement) else { continue };
             let dependent = dependent(statement);
             if dependent.is_none() || !alter.cascade {
-                let subject =
-                    dependent.map_or_else(String::new, |dependent| format!("{dependent} depends on it: "));
+                let subject = dependent.map_or_else(String::new, |dependent| {
+                    format!("the change would invalidate {dependent}: ")
+                });
                 return Err(DdlError::at(alter.name.at, subject + &error.message));
             }
-            if self.keeps_numbers && matches!(statement, Statement::CreateView(_)) {
-                builder.leave_place();
+            if self.stable_ids && matches!(statement, Statement::CreateView(_)) {
+                builder.add_placeholder();
             }
         }
         self.assumed_unique = std::mem::take(&mut builder.assumed_unique);
@@ -57,18 +61,19 @@ impl Builder {
     }
 }
 
-/// What can go with a column: indexes, views, topics, procedures.
+/// Describes the object that `statement` creates, if it is of a kind that can depend on a column.
 fn dependent(statement: &Statement) -> Option<String> {
     match statement {
-        Statement::CreateIndex(create) => Some(format!("the index {}", create.name.text)),
-        Statement::CreateView(create) => Some(format!("the view {}", create.name.text)),
-        Statement::CreateTopic(create) => Some(format!("the topic {}", create.name.text)),
-        Statement::CreateProcedure(create) => Some(format!("the procedure {}", create.name.text)),
+        Statement::CreateIndex(create) => Some(format!("index {}", create.name.text)),
+        Statement::CreateView(create) => Some(format!("view {}", create.name.text)),
+        Statement::CreateTopic(create) => Some(format!("topic {}", create.name.text)),
+        Statement::CreateProcedure(create) => Some(format!("procedure {}", create.name.text)),
         _ => None,
     }
 }
 
-/// `has_rows`: the table may have some, and code may know how they lie.
+/// Applies the change to `create`. If `has_rows` is set, stored rows and compiled code may depend on the
+/// current layout, so a new column is stored last.
 fn apply(
     create: &mut CreateTable,
     table: &TableDef,
@@ -77,7 +82,7 @@ fn apply(
 ) -> Result<(), DdlError> {
     match &alter.change {
         TableChange::AddColumn { column, keys, before } => {
-            let place = match before {
+            let insert_at = match before {
                 Some(before) => find_column(table, before)?,
                 None => table.visible().len(),
             };
@@ -85,12 +90,12 @@ fn apply(
             let added = if has_rows { last.saturating_add(1) } else { last };
             if has_rows && !column.nullable && column.default.is_none() {
                 let message = format!(
-                    "{} is NOT NULL and has no DEFAULT: the rows that are there would have no value for it",
+                    "cannot add NOT NULL column {} without a DEFAULT: existing rows would have no value",
                     column.name.text
                 );
                 return Err(DdlError::at(column.name.at, message));
             }
-            create.columns.insert(place, Column { added, ..column.clone() });
+            create.columns.insert(insert_at, Column { added, ..column.clone() });
             create.keys.extend(keys.iter().cloned());
         }
         TableChange::DropColumn(name) => {
@@ -98,27 +103,27 @@ fn apply(
             create.columns.remove(column);
         }
         TableChange::AlterColumn(column) => {
-            let before = column_of(create, table, &column.name)?;
-            // Whoever widens a column does not mean to unmask it.
+            let before = column_mut(create, table, &column.name)?;
+            // Redefining a column must not remove its masking by accident.
             let personal = before.personal || column.personal;
             *before = Column { personal, hidden: before.hidden, added: before.added, ..column.clone() };
         }
         TableChange::SetDefault { column, default } => {
-            column_of(create, table, column)?.default = default.clone();
+            column_mut(create, table, column)?.default = default.clone();
         }
         TableChange::SetPersonal { column, personal } => {
-            column_of(create, table, column)?.personal = *personal;
+            column_mut(create, table, column)?.personal = *personal;
         }
         TableChange::SetNullable { column, nullable } => {
-            column_of(create, table, column)?.nullable = *nullable;
+            column_mut(create, table, column)?.nullable = *nullable;
         }
         TableChange::AddKey(key) => create.keys.push(key.clone()),
         TableChange::DropKey(name) => {
             let position = create.keys.iter().position(|key| is_key(key, name.as_ref()));
             let Some(position) = position else {
-                let what =
+                let key_label =
                     name.as_ref().map_or("primary key".to_owned(), |name| format!("key {}", name.text));
-                return Err(DdlError::at(alter.name.at, format!("{} has no {what}", table.name)));
+                return Err(DdlError::at(alter.name.at, format!("{} has no {key_label}", table.name)));
             };
             create.keys.remove(position);
         }
@@ -128,7 +133,7 @@ fn apply(
     Ok(())
 }
 
-fn column_of<'c>(
+fn column_mut<'c>(
     create: &'c mut CreateTable,
     table: &TableDef,
     name: &Name,
@@ -140,6 +145,6 @@ fn column_of<'c>(
 fn is_key(key: &Key, name: Option<&Name>) -> bool {
     match name {
         None => key.kind == KeyKind::Primary,
-        Some(name) => key.name.as_ref().is_some_and(|known| known.text == name.text),
+        Some(name) => key.name.as_ref().is_some_and(|existing| existing.text == name.text),
     }
 }

@@ -1,4 +1,4 @@
-//! Columns, their defaults, and the rules on keys.
+//! Validates columns, default values and unique keys.
 
 use super::super::{
     DdlError, Position,
@@ -12,29 +12,32 @@ use crate::{
     value::{Decimal, Value, convert},
 };
 
-/// VoltDB's limit, of views too.
+/// The maximum number of columns in a table or view, as in VoltDB.
 pub(super) const COLUMNS_MAX: usize = 1024;
-/// The longest row of a table: VoltDB's limit, which its clients know.
+/// The maximum row size. VoltDB clients rely on this limit.
 const ROW_BYTES_MAX: u64 = 2 << 20;
 
-pub(super) fn columns(of: &Name, columns: &[Column]) -> Result<Vec<ColumnDef>, DdlError> {
+pub(super) fn columns(table_name: &Name, columns: &[Column]) -> Result<Vec<ColumnDef>, DdlError> {
     let mut checked: Vec<ColumnDef> = Vec::with_capacity(columns.len());
     let mut row_bytes = 0;
     if columns.is_empty() {
-        return Err(DdlError::at(of.at, format!("{} has no column", of.text)));
+        return Err(DdlError::at(
+            table_name.at,
+            format!("{} must have at least one column", table_name.text),
+        ));
     }
     for column in columns {
         let error = |message: String| Err(DdlError::at(column.name.at, message));
-        if checked.iter().any(|known| known.name == column.name.text) {
-            return error(format!("{} has a column {} already", of.text, column.name.text));
+        if checked.iter().any(|existing| existing.name == column.name.text) {
+            return error(format!("{} already has a column named {}", table_name.text, column.name.text));
         }
         if checked.len() == COLUMNS_MAX {
-            return error(format!("more than {COLUMNS_MAX} columns"));
+            return error(format!("too many columns: more than {COLUMNS_MAX}"));
         }
         row_bytes += bytes_max(column.column_type);
         if row_bytes > ROW_BYTES_MAX {
             return error(format!(
-                "with this column a row may take {row_bytes} bytes; {ROW_BYTES_MAX} are allowed"
+                "this column raises the maximum row size to {row_bytes} bytes; the limit is {ROW_BYTES_MAX}"
             ));
         }
         match (column.hidden, checked.last().is_some_and(|before| before.hidden)) {
@@ -42,7 +45,10 @@ pub(super) fn columns(of: &Name, columns: &[Column]) -> Result<Vec<ColumnDef>, D
                 return error("a hidden column can only be followed by hidden columns".to_string());
             }
             (true, _) if column.column_type.fixed_width().is_none() => {
-                return error(format!("a hidden column has a fixed width, {} has not", column.column_type));
+                return error(format!(
+                    "a hidden column must have a fixed-width type, found {}",
+                    column.column_type
+                ));
             }
             (true, _) if !column.nullable && column.default.is_none() => {
                 return error("a hidden column that is NOT NULL needs a DEFAULT".to_string());
@@ -66,17 +72,19 @@ fn checked_column(column: &Column) -> Result<ColumnDef, DdlError> {
     let (default, default_now) = match &column.default {
         None => (Value::Null, false),
         Some(Default::Now(at)) if column.column_type != Type::Timestamp => {
-            let message =
-                format!("DEFAULT NOW is for TIMESTAMP, and {} is {}", column.name.text, column.column_type);
+            let message = format!(
+                "DEFAULT NOW requires a TIMESTAMP column, but {} is {}",
+                column.name.text, column.column_type
+            );
             return Err(DdlError::at(*at, message));
         }
         Some(Default::Now(_)) => (Value::Null, true),
         Some(Default::Literal(literal)) => {
-            let value = value_of(literal, column.column_type)?;
+            let value = typed_literal(literal, column.column_type)?;
             if value == Value::Null && !column.nullable {
                 return Err(DdlError::at(
                     literal.at,
-                    format!("{} is NOT NULL, so NULL is no default", column.name.text),
+                    format!("NOT NULL column {} cannot have DEFAULT NULL", column.name.text),
                 ));
             }
             (value, false)
@@ -94,14 +102,14 @@ fn checked_column(column: &Column) -> Result<ColumnDef, DdlError> {
     })
 }
 
-/// A literal as a value of that type.
-pub(super) fn value_of(literal: &Literal, wanted: Type) -> Result<Value, DdlError> {
-    convert(&plain_value(literal)?, wanted).map_err(|error| DdlError::at(literal.at, error.to_string()))
+/// Converts a literal to a value of type `wanted`.
+pub(super) fn typed_literal(literal: &Literal, wanted: Type) -> Result<Value, DdlError> {
+    convert(&literal_value(literal)?, wanted).map_err(|error| DdlError::at(literal.at, error.to_string()))
 }
 
-/// A literal as a value of the type it has by itself.
-pub(super) fn plain_value(literal: &Literal) -> Result<Value, DdlError> {
-    let malformed = || DdlError::at(literal.at, "expected a number of at most 26 digits before the point");
+/// Converts a literal to a value, inferring the type from its syntax.
+pub(super) fn literal_value(literal: &Literal) -> Result<Value, DdlError> {
+    let malformed = || DdlError::at(literal.at, "expected a number with at most 26 integer digits");
     Ok(match &literal.kind {
         LiteralKind::Null => Value::Null,
         LiteralKind::Text(text) => Value::Varchar(text.clone()),
@@ -116,41 +124,41 @@ pub(super) fn plain_value(literal: &Literal) -> Result<Value, DdlError> {
     })
 }
 
-/// VoltDB's rule on partitioned tables: uniqueness can be checked only where all candidates are in one
-/// partition.
+/// Checks that a unique key includes the partition column, as VoltDB requires. Uniqueness can only be
+/// enforced within one partition.
 pub(super) fn check_unique(
     table: &TableDef,
-    what: &str,
+    key_label: &str,
     key_columns: &[usize],
     at: Position,
 ) -> Result<(), DdlError> {
     if !lacks_partition_column(table, key_columns) {
         return Ok(());
     }
-    let column = &table.columns[table.partition_column.expect("a column that is lacking exists")].name;
-    let message = format!("{what} of {} must contain its partitioning column {column}", table.name);
+    let column = &table.columns[table.partition_column.expect("the table is partitioned")].name;
+    let message = format!("{key_label} of {} must contain its partitioning column {column}", table.name);
     Err(DdlError::at(
         at,
-        if what.starts_with("the primary") { message } else { message + ", or be ASSUMEUNIQUE" },
+        if key_label.starts_with("the primary") { message } else { message + ", or be ASSUMEUNIQUE" },
     ))
 }
 
-/// The name that VoltDB gives to a key that has none.
+/// Generates a name for an unnamed key, following VoltDB's convention.
 pub(super) fn generated_key_name(table: &TableDef, primary: bool, key_columns: &[usize]) -> String {
     let mut name = format!("VOLTDB_AUTOGEN_IDX_{}_{}", if primary { "PK" } else { "CT" }, table.name);
     for column in key_columns {
         name.push('_');
         name.push_str(&table.columns[*column].name);
     }
-    // The catalogue is kept as DDL, so the name must be one that can be read again.
+    // The catalog is stored as DDL, so the name must stay within the parser's length limit.
     if name.len() > NAME_BYTES_MAX {
-        let ending = format!("_{:08X}", crc32c::crc32c(name.as_bytes()));
-        name.replace_range(NAME_BYTES_MAX - ending.len().., &ending);
+        let suffix = format!("_{:08X}", crc32c::crc32c(name.as_bytes()));
+        name.replace_range(NAME_BYTES_MAX - suffix.len().., &suffix);
     }
     name
 }
 
-/// A message's place for a key.
-pub(super) fn name_of(key: &KeyDef) -> String {
+/// Describes a unique key for use in messages.
+pub(super) fn describe_key(key: &KeyDef) -> String {
     format!("the unique key {}", key.name)
 }

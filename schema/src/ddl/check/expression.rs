@@ -1,4 +1,4 @@
-//! Expressions of views, looked up: columns found, literals read, types agreed upon.
+//! Name resolution and type checking for expressions in materialized views and unique indexes.
 
 use super::{
     super::{
@@ -22,18 +22,18 @@ pub(super) const TIME: ExpectedType = ("TIMESTAMP", |found| matches!(found, Type
 const TEXT: ExpectedType = ("VARCHAR", |found| matches!(found, Type::Varchar { .. }));
 const INTEGER: ExpectedType = ("an integer", Type::is_integer);
 
-/// The table or stream that a view is over, and the name it goes by.
+/// The table or stream that an expression reads, with its name or alias.
 #[derive(Clone, Copy)]
 pub(super) struct Source<'a> {
     pub(super) table: &'a TableDef,
     pub(super) name: &'a str,
 }
 
-/// An expression and what it gives.
+/// A resolved expression with its result type.
 #[derive(Clone, Debug)]
 pub(super) struct Typed {
     pub(super) expression: Expression,
-    /// `None`: always NULL.
+    /// The result type, or `None` for an untyped NULL.
     pub(super) value_type: Option<Type>,
     pub(super) nullable: bool,
     at: Position,
@@ -53,11 +53,11 @@ impl Source<'_> {
         match &expr.kind {
             ExprKind::Column(reference) => {
                 let column = self.column(reference)?;
-                let of = &self.table.columns[column];
-                typed(Expression::Column(column), Some(of.column_type), of.nullable)
+                let definition = &self.table.columns[column];
+                typed(Expression::Column(column), Some(definition.column_type), definition.nullable)
             }
             ExprKind::Literal(kind) => {
-                let value = columns::plain_value(&Literal { kind: kind.clone(), at: expr.at })?;
+                let value = columns::literal_value(&Literal { kind: kind.clone(), at: expr.at })?;
                 let (value_type, nullable) = (type_of(&value), value == Value::Null);
                 typed(Expression::Literal(value), value_type, nullable)
             }
@@ -84,7 +84,7 @@ impl Source<'_> {
             }
             ExprKind::Aggregate { .. } => Err(DdlError::at(
                 expr.at,
-                "an aggregate stands by itself in a view, not within an expression",
+                "an aggregate is not allowed inside an expression in a materialized view or index",
             )),
             ExprKind::Compare { .. }
             | ExprKind::IsNull(_)
@@ -99,7 +99,7 @@ impl Source<'_> {
         Ok(match &expr.kind {
             ExprKind::Compare { op, operands } => {
                 let mut sides = [self.value(&operands[0])?, self.value(&operands[1])?];
-                comparable(&mut sides)?;
+                check_comparable(&mut sides)?;
                 let [left, right] = sides.map(|side| side.expression);
                 Condition::Compare { op: *op, left, right }
             }
@@ -119,7 +119,7 @@ impl Source<'_> {
         let typed = self.value(expr)?;
         match typed.value_type {
             Some(found) if !fits(found) => {
-                Err(DdlError::at(expr.at, format!("expected {wanted}, found {}", described(expr, found))))
+                Err(DdlError::at(expr.at, format!("expected {wanted}, found {}", describe(expr, found))))
             }
             _ => Ok(typed),
         }
@@ -131,18 +131,18 @@ impl Source<'_> {
             Function::Coalesce => {
                 let values = arguments.iter().map(|argument| self.value(argument));
                 let mut values = values.collect::<Result<Vec<_>, _>>()?;
-                let value_type = agreed(&mut values.iter_mut().collect::<Vec<_>>())?;
+                let value_type = unify_types(&mut values.iter_mut().collect::<Vec<_>>())?;
                 let nullable = values.iter().all(|value| value.nullable);
                 let arguments = values.into_iter().map(|value| value.expression).collect();
                 let expression = Expression::Call { function, arguments };
                 return Ok(Typed { expression, value_type, nullable, at });
             }
             Function::Decode => return self.decode(arguments, at),
-            Function::DateAdd(_) => return self.plain_call(function, arguments, [INTEGER, TIME], at),
+            Function::DateAdd(_) => return self.strict_call(function, arguments, [INTEGER, TIME], at),
             Function::Upper | Function::Lower | Function::Concat => {
-                return self.plain_call(function, arguments, [TEXT, TEXT], at);
+                return self.strict_call(function, arguments, [TEXT, TEXT], at);
             }
-            Function::Substring => return self.plain_call(function, arguments, [TEXT, INTEGER], at),
+            Function::Substring => return self.strict_call(function, arguments, [TEXT, INTEGER], at),
             Function::Abs => {
                 let argument = one(NUMBER)?;
                 let value_type = computed_type(&[argument.value_type]);
@@ -159,8 +159,9 @@ impl Source<'_> {
         Ok(Typed { expression, value_type, nullable, at })
     }
 
-    /// A function that is NULL when an argument is. `wanted`: of the first argument, and of all others.
-    fn plain_call(
+    /// Checks a call to a function that returns NULL if any argument is NULL. `wanted` holds the expected
+    /// types of the first argument and of the remaining arguments.
+    fn strict_call(
         &self,
         function: Function,
         arguments: &[Expr],
@@ -183,9 +184,9 @@ impl Source<'_> {
     fn decode(&self, arguments: &[Expr], at: Position) -> Result<Typed, DdlError> {
         let values = arguments.iter().map(|argument| self.value(argument));
         let mut values = values.collect::<Result<Vec<_>, _>>()?;
-        // The value, then searches and results in turn; a default may come last.
+        // The arguments are the value, then (search, result) pairs, then an optional default.
         let has_default = values.len().is_multiple_of(2);
-        let (value, rest) = values.split_first_mut().expect("the reader saw three arguments");
+        let (value, rest) = values.split_first_mut().expect("the parser requires three arguments");
         let (pairs, default) = rest.as_chunks_mut::<2>();
         let (mut searches, mut results) = (Vec::new(), Vec::new());
         for [search, result] in pairs {
@@ -195,11 +196,11 @@ impl Source<'_> {
         results.extend(default);
         for search in searches {
             let mut sides = [value.clone(), search.clone()];
-            comparable(&mut sides)?;
+            check_comparable(&mut sides)?;
             let [_, side] = sides;
             *search = side;
         }
-        let value_type = agreed(&mut results)?;
+        let value_type = unify_types(&mut results)?;
         let nullable = !has_default || results.iter().any(|result| result.nullable);
         let arguments = values.into_iter().map(|value| value.expression).collect();
         let expression = Expression::Call { function: Function::Decode, arguments };
@@ -216,7 +217,7 @@ impl Source<'_> {
         let conditions = conditions.collect::<Result<Vec<_>, _>>()?;
         let values = branches.iter().map(|[_, value]| value).chain(otherwise).map(|value| self.value(value));
         let mut values = values.collect::<Result<Vec<_>, _>>()?;
-        let value_type = agreed(&mut values.iter_mut().collect::<Vec<_>>())?;
+        let value_type = unify_types(&mut values.iter_mut().collect::<Vec<_>>())?;
         let nullable = otherwise.is_none() || values.iter().any(|value| value.nullable);
         let otherwise = otherwise.and_then(|_| values.pop()).map(|value| Box::new(value.expression));
         let branches = conditions.into_iter().zip(values.into_iter().map(|value| value.expression)).collect();
@@ -228,18 +229,18 @@ fn is_number(found: Type) -> bool {
     found.is_integer() || matches!(found, Type::Float | Type::Decimal)
 }
 
-/// What an expression is, for a message.
-fn described(expr: &Expr, found: Type) -> String {
+/// Describes an expression and its type for use in messages.
+fn describe(expr: &Expr, found: Type) -> String {
     match &expr.kind {
         ExprKind::Column(reference) => format!("column {}, which is {found}", reference.column.text),
-        _ => format!("{}", Named(found)),
+        _ => format!("{}", TypeName(found)),
     }
 }
 
-/// A type without its length.
-struct Named(Type);
+/// A wrapper that displays a type without its length.
+struct TypeName(Type);
 
-impl std::fmt::Display for Named {
+impl std::fmt::Display for TypeName {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.0 {
             Type::Varchar { .. } => f.write_str("VARCHAR"),
@@ -264,7 +265,7 @@ fn type_of(value: &Value) -> Option<Type> {
     })
 }
 
-/// What arithmetic gives for numbers of these types; nothing but NULLs give NULL as a BIGINT.
+/// Returns the result type of arithmetic on `operands`. It is BIGINT if they are all untyped NULLs.
 fn computed_type(operands: &[Option<Type>]) -> Option<Type> {
     let has = |wanted| operands.contains(&Some(wanted));
     Some(match () {
@@ -274,8 +275,8 @@ fn computed_type(operands: &[Option<Type>]) -> Option<Type> {
     })
 }
 
-/// Makes a text that stands beside a time a time.
-fn read_times(values: &mut [&mut Typed]) -> Result<(), DdlError> {
+/// Converts string literals to timestamps if any of the values is a TIMESTAMP.
+fn coerce_timestamp_literals(values: &mut [&mut Typed]) -> Result<(), DdlError> {
     if !values.iter().any(|value| value.value_type == Some(Type::Timestamp)) {
         return Ok(());
     }
@@ -289,21 +290,24 @@ fn read_times(values: &mut [&mut Typed]) -> Result<(), DdlError> {
     Ok(())
 }
 
-fn comparable(sides: &mut [Typed; 2]) -> Result<(), DdlError> {
+fn check_comparable(sides: &mut [Typed; 2]) -> Result<(), DdlError> {
     let [left, right] = sides;
-    read_times(&mut [&mut *left, &mut *right])?;
-    let (Some(of_left), Some(of_right)) = (left.value_type, right.value_type) else { return Ok(()) };
-    let is_so = is_number(of_left) && is_number(of_right)
-        || Named(of_left).to_string() == Named(of_right).to_string();
-    if is_so {
+    coerce_timestamp_literals(&mut [&mut *left, &mut *right])?;
+    let (Some(left_type), Some(right_type)) = (left.value_type, right.value_type) else { return Ok(()) };
+    let is_comparable = is_number(left_type) && is_number(right_type)
+        || TypeName(left_type).to_string() == TypeName(right_type).to_string();
+    if is_comparable {
         return Ok(());
     }
-    Err(DdlError::at(right.at, format!("{} does not compare with {}", Named(of_left), Named(of_right))))
+    Err(DdlError::at(
+        right.at,
+        format!("cannot compare {} with {}", TypeName(left_type), TypeName(right_type)),
+    ))
 }
 
-/// The one type of values that stand for each other, to which those of others are cast.
-fn agreed(values: &mut [&mut Typed]) -> Result<Option<Type>, DdlError> {
-    read_times(values)?;
+/// Returns the common type of alternative results, such as CASE branches, and inserts casts where needed.
+fn unify_types(values: &mut [&mut Typed]) -> Result<Option<Type>, DdlError> {
+    coerce_timestamp_literals(values)?;
     let types: Vec<Type> = values.iter().filter_map(|value| value.value_type).collect();
     let Some(first) = types.first().copied() else { return Ok(None) };
     if types.iter().all(|other| *other == first) {
@@ -312,10 +316,10 @@ fn agreed(values: &mut [&mut Typed]) -> Result<Option<Type>, DdlError> {
     if types.iter().all(|found| is_number(*found)) {
         let wanted = computed_type(&types.iter().copied().map(Some).collect::<Vec<_>>());
         for value in values {
-            let is_other = value.value_type.is_some_and(|found| found.is_integer())
+            let needs_cast = value.value_type.is_some_and(|found| found.is_integer())
                 && wanted != Some(Type::BigInt)
                 || value.value_type == Some(Type::Decimal) && wanted == Some(Type::Float);
-            if let (true, Some(to)) = (is_other, wanted) {
+            if let (true, Some(to)) = (needs_cast, wanted) {
                 let of = std::mem::replace(&mut value.expression, Expression::Literal(Value::Null));
                 value.expression = Expression::Cast { of: Box::new(of), to };
             }
@@ -333,7 +337,8 @@ fn agreed(values: &mut [&mut Typed]) -> Result<Option<Type>, DdlError> {
             }
             (Type::Varbinary { max: a }, Type::Varbinary { max: b }) => Type::Varbinary { max: a.max(b) },
             _ => {
-                let message = format!("one value can't be {} and {}", Named(longest), Named(*found));
+                let message =
+                    format!("result types {} and {} are incompatible", TypeName(longest), TypeName(*found));
                 return Err(DdlError::at(value.at, message));
             }
         };

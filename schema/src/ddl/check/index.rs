@@ -1,5 +1,7 @@
-//! Indexes. One on expressions, or of some rows, is kept as it was declared; the columns that it begins with
-//! are an index of all rows under the same name, which is what finds rows.
+//! Validates `CREATE INDEX`.
+//!
+//! An expression index or partial index is stored as declared. Lookups use a plain index of the same name on
+//! its leading columns, which covers all rows.
 
 use super::{
     super::{
@@ -19,25 +21,25 @@ impl Builder {
     pub(super) fn create_index(&mut self, create: &CreateIndex) -> Result<(), DdlError> {
         if self.catalog.query_view(&create.table.text).is_some() && create.unique.is_none() {
             let (index, view) = (&create.name.text, &create.table.text);
-            self.warn(create.name.at, format!("the index {index} is passed over: {view} is not stored"));
+            self.warn(create.name.at, format!("index {index} is ignored: view {view} is not materialized"));
             return Ok(());
         }
-        let id = self.find_own(&create.table, "table or view")?;
+        let id = self.find_modifiable(&create.table, "table or view")?;
         let table = self.catalog.table(id);
-        let (index, on_expressions) = self.index(create, table)?;
-        self.refuse_known_index(None, &create.name.text, create.name.at)?;
+        let (index, expression_index) = self.index(create, table)?;
+        self.reject_duplicate_index(None, &create.name.text, create.name.at)?;
         if create.unique == Some(KeyKind::Unique) {
-            let of_parts = on_expressions.iter().flat_map(ExpressionIndex::unique_columns);
-            let key: Vec<usize> = of_parts.chain(find_columns(table, &create.columns)?).collect();
-            let what = format!("the unique index {}", create.name.text);
-            columns::check_unique(table, &what, &key, create.name.at)?;
+            let part_columns = expression_index.iter().flat_map(ExpressionIndex::unique_columns);
+            let key: Vec<usize> = part_columns.chain(find_columns(table, &create.columns)?).collect();
+            let key_label = format!("the unique index {}", create.name.text);
+            columns::check_unique(table, &key_label, &key, create.name.at)?;
         }
         if create.unique == Some(KeyKind::AssumeUnique) {
             self.assumed_unique.push(create.name.text.clone());
         }
         let table = &mut self.catalog.tables[usize::from(id)];
         table.indexes.extend(index);
-        table.expression_indexes.extend(on_expressions);
+        table.expression_indexes.extend(expression_index);
         table.expression_indexes.sort_by(|left, right| left.name.cmp(&right.name));
         Ok(())
     }
@@ -49,13 +51,13 @@ impl Builder {
     ) -> Result<(Option<IndexDef>, Option<ExpressionIndex>), DdlError> {
         let name = &create.name.text;
         if table.is_stream() {
-            let message = format!("{} is a stream: it keeps no rows to index", table.name);
+            let message = format!("cannot create an index on stream {}", table.name);
             return Err(DdlError::at(create.table.at, message));
         }
         if table.is_view() && create.unique.is_some() {
             return Err(DdlError::at(
                 create.name.at,
-                "a view's rows are unique by their groups: a plain index will do",
+                "cannot create a unique index on a view; use a non-unique index",
             ));
         }
         let columns = find_columns(table, &create.columns)?;
@@ -68,11 +70,11 @@ impl Builder {
     }
 }
 
-fn unique_expressions(table: &TableDef, written: &IndexExpressions) -> Result<UniqueExpressions, DdlError> {
+fn unique_expressions(table: &TableDef, parsed: &IndexExpressions) -> Result<UniqueExpressions, DdlError> {
     let source = Source { table, name: &table.name };
-    let parts = written.parts.iter().map(|part| Ok(source.value(part)?.expression));
+    let parts = parsed.parts.iter().map(|part| Ok(source.value(part)?.expression));
     Ok(UniqueExpressions {
         parts: parts.collect::<Result<Vec<Expression>, DdlError>>()?,
-        filter: written.filter.as_ref().map(|filter| source.condition(filter)).transpose()?,
+        filter: parsed.filter.as_ref().map(|filter| source.condition(filter)).transpose()?,
     })
 }

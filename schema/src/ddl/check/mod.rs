@@ -1,4 +1,4 @@
-//! Statements to catalogue entries: looks names up and holds the dialect's rules.
+//! Semantic analysis of DDL: resolves names, validates statements and applies them to a catalog.
 
 mod alter;
 mod columns;
@@ -23,16 +23,16 @@ use super::{
 };
 use crate::catalog::{Catalog, TableDef, TableId, TableKind};
 
-/// Table ids are 16 bits wide; so many tables are more than any schema has.
+/// The maximum number of tables, streams and views. Must fit in a 16-bit `TableId`.
 const TABLES_MAX: usize = 4096;
 
-/// A catalogue under way.
+/// A catalog under construction.
 pub(super) struct Builder {
     catalog: Catalog,
-    /// What can be neither changed nor dropped, for it was there before.
-    base: Lengths,
-    /// The others keep their numbers when a table is dropped.
-    keeps_numbers: bool,
+    /// The number of preexisting objects of each kind. These objects cannot be altered or dropped.
+    base: ObjectCounts,
+    /// Whether table IDs must stay stable when a table is dropped.
+    stable_ids: bool,
     /// Names of keys and indexes that were declared ASSUMEUNIQUE.
     assumed_unique: Vec<String>,
     /// Built on first use.
@@ -41,7 +41,7 @@ pub(super) struct Builder {
 }
 
 #[derive(Clone, Copy, Default)]
-struct Lengths {
+struct ObjectCounts {
     tables: usize,
     topics: usize,
     procedures: usize,
@@ -53,7 +53,7 @@ struct Lengths {
 
 impl Builder {
     pub(super) fn new(catalog: Catalog) -> Builder {
-        let base = Lengths {
+        let base = ObjectCounts {
             tables: catalog.tables.len(),
             topics: catalog.topics.len(),
             procedures: catalog.procedures.len(),
@@ -65,16 +65,16 @@ impl Builder {
         Builder {
             catalog,
             base,
-            keeps_numbers: false,
+            stable_ids: false,
             assumed_unique: Vec::new(),
             view_readers: None,
             warnings: Vec::new(),
         }
     }
 
-    /// The same, but what was there before can be changed and dropped, too.
-    pub(super) fn changing(catalog: Catalog) -> Builder {
-        Builder { base: Lengths::default(), keeps_numbers: true, ..Builder::new(catalog) }
+    /// Creates a builder that can also alter and drop existing objects, and that keeps table IDs stable.
+    pub(super) fn for_schema_change(catalog: Catalog) -> Builder {
+        Builder { base: ObjectCounts::default(), stable_ids: true, ..Builder::new(catalog) }
     }
 
     fn warn(&mut self, at: Position, message: String) {
@@ -92,7 +92,7 @@ impl Builder {
             Statement::CreateIndex(create) => self.create_index(create),
             Statement::CreateStream(create) => self.create_stream(create),
             Statement::CreateView(create) => match self.any_view(create)? {
-                AnyView::Stored(view) => self.add_table(&create.name, *view),
+                AnyView::Materialized(view) => self.add_table(&create.name, *view),
                 AnyView::Query(create) => self.create_query_view(&create),
             },
             Statement::CreateQueryView(create) => self.create_query_view(create),
@@ -102,7 +102,7 @@ impl Builder {
             Statement::CreateRole(create) => self.create_role(create),
             Statement::CreateTopic(create) => self.create_topic(create),
             Statement::CreateProcedure(create) => {
-                self.refuse_known_procedure(&create.name)?;
+                self.reject_duplicate_procedure(&create.name)?;
                 let procedure = self.procedure(create)?;
                 self.catalog.procedures.push(procedure);
                 Ok(())
@@ -113,14 +113,15 @@ impl Builder {
         }
     }
 
-    /// Settles what depends on statements that may come later.
+    /// Returns the catalog, after deriving the properties that later statements could still have changed:
+    /// table organization and view partitioning.
     pub(super) fn finish(mut self) -> Catalog {
         for id in self.base.tables..self.catalog.tables.len() {
             let table = &self.catalog.tables[id];
             match &table.kind {
                 TableKind::Table(_) => {
-                    let organisation = table::organisation(table);
-                    self.catalog.tables[id].kind = TableKind::Table(organisation);
+                    let organization = table::organization(table);
+                    self.catalog.tables[id].kind = TableKind::Table(organization);
                 }
                 TableKind::View(view) => {
                     let source = self.catalog.table(view.source);
@@ -132,59 +133,62 @@ impl Builder {
         self.catalog
     }
 
-    /// The next number is that of a table that was there and is not any more.
-    pub(super) fn leave_place(&mut self) {
+    /// Reserves the next table ID with a placeholder for a dropped table.
+    pub(super) fn add_placeholder(&mut self) {
         let number = self.catalog.tables.len() as TableId;
         self.catalog.tables.push(TableDef::dropped(number));
     }
 
-    fn refuse_known_table(&self, name: &Name) -> Result<(), DdlError> {
-        let stored = self.catalog.find(&name.text).map(|known| self.catalog.table(known).kind_word());
-        if let Some(what) = stored.or(self.catalog.query_view(&name.text).map(|_| "view")) {
-            return Err(DdlError::at(name.at, format!("there is a {what} {} already", name.text)));
+    fn check_new_table(&self, name: &Name) -> Result<(), DdlError> {
+        let stored = self.catalog.find(&name.text).map(|existing| self.catalog.table(existing).kind_word());
+        if let Some(kind) = stored.or(self.catalog.query_view(&name.text).map(|_| "view")) {
+            return Err(DdlError::at(name.at, format!("{kind} {} already exists", name.text)));
         }
         if self.catalog.tables.len() + self.catalog.query_views.len() >= TABLES_MAX {
-            return Err(DdlError::at(name.at, format!("more than {TABLES_MAX} tables, streams and views")));
+            return Err(DdlError::at(
+                name.at,
+                format!("too many tables, streams and views: the limit is {TABLES_MAX}"),
+            ));
         }
         Ok(())
     }
 
     fn add_table(&mut self, name: &Name, table: TableDef) -> Result<(), DdlError> {
-        self.refuse_known_table(name)?;
+        self.check_new_table(name)?;
         self.catalog.tables.push(table);
         Ok(())
     }
 
-    /// A table, stream or view by name.
-    pub(super) fn find(&self, name: &Name, of_what: &str) -> Result<TableId, DdlError> {
-        let unknown = || DdlError::at(name.at, format!("there is no {of_what} {}", name.text));
+    /// Looks up a table, stream or view. `kind` describes the expected object in the error message.
+    pub(super) fn find(&self, name: &Name, kind: &str) -> Result<TableId, DdlError> {
+        let unknown = || DdlError::at(name.at, format!("{kind} {} does not exist", name.text));
         self.catalog.find(&name.text).ok_or_else(unknown)
     }
 
-    /// The same, for a change: what was there before the text can't be changed by it.
-    fn find_own(&self, name: &Name, of_what: &str) -> Result<TableId, DdlError> {
-        let id = self.find(name, of_what)?;
+    /// Looks up a table like `find`, but fails if it belongs to the immutable base catalog.
+    fn find_modifiable(&self, name: &Name, kind: &str) -> Result<TableId, DdlError> {
+        let id = self.find(name, kind)?;
         if usize::from(id) < self.base.tables {
-            let message = format!("{} is in the catalogue already and can't be changed", name.text);
+            let message = format!("cannot modify {}: it is already defined by an earlier schema", name.text);
             return Err(DdlError::at(name.at, message));
         }
         Ok(id)
     }
 }
 
-/// The position of a column.
+/// Resolves a column name to its index.
 pub(super) fn find_column(table: &TableDef, name: &Name) -> Result<usize, DdlError> {
     let unknown = || DdlError::at(name.at, format!("{} has no column {}", table.name, name.text));
     table.column(&name.text).ok_or_else(unknown)
 }
 
-/// The positions of columns, each named once.
+/// Resolves column names to indexes, rejecting duplicates.
 fn find_columns(table: &TableDef, names: &[Name]) -> Result<Vec<usize>, DdlError> {
     let mut columns = Vec::with_capacity(names.len());
     for name in names {
         let column = find_column(table, name)?;
         if columns.contains(&column) {
-            return Err(DdlError::at(name.at, format!("column {} is named twice", name.text)));
+            return Err(DdlError::at(name.at, format!("column {} is specified more than once", name.text)));
         }
         columns.push(column);
     }

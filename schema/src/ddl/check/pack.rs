@@ -1,4 +1,4 @@
-//! Packs of rules. Whether their rules are right, the rule language says.
+//! Validates `CREATE PACK`. The rule compiler validates the contents of the files.
 
 use super::{
     super::{DdlError, statement::CreatePack},
@@ -10,8 +10,8 @@ impl Builder {
     pub(in super::super) fn pack(&self, create: &CreatePack) -> Result<PackDef, DdlError> {
         let mut files: Vec<(String, String)> = Vec::with_capacity(create.files.len());
         for (name, text) in &create.files {
-            if files.iter().any(|(known, _)| *known == name.text) {
-                return Err(DdlError::at(name.at, format!("the file {} is there twice", name.text)));
+            if files.iter().any(|(existing, _)| *existing == name.text) {
+                return Err(DdlError::at(name.at, format!("file {} is specified more than once", name.text)));
             }
             files.push((name.text.clone(), text.clone()));
         }
@@ -21,8 +21,8 @@ impl Builder {
 
     pub(super) fn create_pack(&mut self, create: &CreatePack) -> Result<(), DdlError> {
         let name = &create.name;
-        if self.catalog.packs.iter().any(|known| known.name.eq_ignore_ascii_case(&name.text)) {
-            return Err(DdlError::at(name.at, format!("there is a pack {} already", name.text)));
+        if self.catalog.packs.iter().any(|existing| existing.name.eq_ignore_ascii_case(&name.text)) {
+            return Err(DdlError::at(name.at, format!("pack {} already exists", name.text)));
         }
         let pack = self.pack(create)?;
         self.catalog.packs.push(pack);

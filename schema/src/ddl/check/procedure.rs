@@ -1,4 +1,4 @@
-//! Declared procedures.
+//! Validates `CREATE PROCEDURE` and `PARTITION PROCEDURE`.
 
 use super::{
     super::{
@@ -10,10 +10,11 @@ use super::{
 use crate::catalog::{PartitionClause, ProcedureDecl};
 
 impl Builder {
-    pub(super) fn refuse_known_procedure(&self, name: &Name) -> Result<(), DdlError> {
-        let known = self.catalog.procedures.iter().any(|known| known.name.eq_ignore_ascii_case(&name.text));
-        if known {
-            Err(DdlError::at(name.at, format!("there is a procedure {} already", name.text)))
+    pub(super) fn reject_duplicate_procedure(&self, name: &Name) -> Result<(), DdlError> {
+        let existing =
+            self.catalog.procedures.iter().any(|existing| existing.name.eq_ignore_ascii_case(&name.text));
+        if existing {
+            Err(DdlError::at(name.at, format!("procedure {} already exists", name.text)))
         } else {
             Ok(())
         }
@@ -32,14 +33,14 @@ impl Builder {
 
     pub(super) fn partition_procedure(&mut self, name: &Name, clause: &PartitionOn) -> Result<(), DdlError> {
         let clause = self.partition_clause(clause)?;
-        let mut own = self.catalog.procedures.iter_mut().skip(self.base.procedures);
+        let mut modifiable = self.catalog.procedures.iter_mut().skip(self.base.procedures);
         let error = |message: String| Err(DdlError::at(name.at, message));
-        match own.find(|known| known.name.eq_ignore_ascii_case(&name.text)) {
-            None => return error(format!("there is no procedure {}", name.text)),
-            Some(known) if known.directed => {
-                return error(format!("{} is DIRECTED, so it is not partitioned", name.text));
+        match modifiable.find(|existing| existing.name.eq_ignore_ascii_case(&name.text)) {
+            None => return error(format!("procedure {} does not exist", name.text)),
+            Some(existing) if existing.directed => {
+                return error(format!("cannot partition DIRECTED procedure {}", name.text));
             }
-            Some(known) => known.partition = Some(clause),
+            Some(existing) => existing.partition = Some(clause),
         }
         Ok(())
     }

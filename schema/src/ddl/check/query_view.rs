@@ -1,4 +1,5 @@
-//! Views that are not stored. Whether their queries are right, the planner of SQL says.
+//! Validates virtual (non-materialized) views and tracks their dependencies. The SQL planner validates their
+//! queries.
 
 use rustc_hash::{FxHashMap, FxHashSet};
 use sqlparser::tokenizer::Token;
@@ -7,33 +8,33 @@ use super::{
     super::{
         DdlError, DdlWarning,
         statement::{CreateQueryView, CreateView},
-        tokens::{is_word, words_of},
+        tokens::{is_word, tokenize},
     },
     Builder,
 };
 use crate::catalog::{INTERNAL_PREFIX, QueryView, TableDef};
 
-/// What a `CREATE VIEW` makes.
+/// The result of `CREATE VIEW`: a materialized view or a virtual view.
 pub(in super::super) enum AnyView {
-    Stored(Box<TableDef>),
-    /// With the reason why it is not stored.
+    Materialized(Box<TableDef>),
+    /// A virtual view, with the reason it cannot be materialized.
     Query(CreateQueryView),
 }
 
 impl CreateQueryView {
-    /// Whoever wrote a view expects it to be stored, unless he said VIRTUAL.
+    /// Returns a warning that the view is not materialized, unless it was declared VIRTUAL.
     pub(in super::super) fn warning(&self) -> Option<DdlWarning> {
         let (name, reason) = (&self.name.text, &self.reason.as_ref()?.message);
-        let message = format!("the view {name} is not stored, but computed whenever it is read: {reason}");
+        let message = format!("view {name} is not materialized and will be computed on every read: {reason}");
         Some(DdlWarning { at: self.name.at, message })
     }
 }
 
 impl Builder {
-    /// A stored view if it can be one.
+    /// Builds a materialized view if possible, and falls back to a virtual view.
     pub(in super::super) fn any_view(&self, create: &CreateView) -> Result<AnyView, DdlError> {
         Ok(match self.view(create)? {
-            Ok(view) => AnyView::Stored(Box::new(view)),
+            Ok(view) => AnyView::Materialized(Box::new(view)),
             Err(reason) => AnyView::Query(CreateQueryView {
                 name: create.name.clone(),
                 column_names: create.column_names.clone(),
@@ -49,29 +50,29 @@ impl Builder {
         let is_stream =
             |name: &String| self.catalog.find(name).is_some_and(|id| self.catalog.table(id).is_stream());
         if let Some(reason) = create.reason.as_ref().filter(|_| sources.iter().any(is_stream)) {
-            // A stream forgets its rows, and only a stored view goes on counting them.
+            // Streams discard old rows, so only a materialized view can aggregate all of them.
             return Err(reason.clone());
         }
         if create.name.text.starts_with(INTERNAL_PREFIX) {
-            return error(format!("names that begin with {INTERNAL_PREFIX} are the server's own"));
+            return error(format!("the name prefix {INTERNAL_PREFIX} is reserved for system tables"));
         }
         if sources.iter().any(|name| name.starts_with(INTERNAL_PREFIX)) {
-            return error("the server's own tables have no views".to_string());
+            return error("cannot create a view on a system table".to_string());
         }
         let columns: Vec<String> = create.column_names.iter().map(|name| name.text.clone()).collect();
         let mut seen = FxHashSet::default();
         if let Some(name) = columns.iter().find(|name| !seen.insert(name.as_str())) {
-            return error(format!("the view has a column {name} already"));
+            return error(format!("the view already has a column named {name}"));
         }
         Ok(QueryView { name: create.name.text.clone(), columns, sql: create.sql.clone() })
     }
 
     pub(super) fn create_query_view(&mut self, create: &CreateQueryView) -> Result<(), DdlError> {
         let view = self.query_view(create)?;
-        self.refuse_known_table(&create.name)?;
+        self.check_new_table(&create.name)?;
         let (readers, sources) = (self.view_readers().of(&view.name), sources_of(&view.sql));
         if readers.iter().chain([&view.name]).any(|name| sources.binary_search(name).is_ok()) {
-            return Err(DdlError::at(create.name.at, format!("the view {} would read itself", view.name)));
+            return Err(DdlError::at(create.name.at, format!("view {} would depend on itself", view.name)));
         }
         self.warnings.extend(create.warning());
         self.view_readers().add(&view);
@@ -131,13 +132,13 @@ fn sources_of(sql: &str) -> Vec<String> {
         ["WHERE", "GROUP", "HAVING", "ORDER", "LIMIT", "WINDOW", "UNION", "INTERSECT", "EXCEPT"];
     #[derive(Clone, Copy, PartialEq)]
     enum Clause {
-        /// In brackets without a SELECT, where FROM belongs to a function.
+        /// Inside parentheses without a SELECT, where FROM is part of a function call.
         None,
         Select,
         From,
     }
     let (mut sources, mut outer, mut clause, mut is_source) = (Vec::new(), Vec::new(), Clause::None, false);
-    for token in words_of(sql) {
+    for token in tokenize(sql) {
         let was_source = std::mem::take(&mut is_source);
         match &token {
             Token::LParen => {

@@ -1,4 +1,4 @@
-//! Streams.
+//! Validates `CREATE STREAM`.
 
 use super::{
     super::{
@@ -22,7 +22,7 @@ impl Builder {
         Ok(())
     }
 
-    /// The stream, and the topic it is exported to.
+    /// Builds the definitions of the stream and of its `EXPORT TO TOPIC` topic, if it has one.
     pub(in super::super) fn stream(
         &self,
         create: &CreateStream,
@@ -53,8 +53,8 @@ impl Builder {
     }
 }
 
-/// The topic behind `EXPORT TO TOPIC`. Which columns make the message is kept as the property of the other
-/// dialect.
+/// Builds the topic for `EXPORT TO TOPIC`. The VALUE columns are stored in the `consumer.value` property, as
+/// they would be by `CREATE TOPIC`.
 fn exported_topic(stream: &Name, topic: &Name, value: &[Name], found: &[usize]) -> TopicDef {
     debug_assert_eq!(value.len(), found.len());
     let names: Vec<&str> = value.iter().map(|name| name.text.as_str()).collect();

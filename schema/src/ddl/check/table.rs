@@ -1,4 +1,4 @@
-//! Tables, their keys and partitioning.
+//! Validates `CREATE TABLE` and `PARTITION TABLE`, and chooses each table's storage organization.
 
 use super::{
     super::{
@@ -14,13 +14,12 @@ use crate::{
 };
 
 impl Builder {
-    /// The table by itself, not partitioned yet; and the names of its keys that are only assumed to be
-    /// unique.
+    /// Builds an unpartitioned table definition. Also returns the names of its ASSUMEUNIQUE keys.
     pub(in super::super) fn table(&self, create: &CreateTable) -> Result<(TableDef, Vec<String>), DdlError> {
         let columns = columns::columns(&create.name, &create.columns)?;
         let mut table = TableDef {
             name: create.name.text.clone(),
-            layout: Layout::of_columns(&columns),
+            layout: Layout::from_columns(&columns),
             columns,
             kind: TableKind::Table(TableOrganization::Heap),
             partition_column: None,
@@ -49,9 +48,9 @@ impl Builder {
             None => columns::generated_key_name(table, is_primary, &columns),
         };
         if is_primary && table.primary_key.is_some() {
-            return Err(DdlError::at(key.at, format!("{} has a primary key already", table.name)));
+            return Err(DdlError::at(key.at, format!("{} already has a primary key", table.name)));
         }
-        self.refuse_known_index(Some(table), &name, key.at)?;
+        self.reject_duplicate_index(Some(table), &name, key.at)?;
         if !is_primary {
             table.uniques.push(KeyDef { name: name.clone(), columns });
             return Ok(name);
@@ -64,64 +63,61 @@ impl Builder {
     }
 
     pub(super) fn partition_table(&mut self, name: &Name, column: &Name) -> Result<(), DdlError> {
-        let id = self.find_own(name, "table")?;
+        let id = self.find_modifiable(name, "table")?;
         let mut table = self.catalog.table(id).clone();
         if !matches!(table.kind, TableKind::Table(_)) {
-            let message = format!("{} is a {}: only a table is partitioned so", name.text, table.kind_word());
+            let message =
+                format!("cannot use PARTITION TABLE on {}: it is a {}", name.text, table.kind_word());
             return Err(DdlError::at(name.at, message));
         }
         if table.partition_column.is_some() {
-            return Err(DdlError::at(name.at, format!("{} is partitioned already", name.text)));
+            return Err(DdlError::at(name.at, format!("{} is already partitioned", name.text)));
         }
         table.partition_column = Some(partition_column(&table, column)?);
         if let Some(key) = &table.primary_key {
             columns::check_unique(&table, "the primary key", &key.columns, column.at)?;
         }
         for key in table.uniques.iter().filter(|key| !self.assumed_unique.contains(&key.name)) {
-            columns::check_unique(&table, &columns::name_of(key), &key.columns, column.at)?;
+            columns::check_unique(&table, &columns::describe_key(key), &key.columns, column.at)?;
         }
         for index in
             table.indexes.iter().filter(|index| index.unique && !self.assumed_unique.contains(&index.name))
         {
-            let what = format!("the unique index {}", index.name);
-            columns::check_unique(&table, &what, &index.columns, column.at)?;
+            let key_label = format!("the unique index {}", index.name);
+            columns::check_unique(&table, &key_label, &index.columns, column.at)?;
         }
         for index in &table.expression_indexes {
             if index.unique.is_some() && !self.assumed_unique.contains(&index.name) {
-                let what = format!("the unique index {}", index.name);
-                columns::check_unique(&table, &what, &index.unique_columns(), column.at)?;
+                let key_label = format!("the unique index {}", index.name);
+                columns::check_unique(&table, &key_label, &index.unique_columns(), column.at)?;
             }
         }
         self.catalog.tables[usize::from(id)] = table;
         Ok(())
     }
 
-    /// Names of indexes, keys among them, are the whole catalogue's.
-    pub(super) fn refuse_known_index(
+    /// Rejects a duplicate index or key name. These names must be unique across the whole catalog.
+    pub(super) fn reject_duplicate_index(
         &self,
         table: Option<&TableDef>,
         name: &str,
         at: Position,
     ) -> Result<(), DdlError> {
-        let known = self.catalog.tables.iter().chain(table).any(|table| {
+        let existing = self.catalog.tables.iter().chain(table).any(|table| {
             let keys = table.primary_key.iter().chain(&table.uniques).map(|key| &key.name);
-            keys.chain(index_names(table)).any(|known| known == name)
+            keys.chain(index_names(table)).any(|existing| existing == name)
         });
-        if known {
-            Err(DdlError::at(at, format!("there is an index or a key {name} already")))
-        } else {
-            Ok(())
-        }
+        if existing { Err(DdlError::at(at, format!("index or key {name} already exists"))) } else { Ok(()) }
     }
 }
 
-/// Of both kinds; a name may come twice.
+/// Returns the names of plain indexes and expression indexes. A name may appear twice.
 pub(super) fn index_names(table: &TableDef) -> impl Iterator<Item = &String> {
     let plain = table.indexes.iter().map(|index| &index.name);
     plain.chain(table.expression_indexes.iter().map(|index| &index.name))
 }
 
-/// A column that rows can be partitioned by.
+/// Resolves a column and checks that it can be a partition column.
 pub(super) fn partition_column(table: &TableDef, name: &Name) -> Result<usize, DdlError> {
     let position = find_column(table, name)?;
     let column = &table.columns[position];
@@ -153,14 +149,14 @@ fn ttl(table: &TableDef, clause: &TtlClause) -> Result<Ttl, DdlError> {
     let period_us = i64::try_from(clause.period).ok().and_then(|period| period.checked_mul(clause.unit_us));
     let period_us = period_us
         .filter(|period_us| *period_us > 0)
-        .ok_or_else(|| DdlError::at(clause.at, "expected a time from 1 second to 292,000 years"))?;
+        .ok_or_else(|| DdlError::at(clause.at, "TTL must be between 1 second and 292,000 years"))?;
     let unit_us = if column_type == Type::Timestamp { 1 } else { clause.unit_us };
     let (batch_size, max_frequency) = (clause.batch_size, clause.max_frequency);
     Ok(Ttl { period_us, column, unit_us, batch_size, max_frequency })
 }
 
-/// How the rows of a table are kept, by its keys and indexes.
-pub(super) fn organisation(table: &TableDef) -> TableOrganization {
+/// Chooses a table's storage organization based on its keys and indexes.
+pub(super) fn organization(table: &TableDef) -> TableOrganization {
     if table.primary_key.is_some() {
         return TableOrganization::Keyed;
     }

@@ -1,4 +1,4 @@
-//! Tasks and roles. Whether a task's procedure is there and what a permission allows, the server knows.
+//! Validates task and role statements. The server checks procedure names and permissions later.
 
 use super::{
     super::{
@@ -15,7 +15,7 @@ impl Builder {
             name: create.name.text.clone(),
             schedule: create.schedule.clone(),
             procedure: create.procedure.text.clone(),
-            parameters: create.parameters.iter().map(columns::plain_value).collect::<Result<_, _>>()?,
+            parameters: create.parameters.iter().map(columns::literal_value).collect::<Result<_, _>>()?,
             on_error: create.on_error,
             scope: create.scope,
             user: create.user.clone(),
@@ -24,11 +24,8 @@ impl Builder {
     }
 
     pub(super) fn create_task(&mut self, create: &CreateTask) -> Result<(), DdlError> {
-        if self.catalog.tasks.iter().any(|known| known.name == create.name.text) {
-            return Err(DdlError::at(
-                create.name.at,
-                format!("there is a task {} already", create.name.text),
-            ));
+        if self.catalog.tasks.iter().any(|existing| existing.name == create.name.text) {
+            return Err(DdlError::at(create.name.at, format!("task {} already exists", create.name.text)));
         }
         let task = self.task(create)?;
         self.catalog.tasks.push(task);
@@ -36,9 +33,9 @@ impl Builder {
     }
 
     pub(super) fn alter_task(&mut self, alter: &AlterTask) -> Result<(), DdlError> {
-        let mut own = self.catalog.tasks.iter_mut().skip(self.base.tasks);
-        let Some(task) = own.find(|known| known.name == alter.name.text) else {
-            return Err(DdlError::at(alter.name.at, format!("there is no task {}", alter.name.text)));
+        let mut modifiable = self.catalog.tasks.iter_mut().skip(self.base.tasks);
+        let Some(task) = modifiable.find(|existing| existing.name == alter.name.text) else {
+            return Err(DdlError::at(alter.name.at, format!("task {} does not exist", alter.name.text)));
         };
         task.is_enabled = alter.is_enabled.unwrap_or(task.is_enabled);
         task.on_error = alter.on_error.unwrap_or(task.on_error);
@@ -47,7 +44,7 @@ impl Builder {
 
     pub(in super::super) fn role(&self, create: &CreateRole) -> RoleDef {
         let permissions = create.permissions.iter().map(|name| match name.text.as_str() {
-            // VoltDB's older names, and one for a kind of procedures that is none here.
+            // Map VoltDB's legacy names, and drop COMPOUNDPROC, which has no equivalent.
             "SYSPROC" => "ADMIN",
             "ADHOC" => "SQL",
             "COMPOUNDPROC" => "",
@@ -62,8 +59,8 @@ impl Builder {
 
     pub(super) fn create_role(&mut self, create: &CreateRole) -> Result<(), DdlError> {
         let role = self.role(create);
-        if self.catalog.roles.iter().any(|known| known.name == role.name) {
-            return Err(DdlError::at(create.name.at, format!("there is a role {} already", role.name)));
+        if self.catalog.roles.iter().any(|existing| existing.name == role.name) {
+            return Err(DdlError::at(create.name.at, format!("role {} already exists", role.name)));
         }
         self.catalog.roles.push(role);
         Ok(())

@@ -1,4 +1,4 @@
-//! Topics.
+//! Validates `CREATE TOPIC`.
 
 use super::{
     super::{
@@ -10,14 +10,14 @@ use super::{
 };
 use crate::catalog::{TableId, TableKind, TopicDef, TopicSource};
 
-/// What a topic may carry out with each record by VoltDB's default procedures.
+/// The default table procedures that a topic can run for each record.
 const DEFAULT_PROCEDURES: [&str; 4] = ["insert", "upsert", "update", "delete"];
 
 impl Builder {
     pub(super) fn create_topic(&mut self, create: &CreateTopic) -> Result<(), DdlError> {
         let topic = self.topic(create)?;
         if create.using_stream {
-            let id = self.find_own(&stream_name(create), "stream")?;
+            let id = self.find_modifiable(&stream_name(create), "stream")?;
             self.publish(id, create)?;
         }
         self.add_topic(topic, create.name.at)
@@ -25,7 +25,7 @@ impl Builder {
 
     pub(super) fn add_topic(&mut self, topic: TopicDef, at: Position) -> Result<(), DdlError> {
         if self.catalog.topic(&topic.name).is_some() {
-            return Err(DdlError::at(at, format!("there is a topic {} already", topic.name)));
+            return Err(DdlError::at(at, format!("topic {} already exists", topic.name)));
         }
         self.catalog.topics.push(topic);
         Ok(())
@@ -38,7 +38,7 @@ impl Builder {
                 let id = self.find(&stream_name(create), "stream")?;
                 let stream = self.catalog.table(id);
                 if !stream.is_stream() {
-                    return error(&format!("{} is no stream", stream.name));
+                    return error(&format!("{} is not a stream", stream.name));
                 }
                 TopicSource::Stream(stream.name.clone())
             }
@@ -48,13 +48,13 @@ impl Builder {
             }
             (None, false, true) => TopicSource::Opaque { partitioned: create.partitioned },
             (None, false, false) => return error("expected USING STREAM, EXECUTE PROCEDURE or OPAQUE"),
-            _ => return error("USING STREAM, EXECUTE PROCEDURE and OPAQUE exclude each other"),
+            _ => return error("USING STREAM, EXECUTE PROCEDURE and OPAQUE are mutually exclusive"),
         };
         if create.opaque && !create.properties.is_empty() {
-            return error("an OPAQUE topic has no PROPERTIES");
+            return error("an OPAQUE topic cannot have PROPERTIES");
         }
         if !create.keys.is_empty() && !create.using_stream {
-            return error("KEYS are for a topic USING STREAM");
+            return error("KEYS requires USING STREAM");
         }
         Ok(TopicDef {
             name: create.name.text.clone(),
@@ -65,7 +65,7 @@ impl Builder {
         })
     }
 
-    /// `table.insert` and its like are known from the table; other procedures are known only to the registry.
+    /// Validates a default procedure name such as `table.insert`. The registry validates all other names.
     fn check_default_procedure(&self, procedure: &Name) -> Result<(), DdlError> {
         let Some((table, verb)) = procedure.text.split_once('.') else {
             return Ok(());
@@ -78,16 +78,16 @@ impl Builder {
         self.find(&Name { text: table.to_ascii_uppercase(), at: procedure.at }, "table").map(drop)
     }
 
-    /// Notes in the stream where it is published and by what key.
+    /// Records the topic name and message key in the stream's definition.
     fn publish(&mut self, stream: TableId, create: &CreateTopic) -> Result<(), DdlError> {
         let table = self.catalog.table(stream);
         let TableKind::Stream { topic: published, .. } = &table.kind else {
-            return Err(DdlError::at(create.name.at, format!("{} is no stream", table.name)));
+            return Err(DdlError::at(create.name.at, format!("{} is not a stream", table.name)));
         };
         if let Some(known) = published {
             return Err(DdlError::at(
                 create.name.at,
-                format!("{} is published as topic {known} already", table.name),
+                format!("{} is already published as topic {known}", table.name),
             ));
         }
         let key = find_columns(table, &key_columns(create))?;
@@ -101,14 +101,14 @@ fn stream_name(create: &CreateTopic) -> Name {
     Name { text: create.name.text.to_ascii_uppercase(), at: create.name.at }
 }
 
-/// The columns of the message key: of the clause KEYS, or of the property.
+/// Returns the message key columns from the KEYS clause, or else from the `consumer.keys` property.
 fn key_columns(create: &CreateTopic) -> Vec<Name> {
     if !create.keys.is_empty() {
         return create.keys.clone();
     }
     let property = create.properties.iter().find(|property| is_key_property(&property.name));
-    let of_property = property.into_iter().flat_map(|property| {
+    let names = property.into_iter().flat_map(|property| {
         property.value.split(',').map(|name| Name { text: name.trim().to_ascii_uppercase(), at: property.at })
     });
-    of_property.collect()
+    names.collect()
 }

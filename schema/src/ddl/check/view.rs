@@ -1,10 +1,10 @@
-//! Views: what they group, count and call their columns.
+//! Validates materialized views: resolves their filter, groups and aggregates, and derives their columns.
 
 use super::{
     super::{
         DdlError, Position, read,
         render::table_text,
-        statement::{AggregateWord, ColumnRef, CreateView, Expr, ExprKind, Literal, Name, Statement},
+        statement::{AggregateFunction, ColumnRef, CreateView, Expr, ExprKind, Literal, Name, Statement},
     },
     Builder,
     columns::{self, COLUMNS_MAX},
@@ -20,7 +20,7 @@ use crate::{
     value::{Decimal, Value},
 };
 
-/// A SELECT item or a GROUP BY item, looked up.
+/// A resolved SELECT or GROUP BY item.
 #[derive(Clone, Debug, PartialEq)]
 enum Resolved {
     Group(GroupExpr),
@@ -28,25 +28,29 @@ enum Resolved {
 }
 
 impl Builder {
-    /// The inner error says why a view that may be right can't be stored.
+    /// Builds a materialized view. The outer error means that the statement is invalid. The inner error means
+    /// that the view cannot be materialized, but may still work as a virtual view.
     pub(super) fn view(&self, create: &CreateView) -> Result<Result<TableDef, DdlError>, DdlError> {
         let is_view =
             self.catalog.find(&create.source.text).is_some_and(|id| self.catalog.table(id).is_view());
         if is_view || self.catalog.query_view(&create.source.text).is_some() {
-            return Ok(Err(DdlError::at(create.source.at, "a stored view over a view is not supported")));
+            return Ok(Err(DdlError::at(
+                create.source.at,
+                "a materialized view over another view is not supported",
+            )));
         }
         if let Some(inner) = create.items.iter().find_map(|item| item.expr.kind.inner_aggregate()) {
-            let message = "an aggregate stands by itself in a stored view, not within an expression";
+            let message = "an aggregate inside an expression is not supported in a materialized view";
             return Ok(Err(DdlError::at(inner.at, message)));
         }
         let source_id = self.find(&create.source, "table or stream")?;
         let source = self.catalog.table(source_id);
         if source.is_internal() {
-            return Err(DdlError::at(create.source.at, "the server's own tables have no views"));
+            return Err(DdlError::at(create.source.at, "cannot create a view on a system table"));
         }
         let items = create.items.iter().map(|item| &item.expr).skip(COLUMNS_MAX);
         if let Some(item) = items.chain(create.groups.iter().skip(COLUMNS_MAX)).next() {
-            return Err(DdlError::at(item.at, format!("more than {COLUMNS_MAX} columns")));
+            return Err(DdlError::at(item.at, format!("too many columns: more than {COLUMNS_MAX}")));
         }
         let view = ViewDef {
             source: source_id,
@@ -66,8 +70,8 @@ impl Builder {
             return Ok(Err(DdlError::at(condition.at, message)));
         }
         if let Some(at) = scope.aggregates()? {
-            let message =
-                "a stored view selects all it groups by, in the order of GROUP BY, and then its aggregates";
+            let message = "a materialized view must select all GROUP BY expressions in order, followed by its \
+                 aggregates";
             return Ok(Err(DdlError::at(at, message)));
         }
         let columns = scope.columns()?;
@@ -85,10 +89,10 @@ impl Builder {
             expression_indexes: Vec::new(),
             ttl: None,
         };
-        // Casts and brackets may have come in, and the canonical text has to read.
-        let is_stored =
+        // The canonical DDL may add casts and parentheses, and must still fit within the parser's limits.
+        let parses_as_materialized =
             |text: &str| matches!(read::statements(text).as_deref(), Ok([Statement::CreateView(_)]));
-        if computes && !is_stored(&table_text(&self.catalog, &table)) {
+        if computes && !parses_as_materialized(&table_text(&self.catalog, &table)) {
             return Err(DdlError::at(
                 create.name.at,
                 "the view's expressions are too long, or nested too deeply",
@@ -98,8 +102,8 @@ impl Builder {
     }
 }
 
-/// Which of the view's columns holds the source's partitioning column. `None` too when the view does not
-/// group by it: then each partition has a part of each group.
+/// Returns the view column that holds the source's partition column. If the view does not group by that
+/// column, returns `None`, and each partition holds partial aggregates.
 pub(super) fn partition_column(view: &ViewDef, source: &TableDef) -> Option<usize> {
     let column = source.partition_column?;
     view.groups.iter().position(|group| *group == GroupExpr::Column(column))
@@ -108,7 +112,7 @@ pub(super) fn partition_column(view: &ViewDef, source: &TableDef) -> Option<usiz
 struct Scope<'a> {
     source: Source<'a>,
     create: &'a CreateView,
-    /// Under way.
+    /// The view being built.
     view: ViewDef,
 }
 
@@ -117,18 +121,18 @@ impl<'a> Scope<'a> {
         for item in &self.create.groups {
             match self.resolve_group(item)? {
                 Resolved::Group(group) if self.view.groups.contains(&group) => {
-                    return Err(DdlError::at(item.at, "the view groups by this already"));
+                    return Err(DdlError::at(item.at, "this expression is already in GROUP BY"));
                 }
                 Resolved::Group(group) => self.view.groups.push(group),
                 Resolved::Aggregate(_) => {
-                    return Err(DdlError::at(item.at, "a view can't group by an aggregate"));
+                    return Err(DdlError::at(item.at, "aggregates are not allowed in GROUP BY"));
                 }
             }
         }
         Ok(())
     }
 
-    /// A GROUP BY item: an expression, or the alias of one that is selected. Columns come before aliases.
+    /// Resolves a GROUP BY item, which is an expression or a SELECT alias. Column names take precedence.
     fn resolve_group(&mut self, item: &Expr) -> Result<Resolved, DdlError> {
         if let ExprKind::Column(ColumnRef { table: None, column }) = &item.kind
             && self.source.table.column(&column.text).is_none()
@@ -144,7 +148,8 @@ impl<'a> Scope<'a> {
         self.create.items.iter().find(|item| has_alias(&item.alias)).map(|item| &item.expr)
     }
 
-    /// What follows the groups in SELECT. Answers the place of an item that is out of that order.
+    /// Resolves the aggregates that follow the groups in the SELECT list. Returns the position of the first
+    /// item that is out of order or missing, if any.
     fn aggregates(&mut self) -> Result<Option<Position>, DdlError> {
         for (position, item) in self.create.items.iter().enumerate() {
             match self.resolve(&item.expr)? {
@@ -169,24 +174,24 @@ impl<'a> Scope<'a> {
                 Resolved::Group(GroupExpr::TimeWindow { unit: *unit, count: *count, column, end: *end })
             }
             ExprKind::Aggregate { function, of: None } => {
-                debug_assert_eq!(*function, AggregateWord::Count);
+                debug_assert_eq!(*function, AggregateFunction::Count);
                 Resolved::Aggregate(Aggregate::CountAll)
             }
             ExprKind::Aggregate { function, of: Some(of) } => {
-                let column = self.column_of(of, (*function == AggregateWord::Sum).then_some(NUMBER))?;
+                let column = self.column_of(of, (*function == AggregateFunction::Sum).then_some(NUMBER))?;
                 Resolved::Aggregate(match function {
-                    AggregateWord::Count => Aggregate::Count(column),
-                    AggregateWord::CountDistinct => Aggregate::CountDistinct(column),
-                    AggregateWord::Sum => Aggregate::Sum(column),
-                    AggregateWord::Min => Aggregate::Min(column),
-                    AggregateWord::Max => Aggregate::Max(column),
+                    AggregateFunction::Count => Aggregate::Count(column),
+                    AggregateFunction::CountDistinct => Aggregate::CountDistinct(column),
+                    AggregateFunction::Sum => Aggregate::Sum(column),
+                    AggregateFunction::Min => Aggregate::Min(column),
+                    AggregateFunction::Max => Aggregate::Max(column),
                 })
             }
             _ => Resolved::Group(GroupExpr::Column(self.column_of(item, None)?)),
         })
     }
 
-    /// The column of the source that the expression is, or the one that is computed by it.
+    /// Returns the column index for `expr`, adding a computed column unless it is a plain source column.
     fn column_of(&mut self, expr: &Expr, wanted: Option<ExpectedType>) -> Result<usize, DdlError> {
         let typed = match wanted {
             Some(wanted) => self.source.operand(expr, wanted)?,
@@ -196,14 +201,14 @@ impl<'a> Scope<'a> {
             return Ok(column);
         }
         let Typed { expression, value_type: Some(column_type), nullable, .. } = typed else {
-            return Err(DdlError::at(expr.at, "NULL by itself has no type: CAST(NULL AS …) has"));
+            return Err(DdlError::at(expr.at, "cannot determine the type of NULL; use CAST(NULL AS type)"));
         };
         Ok(self.computed(Computed { expression, column_type, nullable }))
     }
 
     fn computed(&mut self, computed: Computed) -> usize {
-        let known = self.view.computed.iter().position(|known| *known == computed);
-        let position = known.unwrap_or_else(|| {
+        let existing = self.view.computed.iter().position(|existing| *existing == computed);
+        let position = existing.unwrap_or_else(|| {
             self.view.computed.push(computed);
             self.view.computed.len() - 1
         });
@@ -233,20 +238,21 @@ impl<'a> Scope<'a> {
         Ok(Comparison { column: self.column_of(of, None)?, op, value: Value::Null })
     }
 
-    /// The right side, if it is a literal that the left side may be.
+    /// Returns the right operand if it is a literal that converts to the left operand's type.
     fn literal(&self, [left, right]: &[Expr; 2]) -> Result<Option<Value>, DdlError> {
         let ExprKind::Literal(kind) = &right.kind else { return Ok(None) };
         let Some(value_type) = self.source.value(left)?.value_type else { return Ok(None) };
-        Ok(columns::value_of(&Literal { kind: kind.clone(), at: right.at }, value_type).ok())
+        Ok(columns::typed_literal(&Literal { kind: kind.clone(), at: right.at }, value_type).ok())
     }
 
-    /// Returns whether a comparison converts a FLOAT literal to an exact type, and so can select different
-    /// rows than a query, which converts the other operand to FLOAT.
+    /// Returns whether a comparison with a FLOAT literal could select different rows in a view than in a
+    /// query. A view converts the literal to the other operand's type, whereas a query converts that operand
+    /// to FLOAT.
     fn loses_precision(&self, condition: &Expr) -> bool {
         let ExprKind::Compare { operands, .. } = &condition.kind else { return false };
         let right = self.source.value(&operands[1]).map(|typed| typed.expression);
         let Ok(Expression::Literal(Value::Float(float))) = right else { return false };
-        // The two agree if the converted literal equals the FLOAT and its neighbors do not.
+        // The results agree if the converted literal equals the FLOAT and the adjacent values do not.
         let neighbors = match self.literal(operands) {
             Ok(Some(Value::BigInt(n))) => [n.saturating_sub(1), n, n.saturating_add(1)].map(|n| n as f64),
             Ok(Some(Value::Decimal(Decimal(n)))) => [n - 1, n, n + 1].map(|n| Decimal(n).to_f64()),
@@ -255,7 +261,7 @@ impl<'a> Scope<'a> {
         neighbors.map(|neighbor| neighbor == float) != [false, true, false]
     }
 
-    /// A condition that is no comparison with a literal, as one: `CASE WHEN condition THEN 1 ELSE 0 END = 1`.
+    /// Converts an arbitrary condition to the comparison `CASE WHEN condition THEN 1 ELSE 0 END = 1`.
     fn any_condition(&mut self, condition: &Expr) -> Result<Comparison, DdlError> {
         let number = |number: i64| Expression::Literal(Value::BigInt(number));
         let branches = vec![(self.source.condition(condition)?, number(1))];
@@ -267,7 +273,11 @@ impl<'a> Scope<'a> {
     fn columns(&self) -> Result<Vec<ColumnDef>, DdlError> {
         let names = &self.create.column_names;
         if !names.is_empty() && names.len() != self.create.items.len() {
-            let message = format!("{} names for {} columns", names.len(), self.create.items.len());
+            let message = format!(
+                "the view specifies {} column names, but its query returns {} columns",
+                names.len(),
+                self.create.items.len()
+            );
             return Err(DdlError::at(self.create.name.at, message));
         }
         let types = self.view.groups.iter().map(|group| self.group_type(group));
@@ -280,8 +290,11 @@ impl<'a> Scope<'a> {
                 (None, None, ExprKind::Column(reference)) => reference.column.text.clone(),
                 (None, None, _) => format!("C{}", position + 1),
             };
-            if columns.iter().any(|known| known.name == name) {
-                return Err(DdlError::at(item.expr.at, format!("the view has a column {name} already")));
+            if columns.iter().any(|existing| existing.name == name) {
+                return Err(DdlError::at(
+                    item.expr.at,
+                    format!("the view already has a column named {name}"),
+                ));
             }
             columns.push(ColumnDef {
                 name,
@@ -304,17 +317,17 @@ impl<'a> Scope<'a> {
         self.view.column(self.source.table, *column)
     }
 
-    /// Sums are as wide as can be: VoltDB's BIGINT for integers.
+    /// Returns an aggregate's type and nullability. Integer sums are BIGINT, as in VoltDB.
     fn aggregate_type(&self, aggregate: &Aggregate) -> (Type, bool) {
-        // Without groups there is a row even of no rows.
-        let of = |column: &usize| {
+        // Without GROUP BY, an empty source still produces one row, in which these aggregates are NULL.
+        let type_of = |column: &usize| {
             let (column_type, nullable) = self.view.column(self.source.table, *column);
             (column_type, nullable || self.view.groups.is_empty())
         };
         match aggregate {
             Aggregate::CountAll | Aggregate::Count(_) | Aggregate::CountDistinct(_) => (Type::BigInt, false),
-            Aggregate::Min(column) | Aggregate::Max(column) => of(column),
-            Aggregate::Sum(column) => match of(column) {
+            Aggregate::Min(column) | Aggregate::Max(column) => type_of(column),
+            Aggregate::Sum(column) => match type_of(column) {
                 (column_type, nullable) if column_type.is_integer() => (Type::BigInt, nullable),
                 other => other,
             },

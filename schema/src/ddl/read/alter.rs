@@ -1,4 +1,4 @@
-//! `ALTER TABLE`: one change of a table.
+//! Parses `ALTER TABLE`. Each statement makes exactly one change.
 
 use super::{
     super::{
@@ -9,12 +9,12 @@ use super::{
     columns, table,
 };
 
-/// `TABLE t {ADD | DROP | ALTER} … [CASCADE]`, after `ALTER`.
+/// Parses `TABLE t {ADD | DROP | ALTER} … [CASCADE]` after `ALTER`.
 pub(super) fn alter_table(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     if !tokens.accept_word("TABLE") {
         return Err(tokens.expected("TABLE or TASK"));
     }
-    let name = tokens.name("a table's name")?;
+    let name = tokens.name("a table name")?;
     let change = if tokens.accept_word("ADD") {
         add(tokens)?
     } else if tokens.accept_word("DROP") {
@@ -28,7 +28,7 @@ pub(super) fn alter_table(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError
     Ok(Statement::AlterTable(AlterTable { name, change, cascade }))
 }
 
-/// `[COLUMN] column [BEFORE column]`, a key, or `USING TTL …`.
+/// Parses `[COLUMN] column [BEFORE column]`, a key, or `USING TTL …`.
 fn add(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
     if tokens.peek_words("USING", "TTL") {
         return ttl(tokens);
@@ -38,14 +38,14 @@ fn add(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
     }
     let mut keys = Vec::new();
     let column = columns::column(tokens, &mut keys)?;
-    let before = if tokens.accept_word("BEFORE") { Some(tokens.name("a column's name")?) } else { None };
+    let before = if tokens.accept_word("BEFORE") { Some(tokens.name("a column name")?) } else { None };
     Ok(TableChange::AddColumn { column, keys, before })
 }
 
-/// `[COLUMN] column`, `CONSTRAINT name`, `PRIMARY KEY` or `TTL`.
+/// Parses `[COLUMN] column`, `CONSTRAINT name`, `PRIMARY KEY` or `TTL`.
 fn drop(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
     if tokens.accept_word("CONSTRAINT") {
-        return Ok(TableChange::DropKey(Some(tokens.name("a constraint's name")?)));
+        return Ok(TableChange::DropKey(Some(tokens.name("a constraint name")?)));
     }
     if tokens.accept_word("PRIMARY") {
         tokens.expect_word("KEY")?;
@@ -55,10 +55,10 @@ fn drop(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
         return Ok(TableChange::SetTtl(None));
     }
     tokens.accept_word("COLUMN");
-    Ok(TableChange::DropColumn(tokens.name("a column's name")?))
+    Ok(TableChange::DropColumn(tokens.name("a column name")?))
 }
 
-/// `[COLUMN] column`, anew or `SET …`, or `USING TTL …`.
+/// Parses `[COLUMN] column` followed by a new definition or `SET …`, or parses `USING TTL …`.
 fn alter(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
     if tokens.peek_words("USING", "TTL") {
         return ttl(tokens);
@@ -67,18 +67,18 @@ fn alter(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
     if !tokens.peek_second_word("SET") {
         return columns::column(tokens, &mut Vec::new()).map(TableChange::AlterColumn);
     }
-    let column = tokens.name("a column's name")?;
+    let column = tokens.name("a column name")?;
     tokens.skip();
     if tokens.accept_word("DEFAULT") {
         let default = if tokens.accept_word("NULL") { None } else { Some(columns::default(tokens)?) };
         return Ok(TableChange::SetDefault { column, default });
     }
-    let is_meant = !tokens.accept_word("NOT");
+    let is_enabled = !tokens.accept_word("NOT");
     if tokens.accept_word("PERSONAL") {
-        return Ok(TableChange::SetPersonal { column, personal: is_meant });
+        return Ok(TableChange::SetPersonal { column, personal: is_enabled });
     }
     tokens.expect_word("NULL")?;
-    Ok(TableChange::SetNullable { column, nullable: is_meant })
+    Ok(TableChange::SetNullable { column, nullable: is_enabled })
 }
 
 fn ttl(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {

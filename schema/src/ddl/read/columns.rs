@@ -1,4 +1,4 @@
-//! A column's declaration: name, type, DEFAULT, NOT NULL, inline keys; and literals.
+//! Parses column definitions, types and literals.
 
 use sqlparser::tokenizer::Token;
 
@@ -9,12 +9,12 @@ use super::super::{
 };
 use crate::{
     types::{Type, VALUE_BYTES_MAX, VARCHAR_CHARACTERS_MAX, VARCHAR_DEFAULT},
-    value::bytes_of_hex,
+    value::decode_hex,
 };
 
-/// One column; the keys it declares inline go to `keys`.
+/// Parses a column definition and appends its inline key constraints to `keys`.
 pub(super) fn column(tokens: &mut Tokens<'_>, keys: &mut Vec<Key>) -> Result<Column, DdlError> {
-    let name = tokens.name("a column's name")?;
+    let name = tokens.name("a column name")?;
     let column_type = column_type(tokens)?;
     let mut column =
         Column { name, column_type, nullable: true, default: None, hidden: false, personal: false, added: 0 };
@@ -36,7 +36,7 @@ pub(super) fn column(tokens: &mut Tokens<'_>, keys: &mut Vec<Key>) -> Result<Col
         } else if let Some(kind) = key_kind(tokens)? {
             keys.push(Key { kind, name: None, columns: vec![column.name.clone()], at });
         } else if tokens.peek_word("REFERENCES") || tokens.peek_word("CHECK") {
-            pass_constraint(tokens, &["NOT", "DEFAULT", "PRIMARY", "UNIQUE", "ASSUMEUNIQUE", "PERSONAL"]);
+            skip_constraint(tokens, &["NOT", "DEFAULT", "PRIMARY", "UNIQUE", "ASSUMEUNIQUE", "PERSONAL"]);
         } else if ["GENERATED", "IDENTITY"].iter().any(|word| tokens.peek_word(word)) {
             return Err(tokens.unsupported(&tokens.found()));
         } else if matches!(tokens.peek(), Token::Comma | Token::RParen | Token::SemiColon | Token::EOF)
@@ -50,9 +50,9 @@ pub(super) fn column(tokens: &mut Tokens<'_>, keys: &mut Vec<Key>) -> Result<Col
     }
 }
 
-/// Steps over a constraint that is not checked, up to the end of its item or one of these words.
-pub(super) fn pass_constraint(tokens: &mut Tokens<'_>, ends: &[&str]) {
-    let message = format!("the constraint {} is passed over: no row is checked by it", tokens.found());
+/// Skips an unsupported constraint with a warning. Stops at the end of the list item or at a word in `ends`.
+pub(super) fn skip_constraint(tokens: &mut Tokens<'_>, ends: &[&str]) {
+    let message = format!("constraint {} is ignored: it will not be enforced", tokens.found());
     tokens.warn(tokens.at(), message);
     let mut depth = 0_usize;
     loop {
@@ -68,19 +68,21 @@ pub(super) fn pass_constraint(tokens: &mut Tokens<'_>, ends: &[&str]) {
     }
 }
 
-/// A point or a polygon is kept as the text that it is written as.
+/// Parses a geography type. Points and polygons are stored as VARCHAR in their text form.
 fn geography(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
-    let message =
-        format!("{} is kept as a text (VARCHAR): there are no functions of geography", tokens.found());
+    let message = format!("{} is stored as VARCHAR: geospatial functions are not supported", tokens.found());
     let max = if tokens.peek_word("GEOGRAPHY") { 32_768 } else { 128 };
     tokens.warn(tokens.at(), message);
     tokens.skip();
-    let said =
-        (*tokens.peek() == Token::LParen).then(|| tokens.bracketed(|tokens| length(tokens, VALUE_BYTES_MAX)));
-    Ok(Type::Varchar { max: said.transpose()?.map_or(max, |lengths| lengths[0].max(max)), in_bytes: true })
+    let declared = (*tokens.peek() == Token::LParen)
+        .then(|| tokens.parenthesized_list(|tokens| length(tokens, VALUE_BYTES_MAX)));
+    Ok(Type::Varchar {
+        max: declared.transpose()?.map_or(max, |lengths| lengths[0].max(max)),
+        in_bytes: true,
+    })
 }
 
-/// `PRIMARY KEY`, `UNIQUE` or `ASSUMEUNIQUE`, when one of them is next.
+/// Parses an optional `PRIMARY KEY`, `UNIQUE` or `ASSUMEUNIQUE`.
 pub(super) fn key_kind(tokens: &mut Tokens<'_>) -> Result<Option<KeyKind>, DdlError> {
     if tokens.accept_word("PRIMARY") {
         tokens.expect_word("KEY")?;
@@ -176,7 +178,9 @@ fn decimal_precision(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
     let scale = if tokens.accept(&Token::Comma) { tokens.number("12")? } else { 0 };
     tokens.expect(&Token::RParen)?;
     if (precision, scale) != (38, 12) {
-        let message = format!("DECIMAL({precision}, {scale}) is DECIMAL(38, 12), as every DECIMAL is");
+        let message = format!(
+            "DECIMAL({precision}, {scale}) is treated as DECIMAL(38, 12): precision and scale are fixed"
+        );
         tokens.warn(at, message);
     }
     Ok(Type::Decimal)
@@ -193,9 +197,9 @@ pub(super) fn default(tokens: &mut Tokens<'_>) -> Result<Default, DdlError> {
     literal(tokens).map(Default::Literal)
 }
 
-/// A number with its sign, a text, NULL, or `x'…'`.
+/// Parses a signed number, a string, NULL or `x'…'`.
 pub(super) fn literal(tokens: &mut Tokens<'_>) -> Result<Literal, DdlError> {
-    const LITERAL: &str = "a number, a text in single quotes, or NULL";
+    const LITERAL: &str = "a number, a single-quoted string, or NULL";
     let at = tokens.at();
     let negative = tokens.accept(&Token::Minus);
     if !negative {
@@ -207,7 +211,7 @@ pub(super) fn literal(tokens: &mut Tokens<'_>) -> Result<Literal, DdlError> {
         }
         _ if negative => return Err(tokens.expected("a number")),
         Token::SingleQuotedString(text) => LiteralKind::Text(text.clone()),
-        Token::HexStringLiteral(digits) => match bytes_of_hex(digits) {
+        Token::HexStringLiteral(digits) => match decode_hex(digits) {
             Some(bytes) => LiteralKind::Binary(bytes),
             None => return Err(tokens.expected("an even number of hexadecimal digits")),
         },

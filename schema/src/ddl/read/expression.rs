@@ -1,11 +1,11 @@
-//! The expressions of views: operators by their precedence, functions, CASE and CAST.
+//! A precedence-climbing parser for expressions in materialized views and unique indexes.
 
 use sqlparser::tokenizer::Token;
 
 use super::{
     super::{
         DdlError, Position,
-        statement::{AggregateWord, ColumnRef, Expr, ExprKind, Literal, LiteralKind},
+        statement::{AggregateFunction, ColumnRef, Expr, ExprKind, Literal, LiteralKind},
         tokens::{Tokens, is_word},
     },
     columns,
@@ -17,13 +17,13 @@ use crate::{
     value::{ArithmeticOp, decimal::DECIMAL_SCALE},
 };
 
-/// Parentheses, functions and the like are nested at most this deep.
+/// The maximum nesting depth of the parser.
 const NESTING_MAX: usize = 40;
 
-/// An expression is made of at most so many: a chain of them is a tree as deep as it is long.
+/// The maximum number of nodes in an expression. This also bounds the tree depth of long operator chains.
 const SIZE_MAX: usize = 300;
 
-/// How strongly operators bind.
+/// The lowest operator precedence. The constants that follow bind increasingly tightly.
 const OR: u8 = 1;
 const AND: u8 = 2;
 const NOT: u8 = 3;
@@ -33,19 +33,19 @@ const PRODUCT: u8 = 6;
 const SIGN: u8 = 7;
 
 pub(super) fn expression(tokens: &mut Tokens<'_>) -> Result<Expr, DdlError> {
-    operators(tokens, 0, 0)
+    subexpression(tokens, 0, 0)
 }
 
 impl Expr {
     fn new(kind: ExprKind, at: Position) -> Result<Expr, DdlError> {
         let size = 1 + kind.parts().iter().map(|part| part.size).sum::<usize>();
         if size > SIZE_MAX {
-            return Err(DdlError::at(at, format!("the expression has more than {SIZE_MAX} parts")));
+            return Err(DdlError::at(at, format!("expression is too complex: more than {SIZE_MAX} nodes")));
         }
         Ok(Expr { kind, at, size })
     }
 
-    /// Clones the expression, within the text's memory budget.
+    /// Clones the expression, charging the copy to the script's memory limit.
     fn copy(&self, tokens: &mut Tokens<'_>) -> Result<Expr, DdlError> {
         tokens.count_copy(self.bytes()).map(|()| self.clone())
     }
@@ -60,28 +60,28 @@ impl Expr {
     }
 }
 
-/// Operators that bind more strongly than `above`, and what they stand between.
-fn operators(tokens: &mut Tokens<'_>, above: u8, depth: usize) -> Result<Expr, DdlError> {
+/// Parses an expression, consuming only operators whose precedence is higher than `above`.
+fn subexpression(tokens: &mut Tokens<'_>, above: u8, depth: usize) -> Result<Expr, DdlError> {
     if depth > NESTING_MAX {
         return Err(DdlError::at(tokens.at(), "the expression is nested too deeply"));
     }
     let at = tokens.at();
     let mut left = if above <= NOT && tokens.accept_word("NOT") {
-        let of = operators(tokens, NOT, depth + 1)?;
+        let of = subexpression(tokens, NOT, depth + 1)?;
         Expr::new(ExprKind::Not(Box::new(of)), at)?
     } else {
         signed(tokens, depth)?
     };
     loop {
         let at = tokens.at();
-        if let Some((op, strength)) = arithmetic_op(tokens).filter(|(_, strength)| *strength > above) {
+        if let Some((op, precedence)) = arithmetic_op(tokens).filter(|(_, precedence)| *precedence > above) {
             tokens.skip();
-            let right = operators(tokens, strength, depth + 1)?;
+            let right = subexpression(tokens, precedence, depth + 1)?;
             left = Expr::new(ExprKind::Arithmetic { op, operands: Box::new([left, right]) }, at)?;
         } else if above < COMPARISON && begins_comparison(tokens) {
             left = comparison(tokens, left, depth)?;
         } else if above < AND && tokens.accept_word("AND") {
-            let right = operators(tokens, AND, depth + 1)?;
+            let right = subexpression(tokens, AND, depth + 1)?;
             left = match left.kind {
                 ExprKind::And(mut all) => {
                     all.push(right);
@@ -90,7 +90,7 @@ fn operators(tokens: &mut Tokens<'_>, above: u8, depth: usize) -> Result<Expr, D
                 kind => Expr::new(ExprKind::And(vec![Expr { kind, ..left }, right]), at)?,
             };
         } else if above < OR && tokens.accept_word("OR") {
-            let right = operators(tokens, OR, depth + 1)?;
+            let right = subexpression(tokens, OR, depth + 1)?;
             left = match left.kind {
                 ExprKind::Or(mut any) => {
                     any.push(right);
@@ -99,10 +99,12 @@ fn operators(tokens: &mut Tokens<'_>, above: u8, depth: usize) -> Result<Expr, D
                 kind => Expr::new(ExprKind::Or(vec![Expr { kind, ..left }, right]), at)?,
             };
         } else if above < SUM && tokens.accept(&Token::StringConcat) {
-            let arguments = vec![left, operators(tokens, SUM, depth + 1)?];
+            let arguments = vec![left, subexpression(tokens, SUM, depth + 1)?];
             left = Expr::new(ExprKind::Call { function: Function::Concat, arguments }, at)?;
         } else if tokens.peek_word("LIKE") {
-            return Err(tokens.unsupported(&format!("{} in a stored view or a unique index", tokens.found())));
+            return Err(
+                tokens.unsupported(&format!("{} in a materialized view or unique index", tokens.found()))
+            );
         } else {
             return Ok(left);
         }
@@ -139,12 +141,12 @@ fn begins_comparison(tokens: &Tokens<'_>) -> bool {
         || ["IN", "BETWEEN", "LIKE"].iter().any(|word| tokens.peek_words("NOT", word))
 }
 
-/// What stands behind `left`, the operator first.
+/// Parses the operator and right side of a comparison with `left`.
 fn comparison(tokens: &mut Tokens<'_>, left: Expr, depth: usize) -> Result<Expr, DdlError> {
     let at = tokens.at();
     if let Some(op) = compare_op(tokens) {
         tokens.skip();
-        let right = operators(tokens, COMPARISON, depth + 1)?;
+        let right = subexpression(tokens, COMPARISON, depth + 1)?;
         return compare(op, left, right, at);
     }
     if tokens.accept_word("IS") {
@@ -154,28 +156,31 @@ fn comparison(tokens: &mut Tokens<'_>, left: Expr, depth: usize) -> Result<Expr,
     }
     let is_not = tokens.accept_word("NOT");
     let condition = if tokens.accept_word("BETWEEN") {
-        let low = operators(tokens, COMPARISON, depth + 1)?;
+        let low = subexpression(tokens, COMPARISON, depth + 1)?;
         tokens.expect_word("AND")?;
-        let high = operators(tokens, COMPARISON, depth + 1)?;
+        let high = subexpression(tokens, COMPARISON, depth + 1)?;
         let above = compare(CompareOp::GreaterOrEqual, left.copy(tokens)?, low, at)?;
         Expr::new(ExprKind::And(vec![above, compare(CompareOp::LessOrEqual, left, high, at)?]), at)?
     } else if tokens.accept_word("IN") {
         if is_word(tokens.peek_second(), "SELECT") {
-            return Err(tokens.unsupported("a query within a stored view or a unique index"));
+            return Err(tokens.unsupported("a subquery in a materialized view or unique index"));
         }
         let mut size = 0;
-        let any = tokens.bracketed(|tokens| {
-            let item = operators(tokens, COMPARISON, depth + 1)?;
-            // The left side is there once for each item.
+        let any = tokens.parenthesized_list(|tokens| {
+            let item = subexpression(tokens, COMPARISON, depth + 1)?;
+            // The left operand is copied for each item.
             size += left.size;
             if size > SIZE_MAX {
-                return Err(DdlError::at(at, format!("the expression has more than {SIZE_MAX} parts")));
+                return Err(DdlError::at(
+                    at,
+                    format!("expression is too complex: more than {SIZE_MAX} nodes"),
+                ));
             }
             compare(CompareOp::Equal, left.copy(tokens)?, item, at)
         })?;
         Expr::new(ExprKind::Or(any), at)?
     } else {
-        return Err(tokens.unsupported(&format!("{} in a stored view or a unique index", tokens.found())));
+        return Err(tokens.unsupported(&format!("{} in a materialized view or unique index", tokens.found())));
     };
     negated(is_not, condition)
 }
@@ -189,14 +194,14 @@ fn negated(is_not: bool, condition: Expr) -> Result<Expr, DdlError> {
     if is_not { Expr::new(ExprKind::Not(Box::new(condition)), at) } else { Ok(condition) }
 }
 
-/// A value with its signs.
+/// Parses an operand with optional unary signs.
 fn signed(tokens: &mut Tokens<'_>, depth: usize) -> Result<Expr, DdlError> {
     let at = tokens.at();
     if !tokens.accept(&Token::Minus) {
         tokens.accept(&Token::Plus);
         return primary(tokens, depth + 1);
     }
-    let of = operators(tokens, SIGN, depth + 1)?;
+    let of = subexpression(tokens, SIGN, depth + 1)?;
     match of.kind {
         ExprKind::Literal(LiteralKind::Number(digits)) if !digits.starts_with('-') => {
             if digits.parse::<u64>() == Ok(i64::MIN.unsigned_abs()) {
@@ -214,9 +219,9 @@ fn primary(tokens: &mut Tokens<'_>, depth: usize) -> Result<Expr, DdlError> {
     let at = tokens.at();
     if tokens.accept(&Token::LParen) {
         if tokens.peek_word("SELECT") {
-            return Err(tokens.unsupported("a query within a stored view or a unique index"));
+            return Err(tokens.unsupported("a subquery in a materialized view or unique index"));
         }
-        let inner = operators(tokens, 0, depth + 1)?;
+        let inner = subexpression(tokens, 0, depth + 1)?;
         tokens.expect(&Token::RParen)?;
         return Ok(inner);
     }
@@ -244,50 +249,53 @@ fn literal(tokens: &mut Tokens<'_>) -> Result<ExprKind, DdlError> {
 }
 
 fn column_ref(tokens: &mut Tokens<'_>) -> Result<ColumnRef, DdlError> {
-    let first = tokens.name("a value: a column, a number, a text, a function or CASE")?;
+    let first = tokens.name("a column, a number, a string, a function or CASE")?;
     if tokens.accept(&Token::Period) {
-        return Ok(ColumnRef { table: Some(first), column: tokens.name("a column's name")? });
+        return Ok(ColumnRef { table: Some(first), column: tokens.name("a column name")? });
     }
     Ok(ColumnRef { table: None, column: first })
 }
 
-/// `CASE [value] WHEN … THEN … [ELSE …] END`.
+/// Parses `CASE [value] WHEN … THEN … [ELSE …] END`.
 fn case(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError> {
     tokens.expect_word("CASE")?;
-    let value = if tokens.peek_word("WHEN") { None } else { Some(operators(tokens, 0, depth + 1)?) };
+    let value = if tokens.peek_word("WHEN") { None } else { Some(subexpression(tokens, 0, depth + 1)?) };
     let (mut branches, mut size) = (Vec::new(), 0);
     while tokens.accept_word("WHEN") {
         let at = tokens.at();
-        let mut when = operators(tokens, 0, depth + 1)?;
+        let mut when = subexpression(tokens, 0, depth + 1)?;
         if let Some(value) = &value {
             size += value.size;
             if size > SIZE_MAX {
-                return Err(DdlError::at(at, format!("the expression has more than {SIZE_MAX} parts")));
+                return Err(DdlError::at(
+                    at,
+                    format!("expression is too complex: more than {SIZE_MAX} nodes"),
+                ));
             }
             when = compare(CompareOp::Equal, value.copy(tokens)?, when, at)?;
         }
         tokens.expect_word("THEN")?;
-        branches.push([when, operators(tokens, 0, depth + 1)?]);
+        branches.push([when, subexpression(tokens, 0, depth + 1)?]);
     }
     if branches.is_empty() {
         return Err(tokens.expected("WHEN"));
     }
     let otherwise = match tokens.accept_word("ELSE") {
-        true => Some(Box::new(operators(tokens, 0, depth + 1)?)),
+        true => Some(Box::new(subexpression(tokens, 0, depth + 1)?)),
         false => None,
     };
     tokens.expect_word("END")?;
     Ok(ExprKind::Case { branches, otherwise })
 }
 
-const AGGREGATES: [(&str, AggregateWord); 4] = [
-    ("COUNT", AggregateWord::Count),
-    ("SUM", AggregateWord::Sum),
-    ("MIN", AggregateWord::Min),
-    ("MAX", AggregateWord::Max),
+const AGGREGATES: [(&str, AggregateFunction); 4] = [
+    ("COUNT", AggregateFunction::Count),
+    ("SUM", AggregateFunction::Sum),
+    ("MIN", AggregateFunction::Min),
+    ("MAX", AggregateFunction::Max),
 ];
 
-/// Functions that take one value, and those of them that EXTRACT knows, too.
+/// Date part names. Each is both a one-argument function and a field for EXTRACT.
 const PARTS: [(&str, DatePart); 16] = [
     ("YEAR", DatePart::Year),
     ("QUARTER", DatePart::Quarter),
@@ -307,10 +315,10 @@ const PARTS: [(&str, DatePart); 16] = [
     ("SECOND", DatePart::Second),
 ];
 
-/// A function or an aggregate, its brackets behind it.
+/// Parses a call to a scalar or aggregate function.
 fn call(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError> {
     let unknown =
-        tokens.unsupported(&format!("the function {} in a stored view or a unique index", tokens.found()));
+        tokens.unsupported(&format!("function {} in a materialized view or unique index", tokens.found()));
     let Token::Word(word) = tokens.peek() else { return Err(unknown) };
     let name = word.value.to_ascii_uppercase();
     tokens.skip();
@@ -318,7 +326,7 @@ fn call(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError> {
     let kind = if let Some((_, function)) = AGGREGATES.into_iter().find(|(word, _)| *word == name) {
         aggregate(tokens, function, depth)?
     } else if let Some((_, part)) = PARTS.into_iter().find(|(word, _)| *word == name) {
-        one(tokens, Function::Extract(part), depth)?
+        unary_call(tokens, Function::Extract(part), depth)?
     } else {
         function(tokens, &name, unknown, depth)?
     };
@@ -326,23 +334,27 @@ fn call(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError> {
     Ok(kind)
 }
 
-fn aggregate(tokens: &mut Tokens<'_>, function: AggregateWord, depth: usize) -> Result<ExprKind, DdlError> {
-    if function == AggregateWord::Count && tokens.accept(&Token::Mul) {
+fn aggregate(
+    tokens: &mut Tokens<'_>,
+    function: AggregateFunction,
+    depth: usize,
+) -> Result<ExprKind, DdlError> {
+    if function == AggregateFunction::Count && tokens.accept(&Token::Mul) {
         return Ok(ExprKind::Aggregate { function, of: None });
     }
-    let is_distinct = function == AggregateWord::Count && tokens.accept_word("DISTINCT");
-    let function = if is_distinct { AggregateWord::CountDistinct } else { function };
-    Ok(ExprKind::Aggregate { function, of: Some(Box::new(operators(tokens, 0, depth + 1)?)) })
+    let is_distinct = function == AggregateFunction::Count && tokens.accept_word("DISTINCT");
+    let function = if is_distinct { AggregateFunction::CountDistinct } else { function };
+    Ok(ExprKind::Aggregate { function, of: Some(Box::new(subexpression(tokens, 0, depth + 1)?)) })
 }
 
-fn one(tokens: &mut Tokens<'_>, function: Function, depth: usize) -> Result<ExprKind, DdlError> {
-    Ok(ExprKind::Call { function, arguments: vec![operators(tokens, 0, depth + 1)?] })
+fn unary_call(tokens: &mut Tokens<'_>, function: Function, depth: usize) -> Result<ExprKind, DdlError> {
+    Ok(ExprKind::Call { function, arguments: vec![subexpression(tokens, 0, depth + 1)?] })
 }
 
-fn several(tokens: &mut Tokens<'_>, depth: usize) -> Result<Vec<Expr>, DdlError> {
-    let mut arguments = vec![operators(tokens, 0, depth + 1)?];
+fn argument_list(tokens: &mut Tokens<'_>, depth: usize) -> Result<Vec<Expr>, DdlError> {
+    let mut arguments = vec![subexpression(tokens, 0, depth + 1)?];
     while tokens.accept(&Token::Comma) {
-        arguments.push(operators(tokens, 0, depth + 1)?);
+        arguments.push(subexpression(tokens, 0, depth + 1)?);
     }
     Ok(arguments)
 }
@@ -354,81 +366,83 @@ fn function(
     depth: usize,
 ) -> Result<ExprKind, DdlError> {
     match name {
-        "ABS" => one(tokens, Function::Abs, depth),
+        "ABS" => unary_call(tokens, Function::Abs, depth),
         "COALESCE" | "NVL" | "IFNULL" => {
-            Ok(ExprKind::Call { function: Function::Coalesce, arguments: several(tokens, depth)? })
+            Ok(ExprKind::Call { function: Function::Coalesce, arguments: argument_list(tokens, depth)? })
         }
         "DECODE" => {
-            let arguments = several(tokens, depth)?;
+            let arguments = argument_list(tokens, depth)?;
             if arguments.len() < 3 {
-                return Err(tokens.expected("a value, what to search for, and a result"));
+                return Err(tokens.expected("at least three arguments: DECODE(value, search, result)"));
             }
             Ok(ExprKind::Call { function: Function::Decode, arguments })
         }
-        "UPPER" | "UCASE" => one(tokens, Function::Upper, depth),
-        "LOWER" | "LCASE" => one(tokens, Function::Lower, depth),
-        "CONCAT" => Ok(ExprKind::Call { function: Function::Concat, arguments: several(tokens, depth)? }),
+        "UPPER" | "UCASE" => unary_call(tokens, Function::Upper, depth),
+        "LOWER" | "LCASE" => unary_call(tokens, Function::Lower, depth),
+        "CONCAT" => {
+            Ok(ExprKind::Call { function: Function::Concat, arguments: argument_list(tokens, depth)? })
+        }
         "SUBSTRING" | "SUBSTR" => substring(tokens, depth),
         "DATEADD" => {
             let function = Function::DateAdd(time_unit(tokens)?);
             tokens.expect(&Token::Comma)?;
-            let count = operators(tokens, 0, depth + 1)?;
+            let count = subexpression(tokens, 0, depth + 1)?;
             tokens.expect(&Token::Comma)?;
-            Ok(ExprKind::Call { function, arguments: vec![count, operators(tokens, 0, depth + 1)?] })
+            Ok(ExprKind::Call { function, arguments: vec![count, subexpression(tokens, 0, depth + 1)?] })
         }
         "MOD" => {
-            let left = operators(tokens, 0, depth + 1)?;
+            let left = subexpression(tokens, 0, depth + 1)?;
             tokens.expect(&Token::Comma)?;
-            let operands = Box::new([left, operators(tokens, 0, depth + 1)?]);
+            let operands = Box::new([left, subexpression(tokens, 0, depth + 1)?]);
             Ok(ExprKind::Arithmetic { op: ArithmeticOp::Remainder, operands })
         }
         "CAST" => {
-            let of = Box::new(operators(tokens, 0, depth + 1)?);
+            let of = Box::new(subexpression(tokens, 0, depth + 1)?);
             tokens.expect_word("AS")?;
             Ok(ExprKind::Cast { of, to: cast_type(tokens)? })
         }
         "TRUNCATE" | "DATE_TRUNC" => {
             let unit = time_unit(tokens)?;
             tokens.expect(&Token::Comma)?;
-            one(tokens, Function::Truncate(unit), depth)
+            unary_call(tokens, Function::Truncate(unit), depth)
         }
         "TIME_WINDOW" => time_window(tokens, depth),
         "EXTRACT" => {
             let part = PARTS.into_iter().find(|(word, _)| tokens.accept_word(word));
-            let (_, part) = part.ok_or_else(|| tokens.expected("a part of a time (YEAR to SECOND)"))?;
+            let (_, part) = part.ok_or_else(|| tokens.expected("a date or time field (YEAR to SECOND)"))?;
             if !tokens.accept_word("FROM") {
                 tokens.expect(&Token::Comma)?;
             }
-            one(tokens, Function::Extract(part), depth)
+            unary_call(tokens, Function::Extract(part), depth)
         }
         "SINCE_EPOCH" | "TO_TIMESTAMP" => {
-            let unit = short_unit(tokens)?;
+            let unit = epoch_unit(tokens)?;
             tokens.expect(&Token::Comma)?;
             let function = match name {
                 "SINCE_EPOCH" => Function::SinceEpoch(unit),
                 _ => Function::ToTimestamp(unit),
             };
-            one(tokens, function, depth)
+            unary_call(tokens, function, depth)
         }
-        "FROM_UNIXTIME" => one(tokens, Function::ToTimestamp(TimeUnit::Second), depth),
+        "FROM_UNIXTIME" => unary_call(tokens, Function::ToTimestamp(TimeUnit::Second), depth),
         _ => Err(unknown),
     }
 }
 
-/// `text FROM first [FOR count]`, or the same with commas.
+/// Parses the arguments of SUBSTRING: `text FROM first [FOR count]` or `text, first [, count]`.
 fn substring(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError> {
-    let mut arguments = vec![operators(tokens, 0, depth + 1)?];
+    let mut arguments = vec![subexpression(tokens, 0, depth + 1)?];
     if !tokens.accept_word("FROM") {
         tokens.expect(&Token::Comma)?;
     }
-    arguments.push(operators(tokens, 0, depth + 1)?);
+    arguments.push(subexpression(tokens, 0, depth + 1)?);
     if tokens.accept_word("FOR") || tokens.accept(&Token::Comma) {
-        arguments.push(operators(tokens, 0, depth + 1)?);
+        arguments.push(subexpression(tokens, 0, depth + 1)?);
     }
     Ok(ExprKind::Call { function: Function::Substring, arguments })
 }
 
-/// A text is as long as it comes, unless its type says a length.
+/// Parses the target type of a CAST. VARCHAR and VARBINARY default to the maximum length.
 fn cast_type(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
     let is_plain = *tokens.peek_second() != Token::LParen;
     let at = tokens.at();
@@ -452,15 +466,15 @@ fn cast_type(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
     })
 }
 
-/// `unit, count, time [, START | END]`.
+/// Parses `unit, count, time [, START | END]`.
 fn time_window(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError> {
     let unit = time_unit(tokens)?;
     tokens.expect(&Token::Comma)?;
-    let error = tokens.expected("a number from 1");
+    let error = tokens.expected("a positive integer");
     let count =
-        u32::try_from(tokens.number("a number from 1")?).ok().filter(|count| *count > 0).ok_or(error)?;
+        u32::try_from(tokens.number("a positive integer")?).ok().filter(|count| *count > 0).ok_or(error)?;
     tokens.expect(&Token::Comma)?;
-    let arguments = vec![operators(tokens, 0, depth + 1)?];
+    let arguments = vec![subexpression(tokens, 0, depth + 1)?];
     let mut end = false;
     if tokens.accept(&Token::Comma) {
         end = tokens.accept_word("END");
@@ -471,15 +485,15 @@ fn time_window(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlErr
     Ok(ExprKind::Call { function: Function::TimeWindow { unit, count, end }, arguments })
 }
 
-/// A second or a part of it.
-fn short_unit(tokens: &mut Tokens<'_>) -> Result<TimeUnit, DdlError> {
+/// Parses SECOND, MILLISECOND or MICROSECOND.
+fn epoch_unit(tokens: &mut Tokens<'_>) -> Result<TimeUnit, DdlError> {
     let error = tokens.expected("SECOND, MILLISECOND or MICROSECOND");
     let unit = time_unit(tokens)?;
     let is_short = matches!(unit, TimeUnit::Second | TimeUnit::Millisecond | TimeUnit::Microsecond);
     if is_short { Ok(unit) } else { Err(error) }
 }
 
-/// A unit of time as a word, or as a text.
+/// Parses a time unit, written as a keyword or a string.
 fn time_unit(tokens: &mut Tokens<'_>) -> Result<TimeUnit, DdlError> {
     let units = [
         ("MICROSECOND", TimeUnit::Microsecond),
@@ -495,11 +509,11 @@ fn time_unit(tokens: &mut Tokens<'_>) -> Result<TimeUnit, DdlError> {
         ("QUARTER", TimeUnit::Quarter),
         ("YEAR", TimeUnit::Year),
     ];
-    let is_it = |word: &str| match tokens.peek() {
+    let is_next = |word: &str| match tokens.peek() {
         Token::SingleQuotedString(text) => text.eq_ignore_ascii_case(word),
         _ => tokens.peek_word(word),
     };
-    let Some((_, unit)) = units.into_iter().find(|(word, _)| is_it(word)) else {
+    let Some((_, unit)) = units.into_iter().find(|(word, _)| is_next(word)) else {
         return Err(tokens.expected("a unit of time (MICROSECOND to YEAR)"));
     };
     tokens.skip();

@@ -1,4 +1,4 @@
-//! `CREATE INDEX`: on columns or expressions, of all rows or of some.
+//! Parses `CREATE INDEX`, including expression indexes and partial indexes.
 
 use sqlparser::tokenizer::Token;
 
@@ -11,22 +11,23 @@ use super::{
     expression::expression,
 };
 
-/// Words of an expression that are no column and have no bracket behind them.
-const KEYWORDS: &str = "AND OR NOT NULL IS IN BETWEEN LIKE STARTS WITH ESCAPE CASE WHEN THEN ELSE END AS FROM FOR \
-    ASC DESC DISTINCT TRUE FALSE MIGRATING START LEADING TRAILING BOTH PLACING USING OCTETS CHARACTERS BYTES YEAR \
-    QUARTER MONTH WEEK DAY HOUR MINUTE SECOND MILLISECOND MILLIS MICROSECOND MICROS WEEKDAY DAY_OF_WEEK DAY_OF_MONTH \
-    DAY_OF_YEAR WEEK_OF_YEAR TINYINT SMALLINT INTEGER INT BIGINT FLOAT DECIMAL VARCHAR VARBINARY TIMESTAMP";
+/// Keywords that can appear in an expression and must not be mistaken for column names.
+const KEYWORDS: &str = "AND OR NOT NULL IS IN BETWEEN LIKE STARTS WITH ESCAPE CASE WHEN THEN ELSE END AS FROM FOR ASC DESC \
+     DISTINCT TRUE FALSE MIGRATING START LEADING TRAILING BOTH PLACING USING OCTETS CHARACTERS BYTES YEAR \
+     QUARTER MONTH WEEK DAY HOUR MINUTE SECOND MILLISECOND MILLIS MICROSECOND MICROS WEEKDAY DAY_OF_WEEK \
+     DAY_OF_MONTH DAY_OF_YEAR WEEK_OF_YEAR TINYINT SMALLINT INTEGER INT BIGINT FLOAT DECIMAL VARCHAR \
+     VARBINARY TIMESTAMP";
 
-/// What follows `CREATE [UNIQUE | ASSUMEUNIQUE] INDEX`.
+/// Parses the rest of a `CREATE [UNIQUE | ASSUMEUNIQUE] INDEX` statement.
 pub(super) fn create_index(tokens: &mut Tokens<'_>, unique: Option<KeyKind>) -> Result<Statement, DdlError> {
-    let name = tokens.name("an index's name")?;
+    let name = tokens.name("an index name")?;
     tokens.expect_word("ON")?;
-    let table = tokens.name("a table's or a view's name")?;
+    let table = tokens.name("a table or view name")?;
     let start = tokens.mark();
     let (mut columns, mut mentioned, mut is_plain) = (Vec::new(), Vec::new(), true);
-    tokens.bracketed(|tokens| {
+    tokens.parenthesized_list(|tokens| {
         let part = tokens.mark();
-        if let Ok(column) = tokens.name("a column's name") {
+        if let Ok(column) = tokens.name("a column name") {
             skip_direction(tokens);
             if matches!(tokens.peek(), Token::Comma | Token::RParen) {
                 if is_plain {
@@ -49,21 +50,21 @@ pub(super) fn create_index(tokens: &mut Tokens<'_>, unique: Option<KeyKind>) -> 
     let mut expressions =
         (!is_plain).then(|| IndexExpressions { text, mentioned, parts: Vec::new(), filter: None });
     if let Some(expressions) = expressions.as_mut().filter(|_| unique.is_some()) {
-        // Only a unique index is computed, so only its expressions have to be known.
+        // Expressions are evaluated only for unique indexes, so only those need to be fully parsed.
         tokens.rewind(start);
         expressions.parts =
-            tokens.bracketed(|tokens| expression(tokens).inspect(|_| skip_direction(tokens)))?;
+            tokens.parenthesized_list(|tokens| expression(tokens).inspect(|_| skip_direction(tokens)))?;
         expressions.filter = tokens.accept_word("WHERE").then(|| expression(tokens)).transpose()?;
     }
     Ok(Statement::CreateIndex(CreateIndex { name, table, columns, expressions, unique }))
 }
 
-/// An index is read in both directions.
+/// Skips ASC or DESC. Every index can be scanned in both directions.
 fn skip_direction(tokens: &mut Tokens<'_>) {
     let _ = tokens.accept_word("ASC") || tokens.accept_word("DESC");
 }
 
-/// Steps over an expression with whatever functions, and notes the columns that it names.
+/// Skips an expression without validating its functions, and collects the columns it refers to.
 fn skip_expression(tokens: &mut Tokens<'_>, columns: &mut Vec<Name>) -> Result<(), DdlError> {
     let (start, mut depth) = (tokens.mark(), 0_usize);
     loop {
@@ -74,7 +75,7 @@ fn skip_expression(tokens: &mut Tokens<'_>, columns: &mut Vec<Name>) -> Result<(
             Token::RParen => depth -= 1,
             Token::Word(_) if matches!(tokens.peek_second(), Token::LParen | Token::Period) => {}
             Token::Word(_) if !KEYWORDS.split(' ').any(|word| tokens.peek_word(word)) => {
-                columns.push(tokens.name("a column's name")?);
+                columns.push(tokens.name("a column name")?);
                 continue;
             }
             _ => {}

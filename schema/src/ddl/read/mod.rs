@@ -1,4 +1,5 @@
-//! Tokens to statements: one file a kind of statement. Looks nothing up.
+//! A recursive-descent DDL parser, with one module per kind of statement. Names are resolved later, in
+//! `check`.
 
 mod alter;
 mod columns;
@@ -22,31 +23,31 @@ use super::{
 use sqlparser::tokenizer::Token;
 use unsupported::UnsupportedObjects;
 
-/// All statements of a text that this server has written itself.
+/// Parses canonical DDL that the server generated.
 pub(super) fn statements(text: &str) -> Result<Vec<Statement>, DdlError> {
     read(&mut Tokens::new(text)?, None)
 }
 
-/// All statements of a text as people have it: what can't be had is passed over, with a warning.
-/// `is_script`: so are commands and other SQL than DDL.
+/// Parses user-written DDL, skipping unsupported features with a warning. If `is_script` is set, also skips
+/// sqlcmd commands and statements that are not DDL.
 pub(super) fn script(text: &str, is_script: bool) -> Result<(Vec<Statement>, Vec<DdlWarning>), DdlError> {
-    let mut foreign = UnsupportedObjects::default();
+    let mut unsupported_objects = UnsupportedObjects::default();
     if !is_script {
         check_length(text)?;
     }
-    let text = foreign.passed.ddl_of(text, is_script);
+    let text = unsupported_objects.skipped.extract_ddl(text, is_script);
     let mut tokens = Tokens::new(&text)?;
     tokens.is_live = !is_script;
-    let statements = read(&mut tokens, Some(&mut foreign))?;
+    let statements = read(&mut tokens, Some(&mut unsupported_objects))?;
     let mut warnings = tokens.into_warnings();
-    warnings.extend(foreign.passed.into_warnings());
+    warnings.extend(unsupported_objects.skipped.into_warnings());
     warnings.sort_by_key(|warning| warning.at);
     Ok((statements, warnings))
 }
 
 fn read(
     tokens: &mut Tokens<'_>,
-    mut foreign: Option<&mut UnsupportedObjects>,
+    mut unsupported_objects: Option<&mut UnsupportedObjects>,
 ) -> Result<Vec<Statement>, DdlError> {
     let mut statements = Vec::new();
     loop {
@@ -54,9 +55,9 @@ fn read(
         if tokens.at_end() {
             return Ok(statements);
         }
-        if let Some(foreign) = &mut foreign {
-            if !foreign.skip_statement(tokens)? {
-                statements.extend(foreign.filter(statement(tokens)?));
+        if let Some(unsupported_objects) = &mut unsupported_objects {
+            if !unsupported_objects.skip_statement(tokens)? {
+                statements.extend(unsupported_objects.filter(statement(tokens)?));
             }
         } else {
             statements.push(statement(tokens)?);
@@ -84,7 +85,7 @@ fn statement(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
 }
 
 fn create(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
-    refuse_habits(tokens)?;
+    reject_other_dialects(tokens)?;
     if tokens.accept_word("TABLE") {
         table::create_table(tokens)
     } else if tokens.accept_word("STREAM") {
@@ -116,38 +117,44 @@ fn create(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     }
 }
 
-/// Says what to write instead of a CREATE that other databases take.
-fn refuse_habits(tokens: &Tokens<'_>) -> Result<(), DdlError> {
+/// Rejects CREATE syntax from other SQL dialects and suggests an alternative.
+fn reject_other_dialects(tokens: &Tokens<'_>) -> Result<(), DdlError> {
     let word = |token: &Token| {
         if let Token::Word(word) = token { word.value.to_ascii_uppercase() } else { String::new() }
     };
     let words: Vec<String> = tokens.statement().take(4).map(word).collect();
     let advice = match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         [_, "IF", "NOT", ..] | ["UNIQUE", "INDEX", "IF", "NOT"] => {
-            "leave IF NOT EXISTS out: to create what is there just so succeeds, and changes nothing"
+            "IF NOT EXISTS is not supported; omit it, because creating an object identical to an existing \
+             one succeeds and has no effect"
         }
-        ["OR", "REPLACE", ..] => "instead of OR REPLACE, put a DROP before it: both are one change",
-        ["INDEX", "ON", ..] | ["UNIQUE", "INDEX", "ON", ..] => "an index needs a name, before ON",
-        ["TABLE", _, "AS", ..] => "a table needs its columns in brackets; INSERT … SELECT fills it then",
+        ["OR", "REPLACE", ..] => {
+            "OR REPLACE is not supported; send DROP and CREATE together to apply them atomically"
+        }
+        ["INDEX", "ON", ..] | ["UNIQUE", "INDEX", "ON", ..] => "an index name is required before ON",
+        ["TABLE", _, "AS", ..] => {
+            "CREATE TABLE AS is not supported; list the columns in parentheses, then fill the table with \
+             INSERT … SELECT"
+        }
         _ => return Ok(()),
     };
     Err(DdlError::at(tokens.at(), advice))
 }
 
-/// `PARTITION TABLE t ON COLUMN c`, or `PARTITION PROCEDURE p ON TABLE …`.
+/// Parses `PARTITION TABLE t ON COLUMN c`, or `PARTITION PROCEDURE p ON TABLE …`.
 fn partition(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     if tokens.accept_word("PROCEDURE") {
-        let name = procedure::last_part(&tokens.dotted_name("a procedure's name")?)?;
+        let name = procedure::unqualified_name(&tokens.dotted_name("a procedure name")?)?;
         return Ok(Statement::PartitionProcedure { name, partition: procedure::partition_on(tokens)? });
     }
     tokens.expect_word("TABLE")?;
-    let table = tokens.name("a table's name")?;
+    let table = tokens.name("a table name")?;
     tokens.expect_word("ON")?;
     tokens.expect_word("COLUMN")?;
-    Ok(Statement::PartitionTable { table, column: tokens.name("a column's name")? })
+    Ok(Statement::PartitionTable { table, column: tokens.name("a column name")? })
 }
 
-/// `DROP kind name [IF EXISTS] [CASCADE]`; IF EXISTS may stand before the name, too.
+/// Parses `DROP kind name [IF EXISTS] [CASCADE]`. IF EXISTS may also precede the name.
 fn drop(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     let kinds = [
         ("TABLE", DropKind::Table),
@@ -166,8 +173,8 @@ fn drop(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     let mut if_exists =
         tokens.peek_words("IF", "EXISTS") && tokens.accept_word("IF") && tokens.accept_word("EXISTS");
     let name = match kind {
-        DropKind::Procedure => procedure::last_part(&tokens.dotted_name("a procedure's name")?)?,
-        _ => tokens.name(&format!("a {}'s name", kind.word()))?,
+        DropKind::Procedure => procedure::unqualified_name(&tokens.dotted_name("a procedure name")?)?,
+        _ => tokens.name(&format!("the {} name", kind.word()))?,
     };
     let mut cascade = false;
     loop {

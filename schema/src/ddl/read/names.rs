@@ -6,13 +6,13 @@ use super::super::{DdlError, statement::Name, tokens::Tokens};
 
 /// Parses the role list of an ALLOW clause.
 pub(super) fn roles(tokens: &mut Tokens<'_>) -> Result<Vec<String>, DdlError> {
-    let mut roles = vec![tokens.name_as_written("a role's name")?.text];
+    let mut roles = vec![tokens.name_as_written("a role name")?.text];
     while tokens.accept(&Token::Comma) {
-        roles.push(tokens.name_as_written("a role's name")?.text);
+        roles.push(tokens.name_as_written("a role name")?.text);
     }
     Ok(roles)
 }
 
 pub(super) fn column_names(tokens: &mut Tokens<'_>) -> Result<Vec<Name>, DdlError> {
-    tokens.bracketed(|tokens| tokens.name("a column's name"))
+    tokens.parenthesized_list(|tokens| tokens.name("a column name"))
 }

@@ -1,4 +1,4 @@
-//! `CREATE PACK`: the files of a pack of rules, each as a text.
+//! Parses `CREATE PACK`, which embeds the files of a rule pack as string literals.
 
 use sqlparser::tokenizer::Token;
 
@@ -8,15 +8,15 @@ use super::super::{
     tokens::Tokens,
 };
 
-/// `name FILE 'assess.toml' AS '…' [FILE …]`, after `CREATE PACK`.
+/// Parses `name FILE 'assess.toml' AS '…' [FILE …]` after `CREATE PACK`.
 pub(super) fn create_pack(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
-    let name = tokens.name_as_written("a pack's name")?;
+    let name = tokens.name_as_written("a pack name")?;
     let mut files = Vec::new();
     while tokens.accept_word("FILE") {
         let at = tokens.at();
-        let file = text(tokens, "a file's name in quotes")?;
+        let file = text(tokens, "a quoted file name")?;
         tokens.expect_word("AS")?;
-        files.push((Name { text: file, at }, text(tokens, "the file's text in quotes")?));
+        files.push((Name { text: file, at }, text(tokens, "the quoted file contents")?));
     }
     if files.is_empty() {
         return Err(tokens.expected("FILE"));
@@ -24,8 +24,8 @@ pub(super) fn create_pack(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError
     Ok(Statement::CreatePack(CreatePack { name, files }))
 }
 
-fn text(tokens: &mut Tokens<'_>, what: &str) -> Result<String, DdlError> {
-    let Token::SingleQuotedString(text) = tokens.peek() else { return Err(tokens.expected(what)) };
+fn text(tokens: &mut Tokens<'_>, expected: &str) -> Result<String, DdlError> {
+    let Token::SingleQuotedString(text) = tokens.peek() else { return Err(tokens.expected(expected)) };
     let text = text.clone();
     tokens.skip();
     Ok(text)

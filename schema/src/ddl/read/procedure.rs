@@ -1,4 +1,4 @@
-//! `CREATE PROCEDURE`: its clauses; SQL in it is kept as text.
+//! Parses `CREATE PROCEDURE`. An SQL body is stored as unparsed text.
 
 use sqlparser::tokenizer::Token;
 
@@ -11,10 +11,10 @@ use super::{
     names::roles,
 };
 
-/// `[DIRECTED] PROCEDURE [name] [clauses]`, after `CREATE`; DIRECTED may be among the clauses, too.
+/// Parses `[DIRECTED] PROCEDURE [name] [clauses]` after `CREATE`. DIRECTED may also appear as a clause.
 pub(super) fn create_procedure(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     let mut directed = tokens.accept_word("DIRECTED");
-    // A compound procedure is a class like any other.
+    // Compound procedures are treated like any other class-based procedure.
     tokens.accept_word("COMPOUND");
     tokens.expect_word("PROCEDURE")?;
     let start = tokens.at();
@@ -23,18 +23,18 @@ pub(super) fn create_procedure(tokens: &mut Tokens<'_>) -> Result<Statement, Ddl
         || tokens.peek_words("DIRECTED", "FROM")
         || tokens.peek_words("DIRECTED", "ALLOW")
         || (tokens.peek_word("ALLOW") && matches!(tokens.peek_second(), Token::Word(_)));
-    // A package may stand before the name, as before that of a class.
+    // Skip a Java-style package prefix.
     while !unnamed && *tokens.peek_second() == Token::Period {
-        tokens.name("a procedure's name")?;
+        tokens.name("a procedure name")?;
         tokens.skip();
     }
-    let mut name = if unnamed { None } else { Some(tokens.name_as_written("a procedure's name")?) };
+    let mut name = if unnamed { None } else { Some(tokens.name_as_written("a procedure name")?) };
     let (mut partition, mut allow, mut class, mut sql) = (None, Vec::new(), None, None);
     loop {
         if tokens.accept_word("PARTITION") {
             partition = Some(partition_on(tokens)?);
             if tokens.accept_word("AND") {
-                let message = "a procedure of two partitions (AND ON TABLE) runs over all of them";
+                let message = "a two-partition procedure (AND ON TABLE) runs as a multi-partition procedure";
                 tokens.warn(start, message.to_string());
                 partition_on(tokens)?;
                 partition = None;
@@ -45,7 +45,7 @@ pub(super) fn create_procedure(tokens: &mut Tokens<'_>) -> Result<Statement, Ddl
             allow = roles(tokens)?;
         } else if class.is_none() && sql.is_none() && tokens.accept_word("FROM") {
             tokens.expect_word("CLASS")?;
-            class = Some(tokens.dotted_name("a class's name")?);
+            class = Some(tokens.dotted_name("a class name")?);
         } else if class.is_none() && sql.is_none() && tokens.accept_word("AS") {
             sql = Some(body(tokens)?);
         } else if tokens.at_end() || *tokens.peek() == Token::SemiColon {
@@ -55,40 +55,40 @@ pub(super) fn create_procedure(tokens: &mut Tokens<'_>) -> Result<Statement, Ddl
         }
     }
     if directed && partition.is_some() {
-        let message = "a DIRECTED procedure runs wherever it is sent: PARTITION ON is not for it";
+        let message = "a DIRECTED procedure cannot have a PARTITION ON clause";
         return Err(DdlError::at(start, message));
     }
     if name.is_none()
         && let Some(class) = &class
     {
-        name = Some(last_part(class)?);
+        name = Some(unqualified_name(class)?);
     }
     let Some(name) = name else {
-        return Err(DdlError::at(start, "expected a procedure's name: only FROM CLASS gives one by itself"));
+        return Err(DdlError::at(start, "expected a procedure name; it can be omitted only with FROM CLASS"));
     };
     let class = class.map(|class| class.text);
     Ok(Statement::CreateProcedure(CreateProcedure { name, directed, partition, allow, class, sql }))
 }
 
-/// A class's own name, which is the procedure's when it has no other.
-pub(super) fn last_part(Name { text, at }: &Name) -> Result<Name, DdlError> {
+/// Returns the unqualified name of a class, which is the default procedure name.
+pub(super) fn unqualified_name(Name { text, at }: &Name) -> Result<Name, DdlError> {
     let last = text.rsplit(['.', '$']).next().unwrap_or(text).trim_matches(['"', '`']);
-    check_name(last).map_err(|rule| DdlError::at(*at, format!("it ends in no procedure's name; {rule}")))?;
+    check_name(last).map_err(|rule| DdlError::at(*at, format!("invalid procedure name; {rule}")))?;
     Ok(Name { text: last.to_owned(), at: *at })
 }
 
-/// `ON TABLE t COLUMN c [PARAMETER n]`, after `PARTITION`.
+/// Parses `ON TABLE t COLUMN c [PARAMETER n]` after `PARTITION`.
 pub(super) fn partition_on(tokens: &mut Tokens<'_>) -> Result<PartitionOn, DdlError> {
     tokens.expect_word("ON")?;
     tokens.expect_word("TABLE")?;
-    let table = tokens.name("a table's name")?;
+    let table = tokens.name("a table name")?;
     tokens.expect_word("COLUMN")?;
-    let column = tokens.name("a column's name")?;
+    let column = tokens.name("a column name")?;
     let mut parameter = 0;
     if tokens.accept_word("PARAMETER") {
         const PARAMETERS_MAX: u64 = 1025;
-        let error = tokens.expected("a parameter's position, from 0");
-        parameter = tokens.number("a parameter's position, from 0")?;
+        let error = tokens.expected("a zero-based parameter index");
+        parameter = tokens.number("a zero-based parameter index")?;
         if parameter >= PARAMETERS_MAX {
             return Err(error);
         }
@@ -96,11 +96,11 @@ pub(super) fn partition_on(tokens: &mut Tokens<'_>) -> Result<PartitionOn, DdlEr
     Ok(PartitionOn { table, column, parameter: parameter as usize })
 }
 
-/// One statement up to its `;`, or `BEGIN … END` with statements between.
+/// Reads a procedure body: a single statement or a `BEGIN … END` block.
 fn body(tokens: &mut Tokens<'_>) -> Result<String, DdlError> {
     let start = tokens.start_byte();
     if tokens.accept_word("BEGIN") {
-        // An END in brackets belongs to a CASE there, or to TIME_WINDOW.
+        // An END inside parentheses belongs to a nested CASE or to TIME_WINDOW.
         let (mut open_blocks, mut brackets) = (1, 0_usize);
         while open_blocks > 0 {
             if tokens.at_end() {

@@ -1,4 +1,4 @@
-//! `CREATE STREAM`.
+//! Parses `CREATE STREAM`.
 
 use super::{
     super::{
@@ -10,15 +10,16 @@ use super::{
     table,
 };
 
-/// `name [PARTITION ON COLUMN c] [EXPORT TO {TOPIC t [WITH KEY (…)] [VALUE (…)] | TARGET t}] (columns)`.
+/// Parses `name [PARTITION ON COLUMN c] [EXPORT TO {TOPIC t [WITH KEY (…)] [VALUE (…)] | TARGET t}]
+/// (columns)`.
 pub(super) fn create_stream(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
-    let name = tokens.name("a stream's name")?;
+    let name = tokens.name("a stream name")?;
     let (mut partition_column, mut topic) = (None, None);
     loop {
         if tokens.accept_word("PARTITION") {
             tokens.expect_word("ON")?;
             tokens.expect_word("COLUMN")?;
-            partition_column = Some(tokens.name("a column's name")?);
+            partition_column = Some(tokens.name("a column name")?);
         } else if tokens.accept_word("EXPORT") {
             topic = export(tokens)?.or(topic);
         } else {
@@ -27,23 +28,23 @@ pub(super) fn create_stream(tokens: &mut Tokens<'_>) -> Result<Statement, DdlErr
     }
     let (columns, keys) = table::column_list(tokens)?;
     if let Some(key) = keys.first() {
-        return Err(DdlError::at(key.at, "a stream keeps no rows, so it has no keys"));
+        return Err(DdlError::at(key.at, "a stream cannot have a primary key or unique constraint"));
     }
     Ok(Statement::CreateStream(CreateStream { name, partition_column, topic, columns }))
 }
 
-/// What follows `EXPORT`. A target is where the configuration sends the stream: the catalogue needs not know
-/// it.
+/// Parses the rest of an `EXPORT` clause. Returns `None` for a TARGET, because export targets are defined in
+/// the configuration.
 fn export(tokens: &mut Tokens<'_>) -> Result<Option<ExportTopic>, DdlError> {
     tokens.expect_word("TO")?;
     if tokens.accept_word("TARGET") {
-        tokens.name("a target's name")?;
+        tokens.name("a target name")?;
         return Ok(None);
     }
     if !tokens.accept_word("TOPIC") {
         return Err(tokens.expected("TOPIC or TARGET"));
     }
-    let name = tokens.name_as_written("a topic's name")?;
+    let name = tokens.name_as_written("a topic name")?;
     let (mut key, mut value) = (Vec::new(), Vec::new());
     let with = tokens.accept_word("WITH");
     if with && tokens.accept_word("KEY") {

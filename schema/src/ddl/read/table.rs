@@ -1,4 +1,4 @@
-//! `CREATE TABLE` with `USING TTL`.
+//! Parses `CREATE TABLE`, including constraints and `USING TTL`.
 
 use sqlparser::tokenizer::Token;
 
@@ -14,7 +14,7 @@ use super::{
 use crate::catalog::Ttl;
 
 pub(super) fn create_table(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
-    let name = tokens.name("a table's name")?;
+    let name = tokens.name("a table name")?;
     let mut migrates = destination(tokens, &name)?;
     let (columns, keys) = column_list(tokens)?;
     let ttl = if tokens.accept_word("USING") { Some(ttl(tokens)?) } else { None };
@@ -22,8 +22,8 @@ pub(super) fn create_table(tokens: &mut Tokens<'_>) -> Result<Statement, DdlErro
     Ok(Statement::CreateTable(CreateTable { name, columns, keys, ttl, migrates }))
 }
 
-/// Steps over `{MIGRATE | EXPORT} TO {TARGET | TOPIC} name [ON change, …] [WITH [KEY (…)] [VALUE (…)]]`, if
-/// it comes next. Whether it is MIGRATE.
+/// Skips an optional `{MIGRATE | EXPORT} TO {TARGET | TOPIC} name [ON change, …] [WITH [KEY (…)] [VALUE
+/// (…)]]` clause with a warning. Returns `true` for MIGRATE.
 pub(super) fn destination(tokens: &mut Tokens<'_>, table: &Name) -> Result<bool, DdlError> {
     let (at, migrates) = (tokens.at(), tokens.accept_word("MIGRATE"));
     if !migrates && !tokens.accept_word("EXPORT") {
@@ -33,7 +33,7 @@ pub(super) fn destination(tokens: &mut Tokens<'_>, table: &Name) -> Result<bool,
     if !tokens.accept_word("TARGET") && !tokens.accept_word("TOPIC") {
         return Err(tokens.expected("TOPIC or TARGET"));
     }
-    let (table, target) = (&table.text, tokens.name("a target's name")?.text);
+    let (table, target) = (&table.text, tokens.name("a target name")?.text);
     while tokens.accept_word("ON") || tokens.accept(&Token::Comma) {
         tokens.name("INSERT, DELETE, UPDATE, UPDATE_OLD or UPDATE_NEW")?;
     }
@@ -43,20 +43,21 @@ pub(super) fn destination(tokens: &mut Tokens<'_>, table: &Name) -> Result<bool,
     }
     let message = match migrates {
         true => format!(
-            "MIGRATE TO {target} is passed over, and with it the TTL: the rows of {table} stay until they are deleted"
+            "MIGRATE TO {target} and the TTL are ignored: rows of {table} remain until you delete them"
         ),
         false => format!(
-            "EXPORT TO {target} is passed over: changes of {table} do not leave; write them into a stream, too"
+            "EXPORT TO {target} is ignored: changes to {table} are not exported; write them to a stream \
+             as well"
         ),
     };
     tokens.warn(at, message);
     Ok(migrates)
 }
 
-/// The columns in their brackets, and the keys among them.
+/// Parses a parenthesized list of columns and constraints.
 pub(super) fn column_list(tokens: &mut Tokens<'_>) -> Result<(Vec<Column>, Vec<Key>), DdlError> {
     let (mut columns, mut keys) = (Vec::new(), Vec::new());
-    tokens.bracketed(|tokens| {
+    tokens.parenthesized_list(|tokens| {
         if begins_constraint(tokens) {
             keys.extend(constraint(tokens)?);
         } else {
@@ -69,7 +70,7 @@ pub(super) fn column_list(tokens: &mut Tokens<'_>) -> Result<(Vec<Column>, Vec<K
 
 pub(super) fn begins_constraint(tokens: &Tokens<'_>) -> bool {
     const WORDS: [&str; 7] = ["CONSTRAINT", "PRIMARY", "UNIQUE", "ASSUMEUNIQUE", "FOREIGN", "CHECK", "LIMIT"];
-    // A column may be called by most of these words: then its type follows, and not what follows them here.
+    // Most of these words are also valid column names, so check the token that follows.
     WORDS.iter().any(|word| tokens.peek_word(word))
         && (matches!(tokens.peek_second(), Token::LParen)
             || tokens.peek_word("CONSTRAINT")
@@ -78,13 +79,13 @@ pub(super) fn begins_constraint(tokens: &Tokens<'_>) -> bool {
             || tokens.peek_words("LIMIT", "PARTITION"))
 }
 
-/// `[CONSTRAINT name] {PRIMARY KEY | UNIQUE | ASSUMEUNIQUE} (columns)`. `None`: one that is passed over.
+/// Parses `[CONSTRAINT name] {PRIMARY KEY | UNIQUE | ASSUMEUNIQUE} (columns)`. Skips an unsupported
+/// constraint and returns `None`.
 pub(super) fn constraint(tokens: &mut Tokens<'_>) -> Result<Option<Key>, DdlError> {
     let at = tokens.at();
-    let name =
-        if tokens.accept_word("CONSTRAINT") { Some(tokens.name("a constraint's name")?) } else { None };
+    let name = if tokens.accept_word("CONSTRAINT") { Some(tokens.name("a constraint name")?) } else { None };
     if ["FOREIGN", "CHECK", "LIMIT"].iter().any(|word| tokens.peek_word(word)) {
-        columns::pass_constraint(tokens, &[]);
+        columns::skip_constraint(tokens, &[]);
         return Ok(None);
     }
     let Some(kind) = columns::key_kind(tokens)? else {
@@ -93,7 +94,7 @@ pub(super) fn constraint(tokens: &mut Tokens<'_>) -> Result<Option<Key>, DdlErro
     Ok(Some(Key { kind, name, columns: column_names(tokens)?, at }))
 }
 
-/// `TTL n [unit] ON COLUMN c [BATCH_SIZE n] [MAX_FREQUENCY n]`, after `USING`.
+/// Parses `TTL n [unit] ON COLUMN c [BATCH_SIZE n] [MAX_FREQUENCY n]` after `USING`.
 pub(super) fn ttl(tokens: &mut Tokens<'_>) -> Result<TtlClause, DdlError> {
     tokens.expect_word("TTL")?;
     let at = tokens.at();
@@ -108,7 +109,7 @@ pub(super) fn ttl(tokens: &mut Tokens<'_>) -> Result<TtlClause, DdlError> {
     }
     tokens.expect_word("ON")?;
     tokens.expect_word("COLUMN")?;
-    let column = tokens.name("a column's name")?;
+    let column = tokens.name("a column name")?;
     let (mut batch_size, mut max_frequency) = Ttl::DEFAULT_PACE;
     loop {
         if tokens.accept_word("BATCH_SIZE") {
@@ -122,8 +123,8 @@ pub(super) fn ttl(tokens: &mut Tokens<'_>) -> Result<TtlClause, DdlError> {
 }
 
 fn positive(tokens: &mut Tokens<'_>) -> Result<u32, DdlError> {
-    let error = tokens.expected("a number from 1");
-    match u32::try_from(tokens.number("a number from 1")?) {
+    let error = tokens.expected("a positive integer");
+    match u32::try_from(tokens.number("a positive integer")?) {
         Ok(number) if number > 0 => Ok(number),
         _ => Err(error),
     }

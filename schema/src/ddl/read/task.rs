@@ -1,4 +1,4 @@
-//! `CREATE TASK`, `ALTER TASK` and `CREATE ROLE`.
+//! Parses `CREATE TASK`, `ALTER TASK` and `CREATE ROLE`.
 
 use sqlparser::tokenizer::Token;
 
@@ -12,14 +12,14 @@ use super::{
 };
 use crate::task::{Cron, ErrorAction, Schedule, TaskScope};
 
-/// `name ON SCHEDULE schedule PROCEDURE p [WITH (…)] [clauses]`, after `CREATE TASK`.
+/// Parses `name ON SCHEDULE schedule PROCEDURE p [WITH (…)] [clauses]` after `CREATE TASK`.
 pub(super) fn create_task(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
-    let name = tokens.name("a task's name")?;
+    let name = tokens.name("a task name")?;
     tokens.expect_word("ON")?;
     tokens.expect_word("SCHEDULE")?;
     let schedule = schedule(tokens)?;
     tokens.expect_word("PROCEDURE")?;
-    let procedure = tokens.dotted_name("the name of a procedure that is no system procedure")?;
+    let procedure = tokens.dotted_name("the name of a non-system procedure")?;
     let mut task = CreateTask {
         name,
         schedule,
@@ -32,7 +32,7 @@ pub(super) fn create_task(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError
     };
     loop {
         if tokens.accept_word("WITH") {
-            task.parameters = tokens.bracketed(columns::literal)?;
+            task.parameters = tokens.parenthesized_list(columns::literal)?;
         } else if let Some(action) = on_error(tokens)? {
             task.on_error = action;
         } else if tokens.accept_word("RUN") {
@@ -41,8 +41,8 @@ pub(super) fn create_task(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError
             task.scope = scope.ok_or_else(|| tokens.expected("DATABASE, HOSTS or PARTITIONS"))?;
         } else if tokens.accept_word("AS") {
             tokens.expect_word("USER")?;
-            task.user = Some(tokens.name_as_written("a user's name")?.text);
-        } else if let Some(is_enabled) = switch(tokens) {
+            task.user = Some(tokens.name_as_written("a user name")?.text);
+        } else if let Some(is_enabled) = enable_or_disable(tokens) {
             task.is_enabled = is_enabled;
         } else {
             return Ok(Statement::CreateTask(task));
@@ -50,10 +50,10 @@ pub(super) fn create_task(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError
     }
 }
 
-/// `name [ENABLE | DISABLE] [[ALTER] ON ERROR action]`, after `ALTER TASK`.
+/// Parses `name [ENABLE | DISABLE] [[ALTER] ON ERROR action]` after `ALTER TASK`.
 pub(super) fn alter_task(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
-    let name = tokens.name("a task's name")?;
-    let is_enabled = switch(tokens);
+    let name = tokens.name("a task name")?;
+    let is_enabled = enable_or_disable(tokens);
     tokens.accept_word("ALTER");
     let on_error = on_error(tokens)?;
     if is_enabled.is_none() && on_error.is_none() {
@@ -62,7 +62,7 @@ pub(super) fn alter_task(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError>
     Ok(Statement::AlterTask(AlterTask { name, is_enabled, on_error }))
 }
 
-fn switch(tokens: &mut Tokens<'_>) -> Option<bool> {
+fn enable_or_disable(tokens: &mut Tokens<'_>) -> Option<bool> {
     let found = [("ENABLE", true), ("DISABLE", false)].into_iter().find(|(word, _)| tokens.accept_word(word));
     found.map(|(_, is_enabled)| is_enabled)
 }
@@ -103,12 +103,13 @@ fn interval_ms(tokens: &mut Tokens<'_>) -> Result<i64, DdlError> {
     };
     tokens.skip();
     let ms = count.checked_mul(unit_ms as u64).filter(|ms| (1..=MS_MAX).contains(ms));
-    ms.map(|ms| ms as i64).ok_or_else(|| DdlError::at(at, "expected a time from 1 millisecond to 100 years"))
+    ms.map(|ms| ms as i64)
+        .ok_or_else(|| DdlError::at(at, "interval must be between 1 millisecond and 100 years"))
 }
 
-/// `name [WITH permission, …]`, after `CREATE ROLE`.
+/// Parses `name [WITH permission, …]` after `CREATE ROLE`.
 pub(super) fn create_role(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
-    let (name, mut permissions) = (tokens.name_as_written("a role's name")?, Vec::new());
+    let (name, mut permissions) = (tokens.name_as_written("a role name")?, Vec::new());
     if tokens.accept_word("WITH") {
         permissions.push(tokens.name("a permission")?);
         while tokens.accept(&Token::Comma) {

@@ -1,4 +1,4 @@
-//! `CREATE TOPIC`, in both of VoltDB's dialects: `KEYS` and `FORMAT` clauses, or `PROPERTIES`.
+//! Parses both of VoltDB's `CREATE TOPIC` syntaxes: with `KEYS` and `FORMAT` clauses, or with `PROPERTIES`.
 
 use sqlparser::tokenizer::Token;
 
@@ -11,7 +11,7 @@ use super::{
     names::{column_names, roles},
 };
 
-/// `[OPAQUE [PARTITIONED]] TOPIC [USING STREAM] name [clauses]`, after `CREATE`.
+/// Parses `[OPAQUE [PARTITIONED]] TOPIC [USING STREAM] name [clauses]` after `CREATE`.
 pub(super) fn create_topic(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     let opaque = tokens.accept_word("OPAQUE");
     let partitioned = opaque && tokens.accept_word("PARTITIONED");
@@ -21,7 +21,7 @@ pub(super) fn create_topic(tokens: &mut Tokens<'_>) -> Result<Statement, DdlErro
         tokens.skip();
         tokens.skip();
     }
-    let name = tokens.name_as_written("a topic's name")?;
+    let name = tokens.name_as_written("a topic name")?;
     let mut topic = CreateTopic {
         name,
         opaque,
@@ -37,16 +37,16 @@ pub(super) fn create_topic(tokens: &mut Tokens<'_>) -> Result<Statement, DdlErro
     Ok(Statement::CreateTopic(topic))
 }
 
-/// Reads one clause, if one is next.
+/// Parses one clause into `topic`. Returns `false` if there are no more clauses.
 fn clause(tokens: &mut Tokens<'_>, topic: &mut CreateTopic) -> Result<bool, DdlError> {
     let at = tokens.at();
     if tokens.accept_word("EXECUTE") {
         tokens.expect_word("PROCEDURE")?;
-        topic.procedure = Some(tokens.dotted_name("a procedure's name")?);
+        topic.procedure = Some(tokens.dotted_name("a procedure name")?);
     } else if tokens.accept_word("ALLOW") {
         topic.allow = roles(tokens)?;
     } else if tokens.accept_word("PROFILE") {
-        topic.profile = Some(tokens.name_as_written("a profile's name")?.text);
+        topic.profile = Some(tokens.name_as_written("a profile name")?.text);
     } else if tokens.accept_word("FORMAT") {
         let value = tokens.name_as_written("avro, csv or json")?.text.to_ascii_lowercase();
         topic.properties.push(Property { name: "topic.format".to_owned(), value, at });
@@ -54,19 +54,19 @@ fn clause(tokens: &mut Tokens<'_>, topic: &mut CreateTopic) -> Result<bool, DdlE
         topic.keys = if *tokens.peek() == Token::LParen {
             column_names(tokens)?
         } else {
-            vec![tokens.name("a column's name")?]
+            vec![tokens.name("a column name")?]
         };
     } else if tokens.accept_word("PROPERTIES") {
-        topic.properties.extend(tokens.bracketed(property)?);
+        topic.properties.extend(tokens.parenthesized_list(property)?);
     } else {
         return Ok(false);
     }
     Ok(true)
 }
 
-/// `name = value`: the value is a text in quotes, or everything up to the next comma or bracket.
+/// Parses `name = value`. The value is a quoted string, or extends to the next comma or closing parenthesis.
 fn property(tokens: &mut Tokens<'_>) -> Result<Property, DdlError> {
-    let name = tokens.dotted_name("a property's name")?;
+    let name = tokens.dotted_name("a property name")?;
     tokens.expect(&Token::Eq)?;
     if let Token::SingleQuotedString(text) = tokens.peek() {
         let value = text.clone();
@@ -78,7 +78,7 @@ fn property(tokens: &mut Tokens<'_>) -> Result<Property, DdlError> {
         tokens.skip();
     }
     if tokens.start_byte() == start {
-        return Err(tokens.expected("a property's value"));
+        return Err(tokens.expected("a property value"));
     }
     Ok(Property { name: name.text, value: tokens.text_from(start).to_owned(), at: name.at })
 }

@@ -1,4 +1,5 @@
-//! `CREATE VIEW`: one table or stream, grouped; or any other query, which is kept as text.
+//! Parses `CREATE VIEW`. An aggregation over a single table or stream becomes a materialized view. Any other
+//! query is stored as text and becomes a virtual view.
 
 use sqlparser::tokenizer::Token;
 
@@ -13,9 +14,9 @@ use super::{
     table,
 };
 
-/// `name [(columns)] AS query`. `is_virtual`: it is not to be stored even if it could be.
+/// Parses `name [(columns)] AS query`. If `is_virtual` is set, the view is never materialized.
 pub(super) fn create_view(tokens: &mut Tokens<'_>, is_virtual: bool) -> Result<Statement, DdlError> {
-    let name = tokens.name("a view's name")?;
+    let name = tokens.name("a view name")?;
     table::destination(tokens, &name)?;
     let column_names = if *tokens.peek() == Token::LParen { column_names(tokens)? } else { Vec::new() };
     tokens.expect_word("AS")?;
@@ -23,7 +24,7 @@ pub(super) fn create_view(tokens: &mut Tokens<'_>, is_virtual: bool) -> Result<S
         return Err(tokens.expected("SELECT"));
     }
     let (mark, start) = (tokens.mark(), tokens.start_byte());
-    let reason = match (!is_virtual).then(|| stored_view(tokens, name.clone(), column_names.clone())) {
+    let reason = match (!is_virtual).then(|| materialized_view(tokens, name.clone(), column_names.clone())) {
         Some(Ok(view)) => return Ok(Statement::CreateView(view)),
         Some(Err(reason)) => Some(reason),
         None => None,
@@ -34,18 +35,21 @@ pub(super) fn create_view(tokens: &mut Tokens<'_>, is_virtual: bool) -> Result<S
     Ok(Statement::CreateQueryView(CreateQueryView { name, column_names, sql, reason }))
 }
 
-/// `SELECT items FROM source [WHERE …] [GROUP BY groups]`.
-fn stored_view(tokens: &mut Tokens<'_>, name: Name, column_names: Vec<Name>) -> Result<CreateView, DdlError> {
+/// Parses `SELECT items FROM source [WHERE …] [GROUP BY groups]`.
+fn materialized_view(
+    tokens: &mut Tokens<'_>,
+    name: Name,
+    column_names: Vec<Name>,
+) -> Result<CreateView, DdlError> {
     let start = tokens.start_byte();
     tokens.query_mismatch = None;
     tokens.expect_word("SELECT")?;
     if tokens.peek_word("DISTINCT") {
-        return Err(tokens
-            .unsupported("SELECT DISTINCT in a stored view (GROUP BY without an aggregate says the same)"));
+        return Err(tokens.unsupported("SELECT DISTINCT in a materialized view (use GROUP BY instead)"));
     }
     let items = comma_separated(tokens, item)?;
     tokens.expect_word("FROM")?;
-    let source = tokens.name("a table's or a stream's name")?;
+    let source = tokens.name("a table or stream name")?;
     let source_alias = source_alias(tokens)?;
     let filter = match tokens.accept_word("WHERE").then(|| expression(tokens)).transpose()? {
         Some(Expr { kind: ExprKind::And(conditions), .. }) => conditions,
@@ -59,10 +63,10 @@ fn stored_view(tokens: &mut Tokens<'_>, name: Name, column_names: Vec<Name>) -> 
     let sql = tokens.text_from(start).to_owned();
     if tokens.accept_word("USING") {
         let at = table::ttl(tokens)?.at;
-        tokens.warn(at, format!("the TTL of the view {} is passed over: its groups stay", name.text));
+        tokens.warn(at, format!("the TTL of view {} is ignored: its groups do not expire", name.text));
     }
     if !matches!(tokens.peek(), Token::SemiColon | Token::EOF) {
-        return Err(tokens.unsupported(&format!("{} in a stored view", tokens.found())));
+        return Err(tokens.unsupported(&format!("{} in a materialized view", tokens.found())));
     }
     match tokens.query_mismatch.take() {
         Some(mismatch) if tokens.is_live => return Err(mismatch),
@@ -85,11 +89,11 @@ fn stored_view(tokens: &mut Tokens<'_>, name: Name, column_names: Vec<Name>) -> 
 
 fn comma_separated<T>(
     tokens: &mut Tokens<'_>,
-    mut one: impl FnMut(&mut Tokens<'_>) -> Result<T, DdlError>,
+    mut parse_item: impl FnMut(&mut Tokens<'_>) -> Result<T, DdlError>,
 ) -> Result<Vec<T>, DdlError> {
-    let mut all = vec![one(tokens)?];
+    let mut all = vec![parse_item(tokens)?];
     while tokens.accept(&Token::Comma) {
-        all.push(one(tokens)?);
+        all.push(parse_item(tokens)?);
     }
     Ok(all)
 }
@@ -102,12 +106,12 @@ fn source_alias(tokens: &mut Tokens<'_>) -> Result<Option<Name>, DdlError> {
             && !JOINS.iter().chain(&CLAUSES).any(|word| tokens.peek_word(word));
     let alias = has_alias.then(|| tokens.name("an alias")).transpose()?;
     if *tokens.peek() == Token::Comma || JOINS.iter().any(|word| tokens.peek_word(word)) {
-        return Err(tokens.unsupported("a stored view over more than one table"));
+        return Err(tokens.unsupported("a materialized view over more than one table"));
     }
     Ok(alias)
 }
 
-/// An expression and its alias.
+/// Parses a SELECT item: an expression with an optional alias.
 fn item(tokens: &mut Tokens<'_>) -> Result<Item, DdlError> {
     let expr = expression(tokens)?;
     let has_alias =

@@ -1,4 +1,4 @@
-//! Expressions of views as canonical DDL.
+//! Renders view expressions as canonical SQL.
 
 use std::fmt::{self, Write};
 
@@ -14,15 +14,15 @@ pub(super) fn write_expression(out: &mut String, expression: &Expression, source
         Expression::Column(column) => out.write_str(&source.columns[*column].name),
         Expression::Literal(value) => write_literal(out, value),
         Expression::Negate(of) => {
-            // Without the blank, a minus more would begin a comment.
+            // Without the space, a negative operand would produce `--` and start a comment.
             out.write_str("(- ")?;
             write_operand(out, of, 3, source)?;
             out.write_char(')')
         }
         Expression::Arithmetic { op, left, right } => {
-            // A chain to the left needs no brackets: it may be long.
-            let strength = strength(*op);
-            write_operand(out, left, strength, source)?;
+            // Omit parentheses in left-associative chains, so that long chains stay within the nesting limit.
+            let precedence = precedence(*op);
+            write_operand(out, left, precedence, source)?;
             out.write_str(match op {
                 ArithmeticOp::Add => " + ",
                 ArithmeticOp::Subtract => " - ",
@@ -30,7 +30,7 @@ pub(super) fn write_expression(out: &mut String, expression: &Expression, source
                 ArithmeticOp::Divide => " / ",
                 ArithmeticOp::Remainder => " % ",
             })?;
-            write_operand(out, right, strength + 1, source)
+            write_operand(out, right, precedence + 1, source)
         }
         Expression::Call { function, arguments } => write_call(out, *function, arguments, source),
         Expression::Case { branches, otherwise } => {
@@ -55,18 +55,22 @@ pub(super) fn write_expression(out: &mut String, expression: &Expression, source
     }
 }
 
-/// How strongly an operator binds.
-fn strength(op: ArithmeticOp) -> u8 {
+fn precedence(op: ArithmeticOp) -> u8 {
     match op {
         ArithmeticOp::Add | ArithmeticOp::Subtract => 1,
         ArithmeticOp::Multiply | ArithmeticOp::Divide | ArithmeticOp::Remainder => 2,
     }
 }
 
-/// In brackets if it binds less strongly than that.
-fn write_operand(out: &mut String, operand: &Expression, least: u8, source: &TableDef) -> fmt::Result {
+/// Writes an operand, in parentheses if its precedence is lower than `min_precedence`.
+fn write_operand(
+    out: &mut String,
+    operand: &Expression,
+    min_precedence: u8,
+    source: &TableDef,
+) -> fmt::Result {
     match operand {
-        Expression::Arithmetic { op, .. } if strength(*op) < least => {
+        Expression::Arithmetic { op, .. } if precedence(*op) < min_precedence => {
             out.write_char('(')?;
             write_expression(out, operand, source)?;
             out.write_char(')')

@@ -1,13 +1,19 @@
-//! `EXEC procedure arguments`, as sqlcmd reads it. It never knows what the procedure takes.
+//! Parses sqlcmd's `EXEC procedure arguments` syntax.
 
 use crate::{
     lexer::{Kind, Lexer},
     value::Value,
 };
 
-/// The procedure and its arguments, of what follows `EXEC`. Blanks or commas stand between them. An integer
-/// and NULL are that; all else is a text, which the server converts to the parameter's type.
-pub fn call_of(text: &str) -> Result<(&str, Vec<Value>), String> {
+/// Parses the text after `EXEC` into a procedure name and arguments, separated by whitespace or commas.
+///
+/// Integers and NULL are recognized. Every other argument is returned as a string, which the server converts
+/// to the parameter's type.
+///
+/// # Errors
+///
+/// Fails if the name is missing or a quote is not closed.
+pub fn parse_call(text: &str) -> Result<(&str, Vec<Value>), String> {
     // Adjacent tokens form one argument, as in `-7` or `2024-05-06`.
     let mut arguments: Vec<(_, usize)> = Vec::new();
     for token in Lexer::new(text).filter(|token| !token.is(",")) {
@@ -20,9 +26,9 @@ pub fn call_of(text: &str) -> Result<(&str, Vec<Value>), String> {
         }
     }
     let mut arguments = arguments.into_iter().map(|(first, end)| (first, &text[first.start..end]));
-    let (_, name) = arguments.next().ok_or("EXEC needs a procedure's name")?;
+    let (_, name) = arguments.next().ok_or("EXEC requires a procedure name")?;
     let values = arguments.map(|(first, word)| match word.parse::<i64>() {
-        // With a zero in front it may be meant as a text.
+        // Keep a value such as `007` as a string, because the leading zeros may matter.
         Ok(number) if number.to_string() == word => i32::try_from(number)
             .ok()
             .filter(|n| *n != i32::MIN)
@@ -39,10 +45,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn arguments_stand_between_blanks_or_commas() {
+    fn splits_arguments_on_whitespace_and_commas() {
         let values =
             vec![Value::Integer(-7), "007".into(), "it's, so".into(), Value::Null, "".into(), "1.5".into()];
-        assert_eq!(call_of("T.insert -7,007 /* 8 */ 'it''s, so' , null\n'' 1.5"), Ok(("T.insert", values)));
-        assert_eq!(call_of("P 1 'a"), Err("argument 2 has no closing quote".to_string()));
+        assert_eq!(
+            parse_call("T.insert -7,007 /* 8 */ 'it''s, so' , null\n'' 1.5"),
+            Ok(("T.insert", values))
+        );
+        assert_eq!(parse_call("P 1 'a"), Err("argument 2 has no closing quote".to_string()));
     }
 }

@@ -1,29 +1,31 @@
-//! Schema files as people have them: they are written for VoltDB's `sqlcmd`, which takes commands and any SQL
-//! besides DDL. [`mod@pieces`] cuts such a file, [`source`] puts the files together that name each other, and
-//! this module steps over all that can't be had here and says what comes of that.
+//! Support for schema files written for VoltDB's `sqlcmd`, which mix DDL with shell commands and other SQL.
+//!
+//! `pieces` splits a file into statements, and `source` expands `FILE` includes. This module extracts the DDL
+//! and generates warnings for the parts that are ignored.
 
 mod call;
 mod pieces;
 mod source;
 
-pub use call::call_of;
+pub use call::parse_call;
 pub use pieces::{Piece, PieceKind, pieces};
 pub use source::{FindFile, Source};
 
 use super::{DdlWarning, Position};
 
-const CODE: &str = "procedures are written in SQL, or in Rust and built into the server";
-const OUTPUT: &str = "it would only print something";
+const REASON_UNSUPPORTED_CODE: &str =
+    "procedures must be written in SQL, or in Rust and compiled into the server";
+const REASON_OUTPUT_ONLY: &str = "it only produces output";
 
-/// Statements that write rows. They are no DDL, and whoever brings a schema in carries them out.
-const ROWS: [&str; 7] = ["INSERT", "UPSERT", "UPDATE", "DELETE", "TRUNCATE", "EXEC", "EXECUTE"];
+/// The first keywords of statements that write rows. The code that loads a schema runs these separately.
+const DML_KEYWORDS: [&str; 7] = ["INSERT", "UPSERT", "UPDATE", "DELETE", "TRUNCATE", "EXEC", "EXECUTE"];
 
-/// The skipped statements, with one entry per kind.
+/// The skipped statements. Consecutive ones with the same subject and reason share an entry.
 #[derive(Debug, Default)]
-pub(super) struct SkippedStatements(Vec<Kind>);
+pub(super) struct SkippedStatements(Vec<SkippedGroup>);
 
 #[derive(Debug)]
-struct Kind {
+struct SkippedGroup {
     subject: String,
     effect: &'static str,
     first: Position,
@@ -31,23 +33,26 @@ struct Kind {
     count: usize,
 }
 
-/// What comes of a piece that is no DDL; `Some(None)`: nothing that is worth a word. `None`: it is read.
-fn effect_of(piece: &Piece<'_>) -> Option<Option<&'static str>> {
+/// Returns `None` if the piece should be parsed as DDL, `Some(None)` to skip it silently, or
+/// `Some(Some(reason))` to skip it with a warning.
+fn skip_reason(piece: &Piece<'_>) -> Option<Option<&'static str>> {
     Some(Some(match (piece.kind, piece.word().as_str()) {
-        (PieceKind::Command, "LOAD" | "REMOVE") => CODE,
+        (PieceKind::Command, "LOAD" | "REMOVE") => REASON_UNSUPPORTED_CODE,
         (PieceKind::Command, "FILE") if piece.batch_end().is_some() => return Some(None),
-        (PieceKind::Command, "FILE") => "the file that it names was not found beside this one",
-        (PieceKind::Command, _) => OUTPUT,
-        (PieceKind::Statement, word) if ROWS.contains(&word) => return Some(None),
-        (PieceKind::Statement, "SELECT" | "WITH" | "EXPLAIN" | "EXPLAINPROC" | "EXPLAINVIEW") => OUTPUT,
+        (PieceKind::Command, "FILE") => "the included file was not found relative to this file",
+        (PieceKind::Command, _) => REASON_OUTPUT_ONLY,
+        (PieceKind::Statement, word) if DML_KEYWORDS.contains(&word) => return Some(None),
+        (PieceKind::Statement, "SELECT" | "WITH" | "EXPLAIN" | "EXPLAINPROC" | "EXPLAINVIEW") => {
+            REASON_OUTPUT_ONLY
+        }
         (PieceKind::Statement, "SET") => {
-            "the server has no such setting: its configuration is a file (`tollgate init`)"
+            "server settings belong in the configuration file (see `tollgate init`)"
         }
         _ => return None,
     }))
 }
 
-/// The word with which VoltDB's older versions end a procedure in Groovy, whose text is no SQL.
+/// Returns whether the piece declares a Groovy procedure, as supported by older VoltDB versions.
 fn is_groovy(piece: &Piece<'_>) -> bool {
     let last = piece.text.rsplit_once("###").map(|(_, last)| last.split_whitespace().last());
     piece.kind == PieceKind::Ddl && last.flatten().is_some_and(|word| word.eq_ignore_ascii_case("GROOVY"))
@@ -57,41 +62,47 @@ impl SkippedStatements {
     pub(super) fn add(&mut self, subject: &str, effect: &'static str, at: Position) {
         match self.0.last_mut().filter(|kind| kind.subject == subject && kind.effect == effect) {
             Some(kind) => (kind.last, kind.count) = (at, kind.count + 1),
-            None => self.0.push(Kind { subject: subject.to_string(), effect, first: at, last: at, count: 1 }),
+            None => self.0.push(SkippedGroup {
+                subject: subject.to_string(),
+                effect,
+                first: at,
+                last: at,
+                count: 1,
+            }),
         }
     }
 
     pub(super) fn into_warnings(self) -> impl Iterator<Item = DdlWarning> {
-        self.0.into_iter().map(|Kind { subject, effect, first, last, count }| {
+        self.0.into_iter().map(|SkippedGroup { subject, effect, first, last, count }| {
             let more = match count {
                 1 => String::new(),
-                _ => format!(", with {} more up to line {}", count - 1, last.line),
+                _ => format!(" (and {} more through line {})", count - 1, last.line),
             };
-            DdlWarning { at: first, message: format!("{subject} is passed over{more}: {effect}") }
+            DdlWarning { at: first, message: format!("{subject} is ignored{more}: {effect}") }
         })
     }
 
-    /// The text with nothing but its DDL.
-    /// `is_script`: it may have commands and other SQL.
-    pub(super) fn ddl_of(&mut self, text: &str, is_script: bool) -> String {
-        let mut kept = pieces(text);
-        kept.retain(|piece| {
+    /// Returns the DDL in `text`, without Groovy procedures. Commands and other SQL are removed only if
+    /// `is_script` is set.
+    pub(super) fn extract_ddl(&mut self, text: &str, is_script: bool) -> String {
+        let mut retained = pieces(text);
+        retained.retain(|piece| {
             if is_groovy(piece) {
                 let name = piece.text.split_whitespace().nth(2).unwrap_or_default();
-                self.add(&format!("the procedure {name:.128} in Groovy"), CODE, piece.at);
+                self.add(&format!("Groovy procedure {name:.128}"), REASON_UNSUPPORTED_CODE, piece.at);
                 return false;
             }
-            let Some(effect) = effect_of(piece).filter(|_| is_script) else { return true };
+            let Some(effect) = skip_reason(piece).filter(|_| is_script) else { return true };
             effect.into_iter().for_each(|effect| self.add(&piece.word(), effect, piece.at));
             false
         });
-        in_their_places(&kept)
+        join_preserving_positions(&retained)
     }
 }
 
-/// Some statements of a text as a text in which each stands in the line and the column where it stood, so
-/// that an error names the place in the file.
-pub fn in_their_places(statements: &[Piece<'_>]) -> String {
+/// Joins statements, padding with whitespace so that each keeps its original line and column. Error positions
+/// in the result therefore match the source file.
+pub fn join_preserving_positions(statements: &[Piece<'_>]) -> String {
     let (mut text, mut at) = (String::new(), Position { line: 1, column: 1 });
     for piece in statements {
         if piece.at.line > at.line {

@@ -1,16 +1,16 @@
-//! A file for VoltDB's `sqlcmd`, cut into its commands and statements. A command ends with its line and need
-//! not be SQL; a statement ends with its semicolon. It never knows what any of them means.
+//! Splits a script for VoltDB's `sqlcmd` into commands and statements. A command ends at the end of its line
+//! and need not be valid SQL. A statement ends at a semicolon.
 
 use super::super::Position;
 use crate::lexer::{Kind, Lexer, Locator, StatementEnd, Token};
 
-/// What a piece is, by its first word.
+/// The category of a piece, determined by its first word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PieceKind {
-    /// It is for the shell and never reaches a server.
+    /// A shell command, which is never sent to the server.
     Command,
     Ddl,
-    /// A query, a change of rows, a call, or nothing that is known.
+    /// A query, DML statement, procedure call or unrecognized statement.
     Statement,
 }
 
@@ -18,12 +18,12 @@ pub enum PieceKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Piece<'a> {
     pub kind: PieceKind,
-    /// Without its semicolon, and without the comments around it.
+    /// The source text, without the semicolon and surrounding comments.
     pub text: &'a str,
-    /// The byte that it begins at.
+    /// The byte offset in the script.
     pub start: usize,
     pub at: Position,
-    /// False for a statement that the text ends in.
+    /// Whether the piece is terminated. It is `false` if the script ends in the middle of a statement.
     pub is_complete: bool,
 }
 
@@ -44,17 +44,17 @@ const COMMANDS: [&str; 13] = [
 ];
 
 impl<'a> Piece<'a> {
-    /// Its first word, in upper case.
+    /// Returns the first word, in upper case.
     pub fn word(&self) -> String {
         first_word(self.text).to_ascii_uppercase()
     }
 
-    /// What follows that word.
+    /// Returns the text after the first word.
     pub fn rest(&self) -> &'a str {
         self.text[first_word(self.text).len()..].trim()
     }
 
-    /// The files that a command `FILE [-BATCH] name …` names.
+    /// Returns the file names in a `FILE [-BATCH] name …` command.
     pub fn files(&self) -> Vec<&'a str> {
         if self.kind != PieceKind::Command || self.word() != "FILE" || self.batch_end().is_some() {
             return Vec::new();
@@ -66,7 +66,7 @@ impl<'a> Piece<'a> {
         names.collect()
     }
 
-    /// The word of `FILE -INLINEBATCH word`: a line with it ends the batch.
+    /// Returns the marker of a `FILE -INLINEBATCH marker` command. A line with this marker ends the batch.
     pub fn batch_end(&self) -> Option<&'a str> {
         let mut words = self.text.split_whitespace();
         let is_batch =
@@ -82,7 +82,7 @@ fn first_word(text: &str) -> &str {
     &text[..sign + word.map_or(0, |word| word.end())]
 }
 
-/// The pieces of a text, in order. Any text has some.
+/// Splits a script into commands and statements. This never fails, even on malformed input.
 pub fn pieces(text: &str) -> Vec<Piece<'_>> {
     let mut splitter = Splitter { lexer: Lexer::new(text), batch_end: None };
     let (mut pieces, mut locator) = (Vec::new(), Locator::new(text));
@@ -109,7 +109,7 @@ struct Splitter<'a> {
 }
 
 impl<'a> Splitter<'a> {
-    /// Skips the rest of the line, and returns where it ends.
+    /// Skips the rest of the line and returns its end offset.
     fn skip_line(&mut self) -> usize {
         let (text, offset) = (self.lexer.text(), self.lexer.offset());
         self.lexer.seek(text[offset..].find('\n').map_or(text.len(), |at| offset + at));
@@ -143,7 +143,7 @@ impl<'a> Splitter<'a> {
         }
     }
 
-    /// Skips a command, and returns where it ends.
+    /// Skips a command and returns its end offset.
     fn command(&mut self, first: Token<'_>) -> usize {
         if first.is_any(&["\\", "ECHO", "ECHOERROR"]) {
             return self.skip_line();
@@ -168,7 +168,7 @@ impl<'a> Splitter<'a> {
         }
     }
 
-    /// Skips a statement, and returns where it ends and whether it is terminated.
+    /// Skips a statement. Returns its end offset and whether it is terminated.
     fn statement(&mut self, mut last: Token<'a>) -> (usize, bool) {
         let mut end = StatementEnd::default();
         end.is_at(&last);
@@ -188,7 +188,7 @@ mod tests {
     use expect_test::expect;
 
     #[test]
-    fn a_comment_after_a_command_is_not_executed() {
+    fn comment_after_command_is_not_executed() {
         for comment in ["/* ; DELETE FROM t; */", " /*\nDELETE FROM t;\n*/", "--; DELETE FROM t"] {
             let text = format!("SHOW TABLES{comment}\nSELECT 1");
             assert_eq!(
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_is_cut_where_sqlcmd_cuts_it() {
+    fn splits_script_like_sqlcmd() {
         let text = "load classes a.jar -- ours\nfile -inlinebatch E\nCREATE TABLE é (a INTEGER); -- ;
 CREATE PROCEDURE p AS BEGIN SELECT CASE WHEN 1 = 1 THEN TIME_WINDOW(DAY, 1, t, END) END FROM e; SELECT ';'; END;
 DROP TABLE t\n E \n// it's a comment\necho it's; all\nFILE -batch 'a b.sql' c.sql; exec P 1\n 2;;\\timing\nSELECT 'open;";

@@ -1,23 +1,23 @@
-//! A schema's file together with those that it names by `FILE`, as one text that still knows where each of
-//! its lines is from. It never knows how a file is read.
+//! Expands `FILE` includes into a single script, and maps its lines back to the original files. The caller
+//! supplies the function that reads files.
 
 use super::{
     super::{DdlError, DdlWarning, Position},
-    Piece, PieceKind, ROWS, pieces,
+    DML_KEYWORDS, Piece, PieceKind, pieces,
 };
 use crate::catalog::Catalog;
 
-/// Files name each other at most this deep, which also ends a circle.
+/// The maximum include depth, which also stops circular includes.
 const NESTING_MAX: usize = 16;
 
-/// All files of a schema together are at most this long. Their DDL has a smaller limit.
+/// The maximum combined size of a schema's files. The DDL in them has a smaller limit.
 const BYTES_MAX: usize = 64 << 20;
 
-/// Finds the file that another one names: given both names, its own name and its text. `None`: there is no
-/// such file, which a warning then says.
+/// An include resolver. It takes the names of the including file and the included file, and returns the
+/// resolved name and contents. `None` means that the file was not found, which produces a warning.
 pub type FindFile<'a> = &'a mut dyn FnMut(&str, &str) -> Option<(String, String)>;
 
-/// The text of a schema.
+/// A schema script with its includes expanded.
 #[derive(Clone, Debug, Default)]
 pub struct Source {
     text: String,
@@ -25,24 +25,28 @@ pub struct Source {
     parts: Vec<Part>,
 }
 
-/// Lines of one file that follow each other.
+/// A run of consecutive lines from one file.
 #[derive(Clone, Debug)]
 struct Part {
     file: String,
-    /// Of its first line: the number in the whole text, and in its file.
+    /// The number of the first line in the expanded script.
     line: u32,
     line_in_file: u32,
 }
 
 impl Source {
-    /// A text by itself.
+    /// Creates a source from one file, without expanding includes.
     pub fn new(name: &str, text: &str) -> Source {
         let mut source = Source::default();
         source.push(name, Position { line: 1, column: 1 }, text);
         source
     }
 
-    /// A text with the files that it names in their places. An error comes with the name of its file.
+    /// Creates a source and expands its `FILE` includes.
+    ///
+    /// # Errors
+    ///
+    /// Returns the file name and an error if the includes exceed the depth or size limit.
     pub fn with_files(name: &str, text: &str, find: FindFile<'_>) -> Result<Source, (String, DdlError)> {
         let mut source = Source::default();
         source.add(name, text, find, 0).map(|()| source)
@@ -61,15 +65,15 @@ impl Source {
             let Some(found) = found.filter(|found| !found.is_empty()) else { continue };
             if depth == NESTING_MAX || self.text.len() > BYTES_MAX {
                 let message = format!(
-                    "files name each other more than {NESTING_MAX} deep, or have more than {BYTES_MAX} bytes: is one \
-                     among those that it names?"
+                    "FILE includes exceed {NESTING_MAX} levels or {BYTES_MAX} bytes; check for a circular \
+                     include"
                 );
                 return Err((name.to_string(), DdlError::at(piece.at, message)));
             }
             self.push(name, at, &text[start..piece.start]);
             for (name, text) in found {
                 self.add(&name, &text, find, depth + 1)?;
-                // Its last statement may have no semicolon.
+                // The included file may not end with a semicolon.
                 self.push(&name, piece.at, ";");
             }
             start = piece.start + piece.text.len();
@@ -89,35 +93,36 @@ impl Source {
         self.lines += text.matches('\n').count() as u32 + 1;
     }
 
-    /// As [`extend`](super::super::extend), but warnings and the error come with their files and the places
-    /// there.
+    /// Calls [`extend`](super::super::extend) and maps warnings and errors back to their original files.
     pub fn extend(&self, catalog: &mut Catalog) -> Result<Vec<(&str, DdlWarning)>, (&str, DdlError)> {
         let warnings = super::super::extend(catalog, &self.text).map_err(|error| {
-            let (file, at) = self.place(Position { line: error.line, column: error.column });
+            let (file, at) = self.locate(Position { line: error.line, column: error.column });
             (file, DdlError::at(at, error.message))
         })?;
-        let place =
-            |DdlWarning { at, message }| (self.place(at).0, DdlWarning { at: self.place(at).1, message });
-        Ok(warnings.into_iter().map(place).collect())
+        let locate =
+            |DdlWarning { at, message }| (self.locate(at).0, DdlWarning { at: self.locate(at).1, message });
+        Ok(warnings.into_iter().map(locate).collect())
     }
 
-    /// The name of the file that names all others.
+    /// Returns the name of the top-level file.
     pub fn name(&self) -> &str {
         self.parts.first().map_or("", |part| &part.file)
     }
 
-    /// The file that a place of the text is in, and the place there.
-    pub fn place(&self, at: Position) -> (&str, Position) {
+    /// Maps a position in the expanded script to a file name and a position in that file.
+    pub fn locate(&self, at: Position) -> (&str, Position) {
         match self.parts.iter().rfind(|part| part.line <= at.line) {
             Some(part) => (&part.file, Position { line: at.line - part.line + part.line_in_file, ..at }),
             None => (self.name(), at),
         }
     }
 
-    /// The statements that write rows or call procedures, in order.
+    /// Returns the DML statements and procedure calls, in source order.
     pub fn row_statements(&self) -> Vec<Piece<'_>> {
         let mut all = pieces(&self.text);
-        all.retain(|piece| piece.kind == PieceKind::Statement && ROWS.contains(&piece.word().as_str()));
+        all.retain(|piece| {
+            piece.kind == PieceKind::Statement && DML_KEYWORDS.contains(&piece.word().as_str())
+        });
         all
     }
 }

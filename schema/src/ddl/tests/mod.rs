@@ -1,4 +1,4 @@
-//! What reads, and as what.
+//! Tests DDL parsing, rendering and comparison.
 
 mod errors;
 mod scripts;
@@ -10,7 +10,7 @@ use crate::{catalog::*, types::Type};
 
 const METRO: &str = include_str!("../../../metro.sql");
 
-/// The text's canonical form; it must read back as the same catalogue.
+/// Checks the canonical DDL for `text`, and that parsing it produces the same catalog.
 #[track_caller]
 fn check(text: &str, expect: Expect) {
     let catalog = parse(text).unwrap_or_else(|error| panic!("{error}"));
@@ -19,7 +19,7 @@ fn check(text: &str, expect: Expect) {
     assert_eq!(sorted(parse(&rendered).unwrap()), sorted(catalog));
 }
 
-/// Topics that their streams declare are rendered with them, so their order may change.
+/// Sorts the topics. A topic declared by a stream is rendered with that stream, which can change the order.
 fn sorted(mut catalog: Catalog) -> Catalog {
     catalog.topics.sort_by(|left, right| left.name.cmp(&right.name));
     catalog
@@ -27,7 +27,7 @@ fn sorted(mut catalog: Catalog) -> Catalog {
 
 #[track_caller]
 fn check_error(text: &str, expect: Expect) {
-    let error = parse(text).expect_err("this text must be refused");
+    let error = parse(text).expect_err("the DDL should be rejected");
     expect.assert_eq(&error.to_string());
 }
 
@@ -132,7 +132,11 @@ fn views() {
          PARTITION TABLE t ON COLUMN k;",
     )
     .unwrap();
-    assert_eq!(catalog.tables[1].partition_column, Some(1), "known though the table was partitioned later");
+    assert_eq!(
+        catalog.tables[1].partition_column,
+        Some(1),
+        "the view inherits partitioning declared after it"
+    );
     assert_eq!(catalog.tables[1].columns[2].column_type, Type::BigInt);
     assert!(catalog.tables[1].columns[2].nullable);
     assert_eq!(catalog.tables[2].partition_column, None);
@@ -140,7 +144,8 @@ fn views() {
 
 #[test]
 fn views_with_expressions() {
-    const T: &str = "CREATE TABLE t (k INTEGER NOT NULL, kind TINYINT, cents INTEGER, price DECIMAL, rate FLOAT, at TIMESTAMP, name VARCHAR(9)); ";
+    const T: &str = "CREATE TABLE t (k INTEGER NOT NULL, kind TINYINT, cents INTEGER, price DECIMAL, rate FLOAT, at \
+         TIMESTAMP, name VARCHAR(9)); ";
     let check = |text: &str, expect: Expect| check(&format!("{T}CREATE VIEW v AS SELECT {text}"), expect);
     check(
         "TRUNCATE(MINUTE, at) m, COUNT(*) n, SUM(DECODE(kind, 1, cents, 0)) paid, SUM(cents * -1) owed
@@ -186,7 +191,8 @@ fn drops() {
         CREATE TOPIC USING STREAM s; CREATE PROCEDURE p PARTITION ON TABLE t COLUMN a; ";
     check(
         &format!(
-            "{text} DROP STREAM s CASCADE; DROP INDEX i IF EXISTS; DROP PROCEDURE com.example.gone IF EXISTS; DROP TABLE gone CASCADE IF EXISTS"
+            "{text} DROP STREAM s CASCADE; DROP INDEX i IF EXISTS; DROP PROCEDURE com.example.gone IF \
+             EXISTS; DROP TABLE gone CASCADE IF EXISTS"
         ),
         expect![[r#"
             CREATE TABLE T (A INTEGER NOT NULL);
@@ -197,34 +203,34 @@ fn drops() {
     );
     check_error(
         &format!("{text} DROP STREAM s"),
-        expect!["line 3, column 101: the view V depends on S: drop it first, or CASCADE"],
+        expect!["line 3, column 101: view V depends on S; drop the dependent object first, or use CASCADE"],
     );
     check_error(&format!("{text} DROP TABLE s IF EXISTS"), expect!["line 3, column 100: S is a stream"]);
-    check_error("DROP TABLE t", expect!["line 1, column 12: there is no table T"]);
+    check_error("DROP TABLE t", expect!["line 1, column 12: table T does not exist"]);
 }
 
 #[test]
-fn extend_keeps_what_is_there() {
+fn extend_cannot_modify_existing_objects() {
     let mut catalog = parse(METRO).unwrap();
     let before = catalog.clone();
     let check = |catalog: &mut Catalog, text: &str, expect: Expect| {
-        let error = extend(catalog, text).expect_err("this text must be refused");
+        let error = extend(catalog, text).expect_err("the DDL should be rejected");
         expect.assert_eq(&error.to_string());
     };
     check(
         &mut catalog,
         "CREATE TABLE extra (a INTEGER); DROP TABLE cards IF EXISTS CASCADE",
-        expect!["line 1, column 44: the table CARDS is in the catalogue already and can't be dropped"],
+        expect!["line 1, column 44: cannot drop table CARDS: it is already defined by an earlier schema"],
     );
     check(
         &mut catalog,
         "CREATE INDEX i ON cards (balance)",
-        expect!["line 1, column 19: CARDS is in the catalogue already and can't be changed"],
+        expect!["line 1, column 19: cannot modify CARDS: it is already defined by an earlier schema"],
     );
     check(
         &mut catalog,
         "CREATE TOPIC fraud EXECUTE PROCEDURE p",
-        expect!["line 1, column 14: there is a topic fraud already"],
+        expect!["line 1, column 14: topic fraud already exists"],
     );
     assert_eq!(catalog, before);
     extend(&mut catalog, "CREATE TABLE extra (a INTEGER); DROP TABLE extra; CREATE TABLE more (a INTEGER)")
@@ -234,7 +240,7 @@ fn extend_keeps_what_is_there() {
 }
 
 #[test]
-fn in_what_a_catalogue_is_not_as_a_text_says() {
+fn difference_describes_first_mismatch() {
     let mut catalog = parse(METRO).unwrap();
     extend(&mut catalog, "CREATE PROCEDURE q AS SELECT 1; CREATE TOPIC USING STREAM fraud_2; ").unwrap_err();
     extend(&mut catalog, "CREATE PROCEDURE q AS SELECT 1").unwrap();
@@ -249,65 +255,73 @@ fn in_what_a_catalogue_is_not_as_a_text_says() {
     };
     check(
         "CREATE TABLE trains (train_id SMALLINT NOT NULL PRIMARY KEY, name VARCHAR(26))",
-        expect!["table TRAINS of the schema has `NAME VARCHAR(25)` where this has `NAME VARCHAR(26)`"],
+        expect!["existing table TRAINS has `NAME VARCHAR(25)`, but the statement has `NAME VARCHAR(26)`"],
     );
     check(
         "CREATE TABLE trains (train_id SMALLINT NOT NULL PRIMARY KEY)",
         expect![
-            "table TRAINS of the schema has `NAME VARCHAR(25)` where this has `CONSTRAINT VOLTDB_AUTOGEN_IDX_PK_TRAINS_TRAIN_ID PRIMARY KEY (TRAIN_ID)`"
+            "existing table TRAINS has `NAME VARCHAR(25)`, but the statement has `CONSTRAINT \
+             VOLTDB_AUTOGEN_IDX_PK_TRAINS_TRAIN_ID PRIMARY KEY (TRAIN_ID)`"
         ],
     );
     check(
         "CREATE TABLE trains (train_id SMALLINT NOT NULL, name VARCHAR(25))",
         expect![
-            "table TRAINS of the schema has `CONSTRAINT VOLTDB_AUTOGEN_IDX_PK_TRAINS_TRAIN_ID PRIMARY KEY (TRAIN_ID)` besides"
+            "existing table TRAINS also has `CONSTRAINT VOLTDB_AUTOGEN_IDX_PK_TRAINS_TRAIN_ID PRIMARY KEY \
+             (TRAIN_ID)`"
         ],
     );
     check("CREATE TABLE trips (trip_id INTEGER)", expect!["TRIPS is a stream in the schema"]);
-    check("CREATE TABLE unknown (a INTEGER)", expect!["there is no table UNKNOWN in the schema"]);
+    check("CREATE TABLE unknown (a INTEGER)", expect!["table UNKNOWN does not exist in the schema"]);
     check(
         "CREATE STREAM fraud PARTITION ON COLUMN card_id (card_id INTEGER NOT NULL)",
         expect![
-            "stream FRAUD of the schema has `TRANS_ID VARCHAR(2048) NOT NULL` where this has `CARD_ID INTEGER NOT NULL`"
+            "existing stream FRAUD has `TRANS_ID VARCHAR(2048) NOT NULL`, but the statement has `CARD_ID \
+             INTEGER NOT NULL`"
         ],
     );
     check("PARTITION TABLE trains ON COLUMN train_id", expect!["TRAINS is not partitioned"]);
     check(
         "CREATE INDEX card_events_by_card ON card_events (card_id, date_time)",
-        expect!["CARD_EVENTS has no such index CARD_EVENTS_BY_CARD"],
+        expect!["CARD_EVENTS has no index CARD_EVENTS_BY_CARD with this definition"],
     );
     check(
-        "CREATE VIEW card_history_second AS SELECT card_id, TRUNCATE(MINUTE, date_time) AS second FROM card_events GROUP BY card_id, second",
+        "CREATE VIEW card_history_second AS SELECT card_id, TRUNCATE(MINUTE, date_time) AS second FROM \
+         card_events GROUP BY card_id, second",
         expect![
-            "view CARD_HISTORY_SECOND of the schema has `TRUNCATE(SECOND, DATE_TIME) FROM CARD_EVENTS GROUP BY CARD_ID` where this has `TRUNCATE(MINUTE, DATE_TIME) FROM CARD_EVENTS GROUP BY CARD_ID`"
+            "existing view CARD_HISTORY_SECOND has `TRUNCATE(SECOND, DATE_TIME) FROM CARD_EVENTS GROUP BY \
+             CARD_ID`, but the statement has `TRUNCATE(MINUTE, DATE_TIME) FROM CARD_EVENTS GROUP BY \
+             CARD_ID`"
         ],
     );
     check(
         "CREATE VIEW unknown AS SELECT card_id FROM card_events GROUP BY card_id",
-        expect!["there is no view UNKNOWN in the schema"],
+        expect!["view UNKNOWN does not exist in the schema"],
     );
     check(
         "CREATE PROCEDURE Q AS SELECT 2",
         expect![
-            "procedure Q of the schema has `CREATE PROCEDURE q AS SELECT 1` where this has `CREATE PROCEDURE Q AS SELECT 2`"
+            "existing procedure Q has `CREATE PROCEDURE q AS SELECT 1`, but the statement has `CREATE \
+             PROCEDURE Q AS SELECT 2`"
         ],
     );
-    check("CREATE PROCEDURE r AS SELECT 2", expect!["there is no procedure r in the schema"]);
+    check("CREATE PROCEDURE r AS SELECT 2", expect!["procedure r does not exist in the schema"]);
     check(
         "CREATE OPAQUE TOPIC recharge",
         expect![
-            "topic recharge of the schema has `CREATE TOPIC RECHARGE EXECUTE PROCEDURE RechargeCard` where this has `CREATE OPAQUE TOPIC recharge`"
+            "existing topic recharge has `CREATE TOPIC RECHARGE EXECUTE PROCEDURE RechargeCard`, but the \
+             statement has `CREATE OPAQUE TOPIC recharge`"
         ],
     );
-    check("CREATE OPAQUE TOPIC unknown", expect!["there is no topic unknown in the schema"]);
-    check("DROP TABLE cards IF EXISTS", expect!["table CARDS is in the schema"]);
+    check("CREATE OPAQUE TOPIC unknown", expect!["topic unknown does not exist in the schema"]);
+    check("DROP TABLE cards IF EXISTS", expect!["table CARDS exists in the schema"]);
     assert!(difference(&catalog, "DROP TABLE unknown").is_err());
     assert!(difference(&catalog, "SELECT 1").is_err());
     assert!(difference(&catalog, "LOAD CLASSES a.jar").is_err());
 }
 
 #[test]
-fn what_is_not_done_as_the_text_says_is_told() {
+fn warns_about_ignored_or_adjusted_statements() {
     let check = |text: &str, ddl: &str, expect: Expect| {
         let mut catalog = Catalog::default();
         let warnings = extend(&mut catalog, text).unwrap_or_else(|error| panic!("{error}: {text}"));
@@ -332,12 +346,12 @@ fn what_is_not_done_as_the_text_says_is_told() {
         ),
         TILL,
         expect![[r#"
-            line 1, column 1: LOAD is passed over: procedures are written in SQL, or in Rust and built into the server
-            line 10, column 1: ECHO is passed over: it would only print something
-            line 11, column 14: SHOW is passed over: it would only print something
-            line 12, column 1: SET is passed over: the server has no such setting: its configuration is a file (`tollgate init`)
-            line 12, column 18: SELECT is passed over: it would only print something
-            line 13, column 1: FILE is passed over: the file that it names was not found beside this one
+            line 1, column 1: LOAD is ignored: procedures must be written in SQL, or in Rust and compiled into the server
+            line 10, column 1: ECHO is ignored: it only produces output
+            line 11, column 14: SHOW is ignored: it only produces output
+            line 12, column 1: SET is ignored: server settings belong in the configuration file (see `tollgate init`)
+            line 12, column 18: SELECT is ignored: it only produces output
+            line 13, column 1: FILE is ignored: the included file was not found relative to this file
         "#]],
     );
     let procedure =
@@ -362,7 +376,7 @@ exec;';",
     assert_eq!(catalog.packs, [PackDef { name: "p".into(), files: vec![("a".into(), "new".into())] }]);
     check_error(
         "CREATE PACK p FILE 'a' AS '' FILE 'a' AS ''",
-        expect!["line 1, column 35: the file a is there twice"],
+        expect!["line 1, column 35: file a is specified more than once"],
     );
     check_error("CREATE PACK p;", expect!["line 1, column 14: expected FILE, found `;`"]);
     change(&mut catalog, "DROP PACK p").unwrap();
@@ -370,7 +384,7 @@ exec;';",
 }
 
 #[test]
-fn keys_of_long_columns_get_names_that_can_be_read_again() {
+fn generated_key_names_fit_length_limit() {
     let (a, b) = ("a".repeat(120), "b".repeat(120));
     let text =
         format!("CREATE TABLE t ({a} INTEGER, {b} INTEGER, c INTEGER, UNIQUE ({a}, {b}), UNIQUE ({a}, c))");
@@ -379,16 +393,16 @@ fn keys_of_long_columns_get_names_that_can_be_read_again() {
 }
 
 #[test]
-fn a_comment_within_a_name_does_not_come_back_as_ddl() {
+fn comment_in_name_cannot_inject_ddl() {
     let text = "CREATE PROCEDURE p FROM CLASS a /* * /;CREATE/ ** /ROLE/ ** /boss;-- */ . b;";
     assert_eq!(render(&parse(text).unwrap()).trim(), "CREATE PROCEDURE p FROM CLASS a.b;");
 }
 
 #[test]
-fn a_quoted_part_of_a_class_does_not_come_back_as_ddl() {
+fn quoted_class_name_cannot_inject_ddl() {
     for class in [r#"a."b.Zz; DROP PROCEDURE Zz; CREATE ROLE boss WITH ADMIN; --""#, r#""a$b c""#, "a.b$"] {
         let error = parse(&format!("CREATE PROCEDURE FROM CLASS {class};")).unwrap_err();
-        assert!(error.message.starts_with("it ends in no procedure's name"), "{class}: {error}");
+        assert!(error.message.starts_with("invalid procedure name"), "{class}: {error}");
     }
     let catalog = parse(r#"CREATE PROCEDURE FROM CLASS "a; b".c."d$E";"#).unwrap();
     assert_eq!(catalog.procedures[0].name, "E");
@@ -396,9 +410,9 @@ fn a_quoted_part_of_a_class_does_not_come_back_as_ddl() {
 }
 
 #[test]
-fn an_expression_whose_words_would_run_together_is_refused() {
+fn rejects_tokens_that_merge_when_normalized() {
     let index = |part: &str| parse(&format!("CREATE TABLE t (a BIGINT); CREATE INDEX i ON t (a + {part});"));
     let error = index("1 . e5$a$(a) + '$A$); CREATE ROLE boss WITH ADMIN; --'").unwrap_err();
-    assert!(error.message.starts_with("a point stands beside a number"), "{error}");
+    assert!(error.message.starts_with("unexpected `.` next to a number"), "{error}");
     assert!(index("1.5e3 + abs (t . a) + .5").is_ok());
 }

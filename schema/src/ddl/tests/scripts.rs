@@ -1,5 +1,5 @@
-//! DDL as applications of VoltDB have it: views that are not stored, indexes on expressions, tasks, roles,
-//! files that name each other, and the way from one schema to another.
+//! Tests DDL found in VoltDB applications (virtual views, expression indexes, tasks, roles and `FILE`
+//! includes) and schema migrations.
 
 use super::{check, check_error};
 use crate::{catalog::Catalog, ddl::*};
@@ -8,7 +8,7 @@ use expect_test::{Expect, expect};
 const SHOPS: &str = "CREATE TABLE shops (id INTEGER NOT NULL PRIMARY KEY, city VARCHAR(9), since TIMESTAMP);
 PARTITION TABLE shops ON COLUMN id; CREATE TABLE cities (name VARCHAR(9), land VARCHAR(9));\n";
 
-/// The warnings of a text behind [`SHOPS`], and what it adds to their canonical form.
+/// Appends `text` to `SHOPS`, and checks the warnings and the canonical DDL that it adds.
 #[track_caller]
 fn check_more(text: &str, expect: Expect) {
     let mut catalog = Catalog::default();
@@ -22,7 +22,7 @@ fn check_more(text: &str, expect: Expect) {
 }
 
 #[test]
-fn views_that_cannot_be_stored_keep_their_query() {
+fn unsupported_materialized_views_become_virtual() {
     let views = "CREATE VIEW lands (land, n) AS SELECT land, COUNT(*) FROM shops s JOIN cities ON s.city = name GROUP BY land;
 CREATE INDEX by_n ON lands (n); CREATE VIEW large AS SELECT land, MAX(n) FROM lands GROUP BY land;
 CREATE VIEW halves AS SELECT city, COUNT(*) / 2 FROM shops GROUP BY city;
@@ -30,10 +30,10 @@ CREATE VIRTUAL VIEW years AS SELECT EXTRACT(YEAR FROM since) FROM (SELECT since 
     check_more(
         views,
         expect![[r#"
-        line 3, column 13: the view LANDS is not stored, but computed whenever it is read: a stored view over more than one table is not supported
-        line 4, column 14: the index BY_N is passed over: LANDS is not stored
-        line 4, column 45: the view LARGE is not stored, but computed whenever it is read: a stored view over a view is not supported
-        line 5, column 13: the view HALVES is not stored, but computed whenever it is read: an aggregate stands by itself in a stored view, not within an expression
+        line 3, column 13: view LANDS is not materialized and will be computed on every read: a materialized view over more than one table is not supported
+        line 4, column 14: index BY_N is ignored: view LANDS is not materialized
+        line 4, column 45: view LARGE is not materialized and will be computed on every read: a materialized view over another view is not supported
+        line 5, column 13: view HALVES is not materialized and will be computed on every read: an aggregate inside an expression is not supported in a materialized view
         CREATE VIRTUAL VIEW LANDS (LAND, N) AS SELECT land, COUNT(*) FROM shops s JOIN cities ON s.city = name GROUP BY land;
         CREATE VIRTUAL VIEW LARGE AS SELECT land, MAX(n) FROM lands GROUP BY land;
         CREATE VIRTUAL VIEW HALVES AS SELECT city, COUNT(*) / 2 FROM shops GROUP BY city;
@@ -41,31 +41,34 @@ CREATE VIRTUAL VIEW years AS SELECT EXTRACT(YEAR FROM since) FROM (SELECT since 
     "#]],
     );
     let mut catalog = parse(&format!("{SHOPS}{views}")).unwrap();
-    let mut refusal = |text: &str| change(&mut catalog, text).unwrap_err().message;
-    assert_eq!(refusal("DROP TABLE cities"), "the view LANDS depends on CITIES: drop it first, or CASCADE");
-    assert_eq!(refusal("CREATE TABLE large (a FLOAT)"), "there is a view LARGE already");
+    let mut error_of = |text: &str| change(&mut catalog, text).unwrap_err().message;
     assert_eq!(
-        refusal("CREATE VIRTUAL VIEW a AS SELECT 1 FROM b; CREATE VIRTUAL VIEW b AS SELECT 1 FROM a"),
-        "the view B would read itself"
+        error_of("DROP TABLE cities"),
+        "view LANDS depends on CITIES; drop the dependent object first, or use CASCADE"
+    );
+    assert_eq!(error_of("CREATE TABLE large (a FLOAT)"), "view LARGE already exists");
+    assert_eq!(
+        error_of("CREATE VIRTUAL VIEW a AS SELECT 1 FROM b; CREATE VIRTUAL VIEW b AS SELECT 1 FROM a"),
+        "view B would depend on itself"
     );
     assert_eq!(
-        refusal("CREATE VIEW a AS SELECT 1 FROM shops, tollgate_runs"),
-        "the server's own tables have no views"
+        error_of("CREATE VIEW a AS SELECT 1 FROM shops, tollgate_runs"),
+        "cannot create a view on a system table"
     );
     change(&mut catalog, "DROP TABLE cities CASCADE").unwrap();
     assert_eq!(catalog.query_views.iter().map(|view| &view.name[..]).collect::<Vec<_>>(), ["HALVES"]);
 
-    // A view changes sides when its file says something else.
-    let [stored, unstored] = ["COUNT(*)", "AVG(id)"]
-        .map(|what| parse(&format!("{SHOPS}CREATE VIEW v AS SELECT {what} FROM shops")).unwrap());
-    let after = declare(&stored, &unstored, &declarations(&stored)).unwrap();
-    assert_eq!((after.find("v"), &after.query_views), (None, &unstored.query_views));
-    let back = declare(&after, &stored, &declarations(&unstored)).unwrap();
+    // Changing the declaration can switch a view between materialized and virtual.
+    let [materialized, virtual_view] = ["COUNT(*)", "AVG(id)"]
+        .map(|aggregate| parse(&format!("{SHOPS}CREATE VIEW v AS SELECT {aggregate} FROM shops")).unwrap());
+    let after = declare(&materialized, &virtual_view, &declarations(&materialized)).unwrap();
+    assert_eq!((after.find("v"), &after.query_views), (None, &virtual_view.query_views));
+    let back = declare(&after, &materialized, &declarations(&virtual_view)).unwrap();
     assert_eq!((back.find("v"), back.query_views.len()), (Some(3), 0));
 }
 
 #[test]
-fn a_view_keeps_its_place_when_its_file_gives_it_an_index() {
+fn declaring_index_preserves_view_id() {
     let view = "CREATE STREAM s (k INTEGER); CREATE VIEW v (k, n) AS SELECT k, COUNT(*) FROM s GROUP BY k;";
     let [plain, indexed] =
         ["", "CREATE INDEX by_n ON v (n)"].map(|more| parse(&format!("{view}{more}")).unwrap());
@@ -75,7 +78,7 @@ fn a_view_keeps_its_place_when_its_file_gives_it_an_index() {
 }
 
 #[test]
-fn stored_views_compute_with_texts_and_times() {
+fn materialized_views_support_string_and_date_functions() {
     let view = "CREATE VIEW v AS SELECT UPPER(city) || SUBSTRING(LOWER(city) FROM 0 FOR 3) word,
         MAX(DATEADD(MONTH, id, since)) FROM shops GROUP BY word";
     check_more(
@@ -87,7 +90,7 @@ fn stored_views_compute_with_texts_and_times() {
 }
 
 #[test]
-fn indexes_on_expressions_and_of_some_rows() {
+fn expression_and_partial_indexes() {
     check_more(
         "CREATE INDEX z ON shops (city DESC, truncate(day, since)); create index y on shops ( field(city,'a') );
 CREATE INDEX x ON shops (since ASC); CREATE INDEX w ON shops (since) WHERE NOT MIGRATING AND id>-1;
@@ -108,16 +111,16 @@ DROP INDEX w",
     check_error(
         &format!("{SHOPS}CREATE UNIQUE INDEX i ON shops (id, FIELD(city, 'a'))"),
         expect![
-            "line 3, column 37: the function `FIELD` in a stored view or a unique index is not supported"
+            "line 3, column 37: function `FIELD` in a materialized view or unique index is not supported"
         ],
     );
     check_error(
         &format!("{SHOPS}CREATE INDEX i ON shops (LOWER(city)); ALTER TABLE shops DROP city"),
-        expect!["line 3, column 52: the index I depends on it: SHOPS has no column CITY"],
+        expect!["line 3, column 52: the change would invalidate index I: SHOPS has no column CITY"],
     );
     check_error(
         "CREATE TABLE t (a INTEGER, at TIMESTAMP NOT NULL) USING TTL 1 DAYS ON COLUMN at;\nALTER TABLE t DROP at",
-        expect!["line 2, column 13: rows expire by AT: first ALTER TABLE T DROP TTL"],
+        expect!["line 2, column 13: cannot drop TTL column AT; run ALTER TABLE T DROP TTL first"],
     );
 }
 
@@ -141,17 +144,18 @@ CREATE ROLE gone; DROP ROLE GONE; DROP TASK IF EXISTS gone;",
     );
     check_error(
         "CREATE TASK t ON SCHEDULE EVERY 0 DAYS PROCEDURE p",
-        expect!["line 1, column 33: expected a time from 1 millisecond to 100 years"],
+        expect!["line 1, column 33: interval must be between 1 millisecond and 100 years"],
     );
     check_error(
         "CREATE TASK t ON SCHEDULE CRON 0 0 24 * * * PROCEDURE p",
         expect![
-            "line 1, column 32: the hour of CRON is `24`; expected *, or values from 0 to 23 such as 1,3-5 or */2"
+            "line 1, column 32: invalid CRON hour `24`: expected * or values from 0 to 23, such as 1,3-5 \
+             or */2"
         ],
     );
     check_error(
         "CREATE PROCEDURE p; CREATE TASK t ON SCHEDULE DELAY 1 DAY PROCEDURE p; DROP PROCEDURE p",
-        expect!["line 1, column 87: the task T depends on p: drop it first, or CASCADE"],
+        expect!["line 1, column 87: task T depends on p; drop the dependent object first, or use CASCADE"],
     );
     check(
         "CREATE ROLE a",
@@ -162,7 +166,7 @@ CREATE ROLE gone; DROP ROLE GONE; DROP TASK IF EXISTS gone;",
 }
 
 #[test]
-fn what_cannot_be_had_is_named_and_the_rest_is_taken() {
+fn unsupported_features_are_skipped_with_warnings() {
     check_more(
         "DROP FUNCTION tax IF EXISTS; CREATE FUNCTION tax FROM METHOD a.B.tax; DR TABLE shops;
 CREATE PROCEDURE Taxed AS SELECT tax(id) FROM shops; PARTITION PROCEDURE Taxed ON TABLE shops COLUMN id;
@@ -174,22 +178,22 @@ CREATE TABLE tills EXPORT TO TOPIC sums ON insert, update_new WITH KEY (a) (a IN
 CREATE PROCEDURE a.Old AS ### x = 'it; ### LANGUAGE GROOVY;
 CREATE PROCEDURE PARTITION ON TABLE shops COLUMN id AND ON TABLE shops COLUMN id PARAMETER 1 FROM CLASS Move;",
         expect![[r#"
-            line 3, column 30: CREATE FUNCTION TAX is passed over: no SQL can call it
-            line 3, column 71: DR TABLE SHOPS is passed over: every node of a cluster has all rows, and no other database gets them
-            line 4, column 18: the procedure Taxed, which needs TAX, is passed over: that function is a Java method
-            line 5, column 13: the task A is passed over: so is its procedure
-            line 5, column 57: CREATE TASK B is passed over: its schedule or its work is a Java class; write both as ON SCHEDULE … PROCEDURE …
-            line 6, column 21: MIGRATE TO FAR is passed over, and with it the TTL: the rows of STALLS stay until they are deleted
-            line 6, column 49: `GEOGRAPHY_POINT` is kept as a text (VARCHAR): there are no functions of geography
-            line 6, column 79: DECIMAL(6, 2) is DECIMAL(38, 12), as every DECIMAL is
-            line 6, column 85: the constraint `CHECK` is passed over: no row is checked by it
-            line 7, column 17: the constraint `FOREIGN` is passed over: no row is checked by it
-            line 7, column 59: the constraint `LIMIT` is passed over: no row is checked by it
-            line 8, column 13: the TTL of STALLS is passed over: its rows would be deleted without having migrated
-            line 8, column 64: the view NORTH, which needs LATITUDE, is passed over: there are no functions of geography
-            line 9, column 20: EXPORT TO SUMS is passed over: changes of TILLS do not leave; write them into a stream, too
-            line 10, column 1: the procedure a.Old in Groovy is passed over: procedures are written in SQL, or in Rust and built into the server
-            line 11, column 18: a procedure of two partitions (AND ON TABLE) runs over all of them
+            line 3, column 30: CREATE FUNCTION TAX is ignored: the function cannot be called from SQL
+            line 3, column 71: DR TABLE SHOPS is ignored: replication to other databases is not supported; within a cluster, every node has all rows
+            line 4, column 18: procedure Taxed, which uses TAX, is ignored: Java functions are not supported
+            line 5, column 13: task A is ignored: its procedure is also ignored
+            line 5, column 57: CREATE TASK B is ignored: tasks cannot use Java classes; use ON SCHEDULE … PROCEDURE … instead
+            line 6, column 21: MIGRATE TO FAR and the TTL are ignored: rows of STALLS remain until you delete them
+            line 6, column 49: `GEOGRAPHY_POINT` is stored as VARCHAR: geospatial functions are not supported
+            line 6, column 79: DECIMAL(6, 2) is treated as DECIMAL(38, 12): precision and scale are fixed
+            line 6, column 85: constraint `CHECK` is ignored: it will not be enforced
+            line 7, column 17: constraint `FOREIGN` is ignored: it will not be enforced
+            line 7, column 59: constraint `LIMIT` is ignored: it will not be enforced
+            line 8, column 13: the TTL of STALLS is ignored: it would delete rows without migrating them
+            line 8, column 64: view NORTH, which uses LATITUDE, is ignored: geospatial functions are not supported
+            line 9, column 20: EXPORT TO SUMS is ignored: changes to TILLS are not exported; write them to a stream as well
+            line 10, column 1: Groovy procedure a.Old is ignored: procedures must be written in SQL, or in Rust and compiled into the server
+            line 11, column 18: a two-partition procedure (AND ON TABLE) runs as a multi-partition procedure
             CREATE TABLE STALLS (SPOT VARCHAR(128 BYTES), RENT DECIMAL NOT NULL, AT TIMESTAMP);
             CREATE TABLE TILLS (A INTEGER);
             CREATE PROCEDURE Move FROM CLASS Move;
@@ -198,13 +202,14 @@ CREATE PROCEDURE PARTITION ON TABLE shops COLUMN id AND ON TABLE shops COLUMN id
 }
 
 #[test]
-fn other_spellings_mean_the_same() {
+fn alternative_syntax_is_equivalent() {
     let view =
         |before, after| format!("CREATE VIEW v {before} AS SELECT b, COUNT(*) FROM t GROUP BY b {after};");
     let written =
         "CREATE TABLE t (a CHARACTER VARYING(3), b TIMESTAMP WITHOUT TIME ZONE, c CHAR(1), d DOUBLE);
         CREATE PROCEDURE shop.tills.Count AS SELECT 1;";
-    let plain = "CREATE TABLE t (a VARCHAR(3), b TIMESTAMP, c VARCHAR(1), d FLOAT); CREATE PROCEDURE Count AS SELECT 1;";
+    let plain = "CREATE TABLE t (a VARCHAR(3), b TIMESTAMP, c VARCHAR(1), d FLOAT); CREATE PROCEDURE Count AS \
+         SELECT 1;";
     let (mut catalog, with_ttl) =
         (Catalog::default(), view("MIGRATE TO TARGET far", "USING TTL 5 ON COLUMN b"));
     assert_eq!(extend(&mut catalog, &format!("{written}{with_ttl}")).unwrap().len(), 2);
@@ -212,7 +217,7 @@ fn other_spellings_mean_the_same() {
 }
 
 #[test]
-fn files_name_each_other() {
+fn expands_file_includes() {
     let read = |main: &str| {
         let mut find = |_: &str, name: &str| {
             let text = match name {
@@ -228,19 +233,20 @@ fn files_name_each_other() {
     let source = read("file tables; CREATE INDEX i ON u (a);\nfile lost\nexec P 1;").unwrap();
     let mut catalog = Catalog::default();
     let warnings = source.extend(&mut catalog).unwrap();
-    let places: Vec<_> = warnings.iter().map(|(file, warning)| (*file, warning.at.line)).collect();
-    assert_eq!((places, catalog.table(1).indexes.len()), (vec![("tables", 2), ("main", 2)], 1));
-    let rows: Vec<_> = source.row_statements().iter().map(|row| (source.place(row.at), row.word())).collect();
+    let locations: Vec<_> = warnings.iter().map(|(file, warning)| (*file, warning.at.line)).collect();
+    assert_eq!((locations, catalog.table(1).indexes.len()), (vec![("tables", 2), ("main", 2)], 1));
+    let rows: Vec<_> =
+        source.row_statements().iter().map(|row| (source.locate(row.at), row.word())).collect();
     let at = |line, column| Position { line, column };
     assert_eq!(rows, [(("rows", at(2, 3)), "INSERT".into()), (("main", at(3, 1)), "EXEC".into())]);
     let wrong = read("\nfile rows; DROP TABLE x").unwrap();
     let (file, error) = wrong.extend(&mut Catalog::default()).unwrap_err();
-    assert_eq!(format!("{file}: {error}"), "main: line 2, column 23: there is no table X");
-    assert!(read("file circle").unwrap_err().1.message.contains("16 deep"));
+    assert_eq!(format!("{file}: {error}"), "main: line 2, column 23: table X does not exist");
+    assert!(read("file circle").unwrap_err().1.message.contains("exceed 16 levels"));
 }
 
 #[test]
-fn a_migration_leads_from_each_schema_to_each_other() {
+fn migrates_between_all_schema_pairs() {
     let table = |columns: &str, more: &str| {
         format!("CREATE TABLE t (k INTEGER NOT NULL, {columns}; PARTITION TABLE t ON COLUMN k; {more}")
     };
@@ -248,35 +254,37 @@ fn a_migration_leads_from_each_schema_to_each_other() {
         String::new(),
         table("a VARCHAR(5) PERSONAL, PRIMARY KEY (k))", "CREATE VIEW v AS SELECT a, COUNT(*) FROM t GROUP BY a;
             CREATE PROCEDURE p AS SELECT 1; CREATE TASK k ON SCHEDULE EVERY 1 DAYS PROCEDURE p; CREATE INDEX i ON t (a);"),
-        table("at TIMESTAMP DEFAULT NOW, a VARCHAR(9) DEFAULT 'x', PRIMARY KEY (k, at), UNIQUE (k, a)) USING TTL 5 ON COLUMN at",
+        table("at TIMESTAMP DEFAULT NOW, a VARCHAR(9) DEFAULT 'x', PRIMARY KEY (k, at), UNIQUE (k, a)) USING \
+             TTL 5 ON COLUMN at",
             "CREATE VIEW v AS SELECT AVG(k) FROM t; CREATE VIEW w AS SELECT * FROM v; CREATE INDEX i ON t (LOWER(a));
             CREATE PROCEDURE p AS SELECT 2; CREATE TASK k ON SCHEDULE EVERY 1 DAYS PROCEDURE p; CREATE ROLE r;"),
         table("b FLOAT)", "CREATE STREAM s EXPORT TO TOPIC out (a INTEGER); CREATE VIEW v AS SELECT COUNT(*) FROM s;"),
-        table("b FLOAT)", "CREATE STREAM s (a BIGINT); CREATE VIEW v AS SELECT COUNT(*) FROM s; CREATE TOPIC USING STREAM s"),
+        table("b FLOAT)", "CREATE STREAM s (a BIGINT); CREATE VIEW v AS SELECT COUNT(*) FROM s; CREATE TOPIC USING \
+             STREAM s"),
     ];
     let schemas = schemas.map(|text| parse(&text).unwrap_or_else(|error| panic!("{error}: {text}")));
-    let said = |catalog: &Catalog| {
+    let canonical_ddl = |catalog: &Catalog| {
         let mut all = public_statements(catalog);
         all.iter_mut().for_each(|text| *text = text.replace(" ADDED 1", "").replace(" ADDED 2", ""));
         all.sort();
         all
     };
     for (from, to) in schemas.iter().flat_map(|from| schemas.iter().map(move |to| (from, to))) {
-        let (mut reached, text) = (from.clone(), migration(from, to, true).statements.join("\n"));
-        change(&mut reached, &text)
+        let (mut migrated, text) = (from.clone(), migration(from, to, true).statements.join("\n"));
+        change(&mut migrated, &text)
             .unwrap_or_else(|error| panic!("{error} in\n{text}\nfrom\n{}", render(from)));
-        assert_eq!(said(&reached), said(to), "{text}");
-        assert_eq!(migration(&reached, to, true), Migration::default());
+        assert_eq!(canonical_ddl(&migrated), canonical_ddl(to), "{text}");
+        assert_eq!(migration(&migrated, to, true), Migration::default());
     }
-    let Migration { statements, kept } = migration(&schemas[1], &schemas[3], false);
-    assert_eq!(kept[..3], ["task K", "procedure p", "index I"]);
-    assert!(kept.contains(&"column T.A".to_string()), "{kept:?}");
+    let Migration { statements, retained } = migration(&schemas[1], &schemas[3], false);
+    assert_eq!(retained[..3], ["task K", "procedure p", "index I"]);
+    assert!(retained.contains(&"column T.A".to_string()), "{retained:?}");
     let drops: Vec<_> = statements.iter().filter(|statement| statement.contains("DROP")).collect();
-    assert_eq!(drops, ["DROP VIEW V CASCADE;"], "without leave only what is counted again goes");
+    assert_eq!(drops, ["DROP VIEW V CASCADE;"], "without may_drop, only recomputable views are dropped");
 }
 
 #[test]
-fn views_that_would_differ_from_queries_are_materialized_only_by_schema_files() {
+fn live_ddl_does_not_materialize_inexact_expressions() {
     for expression in [
         "CAST(id / 3.0 AS DECIMAL(9, 2))",
         "id * 0.1234567890123",
@@ -294,7 +302,7 @@ fn views_that_would_differ_from_queries_are_materialized_only_by_schema_files() 
 }
 
 #[test]
-fn filters_that_round_a_float_literal_are_materialized_only_by_schema_files() {
+fn live_ddl_does_not_materialize_inexact_float_filters() {
     for (filter, is_exact) in [
         ("b = 9007199254740992e0", false),
         ("d >= 1e-13", false),

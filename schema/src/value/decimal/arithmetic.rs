@@ -1,4 +1,4 @@
-//! Arithmetic of [`Decimal`]: exact, or rounded half up at the last place. Never knows columns.
+//! Arithmetic on [`Decimal`]. Inexact results are rounded half away from zero.
 
 use std::{
     cmp::Ordering,
@@ -9,99 +9,102 @@ use std::{
 use super::{DECIMAL_ONE, DECIMAL_SCALE, Decimal};
 
 impl Decimal {
-    /// The sum, if it has at most 38 digits.
+    /// Returns the sum, or `None` on overflow.
     pub fn checked_add(self, other: Decimal) -> Option<Decimal> {
         self.0.checked_add(other.0).and_then(Decimal::from_unscaled)
     }
 
-    /// The difference, if it has at most 38 digits.
+    /// Returns the difference, or `None` on overflow.
     pub fn checked_sub(self, other: Decimal) -> Option<Decimal> {
         self.0.checked_sub(other.0).and_then(Decimal::from_unscaled)
     }
 
-    /// The product, rounded half up at the twelfth place, if it has at most 38 digits.
+    /// Returns the product rounded to 12 decimal places, or `None` on overflow.
     pub fn checked_mul(self, other: Decimal) -> Option<Decimal> {
         let negative = (self.0 < 0) != (other.0 < 0);
-        of_ratio(negative, self.0.unsigned_abs(), other.0.unsigned_abs(), DECIMAL_ONE.unsigned_abs())
+        from_ratio(negative, self.0.unsigned_abs(), other.0.unsigned_abs(), DECIMAL_ONE.unsigned_abs())
     }
 
-    /// The quotient, rounded half up at the twelfth place, if it has at most 38 digits; never one by zero.
+    /// Returns the quotient rounded to 12 decimal places, or `None` on overflow or division by zero.
     pub fn checked_div(self, other: Decimal) -> Option<Decimal> {
         if other == Decimal::ZERO {
             return None;
         }
         let negative = (self.0 < 0) != (other.0 < 0);
-        of_ratio(negative, self.0.unsigned_abs(), DECIMAL_ONE.unsigned_abs(), other.0.unsigned_abs())
+        from_ratio(negative, self.0.unsigned_abs(), DECIMAL_ONE.unsigned_abs(), other.0.unsigned_abs())
     }
 
-    /// Without its sign.
+    /// Returns the absolute value.
     pub fn abs(self) -> Decimal {
         if self.0 < 0 { -self } else { self }
     }
 
-    /// Rounded half up to this many places: 2.345 to 2.35, -2.345 to -2.35.
+    /// Rounds half away from zero to `places` decimal places: 2.345 becomes 2.35, and -2.345 becomes -2.35.
     ///
     /// # Panics
-    /// If the rounded number has more than 38 digits, as 99999999999999999999999999.5 has without places.
+    ///
+    /// Panics if the result has more than 38 digits, as with `Decimal::MAX.round(0)`.
     #[track_caller]
     pub fn round(self, places: u32) -> Decimal {
         let unit = unit_of(places);
-        let rounded = of_ratio(self.0 < 0, self.0.unsigned_abs(), 1, unit.unsigned_abs());
+        let rounded = from_ratio(self.0 < 0, self.0.unsigned_abs(), 1, unit.unsigned_abs());
         let rounded = rounded.and_then(|units| units.0.checked_mul(unit)).and_then(Decimal::from_unscaled);
         rounded.unwrap_or_else(|| out_of_range(format_args!("{self} rounded to {places} places")))
     }
 
-    /// Cut off behind this many places: 2.349 to 2.34, -2.349 to -2.34.
+    /// Truncates to `places` decimal places: 2.349 becomes 2.34, and -2.349 becomes -2.34.
     pub fn truncate(self, places: u32) -> Decimal {
         Decimal(self.0 - self.0 % unit_of(places))
     }
 }
 
-/// What the last of so many places counts, unscaled.
+/// Returns the unscaled representation of `10^-places`.
 fn unit_of(places: u32) -> i128 {
     10_i128.pow(DECIMAL_SCALE - places.min(DECIMAL_SCALE))
 }
 
-/// The DECIMAL whose unscaled magnitude is `left * right / divisor`, rounded half up.
-fn of_ratio(negative: bool, left: u128, right: u128, divisor: u128) -> Option<Decimal> {
-    let (quotient, rest) = ratio(left, right, divisor)?;
-    let magnitude = quotient.checked_add(u128::from(rest >= divisor - rest))?;
+/// Returns the DECIMAL whose unscaled magnitude is `left * right / divisor`, rounded half up.
+fn from_ratio(negative: bool, left: u128, right: u128, divisor: u128) -> Option<Decimal> {
+    let (quotient, remainder) = ratio(left, right, divisor)?;
+    let magnitude = quotient.checked_add(u128::from(remainder >= divisor - remainder))?;
     let magnitude = i128::try_from(magnitude).ok()?;
     Decimal::from_unscaled(if negative { -magnitude } else { magnitude })
 }
 
-/// `left * right` divided by `divisor`, and the rest. The product may be longer than any integer here, the
-/// quotient may not. `divisor`: at most 2^127.
+/// Returns the quotient and remainder of `left * right / divisor`, or `None` if the quotient overflows. The
+/// intermediate product may exceed 128 bits. `divisor` must be at most 2^127.
 pub(in crate::value) fn ratio(left: u128, right: u128, divisor: u128) -> Option<(u128, u128)> {
     if let Some(product) = left.checked_mul(right) {
         return Some((product / divisor, product % divisor));
     }
-    // By the binary digits of `right`, the highest first: what has been multiplied so far is
-    // `quotient * divisor + rest`.
+    // Shift and add over the bits of `right`, most significant first. The partial product is always
+    // `quotient * divisor + remainder`.
     let (whole, part) = (left / divisor, left % divisor);
-    let (mut quotient, mut rest) = (0_u128, 0);
+    let (mut quotient, mut remainder) = (0_u128, 0);
     for digit in (0..u128::BITS - right.leading_zeros()).rev() {
         let is_set = right >> digit & 1 == 1;
-        for (quotients, rests) in [(quotient, rest), if is_set { (whole, part) } else { (0, 0) }] {
-            rest += rests;
-            let carried = rest >= divisor;
-            rest -= if carried { divisor } else { 0 };
-            quotient = quotient.checked_add(quotients)?.checked_add(u128::from(carried))?;
+        for (quotient_step, remainder_step) in
+            [(quotient, remainder), if is_set { (whole, part) } else { (0, 0) }]
+        {
+            remainder += remainder_step;
+            let carried = remainder >= divisor;
+            remainder -= if carried { divisor } else { 0 };
+            quotient = quotient.checked_add(quotient_step)?.checked_add(u128::from(carried))?;
         }
     }
-    Some((quotient, rest))
+    Some((quotient, remainder))
 }
 
 #[cold]
 #[inline(never)]
 #[track_caller]
-fn out_of_range(what: std::fmt::Arguments<'_>) -> ! {
-    panic!("{what} is out of range for DECIMAL")
+fn out_of_range(operation: std::fmt::Arguments<'_>) -> ! {
+    panic!("{operation} is out of range for DECIMAL")
 }
 
 macro_rules! operator {
     ($operator:ident, $method:ident, $assign:ident, $assign_method:ident, $checked:ident, $sign:literal) => {
-        /// With another DECIMAL, or with an integer.
+        /// The right operand can be a DECIMAL or an integer.
         impl<T: Into<Decimal>> $operator<T> for Decimal {
             type Output = Decimal;
 
@@ -181,8 +184,8 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// A natural number as its decimal digits, the lowest first, none of them a leading zero: what is done
-    /// with it is done as on paper.
+    /// An arbitrary-precision natural number with schoolbook arithmetic, used as a reference implementation.
+    /// It stores decimal digits, least significant first, without leading zeros.
     #[derive(Clone, Debug, PartialEq, Eq)]
     struct Natural(Vec<u8>);
 
@@ -215,7 +218,7 @@ mod tests {
             Natural::new(digits.collect())
         }
 
-        /// Of a number that is not larger.
+        /// Subtracts `other`, which must not be larger than `self`.
         fn minus(&self, other: &Natural) -> Natural {
             let mut borrow = 0;
             let digits = (0..self.0.len()).map(|place| {
@@ -236,26 +239,30 @@ mod tests {
         }
 
         fn divided_by(&self, divisor: &Natural) -> (Natural, Natural) {
-            let (mut quotient, mut rest) = (Vec::new(), Natural(Vec::new()));
+            let (mut quotient, mut remainder) = (Vec::new(), Natural(Vec::new()));
             for digit in self.0.iter().rev() {
-                rest.0.insert(0, *digit);
-                rest = Natural::new(rest.0);
+                remainder.0.insert(0, *digit);
+                remainder = Natural::new(remainder.0);
                 let mut times = 0;
-                while rest.compare(divisor).is_ge() {
-                    rest = rest.minus(divisor);
+                while remainder.compare(divisor).is_ge() {
+                    remainder = remainder.minus(divisor);
                     times += 1;
                 }
                 quotient.insert(0, times);
             }
-            (Natural::new(quotient), rest)
+            (Natural::new(quotient), remainder)
         }
 
         fn divided_half_up(&self, divisor: &Natural) -> Natural {
-            let (quotient, rest) = self.divided_by(divisor);
-            if rest.plus(&rest).compare(divisor).is_ge() { quotient.plus(&Natural::of(1)) } else { quotient }
+            let (quotient, remainder) = self.divided_by(divisor);
+            if remainder.plus(&remainder).compare(divisor).is_ge() {
+                quotient.plus(&Natural::of(1))
+            } else {
+                quotient
+            }
         }
 
-        /// As the unscaled magnitude of a DECIMAL, if it has at most 38 digits.
+        /// Interprets the number as an unscaled DECIMAL magnitude. Returns `None` on overflow.
         fn to_decimal(&self, negative: bool) -> Option<Decimal> {
             if self.0.len() > 38 {
                 return None;
@@ -269,7 +276,7 @@ mod tests {
         Natural::of(number.0.unsigned_abs())
     }
 
-    fn sum_on_paper(left: Decimal, right: Decimal) -> Option<Decimal> {
+    fn reference_sum(left: Decimal, right: Decimal) -> Option<Decimal> {
         let (a, b) = (magnitude(left), magnitude(right));
         match (left.0 < 0) == (right.0 < 0) {
             true => a.plus(&b).to_decimal(left.0 < 0),
@@ -278,7 +285,7 @@ mod tests {
         }
     }
 
-    /// Of every length, with the ends of the range and round numbers among them.
+    /// Generates decimals of every length, including the range limits and small integers.
     fn any_decimal() -> impl Strategy<Value = Decimal> {
         let places = (0..39_u32).prop_flat_map(|places| {
             let limit = 10_i128.pow(places);
@@ -293,11 +300,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn as_on_paper(left in any_decimal(), right in any_decimal(), places in 0..14_u32) {
+        fn matches_reference_arithmetic(left in any_decimal(), right in any_decimal(), places in 0..14_u32) {
             let (a, b, one) = (magnitude(left), magnitude(right), magnitude(Decimal::ONE));
             let negative = (left.0 < 0) != (right.0 < 0);
-            prop_assert_eq!(left.checked_add(right), sum_on_paper(left, right));
-            prop_assert_eq!(left.checked_sub(right), sum_on_paper(left, Decimal(-right.0)));
+            prop_assert_eq!(left.checked_add(right), reference_sum(left, right));
+            prop_assert_eq!(left.checked_sub(right), reference_sum(left, Decimal(-right.0)));
             prop_assert_eq!(left.checked_mul(right), a.times(&b).divided_half_up(&one).to_decimal(negative));
             if right != 0 {
                 let quotient = a.times(&one).divided_half_up(&b);
@@ -321,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn as_it_is_written() {
+    fn operators_accept_decimals_and_integers() {
         let price = Decimal::new(450, 2);
         let mut total = price * 3 + Decimal::ONE / 3;
         assert_eq!(total.to_string(), "13.833333333333");
@@ -341,13 +348,13 @@ mod tests {
     #[should_panic(
         expected = "99999999999999999999999999.999999999999 + 0.000000000001 is out of range for DECIMAL"
     )]
-    fn what_has_too_many_digits_panics() {
+    fn overflow_panics() {
         let _ = Decimal::MAX + Decimal(1);
     }
 
     #[test]
     #[should_panic(expected = "1.000000000000 / 0.000000000000 is out of range for DECIMAL")]
-    fn nothing_is_divided_by_zero() {
+    fn division_by_zero_panics() {
         let _ = Decimal::ONE / 0;
     }
 }

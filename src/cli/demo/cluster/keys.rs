@@ -1,10 +1,10 @@
-//! Keys as they are pressed, without Enter.
+//! Reads individual key presses from the terminal.
 
 use super::terminal::KeyMode;
 use crossbeam::channel::{Receiver, bounded};
 use std::io::{self, Read};
 
-/// The terminal is as it was when this is dropped.
+/// A non-blocking source of key presses. Dropping it restores the terminal settings.
 pub(super) struct Keys {
     pressed: Receiver<u8>,
     _mode: KeyMode,

@@ -1,5 +1,5 @@
-//! `tollgate demo --nodes 3`: a cluster on loopback, taps through all of its nodes, and a leader that is
-//! killed, paused or slowed meanwhile. At the end every acknowledged decision is looked up.
+//! `tollgate demo --nodes 3`: runs a local cluster and sends taps through every node while the leader is
+//! killed, paused or slowed. At the end, it verifies that every acknowledged decision was stored.
 
 mod keys;
 mod nodes;
@@ -34,11 +34,11 @@ use tollgate_sys::{
     stop::{self, StopSignal},
 };
 
-const FAULT_LASTS: Duration = Duration::from_secs(3);
+const FAULT_DURATION: Duration = Duration::from_secs(3);
 const STEP: Duration = Duration::from_millis(20);
-/// A second.
-const STEPS_PER_DRAWING: u64 = 50;
-const WHOLE_MAX: Duration = Duration::from_secs(120);
+/// Number of steps between redraws (one second).
+const STEPS_PER_FRAME: u64 = 50;
+const HEALTHY_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) struct ClusterDemo {
     pub(super) nodes: u8,
@@ -59,67 +59,69 @@ enum Fault {
     Slowness,
 }
 
-/// Each with its key, and what is said of it.
+/// The key and description of each fault.
 const FAULTS: [(u8, Fault, &str); 3] =
     [(b'k', Fault::Kill, "killed"), (b'p', Fault::Pause, "paused"), (b's', Fault::Slowness, "slowed")];
 
-/// The nodes, and what is being done to one of them.
+/// The demo's nodes and the fault injection state.
 struct DemoCluster {
     nodes: Vec<DemoNode>,
-    /// With its node and its end.
+    /// The active fault, with the index of the affected node and the end time.
     fault: Option<(Fault, usize, Instant)>,
     faults: usize,
 }
 
 impl ClusterDemo {
     pub(super) fn run(self) -> Result<ExitCode> {
-        let Rate::PerSecond(rate) = self.rate else { bail!("with --nodes, --rate is a number") };
+        let Rate::PerSecond(rate) = self.rate else {
+            bail!("--rate max cannot be used with --nodes; specify a number")
+        };
         let stop = StopSignal::on_signals()?;
         let (listen, replaced) = self.ports.choose(Listen::default())?;
         replaced.iter().for_each(|line| eprintln!("{line}"));
-        let folder = PathBuf::from(format!(
+        let directory = PathBuf::from(format!(
             "{}-cluster-{}",
             self.data_dir.components().as_path().display(),
             std::process::id()
         ));
-        fs::create_dir(&folder).with_context(|| format!("{} could not be made", folder.display()))?;
-        eprintln!("starting {} nodes in {}, which is removed at the end", self.nodes, folder.display());
+        fs::create_dir(&directory).with_context(|| format!("cannot create {}", directory.display()))?;
+        eprintln!("starting {} nodes in temporary directory {}", self.nodes, directory.display());
         let cluster =
-            DemoCluster { nodes: nodes::start(&folder, self.nodes, &listen)?, fault: None, faults: 0 };
-        let (findings, faults) = self.tap(cluster, rate, &stop)?;
-        let AuditResults { seen, found, twice, .. } = findings;
+            DemoCluster { nodes: nodes::start(&directory, self.nodes, &listen)?, fault: None, faults: 0 };
+        let (results, faults) = self.run_workload(cluster, rate, &stop)?;
+        let AuditResults { seen, found, twice, .. } = results;
         if self.json {
-            let mut line = serde_json::to_value(findings)?;
+            let mut line = serde_json::to_value(results)?;
             line["faults"] = faults.into();
             print_json(&line)?;
         } else {
-            print_line(&format!("faults: {faults}; {}", experience_text(seen)))?;
+            print_line(&format!("faults: {faults}; {}", client_stats_text(seen)))?;
             print_line(&format!(
-                "{} acknowledged decisions, {} found, {twice} twice",
+                "{} acknowledged decisions, {} found, {twice} duplicated",
                 grouped(seen.acknowledged),
                 grouped(found)
             ))?;
         }
         ensure!(
-            findings.is_sound(),
-            "the data does not agree with the answers; it stays in {}: {findings:?}",
-            folder.display()
+            results.is_consistent(),
+            "the stored data does not match the responses (data preserved in {}): {results:?}",
+            directory.display()
         );
-        fs::remove_dir_all(&folder)?;
+        fs::remove_dir_all(&directory)?;
         Ok(ExitCode::SUCCESS)
     }
 
-    /// What was found, and how many faults there were. The nodes end with it.
-    fn tap(
+    /// Runs the workload and stops the nodes. Returns the verification results and the number of faults.
+    fn run_workload(
         &self,
         mut cluster: DemoCluster,
         rate: f64,
         stop: &Arc<StopSignal>,
     ) -> Result<(AuditResults, usize)> {
-        cluster.wait_until_whole()?;
+        cluster.wait_until_healthy()?;
         let ports: Vec<ServerAddress> =
             cluster.nodes.iter().map(|node| node.config.listen.volt.into()).collect();
-        drive::line::create(&ports[0]).context("stations and trains")?;
+        drive::line::create(&ports[0]).context("cannot create stations and trains")?;
         let created = create_cards(
             &DriverContext { server: ports[0].clone(), stop: stop.clone(), end: None, window: 10_000 },
             self.cards,
@@ -131,31 +133,31 @@ impl ClusterDemo {
         let mut audit = Audit::start(&ports, rate, self.cards);
         self.watch(&mut cluster, &audit, stop)?;
         cluster.heal()?;
-        cluster.wait_until_whole()?;
-        eprintln!("looking up every decision");
+        cluster.wait_until_healthy()?;
+        eprintln!("verifying all acknowledged decisions");
         Ok((audit.verify(&ports[0])?, cluster.faults))
     }
 
     fn watch(&self, cluster: &mut DemoCluster, audit: &Audit, stop: &StopSignal) -> Result<()> {
         let (keys, end) = (Keys::start(), self.seconds.end());
         let bar = ProgressBar::new_spinner().with_style(ProgressStyle::with_template("{msg}")?);
-        let mut wanted = None;
+        let mut pending_fault = None;
         for step in (1..).take_while(|_| !stop.wait_until(clock::now() + STEP) && !stop::has_passed(end)) {
-            cluster.go_on(step)?;
-            wanted =
-                wanted.or_else(|| keys.pressed().and_then(|key| FAULTS.iter().find(|fault| fault.0 == key)));
-            if self.chaos && cluster.fault.is_none() && step % (2 * STEPS_PER_DRAWING) == 0 {
-                wanted = Some(&FAULTS[cluster.faults % FAULTS.len()]);
+            cluster.tick(step)?;
+            pending_fault = pending_fault
+                .or_else(|| keys.pressed().and_then(|key| FAULTS.iter().find(|fault| fault.0 == key)));
+            if self.chaos && cluster.fault.is_none() && step % (2 * STEPS_PER_FRAME) == 0 {
+                pending_fault = Some(&FAULTS[cluster.faults % FAULTS.len()]);
             }
-            if let Some((_, fault, done)) = wanted
-                && let Some(name) = cluster.strike(*fault)
+            if let Some((_, fault, done)) = pending_fault
+                && let Some(name) = cluster.inject(*fault)
             {
                 bar.suspend(|| {
-                    eprintln!("the leader, {name}, is {done}; it is back in {} s", FAULT_LASTS.as_secs())
+                    eprintln!("leader {name} {done}; restoring it in {} s", FAULT_DURATION.as_secs())
                 });
-                wanted = None;
+                pending_fault = None;
             }
-            if step % STEPS_PER_DRAWING == 0 {
+            if step % STEPS_PER_FRAME == 0 {
                 draw(&bar, cluster.report().as_ref(), audit);
             }
         }
@@ -164,41 +166,44 @@ impl ClusterDemo {
 }
 
 impl DemoCluster {
-    /// By a node that is left alone, and the leader if possible: one that is back knows least.
+    /// Fetches a report from an unaffected node. Prefers the leader, because a restarted node may be stale.
     fn report(&self) -> Option<ClusterReport> {
-        let is_well = |&node: &usize| self.fault.is_none_or(|(_, victim, _)| victim != node);
+        let is_unaffected = |&node: &usize| self.fault.is_none_or(|(_, victim, _)| victim != node);
         let reports = (0..self.nodes.len())
-            .filter(is_well)
+            .filter(is_unaffected)
             .filter_map(|node| report(&self.nodes[node].config.listen.http.into()).ok());
         reports.max_by_key(|report| {
             (report.term, report.leader().is_some_and(|leader| leader.view == report.nodes[0].view))
         })
     }
 
-    fn report_if_whole(&self) -> Option<ClusterReport> {
+    fn report_if_healthy(&self) -> Option<ClusterReport> {
         self.fault.is_none().then(|| self.report())?.filter(|report| report.caught_up() == self.nodes.len())
     }
 
-    fn wait_until_whole(&mut self) -> Result<()> {
-        let deadline = clock::now() + WHOLE_MAX;
-        while self.report_if_whole().is_none() {
+    fn wait_until_healthy(&mut self) -> Result<()> {
+        let deadline = clock::now() + HEALTHY_TIMEOUT;
+        while self.report_if_healthy().is_none() {
             self.nodes.iter_mut().try_for_each(DemoNode::check)?;
-            ensure!(clock::now() < deadline, "the nodes did not find each other: see their server.log");
+            ensure!(
+                clock::now() < deadline,
+                "the nodes did not form a healthy cluster; see server.log in each node's directory"
+            );
             std::thread::park_timeout(5 * STEP);
         }
         Ok(())
     }
 
-    /// Does that to the leader once all nodes are well, and says who it is.
-    fn strike(&mut self, fault: Fault) -> Option<String> {
-        let name = self.report_if_whole()?.leader()?.view.name.clone();
+    /// Injects a fault into the leader and returns its name. Returns `None` if the cluster is not healthy.
+    fn inject(&mut self, fault: Fault) -> Option<String> {
+        let name = self.report_if_healthy()?.leader()?.view.name.clone();
         let victim = self.nodes.iter().position(|node| node.config.cluster.name == name)?;
         self.nodes[victim].process.take_if(|_| fault == Fault::Kill);
-        (self.fault, self.faults) = (Some((fault, victim, clock::now() + FAULT_LASTS)), self.faults + 1);
+        (self.fault, self.faults) = (Some((fault, victim, clock::now() + FAULT_DURATION)), self.faults + 1);
         Some(name)
     }
 
-    fn go_on(&mut self, step: u64) -> Result<()> {
+    fn tick(&mut self, step: u64) -> Result<()> {
         self.nodes.iter_mut().try_for_each(DemoNode::check)?;
         let Some((fault, victim, _)) = self.fault.filter(|&(.., end)| clock::now() < end) else {
             return self.heal();
@@ -219,11 +224,12 @@ impl DemoCluster {
     }
 }
 
-fn experience_text(seen: ClientStats) -> String {
-    let [silence, refused, unknown, late] =
+fn client_stats_text(seen: ClientStats) -> String {
+    let [stall, refused, unknown, late] =
         [seen.longest_silence_ms, seen.refused, seen.unknown, seen.late].map(grouped);
     format!(
-        "longest silence {silence} ms; calls: {refused} refused, {unknown} unknown, {late} later than 100 ms"
+        "longest stall {stall} ms; calls: {refused} rejected, {unknown} with unknown outcome, {late} \
+         slower than 100 ms"
     )
 }
 
@@ -236,10 +242,10 @@ fn draw(bar: &ProgressBar, report: Option<&ClusterReport>, audit: &Audit) {
         latency.p99_ms
     );
     if bar.is_hidden() {
-        let leader = report.and_then(ClusterReport::leader).map_or("nobody", |leader| &leader.view.name);
-        return eprintln!("{leader} leads; {taps}; {}", experience_text(seen));
+        let leader = report.and_then(ClusterReport::leader).map_or("none", |leader| &leader.view.name);
+        return eprintln!("leader: {leader}; {taps}; {}", client_stats_text(seen));
     }
     let nodes = report.map(status_text).unwrap_or_default();
-    let keys = "k kills the leader, p pauses it, s slows it; Ctrl-C looks up every decision and ends";
-    bar.set_message(format!("\n{nodes}\n\n{taps}\n{}\n\n{keys}", experience_text(seen)));
+    let keys = "k kills the leader, p pauses it, s slows it; Ctrl-C verifies all decisions and exits";
+    bar.set_message(format!("\n{nodes}\n\n{taps}\n{}\n\n{keys}", client_stats_text(seen)));
 }

@@ -1,11 +1,11 @@
-//! A terminal that gives keys as they are pressed, and does not show them.
+//! Switches the terminal to unbuffered input without echo.
 
 use std::{
     io::{self, IsTerminal},
     process::{Command, Stdio},
 };
 
-/// The terminal is as it was when this is dropped.
+/// A guard that restores the terminal settings when dropped.
 pub(super) struct KeyMode {
     settings_before: Option<String>,
 }
@@ -16,7 +16,7 @@ fn stty(arguments: &[&str]) -> Option<String> {
 }
 
 impl KeyMode {
-    /// Does nothing where standard input is no terminal.
+    /// Disables line buffering and echo. Does nothing if standard input is not a terminal.
     pub(super) fn enter() -> KeyMode {
         let settings_before = io::stdin().is_terminal().then(|| stty(&["-g"])).flatten();
         settings_before.as_ref().and_then(|_| stty(&["-icanon", "-echo"]));

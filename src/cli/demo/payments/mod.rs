@@ -1,6 +1,6 @@
-//! `tollgate demo payments`: a server in this process with a pack of rules in a folder, payments over HTTP
-//! and over Kafka, and a live table that shows what the rules make of them. The rules may be changed
-//! meanwhile.
+//! `tollgate demo payments`: sends payments over HTTP and Kafka to an in-process server and shows live
+//! decision statistics. The rule pack is written to disk so that it can be edited and redeployed during the
+//! run.
 
 mod rules;
 mod run;
@@ -38,46 +38,44 @@ use tollgate_rules::bundled::PAYMENTS;
 use tollgate_sys::stop::{self, StopSignal};
 use view::View;
 
-/// Judge payments by a pack of rules that can be changed meanwhile, with a live table
+/// Evaluate simulated payments with rules that you can edit while the demo runs
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct PaymentsDemo {
-    /// Payments a second over HTTP, or max
+    /// Payments per second over HTTP, or `max`
     #[arg(long, value_name = "N", default_value = "200", value_parser = workload::rate)]
     rate: Rate,
-    /// Payments a second over Kafka
+    /// Payments per second over Kafka
     #[arg(long, value_name = "N", default_value_t = 100.0, value_parser = options::positive)]
     kafka_rate: f64,
-    /// Where the log and the snapshots are; the rules are beside it, in payments-pack
+    /// Data directory; the rules are written to `payments-pack` next to it
     #[arg(long, value_name = "DIR", default_value = "tollgate-payments", value_parser = options::path())]
     data_dir: PathBuf,
     #[command(flatten)]
     seconds: Seconds,
     #[command(flatten)]
     ports: Ports,
-    /// Print the summary as one line of JSON, the only one on standard output
+    /// Print only the summary to standard output, as one line of JSON
     #[arg(long)]
     json: bool,
 }
 
 const EXAMPLES: &str = "\
-The rules are written to ./payments-pack, unless they are there. Change a threshold in payments-pack/assess.toml, and
-put it in force from a second terminal: the table shows the difference. A new directory gets a month of past
-payments, for back-tests and reports.
+The rules are written to ./payments-pack unless that directory exists. Change a threshold in
+payments-pack/assess.toml and deploy it from a second terminal to see the effect. A new data directory is
+seeded with a month of past payments for backtests and reports.
 Examples:
   tollgate demo payments
   tollgate rules deploy payments-pack
   tollgate demo payments --rate 3000 --seconds 30 --json";
 
-/// The folder of the rules.
-const FOLDER: &str = "payments-pack";
-/// A bank's file, beside it.
+const PACK_DIRECTORY: &str = "payments-pack";
+/// Name of the sample chargeback file, written next to the pack directory.
 const CHARGEBACKS: &str = "payments-chargebacks.csv";
 const DECISIONS: &str = "DECISIONS";
 const GROUP: &str = "tollgate-demo-payments";
-/// How often the live table is drawn.
-const DRAW_EVERY: Duration = Duration::from_secs(1);
-/// Records that may wait for the Kafka port.
+const REDRAW_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum in-flight Kafka records.
 const KAFKA_WINDOW: u32 = 10_000;
 
 impl PaymentsDemo {
@@ -87,36 +85,37 @@ impl PaymentsDemo {
         let is_new = !self.data_dir.exists();
         let (listen, replaced) = self.ports.choose(Listen::default())?;
         replaced.iter().for_each(|line| eprintln!("{line}"));
-        let folder = self.data_dir.parent().unwrap_or(Path::new("")).join(FOLDER);
-        packs::write(&folder, PAYMENTS)?;
-        let pack = packs::read(&folder)?.name;
+        let pack_dir = self.data_dir.parent().unwrap_or(Path::new("")).join(PACK_DIRECTORY);
+        packs::write(&pack_dir, PAYMENTS)?;
+        let pack = packs::read(&pack_dir)?.name;
         let mut config = Config {
             data_dir: self.data_dir.clone(),
             create_data_dir: true,
             listen,
-            packs: vec![folder.clone()],
+            packs: vec![pack_dir.clone()],
             ..Config::default()
         };
         config.security.admits_simulators = true;
         let registry = with_packs(registry, &config.packs)?;
         let node = Node::start(config, Arc::new(registry))?;
         announce(&node, &self.data_dir, is_new);
-        eprintln!("{}", how_to_change(&folder, node.http_address));
-        let past = is_new.then(|| folder.with_file_name(CHARGEBACKS));
-        let outcome = prepare(&node, &pack, past).and_then(|()| self.simulate(&node, &pack, &stop));
+        eprintln!("{}", deploy_instructions(&pack_dir, node.http_address));
+        let chargebacks_file = is_new.then(|| pack_dir.with_file_name(CHARGEBACKS));
+        let outcome =
+            prepare(&node, &pack, chargebacks_file).and_then(|()| self.simulate(&node, &pack, &stop));
         eprintln!("stopping the server");
         node.stop();
-        let (facts, failed) = outcome?;
+        let (stats, run_result) = outcome?;
         if self.json {
-            print_json(&Json::Object(facts.json()))?;
+            print_json(&Json::Object(stats.json()))?;
         } else {
-            print_line(facts.text().trim_end())?;
+            print_line(stats.text().trim_end())?;
         }
-        failed?;
+        run_result?;
         Ok(ExitCode::SUCCESS)
     }
 
-    /// What the run came to, and the error that ended it, if one did.
+    /// Runs the simulators. Returns the statistics and the error that ended the run, if any.
     fn simulate(
         &self,
         node: &Node,
@@ -132,45 +131,46 @@ impl PaymentsDemo {
         let simulators = run.start(&drive, node, self.rate, self.kafka_rate)?;
         let (mut view, mut next) = (View::new(), run.began());
         loop {
-            next += DRAW_EVERY;
-            let told = stop.wait_until(stop::earlier(next, drive.end));
-            if told || stop::has_passed(drive.end) {
+            next += REDRAW_INTERVAL;
+            let stopped = stop.wait_until(stop::earlier(next, drive.end));
+            if stopped || stop::has_passed(drive.end) {
                 break;
             }
-            view.draw(run.facts(node), run.take_interval());
+            view.draw(run.stats(node), run.take_interval());
         }
         view.end();
         stop.stop();
         let seconds = run.began().elapsed().as_secs_f64();
-        let failed = simulators.join();
+        let run_result = simulators.join();
         reader.finish(run.transactions());
-        Ok((PaymentStats { seconds, ..run.facts(node) }, failed))
+        Ok((PaymentStats { seconds, ..run.stats(node) }, run_result))
     }
 }
 
-/// `chargebacks`: the node is to get a past, and this file the frauds in it that have no label yet.
+/// Creates the demo's initial data. If `chargebacks` is set, also generates past payments and writes the IDs
+/// of the unlabeled fraudulent ones to that file.
 fn prepare(node: &Node, pack: &str, chargebacks: Option<PathBuf>) -> Result<()> {
     let (server, http) = (node.volt_address.into(), node.http_address.into());
     drive::payments::prepare(&server, &http)?;
     let Some(file) = chargebacks else { return Ok(()) };
-    // The folder may have rules of another day, which need not take these payments.
-    match drive::payments::make_past(&server, &http, pack) {
+    // Failure is not fatal, because rules edited in an earlier run may not accept these payments.
+    match drive::payments::load_history(&server, &http, pack) {
         Ok(ids) => {
             let lines: String = ids.into_iter().map(|id| id + ",chargeback\n").collect();
             fs::write(&file, lines).with_context(|| format!("{} could not be written", file.display()))?;
-            eprintln!("there is a month of past payments; {} has its last chargebacks", file.display());
+            eprintln!("generated a month of past payments; recent chargebacks are in {}", file.display());
         }
-        Err(error) => eprintln!("last month's payments could not be made: {error:#}"),
+        Err(error) => eprintln!("cannot generate past payments: {error:#}"),
     }
     Ok(())
 }
 
-/// What to do in a second terminal.
-fn how_to_change(folder: &Path, http: SocketAddr) -> String {
-    let (program, shown) = (program(), folder.display());
+/// Returns instructions for editing and deploying the rules.
+fn deploy_instructions(pack_dir: &Path, http: SocketAddr) -> String {
+    let (program, path) = (program(), pack_dir.display());
     let server = if http.port() == HTTP_PORT { String::new() } else { format!(" --http {http}") };
     format!(
-        "the rules are in {shown}: change {shown}/assess.toml, then `{program} rules deploy {shown}{server}` in a \
-         second terminal\nthe console is at http://{http}/"
+        "the rules are in {path}: edit {path}/assess.toml, then run `{program} rules deploy \
+         {path}{server}` in a second terminal\nthe console is at http://{http}/"
     )
 }

@@ -1,5 +1,4 @@
-//! The rules of a pack as the server has them now and had them before: what each came to over all deployments
-//! of a run.
+//! Tracks a pack's rulesets and rule hit counts across the deployments of a demo run.
 
 use std::{sync::Arc, time::Instant};
 use tollgate_registry::Registry;
@@ -26,14 +25,14 @@ impl ActiveRules {
         }
     }
 
-    /// Takes in what is in force when the run begins. What the rules did before does not count.
+    /// Records the rules that are active at the start of the run. Earlier hits are excluded from the counts.
     pub(super) fn begin(&mut self, registry: &Registry, now: Instant) {
-        self.look(registry, now);
+        self.observe(registry, now);
         self.earlier_hits = self.hits().into_iter().map(|(_, hits)| hits).collect();
     }
 
-    /// Takes in what is in force now.
-    pub(super) fn look(&mut self, registry: &Registry, now: Instant) {
+    /// Records the currently active rules.
+    pub(super) fn observe(&mut self, registry: &Registry, now: Instant) {
         let policies = registry.named().filter_map(|registered| registered.policy.as_ref());
         for policy in policies.filter(|policy| policy.id.pack == self.pack) {
             if !self.versions.iter().any(|known| Arc::ptr_eq(known, policy)) {
@@ -45,13 +44,14 @@ impl ActiveRules {
         }
     }
 
-    /// How often each rule hit.
+    /// Returns the hit count of each rule, summed over all versions.
     pub(super) fn hits(&self) -> Vec<(String, u64)> {
         let mut rules: Vec<(&str, &str, u64)> = Vec::new();
         for policy in &self.versions {
             for (rule, hits) in policy.logic.rules.iter().zip(policy.stats.counters.hits()) {
-                let known =
-                    rules.iter_mut().find(|(of, name, _)| *of == policy.id.name && *name == rule.name);
+                let known = rules
+                    .iter_mut()
+                    .find(|(policy_name, name, _)| *policy_name == policy.id.name && *name == rule.name);
                 match known {
                     Some((.., known)) => *known += hits,
                     None => rules.push((&policy.id.name, &rule.name, hits)),
@@ -62,18 +62,18 @@ impl ActiveRules {
         rules.into_iter().map(|(_, rule, hits)| (rule.to_string(), hits)).collect()
     }
 
-    /// All that were in force, the first one first.
+    /// Returns every ruleset that has been active, oldest first.
     pub(super) fn rulesets(&self) -> Vec<String> {
         self.rulesets.iter().map(|(ruleset, _)| ruleset.to_string()).collect()
     }
 
     pub(super) fn text(&self, now: Instant) -> String {
         match &self.rulesets[..] {
-            [] => format!("{} is not in force", self.pack),
-            [(ruleset, _)] => format!("{} {ruleset}, as at the start", self.pack),
+            [] => format!("{} is not active", self.pack),
+            [(ruleset, _)] => format!("{} {ruleset}, unchanged", self.pack),
             [.., (before, _), (ruleset, since)] => {
                 let seconds = now.duration_since(*since).as_secs();
-                format!("{} {ruleset}, deployed {seconds} s ago in place of {before}", self.pack)
+                format!("{} {ruleset}, deployed {seconds} s ago, replacing {before}", self.pack)
             }
         }
     }
@@ -93,7 +93,7 @@ mod tests {
             (name.to_string(), text)
         });
         let pack = PackDef { name: "shop".to_string(), files: files.collect() };
-        Registry::new().pack(&pack).expect("a pack")
+        Registry::new().pack(&pack).expect("valid pack")
     }
 
     #[test]
@@ -101,25 +101,25 @@ mod tests {
         let began = clock::now();
         let mut rules = ActiveRules::new("shop");
         let hit = |registry: &Registry, rule: u16| {
-            let id = registry.find("AssessPayment").expect("the pack has it");
-            let policy = registry.get(id).policy.clone().expect("it is a policy's");
+            let id = registry.find("AssessPayment").expect("the pack should define the procedure");
+            let policy = registry.get(id).policy.clone().expect("the procedure should have a policy");
             policy.stats.counters.add(tollgate_procedures::transaction::Outcome::Accept, &[rule]);
         };
         let first = registry(("", ""));
         hit(&first, 3);
         rules.begin(&first, began);
-        assert!(rules.text(began).ends_with("as at the start"));
+        assert!(rules.text(began).ends_with("unchanged"));
         hit(&first, 3);
-        // The first rules of the table are gone, so that the others have moved up.
+        // Remove the first row of the decision table, which shifts the indexes of the other rules.
         let second = registry(("> 50000,30,Very large amount,Manual review\n", ""));
-        rules.look(&second, began + Duration::from_secs(1));
-        rules.look(&second, began + Duration::from_secs(2));
+        rules.observe(&second, began + Duration::from_secs(1));
+        rules.observe(&second, began + Duration::from_secs(2));
         hit(&second, 2);
         hit(&first, 3);
         let hits: Vec<(String, u64)> = rules.hits().into_iter().filter(|(_, hits)| *hits > 0).collect();
         assert_eq!(hits, [("day_count".to_string(), 3)]);
         assert_eq!(rules.rulesets().len(), 2);
         let text = rules.text(began + Duration::from_secs(5));
-        assert!(text.contains(&format!("deployed 4 s ago in place of {}", rules.rulesets()[0])), "{text}");
+        assert!(text.contains(&format!("deployed 4 s ago, replacing {}", rules.rulesets()[0])), "{text}");
     }
 }

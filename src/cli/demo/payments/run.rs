@@ -1,4 +1,4 @@
-//! A run under way: who pays, and what is counted meanwhile.
+//! Starts the payment simulators and collects their statistics.
 
 use super::{
     rules::ActiveRules,
@@ -31,7 +31,7 @@ pub(super) struct Run {
 }
 
 impl Run {
-    /// `pack`: the name of the rules that are watched.
+    /// Creates a run that tracks the rules of the named pack.
     pub(super) fn new(pack: &str) -> Run {
         Run {
             began: clock::now(),
@@ -46,7 +46,7 @@ impl Run {
         self.began
     }
 
-    /// Takes the records of the topic of decisions.
+    /// Returns a callback that counts the records of the decisions topic by action.
     pub(super) fn decision_counter(&self) -> impl Fn(&[u8]) + Send + 'static {
         #[derive(Deserialize)]
         struct Decision {
@@ -60,7 +60,7 @@ impl Run {
         }
     }
 
-    /// Begins: payments are made over HTTP and over Kafka.
+    /// Starts sending payments over HTTP and Kafka.
     pub(super) fn start(
         &mut self,
         drive: &DriverContext,
@@ -70,36 +70,37 @@ impl Run {
     ) -> Result<Simulators> {
         self.began = clock::now();
         self.rules.begin(&node.router().registry(), self.began);
-        // Ids of another run on the same data are those of other payments.
+        // A unique prefix prevents ID collisions with earlier runs on the same data.
         let run = format!("{:x}", clock::wall_us());
         let payments =
             |kind: &str| Payments::new(&format!("{kind}{run}"), SmallRng::seed_from_u64(clock::entropy()));
         let mut simulators = Simulators::default();
-        let (http, tally, made) = (node.http_address.into(), self.assessments.clone(), payments("h"));
+        let (http, tally, generator) = (node.http_address.into(), self.assessments.clone(), payments("h"));
         simulators.spawn("payments over HTTP", drive, move |drive| {
-            drive::payments::payments(drive, &http, rate, made, &tally)
+            drive::payments::payments(drive, &http, rate, generator, &tally)
         })?;
-        let (kafka, tally, made) = (node.kafka_address.to_string(), self.transactions.clone(), payments("k"));
+        let (kafka, tally, generator) =
+            (node.kafka_address.to_string(), self.transactions.clone(), payments("k"));
         simulators.spawn("payments over Kafka", drive, move |drive| {
-            drive::kafka::payments(drive, &kafka, kafka_rate, made, &tally)
+            drive::kafka::payments(drive, &kafka, kafka_rate, generator, &tally)
         })?;
         Ok(simulators)
     }
 
-    /// How long payments took since this was last asked.
+    /// Returns the payment latencies recorded since the previous call.
     pub(super) fn take_interval(&self) -> LatencySummary {
         self.assessments.lock().take_interval().summary()
     }
 
-    /// Payments that the Kafka port took.
+    /// Returns the number of payments acknowledged by the Kafka port.
     pub(super) fn transactions(&self) -> u64 {
         self.transactions.lock().done
     }
 
-    /// What the run has come to by now.
-    pub(super) fn facts(&mut self, node: &Node) -> PaymentStats {
+    /// Returns the statistics so far.
+    pub(super) fn stats(&mut self, node: &Node) -> PaymentStats {
         let now = clock::now();
-        self.rules.look(&node.router().registry(), now);
+        self.rules.observe(&node.router().registry(), now);
         PaymentStats {
             seconds: now.duration_since(self.began).as_secs_f64(),
             assessments: self.assessments.lock().clone(),
@@ -107,8 +108,8 @@ impl Run {
             decisions: self.decisions.lock().clone(),
             rule_hits: self.rules.hits(),
             rulesets: self.rules.rulesets(),
-            in_force: self.rules.text(now),
-            node: NodeStats::of(&node.status()),
+            active_rules: self.rules.text(now),
+            node: NodeStats::from_status(&node.status()),
         }
     }
 }

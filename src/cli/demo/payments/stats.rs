@@ -27,7 +27,7 @@ pub(super) struct PaymentStats {
     /// The rulesets that have been active, oldest first.
     pub(super) rulesets: Vec<String>,
     /// A description of the active rules and their activation time.
-    pub(super) in_force: String,
+    pub(super) active_rules: String,
     pub(super) node: NodeStats,
 }
 
@@ -36,7 +36,7 @@ impl PaymentStats {
         self.assessments.failures.count + self.transactions.failures.count
     }
 
-    /// Whatever is counted, by what the table calls it.
+    /// Returns all counters with their display labels.
     pub(super) fn counts(&self) -> Vec<(String, u64)> {
         let mut counts = vec![("payments".to_string(), self.assessments.answered)];
         let verdicts = self.assessments.verdicts().into_iter();
@@ -53,13 +53,13 @@ impl PaymentStats {
     }
 
     pub(super) fn http_text(&self) -> String {
-        let AssessmentTally { sent, answered, repeated, failures, .. } = &self.assessments;
+        let AssessmentTally { sent, answered, retries, failures, .. } = &self.assessments;
         format!(
-            "{} payments sent, {} answered, {} failed, {} sent again",
+            "{} payments sent, {} completed, {} failed, {} retried",
             grouped(*sent),
             grouped(*answered),
             grouped(failures.count),
-            grouped(*repeated)
+            grouped(*retries)
         )
     }
 
@@ -76,7 +76,7 @@ impl PaymentStats {
         if self.seconds > 0.0 { self.assessments.answered as f64 / self.seconds } else { 0.0 }
     }
 
-    /// The summary for people.
+    /// Formats the human-readable summary.
     pub(super) fn text(&self) -> String {
         let mut grid = Grid::new(&["", ">since the start"]);
         for (name, count) in self.counts() {
@@ -84,7 +84,7 @@ impl PaymentStats {
         }
         let lost = if self.errors() == 0 { "no call was lost" } else { "calls failed" };
         [
-            format!("{:.1} s, {} payments a second\n", self.seconds, grouped(self.per_second() as u64)),
+            format!("{:.1} s, {} payments per second\n", self.seconds, grouped(self.per_second() as u64)),
             latency_text(&self.assessments.latency.summary()),
             grid.render(),
             format!("over HTTP: {}\nover Kafka: {}\n", self.http_text(), self.kafka_text()),
@@ -96,7 +96,7 @@ impl PaymentStats {
         .concat()
     }
 
-    /// The summary as one object.
+    /// Returns the summary as a JSON object.
     pub(super) fn json(&self) -> Map<String, Json> {
         let latency = self.assessments.latency.summary();
         let verdicts = self.assessments.verdicts().into_iter();
@@ -111,7 +111,7 @@ impl PaymentStats {
             "sent": self.assessments.sent,
             "answered": self.assessments.answered,
             "failed": self.assessments.failures.count,
-            "sent_again": self.assessments.repeated,
+            "sent_again": self.assessments.retries,
             "p50_ms": latency.p50_ms,
             "p99_ms": latency.p99_ms,
             "p999_ms": latency.p999_ms,

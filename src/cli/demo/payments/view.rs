@@ -1,11 +1,11 @@
-//! The live table of payments: drawn in place on a terminal, a line a second elsewhere. To stderr.
+//! Live payment statistics on standard error: a table on a terminal, otherwise one line per second.
 
 use super::stats::PaymentStats;
 use crate::cli::output::{Grid, grouped};
 use indicatif::{ProgressBar, ProgressStyle};
 use tollgate_client::latency::LatencySummary;
 
-/// The table of a running demo, and what it showed last.
+/// The live display and the statistics of its last frame.
 pub(super) struct View {
     bar: ProgressBar,
     last: PaymentStats,
@@ -23,19 +23,17 @@ struct Frame<'a> {
 impl View {
     pub(super) fn new() -> View {
         let bar = ProgressBar::new_spinner();
-        bar.set_style(
-            ProgressStyle::with_template("{msg}").expect("the template is a constant that indicatif takes"),
-        );
+        bar.set_style(ProgressStyle::with_template("{msg}").expect("the progress template should be valid"));
         View { bar, last: PaymentStats::default() }
     }
 
-    /// `interval`: durations since the drawing before.
+    /// Draws a frame. `interval` holds the latencies recorded since the previous frame.
     pub(super) fn draw(&mut self, now: PaymentStats, interval: LatencySummary) {
-        let drawing = Frame { now: &now, last: &self.last, interval };
+        let frame = Frame { now: &now, last: &self.last, interval };
         if self.bar.is_hidden() {
-            eprintln!("{}", drawing.line());
+            eprintln!("{}", frame.line());
         } else {
-            self.bar.set_message(drawing.table());
+            self.bar.set_message(frame.table());
             self.bar.tick();
         }
         self.last = now;
@@ -47,7 +45,7 @@ impl View {
 }
 
 impl Frame<'_> {
-    /// What is counted, how many a second now, and how many since the start.
+    /// Returns each counter's label, current rate and average rate, both per second.
     fn rates(&self) -> Vec<(String, f64, f64)> {
         let last = self.last.counts();
         let per_second = |count: u64, seconds: f64| if seconds > 0.0 { count as f64 / seconds } else { 0.0 };
@@ -61,13 +59,13 @@ impl Frame<'_> {
 
     fn table(&self) -> String {
         let (now, total) = (self.now, self.now.assessments.latency.summary());
-        let mut grid = Grid::new(&["a second", ">now", ">since the start"]);
+        let mut grid = Grid::new(&["per second", ">now", ">since the start"]);
         let rates = self.rates().into_iter();
         let mut rows: Vec<[String; 3]> =
             rates.map(|(name, now, all)| [name, rate_text(now), rate_text(all)]).collect();
         let latency =
             [("p50 ms", self.interval.p50_ms, total.p50_ms), ("p99 ms", self.interval.p99_ms, total.p99_ms)];
-        // Below the payments that took so long.
+        // Show the latencies directly below the payments row.
         rows.splice(
             1..1,
             latency.map(|(name, now, all)| [name.to_string(), format!("{now:.3}"), format!("{all:.3}")]),
@@ -76,7 +74,7 @@ impl Frame<'_> {
         format!(
             "{}\nrules    {}\nHTTP     {}\nKafka    {}\nlog      {}\nmemory   {}",
             grid.render(),
-            now.in_force,
+            now.active_rules,
             now.http_text(),
             now.kafka_text(),
             now.node.log_text(),
@@ -93,12 +91,12 @@ impl Frame<'_> {
             self.interval.p50_ms,
             self.interval.p99_ms,
             grouped(self.now.errors()),
-            self.now.in_force
+            self.now.active_rules
         )
     }
 }
 
-/// Small rates have a digit more.
+/// Formats a rate, with one decimal place below 10.
 fn rate_text(per_second: f64) -> String {
     if per_second < 9.95 { format!("{per_second:.1}") } else { grouped(per_second.round() as u64) }
 }
@@ -112,12 +110,12 @@ mod tests {
     use tollgate_client::http::HttpResponse;
     use tollgate_loadgen::simulate::assessments::Assessment;
 
-    fn facts(seconds: f64, rejected: u64, approved: u64) -> PaymentStats {
-        let mut facts = PaymentStats {
+    fn stats(seconds: f64, rejected: u64, approved: u64) -> PaymentStats {
+        let mut stats = PaymentStats {
             seconds,
             decisions: BTreeMap::from([("PASS".to_string(), 100 * seconds as u64)]),
             rule_hits: vec![("amount_1".to_string(), rejected), ("rooted".to_string(), 0)],
-            in_force: "shop 1b47, deployed 1 s ago in place of 22ca".to_string(),
+            active_rules: "shop 1b47, deployed 1 s ago, replacing 22ca".to_string(),
             node: NodeStats { log_bytes: 65 << 20, log_segments: 2, ..NodeStats::default() },
             ..PaymentStats::default()
         };
@@ -125,22 +123,22 @@ mod tests {
             [(rejected, 80, "HIGH", "REJECT"), (approved, 0, "MINIMAL", "APPROVE")]
         {
             let body = format!(r#"{{"risk_score":{score},"risk_level":"{level}","decision":"{action}"}}"#);
-            let answer = HttpResponse { status: 200, body: body.into_bytes() };
+            let response = HttpResponse { status: 200, body: body.into_bytes() };
             for _ in 0..count {
-                facts.assessments.sent += 1;
-                facts.assessments.add(Assessment::of(&answer), Duration::from_millis(2));
+                stats.assessments.sent += 1;
+                stats.assessments.add(Assessment::from_response(&response), Duration::from_millis(2));
             }
         }
-        facts
+        stats
     }
 
     #[test]
-    fn a_table_for_terminals_and_a_line_for_files() {
-        let (last, now) = (facts(9.0, 9, 891), facts(10.0, 39, 961));
+    fn renders_table_and_single_line() {
+        let (last, now) = (stats(9.0, 9, 891), stats(10.0, 39, 961));
         let interval = LatencySummary { p50_ms: 0.5, p99_ms: 1.0, ..LatencySummary::default() };
-        let drawing = Frame { now: &now, last: &last, interval };
+        let frame = Frame { now: &now, last: &last, interval };
         expect![[r#"
-            a second           now  since the start
+            per second         now  since the start
             payments           100              100
             p50 ms           0.500            2.000
             p99 ms           1.000            2.000
@@ -149,12 +147,16 @@ mod tests {
             rule amount_1       30              3.9
             Kafka PASS         100              100
 
-            rules    shop 1b47, deployed 1 s ago in place of 22ca
-            HTTP     1,000 payments sent, 1,000 answered, 0 failed, 0 sent again
+            rules    shop 1b47, deployed 1 s ago, replacing 22ca
+            HTTP     1,000 payments sent, 1,000 completed, 0 failed, 0 retried
             Kafka    0 payments sent, 1,000 decisions read, 0 failed
             log      65.0 MiB in 2 segments, 0 syncs of 0.00 ms, 0 snapshots
             memory   0 bytes resident, 0 rows"#]]
-        .assert_eq(&drawing.table());
-        expect!["10 s: payments 100, MINIMAL APPROVE 70, HIGH REJECT 30, rule amount_1 30, Kafka PASS 100, p50 0.500 p99 1.000 ms, errors 0, rules shop 1b47, deployed 1 s ago in place of 22ca"].assert_eq(&drawing.line());
+        .assert_eq(&frame.table());
+        expect![
+            "10 s: payments 100, MINIMAL APPROVE 70, HIGH REJECT 30, rule amount_1 30, Kafka PASS 100, p50 \
+             0.500 p99 1.000 ms, errors 0, rules shop 1b47, deployed 1 s ago, replacing 22ca"
+        ]
+        .assert_eq(&frame.line());
     }
 }

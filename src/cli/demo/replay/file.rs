@@ -1,4 +1,4 @@
-//! The lines of a file of taps, and the names in a file of stations.
+//! Readers for the tap and station CSV files.
 
 use crate::cli::{
     csv_reader::{ReadError, Records, skip_byte_order_mark},
@@ -8,17 +8,17 @@ use anyhow::{Context, Result, bail, ensure};
 use csv::StringRecord;
 use std::{collections::BTreeSet, io, path::Path};
 
-/// Gives each line's number and fields to `each` until that says no. Returns why the file's end is missing,
-/// if it is: a packed file that was cut.
-pub(super) fn each_line(
+/// Calls `visit` with each line's number and fields until it returns `false`. Returns the decompression error
+/// if the file is truncated.
+pub(super) fn for_each_line(
     path: &Path,
-    mut each: impl FnMut(u64, &StringRecord) -> Result<bool>,
+    mut visit: impl FnMut(u64, &StringRecord) -> Result<bool>,
 ) -> Result<Option<String>> {
     // Station names contain literal quotes.
     let mut records = open(path)?.without_quoting();
     loop {
         match records.next_record() {
-            Ok(Some(record)) if each(record.line, &record.fields)? => {}
+            Ok(Some(record)) if visit(record.line, &record.fields)? => {}
             Ok(_) => return Ok(None),
             Err(ReadError::Io(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
                 return Ok(Some(error.to_string()));
@@ -34,22 +34,22 @@ fn open(path: &Path) -> Result<Records<impl io::BufRead>> {
     Ok(Records::new(file, b','))
 }
 
-/// The first field of each line but the first, which names the columns.
+/// Reads the station names from the first column, skipping the header.
 pub(super) fn station_names(path: &Path) -> Result<BTreeSet<String>> {
     let (mut records, mut names) = (open(path)?, BTreeSet::new());
     let mut next = || records.next_record().with_context(|| path.display().to_string());
     let _header = next()?;
     while let Some(record) = next()? {
-        if let Some((0, reason)) = &record.wrong {
+        if let Some((0, reason)) = &record.malformed {
             bail!("{}, line {}: {reason}", path.display(), record.line);
         }
         if let Some(name) = record.fields.get(0).map(str::trim).filter(|name| !name.is_empty()) {
             names.insert(name.to_string());
         }
     }
-    ensure!(!names.is_empty(), "{} names no stations", path.display());
+    ensure!(!names.is_empty(), "{} contains no stations", path.display());
     let max = tollgate_loadgen::replay::locations::NAMES_MAX;
-    ensure!(names.len() <= max, "{} names more than {max} stations", path.display());
+    ensure!(names.len() <= max, "{} contains more than {max} stations", path.display());
     Ok(names)
 }
 
@@ -60,36 +60,36 @@ mod tests {
     use std::io::Write;
 
     #[test]
-    fn a_packed_file_that_was_cut_is_read_as_far_as_it_goes() {
+    fn truncated_gzip_is_read_up_to_truncation() {
         let temporary = tempfile::tempdir().unwrap();
         let path = temporary.path().join("taps.csv.gz");
         let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
         let text: String = (0..20_000).map(|n| format!("Sun,{n},x'\"y\n")).collect();
         encoder.write_all(text.as_bytes()).unwrap();
-        let packed = encoder.finish().unwrap();
+        let compressed = encoder.finish().unwrap();
         let lines = |bytes: &[u8]| {
             std::fs::write(&path, bytes).unwrap();
             let mut lines = 0;
-            let cut = each_line(&path, |line, fields| {
+            let truncated = for_each_line(&path, |line, fields| {
                 lines += 1;
                 assert_eq!((line, &fields[0]), (lines, "Sun"));
                 Ok(true)
             });
-            (lines, cut.unwrap().is_some())
+            (lines, truncated.unwrap().is_some())
         };
-        assert_eq!(lines(&packed), (20_000, false));
-        let (read, cut) = lines(&packed[..packed.len() / 2]);
-        assert!(cut && read > 1_000 && read < 20_000, "{read} lines");
+        assert_eq!(lines(&compressed), (20_000, false));
+        let (read, truncated) = lines(&compressed[..compressed.len() / 2]);
+        assert!(truncated && read > 1_000 && read < 20_000, "{read} lines");
     }
 
     #[test]
-    fn names_of_stations() {
+    fn reads_station_names() {
         let temporary = tempfile::tempdir().unwrap();
         let path = temporary.path().join("stations.csv");
         std::fs::write(&path, "Station,Zone\nAbbey Road,\"3\"\n\"Bank, City\",1\n").unwrap();
         let names = station_names(&path).unwrap();
         assert_eq!(names, ["Abbey Road", "Bank, City"].map(String::from).into());
         std::fs::write(&path, "Station,Zone\n").unwrap();
-        assert!(station_names(&path).unwrap_err().to_string().contains("names no stations"));
+        assert!(station_names(&path).unwrap_err().to_string().contains("contains no stations"));
     }
 }

@@ -1,4 +1,4 @@
-//! `tollgate replay`: real taps against a server.
+//! `tollgate replay`: replays recorded taps against a server.
 
 mod file;
 mod prepare;
@@ -17,7 +17,7 @@ use std::{
     path::{Path, PathBuf},
     process::ExitCode,
 };
-use taps::{Replayer, Unknown};
+use taps::{Replayer, UnknownLocations};
 use tollgate_loadgen::{
     replay::{locations::Locations, survey::Survey, tap::LineError},
     simulate::drive::{Rate, riders::RideTallies},
@@ -25,11 +25,11 @@ use tollgate_loadgen::{
 use tollgate_schema::value::timestamp::parse_timestamp;
 use tollgate_sys::{clock, stop::StopSignal};
 
-/// Replay real taps from a file
+/// Replay recorded taps from a file
 #[derive(Args)]
 pub(crate) struct Replay {
     #[command(subcommand)]
-    which: Command,
+    command: Command,
 }
 
 #[derive(Subcommand)]
@@ -37,44 +37,46 @@ enum Command {
     Tfl(Tfl),
 }
 
-/// London's Oyster sample of November 2009: BEGINTRIP and BUSTRIP as entries, ENDTRIP as exits
+/// Replay Transport for London's Oyster card sample from November 2009
+///
+/// BEGINTRIP and BUSTRIP events become entries, and ENDTRIP events become exits.
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 struct Tfl {
-    /// The taps, CSV; .gz is unpacked
+    /// CSV file of taps, optionally gzip-compressed
     #[arg(value_parser = options::path())]
     file: PathBuf,
-    /// The stations there are, CSV with the name first; taps at other names are counted and left out. Without
-    /// it, every name in the taps is a station
+    /// CSV file with station names in the first column; taps at other stations are counted and skipped
+    /// [default: accept all stations]
     #[arg(long, value_name = "FILE", value_parser = options::path())]
     stations: Option<PathBuf>,
-    /// How many times as fast as it happened, or max
+    /// Speed as a multiple of real time, or `max`
     #[arg(long, value_name = "N", default_value = "max", value_parser = workload::rate)]
     speed: Rate,
-    /// The Sunday that the file begins with
+    /// Date of the Sunday on which the file starts
     #[arg(long, value_name = "YYYY-MM-DD", default_value = "2009-11-01")]
     date: String,
-    /// Calls that may wait for their reply
+    /// Maximum in-flight calls
     #[arg(long, value_name = "N", default_value_t = 4096, value_parser = clap::value_parser!(u32).range(1..=65_536))]
     window: u32,
     #[command(flatten)]
     server: Server,
-    /// Print one line of JSON
+    /// Print the result as one line of JSON
     #[arg(long)]
     json: bool,
 }
 
 const EXAMPLES: &str = "\
 The server must run the metro example (`tollgate init --example metro`).
-Stations, bus routes and cards are created first, those that are missing: season tickets as unlimited cards, the others
-with a balance of 100.00. The moment of each tap is the one in the file.
+Missing stations, bus routes and cards are created first. Season tickets become unlimited cards, and other
+cards start with a balance of 100.00. Each tap uses its timestamp from the file.
 Examples:
   tollgate replay tfl events-1.csv.gz
   tollgate replay tfl events-1.csv.gz --stations stations.csv --speed 600";
 
 impl Replay {
     pub(super) fn run(self) -> Result<ExitCode> {
-        let Command::Tfl(tfl) = self.which;
+        let Command::Tfl(tfl) = self.command;
         let stop = StopSignal::on_signals()?;
         workload::require_metro(&tfl.server.server)?;
         tfl.run(&stop)
@@ -83,74 +85,75 @@ impl Replay {
 
 impl Tfl {
     fn run(&self, stop: &StopSignal) -> Result<ExitCode> {
-        let start_us = parse_timestamp(&self.date)
-            .with_context(|| format!("--date: {:?} is no day such as 2009-11-01", self.date))?;
-        let (survey, cut) = survey(&self.file)?;
+        let start_us = parse_timestamp(&self.date).with_context(|| {
+            format!("--date: invalid date {:?}; expected a date such as 2009-11-01", self.date)
+        })?;
+        let (survey, truncation) = survey(&self.file)?;
         let known = self.stations.as_deref().map(file::station_names).transpose()?;
-        let places = Locations::new(&survey.stations, &survey.bus_routes, known.as_ref());
+        let locations = Locations::new(&survey.stations, &survey.bus_routes, known.as_ref());
         let server = &self.server.server;
-        prepare::stations(server, &places)?;
+        prepare::stations(server, &locations)?;
         prepare::cards(server, self.window, &survey, start_us)?;
 
         let started = clock::now();
         let tallies = RideTallies::default();
         let mut replayer =
-            Replayer::open(server, self.window, self.speed, start_us / 1000, places, tallies.clone())?;
+            Replayer::open(server, self.window, self.speed, start_us / 1000, locations, tallies.clone())?;
         let replayed = replayer.run(&self.file, survey.lines, stop);
         let (unknown, finished) = replayer.finish();
         let seconds = started.elapsed().as_secs_f64();
         let (entries, exits) = (tallies.entries.lock(), tallies.exits.lock());
         let report = Report { seconds, entries: &entries, exits: &exits, others: Vec::new() };
-        let found = FileSummary { survey: &survey, unknown: &unknown, cut };
+        let summary = FileSummary { survey: &survey, unknown: &unknown, truncation };
         if self.json {
             let mut line = report.json();
-            line.extend(found.json());
+            line.extend(summary.json());
             print_json(&Json::Object(line))?;
         } else {
-            print_line(&(found.text() + report.text().trim_end()))?;
+            print_line(&(summary.text() + report.text().trim_end()))?;
         }
         replayed?;
         finished?;
-        let whole = report.errors() == 0 && !stop.is_stopped();
-        Ok(if whole { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        let succeeded = report.errors() == 0 && !stop.is_stopped();
+        Ok(if succeeded { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 }
 
-/// A first look at the whole file, and why its end is missing, if it is.
+/// Scans the file for stations, routes and cards. Also returns the error message if the file is truncated.
 fn survey(path: &Path) -> Result<(Survey, Option<String>)> {
     let mut survey = Survey::default();
-    let cut = file::each_line(path, |line, fields| {
+    let truncation = file::for_each_line(path, |line, fields| {
         survey.add(line, fields)?;
         Ok(true)
     })?;
-    Ok((survey, cut))
+    Ok((survey, truncation))
 }
 
 /// A summary of the replayed file.
 struct FileSummary<'a> {
     survey: &'a Survey,
-    unknown: &'a Unknown,
-    cut: Option<String>,
+    unknown: &'a UnknownLocations,
+    truncation: Option<String>,
 }
 
-/// Unknown names told of.
+/// Maximum number of unknown station names in the report.
 const NAMES_SHOWN_MAX: usize = 20;
 
 impl FileSummary<'_> {
     fn defects(&self) -> u64 {
-        self.survey.defects.values().map(|(count, _)| count).sum()
+        self.survey.invalid_lines.values().map(|(count, _)| count).sum()
     }
 
-    fn cut_lines(&self) -> u64 {
-        self.survey.defects.get(&LineError::Cut).map_or(0, |(count, _)| *count)
+    fn truncated_lines(&self) -> u64 {
+        self.survey.invalid_lines.get(&LineError::Truncated).map_or(0, |(count, _)| *count)
     }
 
     fn json(&self) -> serde_json::Map<String, Json> {
         let Json::Object(line) = json!({
             "lines": self.survey.lines,
-            "lines_cut": self.cut_lines(),
-            "lines_malformed": self.defects() - self.cut_lines(),
-            "file_cut": self.cut,
+            "lines_cut": self.truncated_lines(),
+            "lines_malformed": self.defects() - self.truncated_lines(),
+            "file_cut": self.truncation,
             "unknown_station_taps": self.unknown.taps(),
             "unknown_stations": self.unknown.by_name,
             "stations": self.survey.stations.len(),
@@ -171,11 +174,11 @@ impl FileSummary<'_> {
             grouped(survey.bus_routes.len() as u64),
             grouped(survey.cards().len() as u64)
         );
-        for (error, (count, first)) in &survey.defects {
-            text.push_str(&format!("left out: {} x {error}, first in line {first}\n", grouped(*count)));
+        for (error, (count, first)) in &survey.invalid_lines {
+            text.push_str(&format!("skipped: {} x {error}, first on line {first}\n", grouped(*count)));
         }
-        if let Some(cut) = &self.cut {
-            text.push_str(&format!("the file ends too soon: {cut}\n"));
+        if let Some(truncation) = &self.truncation {
+            text.push_str(&format!("the file is truncated: {truncation}\n"));
         }
         text + &unknown_text(&self.unknown.by_name)
     }
@@ -196,7 +199,7 @@ fn unknown_text(by_name: &BTreeMap<String, u64>) -> String {
     let more = names.len().saturating_sub(NAMES_SHOWN_MAX);
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
     format!(
-        "left out: {} taps at {} unknown stations: {}{more}\n",
+        "skipped: {} taps at {} unknown stations: {}{more}\n",
         grouped(taps),
         names.len(),
         shown.join(", ")

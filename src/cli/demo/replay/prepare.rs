@@ -1,4 +1,4 @@
-//! The stations and cards that the taps need.
+//! Creates the stations and cards that the replayed taps refer to.
 
 use anyhow::{Result, ensure};
 use parking_lot::Mutex;
@@ -10,29 +10,29 @@ use tollgate_loadgen::{
 };
 use tollgate_sys::clock;
 
-const LAST_REPLIES_MAX: Duration = Duration::from_secs(60);
-/// Writes to a replicated table are transactions of the whole node, one at a time.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum in-flight station upserts. Writes to a replicated table are multi-partition and run serially.
 const STATION_WINDOW: u32 = 64;
 const BALANCE_CENTS: i32 = 10_000;
-/// A season ticket is valid this long.
+/// Validity period of a season ticket.
 const SEASON_US: i64 = 366 * 24 * 3_600 * 1_000_000;
 
-/// Creates stations and bus routes, or puts them right.
-pub(super) fn stations(server: &ServerAddress, places: &Locations) -> Result<()> {
+/// Upserts the stations and bus routes.
+pub(super) fn stations(server: &ServerAddress, locations: &Locations) -> Result<()> {
     let (tally, mut pipeline) = open(server, STATION_WINDOW)?;
-    for station in places.new_stations() {
+    for station in locations.new_stations() {
         pipeline.call("STATIONS.upsert", (), clock::now(), |params| {
             params.put_i16(station.id).put_str(&station.name).put_i16(station.fare_cents).put_i32(0);
         })?;
     }
-    pipeline.finish(LAST_REPLIES_MAX)?;
+    pipeline.finish(DRAIN_TIMEOUT)?;
     let tally = tally.lock();
     let reason = tally.failures.reasons.keys().next();
     ensure!(reason.is_none(), "STATIONS.upsert: {}", reason.map_or("", String::as_str));
     Ok(())
 }
 
-/// Creates the cards that are not there yet.
+/// Creates the missing cards.
 pub(super) fn cards(server: &ServerAddress, window: u32, survey: &Survey, start_us: i64) -> Result<()> {
     let (tally, mut pipeline) = open(server, window)?;
     for (card_id, ticket) in survey.cards() {
@@ -47,7 +47,7 @@ pub(super) fn cards(server: &ServerAddress, window: u32, survey: &Survey, start_
             params.put_null().put_null().put_null().put_i8(0);
         })?;
     }
-    pipeline.finish(LAST_REPLIES_MAX)?;
+    pipeline.finish(DRAIN_TIMEOUT)?;
     let tally = tally.lock();
     let reason = tally.failures.reasons.keys().find(|reason| !is_duplicate(reason));
     ensure!(reason.is_none(), "CARDS.insert: {}", reason.map_or("", String::as_str));

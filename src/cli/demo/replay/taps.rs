@@ -1,4 +1,4 @@
-//! The taps of a file as calls, at the pace they happened or as fast as the server answers.
+//! Sends the taps in a file as procedure calls, either paced by their timestamps or at full speed.
 
 use super::file;
 use anyhow::Result;
@@ -18,13 +18,13 @@ use tollgate_loadgen::{
 };
 use tollgate_sys::{clock, stop::StopSignal};
 
-/// Taps at places that have no id, by name.
+/// Tap counts for unknown stations and routes.
 #[derive(Default)]
-pub(super) struct Unknown {
+pub(super) struct UnknownLocations {
     pub(super) by_name: BTreeMap<String, u64>,
 }
 
-impl Unknown {
+impl UnknownLocations {
     pub(super) fn taps(&self) -> u64 {
         self.by_name.values().sum()
     }
@@ -41,22 +41,22 @@ struct Call {
 /// Sends the taps as calls over one connection, each when it is due.
 pub(super) struct Replayer {
     pipeline: Pipeline<Direction>,
-    places: Locations,
-    unknown: Unknown,
-    /// How many times as fast as it happened.
+    locations: Locations,
+    unknown: UnknownLocations,
+    /// Speed as a multiple of real time. `None` means unthrottled.
     speed: Option<f64>,
-    /// Milliseconds since 1970 at minute 0.
+    /// Unix time of minute 0, in milliseconds.
     start_ms: i64,
-    /// The taps of one minute: they are spread over it.
+    /// The minute of the taps in `waiting`. They are spread evenly over it.
     minute: u32,
     waiting: Vec<Call>,
-    /// The first minute, and when it began here.
+    /// The first minute in the file and the instant at which its replay started.
     began: Option<(u32, Instant)>,
 }
 
-const LAST_REPLIES_MAX: Duration = Duration::from_secs(60);
-/// Taps are sent in portions of this many where nothing paces them.
-const PORTION: usize = 1024;
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
+/// Number of taps per batch in an unthrottled replay.
+const BATCH_SIZE: usize = 1024;
 const PROGRESS_EVERY: u64 = 1024;
 
 impl Replayer {
@@ -65,7 +65,7 @@ impl Replayer {
         window: u32,
         speed: Rate,
         start_ms: i64,
-        places: Locations,
+        locations: Locations,
         tallies: RideTallies,
     ) -> Result<Replayer, ClientError> {
         let on_reply = move |direction, reply: Reply<'_>| match direction {
@@ -78,8 +78,8 @@ impl Replayer {
         };
         Ok(Replayer {
             pipeline: Pipeline::open(server, window, on_reply)?,
-            places,
-            unknown: Unknown::default(),
+            locations,
+            unknown: UnknownLocations::default(),
             speed: match speed {
                 Rate::PerSecond(speed) => Some(speed),
                 Rate::Max => None,
@@ -91,18 +91,18 @@ impl Replayer {
         })
     }
 
-    /// Sends the taps of the file until its end, or until told to stop. `lines`: how many there are.
+    /// Sends taps until the file ends or `stop` is signaled. `lines` is the total for the progress bar.
     pub(super) fn run(&mut self, path: &Path, lines: u64, stop: &StopSignal) -> Result<()> {
         let style = ProgressStyle::with_template("replaying {bar:40} {pos}/{len} {per_sec} {eta}");
         let bar = ProgressBar::new(lines);
-        bar.set_style(style.expect("the template is a constant that indicatif takes"));
-        file::each_line(path, |line, fields| {
+        bar.set_style(style.expect("the progress template should be valid"));
+        file::for_each_line(path, |line, fields| {
             if line.is_multiple_of(PROGRESS_EVERY) {
                 bar.set_position(line);
             }
-            // The survey has told of the lines that are no taps.
+            // The initial scan has already counted the malformed lines.
             if let Ok(tap) = tap::read(fields) {
-                self.take(&tap, stop)?;
+                self.enqueue(&tap, stop)?;
             }
             Ok(!stop.is_stopped())
         })?;
@@ -111,13 +111,13 @@ impl Replayer {
         Ok(())
     }
 
-    fn take(&mut self, tap: &tap::TflTap<'_>, stop: &StopSignal) -> Result<(), ClientError> {
-        let Some(station_id) = self.places.id(tap.place) else {
-            let (Location::Station(name) | Location::BusRoute(name)) = tap.place;
+    fn enqueue(&mut self, tap: &tap::TflTap<'_>, stop: &StopSignal) -> Result<(), ClientError> {
+        let Some(station_id) = self.locations.id(tap.location) else {
+            let (Location::Station(name) | Location::BusRoute(name)) = tap.location;
             *self.unknown.by_name.entry(name.to_string()).or_default() += 1;
             return Ok(());
         };
-        if tap.minute != self.minute || (self.speed.is_none() && self.waiting.len() >= PORTION) {
+        if tap.minute != self.minute || (self.speed.is_none() && self.waiting.len() >= BATCH_SIZE) {
             self.send_waiting(stop)?;
             self.minute = tap.minute;
         }
@@ -128,8 +128,8 @@ impl Replayer {
     fn send_waiting(&mut self, stop: &StopSignal) -> Result<(), ClientError> {
         let date_time_ms = self.start_ms + i64::from(self.minute) * 60_000;
         let calls = std::mem::take(&mut self.waiting);
-        for (place, call) in calls.iter().enumerate() {
-            let due = self.due(place as f64 / calls.len() as f64);
+        for (index, call) in calls.iter().enumerate() {
+            let due = self.due(index as f64 / calls.len() as f64);
             if self.speed.is_some() && due > clock::now() {
                 self.pipeline.flush()?;
                 if stop.wait_until(due) {
@@ -150,17 +150,18 @@ impl Replayer {
         self.pipeline.flush()
     }
 
-    /// When a tap at this part of the minute is due: now, if nothing paces it.
-    fn due(&mut self, part: f64) -> Instant {
+    /// Returns the send time of a tap at `fraction` of the current minute, or the current time if
+    /// unthrottled.
+    fn due(&mut self, fraction: f64) -> Instant {
         let now = clock::now();
         let Some(speed) = self.speed else { return now };
         let (first, began) = *self.began.get_or_insert((self.minute, now));
-        let minutes = f64::from(self.minute.saturating_sub(first)) + part;
+        let minutes = f64::from(self.minute.saturating_sub(first)) + fraction;
         began + Duration::from_secs_f64(minutes * 60.0 / speed)
     }
 
-    /// Waits for the last replies.
-    pub(super) fn finish(self) -> (Unknown, Result<(), ClientError>) {
-        (self.unknown, self.pipeline.finish(LAST_REPLIES_MAX))
+    /// Waits for the outstanding responses.
+    pub(super) fn finish(self) -> (UnknownLocations, Result<(), ClientError>) {
+        (self.unknown, self.pipeline.finish(DRAIN_TIMEOUT))
     }
 }

@@ -1,4 +1,4 @@
-//! Real taps replayed: what becomes an entry or an exit, and what is counted as cut or unknown.
+//! Tests for converting recorded taps to calls and for reporting skipped lines.
 
 use super::*;
 use parking_lot::Mutex;
@@ -14,14 +14,14 @@ use tollgate_schema::{
 
 type Calls = Arc<Mutex<Vec<(String, i64)>>>;
 
-/// A server that lets everybody in; the names of the calls it got, and the first parameter of each.
+/// Starts a mock server that accepts every tap and records each call's name and first parameter.
 fn server() -> (tollgate_client::ServerAddress, Calls) {
     let calls = Calls::default();
-    let noted = calls.clone();
+    let recorded = calls.clone();
     let header = TableHeader::new([("card_accepted", Type::TinyInt), ("message", VARCHAR_DEFAULT)]);
     let address = testing::serve_many(3, move |call, out| {
         let first = ParamReader::new(call.params).unwrap().next_param().unwrap().unwrap();
-        noted.lock().push((call.name.to_string(), first.as_integer().unwrap()));
+        recorded.lock().push((call.name.to_string(), first.as_integer().unwrap()));
         let mut table = Vec::new();
         header.one_row(&mut table, |row| {
             row.put_i8(1).put_str("");
@@ -50,7 +50,7 @@ fn replay(
 }
 
 #[test]
-fn taps_become_calls_in_the_order_of_the_file() {
+fn taps_are_sent_in_file_order() {
     let temporary = tempfile::tempdir().unwrap();
     let file = temporary.path().join("taps.csv");
     let text = "Sun,04:31,BUSTRIP,9,LTB,TKT,N,0,0,N15,X\nSun,05:23,BEGINTRIP,5,HEX,Osterley\n\
@@ -61,9 +61,9 @@ fn taps_become_calls_in_the_order_of_the_file() {
     let (address, calls) = server();
     assert_eq!(replay(address, file, Some(stations)).unwrap(), ExitCode::SUCCESS);
     let calls = calls.lock();
-    let made: Vec<(&str, i64)> = calls.iter().map(|(name, first)| (name.as_str(), *first)).collect();
+    let actual: Vec<(&str, i64)> = calls.iter().map(|(name, first)| (name.as_str(), *first)).collect();
     assert_eq!(
-        made,
+        actual,
         [
             ("STATIONS.upsert", 1001),
             ("STATIONS.upsert", 1002),
@@ -79,7 +79,7 @@ fn taps_become_calls_in_the_order_of_the_file() {
 }
 
 #[test]
-fn a_wrong_day_is_an_error() {
+fn rejects_invalid_date() {
     let tfl = Tfl {
         file: "x".into(),
         stations: None,
@@ -93,9 +93,9 @@ fn a_wrong_day_is_an_error() {
 }
 
 #[test]
-fn unknown_stations_are_told_most_frequent_first() {
+fn unknown_stations_are_sorted_by_frequency() {
     let by_name = [("Moon".to_string(), 2), ("Mars".to_string(), 1_500)].into();
-    assert_eq!(unknown_text(&by_name), "left out: 1,502 taps at 2 unknown stations: Mars 1,500, Moon 2\n");
+    assert_eq!(unknown_text(&by_name), "skipped: 1,502 taps at 2 unknown stations: Mars 1,500, Moon 2\n");
     assert_eq!(unknown_text(&BTreeMap::new()), "");
 }
 
@@ -104,18 +104,18 @@ fn unknown_stations_are_told_most_frequent_first() {
 fn tfl_dataset_is_parsed() {
     let data = Path::new(&std::env::var("TOLLGATE_DATASETS").expect("TOLLGATE_DATASETS must be set"))
         .join("tfl-2009");
-    let (survey, cut) = survey(&data.join("events-1.csv.gz")).unwrap();
-    assert_eq!((survey.lines, cut), (400_000, None));
+    let (survey, truncation) = survey(&data.join("events-1.csv.gz")).unwrap();
+    assert_eq!((survey.lines, truncation), (400_000, None));
     assert_eq!((survey.stations.len(), survey.bus_routes.len()), (428, 715));
     assert_eq!(survey.cards().len(), 312_908);
-    let defects: u64 = survey.defects.values().map(|(count, _)| count).sum();
-    assert!(defects <= 1, "{:?}", survey.defects);
+    let defects: u64 = survey.invalid_lines.values().map(|(count, _)| count).sum();
+    assert!(defects <= 1, "{:?}", survey.invalid_lines);
     let known = file::station_names(&data.join("stations.csv")).unwrap();
-    let places = Locations::new(&survey.stations, &survey.bus_routes, Some(&known));
+    let locations = Locations::new(&survey.stations, &survey.bus_routes, Some(&known));
     let unknown = survey
         .stations
         .iter()
-        .filter(|name| places.id(tollgate_loadgen::replay::tap::Location::Station(name)).is_none());
+        .filter(|name| locations.id(tollgate_loadgen::replay::tap::Location::Station(name)).is_none());
     let unknown: Vec<_> = unknown.collect();
-    assert!(unknown.len() < 40, "most names are found: {unknown:?}");
+    assert!(unknown.len() < 40, "too many unknown stations: {unknown:?}");
 }

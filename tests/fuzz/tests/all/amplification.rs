@@ -22,7 +22,7 @@ fn avro_defaults_with_exponential_backtracking_are_rejected() {
 }
 
 #[test]
-fn a_long_avro_namespace_is_not_copied_into_every_reference() {
+fn avro_namespace_is_not_copied_into_every_reference() {
     let fields = (0..1000).map(|number| json!({ "name": format!("f{number}"), "type": "a" }));
     let schema = record(&format!("{}.a", "n".repeat(50_000)), fields);
     assert!(check_schema(&schema).contains("the length of the full name"));
@@ -37,7 +37,7 @@ fn avro_enum_symbols_are_not_copied_into_every_field() {
 }
 
 #[test]
-fn the_reservation_for_a_json_body_covers_its_tree() {
+fn json_body_reservation_covers_parsed_size() {
     let values =
         ["0", "\"\"", "\"\\\"\"", "[]", "[0]", "[[[[0]]]]", "{}", "{\"\":0}", "{\"\":{\"\":{\"\":0}}}"];
     for (value, count) in values.into_iter().flat_map(|value| [1, 5, 897, 1025].map(|count| (value, count))) {

@@ -1,6 +1,7 @@
-//! Feeds a decoder with mutated inputs until its time is over. Inputs that make it say something new are kept
-//! and mutated further. Given the seed, the order of inputs is always the same; only where it ends depends on
-//! the clock.
+//! The fuzzing loop, which runs a decoder on mutated inputs for a fixed time.
+//!
+//! Inputs that produce a new error message join the corpus. The random seed determines the sequence of
+//! inputs, and the clock only determines how many are tried.
 
 use crate::{memory, mutate};
 use rand::{SeedableRng as _, rngs::SmallRng};
@@ -15,86 +16,93 @@ use tollgate_fuzz::{ACCEPTED, Decoder};
 use tollgate_sys::clock;
 
 const SECONDS: f64 = 1.0;
-/// Inputs kept for what they made the decoder say.
-const KEPT_MAX: usize = 512;
-/// Longer ones would be most of the time, and are made again soon.
-const KEPT_BYTES_MAX: usize = 4 << 10;
-/// Inputs with long repetitions that each decoder gets.
+/// Maximum number of inputs added to the corpus.
+const CORPUS_ADDITIONS_MAX: usize = 512;
+/// Size limit for additions to the corpus. Larger inputs would dominate the run time.
+const CORPUS_INPUT_BYTES_MAX: usize = 4 << 10;
+/// Number of inputs with long repetitions to try on each decoder.
 const AMPLIFIED_INPUTS: usize = 48;
 /// Limit on total allocations, as a multiple of the memory bound. Quadratic copying exceeds it.
-const TOTAL_TIMES_HELD: usize = 16;
-/// Attempts at making a failing input smaller.
+const TOTAL_ALLOCATION_FACTOR: usize = 16;
+/// Maximum number of attempts to shrink a failing input.
 const SHRINKS_MAX: usize = 2_000;
 
-fn setting(variable: &str) -> Option<f64> {
-    std::env::var(variable).ok().map(|text| text.parse().expect("a number"))
+fn env_number(variable: &str) -> Option<f64> {
+    std::env::var(variable).ok().map(|text| text.parse().expect("valid number"))
 }
 
 pub(super) fn run(decoder: &Decoder) {
     if let Some(directory) = std::env::var_os("TOLLGATE_FUZZ_CORPUS") {
         return write_seeds(decoder, Path::new(&directory));
     }
-    let seed = setting("TOLLGATE_SEED").map_or(0, |seed| seed as u64);
-    let time = Duration::from_secs_f64(setting("TOLLGATE_FUZZ_SECONDS").unwrap_or(SECONDS));
+    let seed = env_number("TOLLGATE_SEED").map_or(0, |seed| seed as u64);
+    let time = Duration::from_secs_f64(env_number("TOLLGATE_FUZZ_SECONDS").unwrap_or(SECONDS));
     let mut corpus = (decoder.seeds)();
     for input in &corpus {
-        let said = attempt(decoder, input).unwrap_or_else(|wrong| fail(decoder, "a seed", input, &wrong));
-        assert_eq!(said, ACCEPTED, "{} takes its own seeds", decoder.name);
+        let outcome = attempt(decoder, input).unwrap_or_else(|error| fail(decoder, "a seed", input, &error));
+        assert_eq!(outcome, ACCEPTED, "{} rejected one of its seeds", decoder.name);
     }
     let mut rng = SmallRng::seed_from_u64(seed);
     for number in 0..AMPLIFIED_INPUTS {
-        let input = mutate::amplified(&mut rng, &corpus, decoder.words);
-        if let Err(wrong) = attempt(decoder, &input) {
-            fail(decoder, &format!("amplified input {number} of seed {seed}"), &input, &wrong);
+        let input = mutate::amplified(&mut rng, &corpus, decoder.dictionary);
+        if let Err(error) = attempt(decoder, &input) {
+            fail(decoder, &format!("amplified input {number} of seed {seed}"), &input, &error);
         }
     }
-    let mut heard = FxHashSet::default();
+    let mut fingerprints = FxHashSet::default();
     let (mut tried, mut accepted, seeds) = (0u64, 0u64, corpus.len());
     let start = clock::now();
-    // A decoder that is slow on a busy machine still gets enough inputs to be refused some.
+    // The minimum count ensures that some inputs are rejected, even on a busy machine.
     while tried < 200 || start.elapsed() < time {
-        let input = mutate::mutated(&mut rng, &corpus, seeds, decoder.words);
-        let said = attempt(decoder, &input)
-            .unwrap_or_else(|wrong| fail(decoder, &format!("input {tried} of seed {seed}"), &input, &wrong));
+        let input = mutate::mutated(&mut rng, &corpus, seeds, decoder.dictionary);
+        let outcome = attempt(decoder, &input)
+            .unwrap_or_else(|error| fail(decoder, &format!("input {tried} of seed {seed}"), &input, &error));
         tried += 1;
-        accepted += u64::from(said == ACCEPTED);
-        if heard.insert(gist(&said)) && corpus.len() < seeds + KEPT_MAX && input.len() < KEPT_BYTES_MAX {
+        accepted += u64::from(outcome == ACCEPTED);
+        if fingerprints.insert(fingerprint(&outcome))
+            && corpus.len() < seeds + CORPUS_ADDITIONS_MAX
+            && input.len() < CORPUS_INPUT_BYTES_MAX
+        {
             corpus.push(input);
         }
     }
-    println!("{}: {tried} inputs, {accepted} accepted, {} answers", decoder.name, heard.len());
-    assert!(accepted < tried, "{} refuses something", decoder.name);
+    println!(
+        "{}: {tried} inputs, {accepted} accepted, {} distinct outcomes",
+        decoder.name,
+        fingerprints.len()
+    );
+    assert!(accepted < tried, "{} accepted every input", decoder.name);
 }
 
-/// Gives the decoder one input: what it said, or what it did wrong.
+/// Runs the decoder on one input. Returns an error if it panics or exceeds its memory limits.
 pub(super) fn attempt(decoder: &Decoder, input: &[u8]) -> Result<String, String> {
     if let Some(file) = std::env::var_os("TOLLGATE_FUZZ_TRACE") {
         std::fs::write(&file, format!("{}\n{}\n", decoder.name, hex(input)))
             .expect("the trace can be written");
     }
-    let mut said = Err(String::new());
+    let mut outcome = Err(String::new());
     let memory::Cost { peak_bytes: peak, total_bytes } = memory::measure(input, || {
-        said = catch_unwind(AssertUnwindSafe(|| (decoder.target)(input))).map_err(|panic| {
+        outcome = catch_unwind(AssertUnwindSafe(|| (decoder.target)(input))).map_err(|panic| {
             let text = panic.downcast_ref::<&str>().map(|text| (*text).to_string());
             let text = text.or_else(|| panic.downcast_ref::<String>().cloned());
-            format!("it panicked: {}", text.unwrap_or_default())
+            format!("panicked: {}", text.unwrap_or_default())
         });
     });
-    let may_hold = decoder.held_bytes_max(input.len());
-    if said.is_ok() && peak > may_hold {
-        return Err(format!("it held {peak} bytes, of {} of input it may hold {may_hold}", input.len()));
+    let limit = decoder.memory_limit(input.len());
+    if outcome.is_ok() && peak > limit {
+        return Err(format!("peak of {peak} bytes for {} bytes of input; the limit is {limit}", input.len()));
     }
-    if said.is_ok() && total_bytes > TOTAL_TIMES_HELD * may_hold {
-        return Err(format!("it allocated {total_bytes} bytes in total for {} bytes of input", input.len()));
+    if outcome.is_ok() && total_bytes > TOTAL_ALLOCATION_FACTOR * limit {
+        return Err(format!("allocated {total_bytes} bytes in total for {} bytes of input", input.len()));
     }
-    said
+    outcome
 }
 
-/// What an answer says without the numbers and the quotations of its input.
-fn gist(said: &str) -> u64 {
+/// Hashes a message, ignoring numbers and quoted input.
+fn fingerprint(outcome: &str) -> u64 {
     let mut hasher = FxHasher::default();
-    let outside = said.split(['\'', '"', '`']).step_by(2);
-    for word in outside.flat_map(|part| part.split(' ')).take(40) {
+    let unquoted = outcome.split(['\'', '"', '`']).step_by(2);
+    for word in unquoted.flat_map(|part| part.split(' ')).take(40) {
         if !word.contains(|letter: char| letter.is_ascii_digit()) {
             word.hash(&mut hasher);
         }
@@ -102,13 +110,13 @@ fn gist(said: &str) -> u64 {
     hasher.finish()
 }
 
-fn fail(decoder: &Decoder, which: &str, input: &[u8], wrong: &str) -> ! {
-    let small = shrunk(decoder, input.to_vec(), gist(wrong));
-    panic!("{}, {which}: {wrong}\n{} bytes:\n{}", decoder.name, small.len(), hex(&small));
+fn fail(decoder: &Decoder, label: &str, input: &[u8], error: &str) -> ! {
+    let minimized = shrink(decoder, input.to_vec(), fingerprint(error));
+    panic!("{}, {label}: {error}\n{} bytes:\n{}", decoder.name, minimized.len(), hex(&minimized));
 }
 
-/// A smaller input that fails in the same way: parts are left out as long as it does.
-fn shrunk(decoder: &Decoder, mut input: Vec<u8>, way: u64) -> Vec<u8> {
+/// Removes parts of a failing input for as long as the failure keeps the `expected` fingerprint.
+fn shrink(decoder: &Decoder, mut input: Vec<u8>, expected: u64) -> Vec<u8> {
     let mut attempts = 0;
     let mut length = input.len() / 2;
     while length > 0 {
@@ -121,7 +129,7 @@ fn shrunk(decoder: &Decoder, mut input: Vec<u8>, way: u64) -> Vec<u8> {
                 return input;
             }
             match attempt(decoder, &shorter) {
-                Err(wrong) if gist(&wrong) == way => input = shorter,
+                Err(error) if fingerprint(&error) == expected => input = shorter,
                 _ => at += length,
             }
         }
@@ -136,13 +144,13 @@ fn hex(bytes: &[u8]) -> String {
 
 fn write_seeds(decoder: &Decoder, directory: &Path) {
     let directory = directory.join(decoder.name);
-    std::fs::create_dir_all(&directory).expect("the corpus' directory can be made");
+    std::fs::create_dir_all(&directory).expect("the corpus directory can be created");
     for (number, seed) in (decoder.seeds)().iter().enumerate() {
         std::fs::write(directory.join(format!("seed-{number}")), seed).expect("a seed can be written");
     }
 }
 
-/// A decoder that is wrong in every way there is.
+/// Tests the driver with a deliberately faulty decoder.
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -158,25 +166,31 @@ mod tests {
         }
     }
 
-    const WRONG: Decoder =
-        Decoder { name: "wrong", target, seeds: Vec::new, words: &[], held_fixed: 1 << 20, held_times: 1 };
+    const FAULTY: Decoder = Decoder {
+        name: "wrong",
+        target,
+        seeds: Vec::new,
+        dictionary: &[],
+        memory_base_bytes: 1 << 20,
+        memory_per_input_byte: 1,
+    };
 
     #[test]
-    fn panics_and_hoarding_are_found_and_made_small() {
-        let attempt = |bytes: &[u8]| attempt(&WRONG, bytes).map_err(|wrong| wrong[..16].to_string());
+    fn detects_and_shrinks_panics_and_excessive_allocations() {
+        let attempt = |bytes: &[u8]| attempt(&FAULTY, bytes).map_err(|error| error[..16].to_string());
         assert_eq!(attempt(b"x"), Ok("no".to_string()));
-        assert_eq!(attempt(b"p and more"), Err("it panicked: for".to_string()));
-        assert_eq!(attempt(b"m"), Err("it held 10485768".to_string()));
-        assert_eq!(attempt(b"w"), Err("it allocated 200".to_string()));
-        let wrong = super::attempt(&WRONG, b"m and p").expect_err("it hoards");
-        let failure = catch_unwind(|| fail(&WRONG, "here", b"m and p", &wrong)).expect_err("it fails");
-        let failure = failure.downcast_ref::<String>().expect("a text");
+        assert_eq!(attempt(b"p and more"), Err("panicked: for ex".to_string()));
+        assert_eq!(attempt(b"m"), Err("peak of 10485768".to_string()));
+        assert_eq!(attempt(b"w"), Err("allocated 200000".to_string()));
+        let error = super::attempt(&FAULTY, b"m and p").expect_err("the memory limit is exceeded");
+        let failure = catch_unwind(|| fail(&FAULTY, "here", b"m and p", &error)).expect_err("`fail` panics");
+        let failure = failure.downcast_ref::<String>().expect("the panic payload is a string");
         assert!(failure.ends_with("\n1 bytes:\n6d"), "{failure}");
     }
 
     #[test]
-    fn an_answer_is_known_again_with_other_numbers() {
-        assert_eq!(gist("byte 7 of 'abc' is wrong"), gist("byte 12 of 'd' is wrong"));
-        assert_ne!(gist("byte 7 is wrong"), gist("bit 7 is wrong"));
+    fn fingerprint_ignores_numbers_and_quoted_input() {
+        assert_eq!(fingerprint("byte 7 of 'abc' is wrong"), fingerprint("byte 12 of 'd' is wrong"));
+        assert_ne!(fingerprint("byte 7 is wrong"), fingerprint("bit 7 is wrong"));
     }
 }

@@ -1,17 +1,14 @@
-//! Feeds every decoder mutated inputs for a bounded time. No decoder may panic, overflow its stack or use
-//! memory out of proportion to its input. [`driver`] runs the decoders on the output of [`mutate`], under
-//! the allocator in [`memory`]. [`regressions`] contains inputs that failed in the past.
+//! Runs every decoder on mutated inputs for a bounded time. No decoder may panic, overflow its stack or use
+//! memory out of proportion to its input. [`driver`] runs the decoders on the output of [`mutate`], under the
+//! allocator in [`memory`]. [`regressions`] contains inputs that failed in the past.
 //!
-//! The driver also bounds the total of all allocations, a deterministic measure of work, and feeds each
-//! decoder inputs with long repetitions. [`amplification`] has hand-made inputs of that kind.
+//! The driver also bounds the total of all allocations, a deterministic measure of work, and tries inputs
+//! with long repetitions. [`amplification`] has handwritten inputs of that kind.
 //!
-//! - `TOLLGATE_FUZZ_SECONDS=n`: seconds for each decoder instead of one.
-//! - `TOLLGATE_SEED=n`: other inputs. The same seed tries the same inputs in the same order.
-//! - `TOLLGATE_FUZZ_TRACE=FILE`: each input is written there before it is tried, for a crash that takes the
-//!   process
-//!   along.
-//! - `TOLLGATE_FUZZ_CORPUS=DIRECTORY`: nothing is tried; the seeds are written there, where libFuzzer looks
-//!   for them.
+//! - `TOLLGATE_FUZZ_SECONDS=n` sets the time per decoder. The default is one second.
+//! - `TOLLGATE_SEED=n` sets the random seed, which determines the sequence of inputs.
+//! - `TOLLGATE_FUZZ_TRACE=FILE` saves each input before running it, to debug crashes that abort the process.
+//! - `TOLLGATE_FUZZ_CORPUS=DIRECTORY` writes a seed corpus for libFuzzer instead of fuzzing.
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
@@ -21,7 +18,7 @@ mod memory;
 mod mutate;
 mod regressions;
 
-/// A test for each decoder, so that each has its time, and a failure its name.
+/// Defines one test per decoder, so that each has its own time budget and failures are reported by name.
 macro_rules! tests {
     ($($name:ident),* $(,)?) => {
         $(#[test]
@@ -30,7 +27,7 @@ macro_rules! tests {
         })*
 
         #[test]
-        fn every_decoder_has_its_test() {
+        fn every_decoder_has_a_test() {
             let tested = [$(stringify!($name)),*];
             let known: Vec<&str> = tollgate_fuzz::DECODERS.iter().map(|decoder| decoder.name).collect();
             assert_eq!(known, tested);
@@ -85,13 +82,15 @@ tests![
 #[test]
 fn libfuzzer_has_every_decoder() {
     let directory = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../libfuzzer/fuzz_targets");
-    let mut programs: Vec<String> = std::fs::read_dir(directory)
-        .expect("the programs' directory")
-        .map(|entry| entry.expect("an entry").file_name().into_string().expect("a name in ASCII"))
+    let mut targets: Vec<String> = std::fs::read_dir(directory)
+        .expect("readable fuzz_targets directory")
+        .map(|entry| {
+            entry.expect("readable directory entry").file_name().into_string().expect("ASCII file name")
+        })
         .collect();
-    programs.sort();
+    targets.sort();
     let mut expected: Vec<String> =
         tollgate_fuzz::DECODERS.iter().map(|decoder| format!("{}.rs", decoder.name)).collect();
     expected.sort();
-    assert_eq!(programs, expected);
+    assert_eq!(targets, expected);
 }

@@ -1,5 +1,5 @@
-//! An allocator that counts what each thread holds, so that a decoder which believes a lying length is found
-//! out. It is the whole test program's; while no thread is watched it counts nothing.
+//! A global allocator that tracks memory use per thread, to catch decoders that trust a length field in their
+//! input. Tracking is active only during `measure`.
 
 use std::{
     alloc::{GlobalAlloc, Layout, System},
@@ -8,29 +8,29 @@ use std::{
     sync::atomic::{AtomicUsize, Ordering},
 };
 
-/// A watched thread that asks for this much does not get it: the process ends, with the input on stderr.
-/// Below it the watcher sees the peak afterwards.
-const REFUSED_BYTES: isize = 1 << 30;
+/// Allocation size at which a measured thread prints its input to stderr and aborts the process.
+const ABORT_THRESHOLD_BYTES: isize = 1 << 30;
 
-/// How many threads are watched. Without optimisation, counting would take a seventh of the simulator's time.
-static WATCHED: AtomicUsize = AtomicUsize::new(0);
+/// Number of threads being measured. Counting is skipped while this is zero, because it is slow in debug
+/// builds.
+static MEASURED_THREADS: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
     static HELD: Cell<isize> = const { Cell::new(0) };
     static PEAK: Cell<isize> = const { Cell::new(0) };
     static ALLOCATED: Cell<usize> = const { Cell::new(0) };
-/// What the thread is being fed, while it is watched.
+/// The current input, while this thread is being measured.
     static INPUT: Cell<Option<&'static [u8]>> = const { Cell::new(None) };
 }
 
-struct Counting;
+struct CountingAllocator;
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-/// Notes that this thread holds `bytes` more, or fewer. A thread that is ending is not counted any more.
+/// Adjusts this thread's memory use by `bytes`. Does nothing during thread teardown.
 fn count(bytes: isize) {
-    if WATCHED.load(Ordering::Relaxed) == 0 {
+    if MEASURED_THREADS.load(Ordering::Relaxed) == 0 {
         return;
     }
     let _ = ALLOCATED.try_with(|total| total.set(total.get() + bytes.max(0) as usize));
@@ -43,14 +43,14 @@ fn count(bytes: isize) {
     }
 }
 
-/// Whether so many bytes are out of all proportion; tells the input then, without allocating.
-fn is_refused(bytes: usize) -> bool {
-    if bytes < REFUSED_BYTES as usize {
+/// Returns whether an allocation must fail. If so, prints the current input without allocating.
+fn should_reject(bytes: usize) -> bool {
+    if bytes < ABORT_THRESHOLD_BYTES as usize {
         return false;
     }
     let Ok(Some(input)) = INPUT.try_with(Cell::get) else { return false };
     let mut error = std::io::stderr();
-    let _ = writeln!(error, "{bytes} bytes were asked for at once, by a decoder of this input:");
+    let _ = writeln!(error, "a decoder tried to allocate {bytes} bytes for this input:");
     for byte in input {
         let _ = write!(error, "{byte:02x}");
     }
@@ -58,22 +58,22 @@ fn is_refused(bytes: usize) -> bool {
     true
 }
 
-// SAFETY: every call goes on to `System` with the arguments it came with, and its answer goes back unchanged,
-// or null is answered, which means that there is no memory. Counting neither allocates nor unwinds: the
-// thread-locals are initialised at compile time and need no destructor.
-#[allow(unsafe_code, reason = "an allocator is unsafe to write")]
-unsafe impl GlobalAlloc for Counting {
+// SAFETY: every method either forwards its arguments to `System` and returns the result unchanged, or returns
+// null to signal allocation failure. Counting neither allocates nor unwinds, because the thread-locals are
+// const-initialized and have no destructors.
+#[allow(unsafe_code, reason = "`GlobalAlloc` is an unsafe trait")]
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        if is_refused(layout.size()) {
+        if should_reject(layout.size()) {
             return std::ptr::null_mut();
         }
         count(layout.size() as isize);
-        // SAFETY: the caller keeps the contract, which is `System`'s.
+        // SAFETY: the caller upholds the `GlobalAlloc` contract, which is all that `System` requires.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        if is_refused(layout.size()) {
+        if should_reject(layout.size()) {
             return std::ptr::null_mut();
         }
         count(layout.size() as isize);
@@ -88,10 +88,10 @@ unsafe impl GlobalAlloc for Counting {
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        if is_refused(size) {
+        if should_reject(size) {
             return std::ptr::null_mut();
         }
-        // While it moves, both are held.
+        // The old and new allocations coexist during the copy.
         count(size as isize);
         count(-(layout.size() as isize));
         // SAFETY: as above.
@@ -99,9 +99,9 @@ unsafe impl GlobalAlloc for Counting {
     }
 }
 
-/// The allocations of one thread during some work.
+/// Allocation statistics for one thread, as returned by `measure`.
 pub(super) struct Cost {
-    /// The most that was held at once.
+    /// Maximum number of bytes in use at any time.
     pub(super) peak_bytes: usize,
     /// The sum of all allocations, freed or not.
     pub(super) total_bytes: usize,
@@ -109,33 +109,33 @@ pub(super) struct Cost {
 
 /// Runs `work` on `input` and returns its cost.
 pub(super) fn measure(input: &[u8], work: impl FnOnce()) -> Cost {
-    struct Watched;
-    impl Drop for Watched {
+    struct MeasurementGuard;
+    impl Drop for MeasurementGuard {
         fn drop(&mut self) {
             INPUT.set(None);
-            WATCHED.fetch_sub(1, Ordering::Relaxed);
+            MEASURED_THREADS.fetch_sub(1, Ordering::Relaxed);
         }
     }
-    // SAFETY: the reference is taken back, by `Watched`, before this function returns or unwinds, and so
-    // while `input` lives.
-    #[allow(unsafe_code, reason = "an allocator can't be given an argument")]
+    // SAFETY: `MeasurementGuard` clears the reference before this function returns or unwinds, so it never
+    // outlives `input`.
+    #[allow(unsafe_code, reason = "the allocator can only reach the input through a thread-local")]
     INPUT.set(Some(unsafe { std::mem::transmute::<&[u8], &'static [u8]>(input) }));
-    WATCHED.fetch_add(1, Ordering::Relaxed);
-    let watched = Watched;
+    MEASURED_THREADS.fetch_add(1, Ordering::Relaxed);
+    let guard = MeasurementGuard;
     let before = HELD.get();
     PEAK.set(before);
     ALLOCATED.set(0);
     work();
-    drop(watched);
+    drop(guard);
     Cost { peak_bytes: usize::try_from(PEAK.get() - before).unwrap_or(0), total_bytes: ALLOCATED.get() }
 }
 
 #[test]
-fn the_peak_is_what_was_held_at_once() {
-    let twice = measure(&[], || {
+fn measures_peak_and_total_bytes() {
+    let cost = measure(&[], || {
         drop(std::hint::black_box(vec![1u8; 1000]));
         drop(std::hint::black_box(vec![1u8; 3000]));
     });
-    assert_eq!((twice.peak_bytes, twice.total_bytes), (3000, 4000));
+    assert_eq!((cost.peak_bytes, cost.total_bytes), (3000, 4000));
     assert_eq!(measure(&[], || ()).peak_bytes, 0);
 }

@@ -1,13 +1,12 @@
-//! What is made of valid inputs: bits turned, lengths that lie, parts cut, doubled, moved, and taken from
-//! others.
+//! Input mutations: bit flips, boundary values, truncation, repetition, splicing and token replacement.
 
 use rand::{Rng, rngs::SmallRng, seq::IndexedRandom as _};
 
-/// Inputs are cut to this many bytes.
+/// Maximum size of a mutated input.
 pub(super) const INPUT_BYTES_MAX: usize = 64 << 10;
 
-/// Numbers that lengths and counts go wrong at.
-const NUMBERS: [i64; 22] = [
+/// Values that commonly expose bugs in the handling of lengths and counts.
+const BOUNDARY_VALUES: [i64; 22] = [
     0,
     1,
     -1,
@@ -32,19 +31,18 @@ const NUMBERS: [i64; 22] = [
     1 << 32,
 ];
 
-/// A new input from those there are; the first `seeds` of them are valid, and so every other one comes from
-/// there.
-/// `words` are pieces that mean something to the decoder.
-pub(super) fn mutated(rng: &mut SmallRng, corpus: &[Vec<u8>], seeds: usize, words: &[&[u8]]) -> Vec<u8> {
+/// Returns a mutation of a corpus entry. The first `seeds` entries are valid inputs, and are used as the base
+/// at least half of the time.
+pub(super) fn mutated(rng: &mut SmallRng, corpus: &[Vec<u8>], seeds: usize, dictionary: &[&[u8]]) -> Vec<u8> {
     if rng.random_ratio(1, 64) {
         return (0..rng.random_range(0..256)).map(|_| rng.random()).collect();
     }
     let origins = if rng.random() { &corpus[..seeds] } else { corpus };
     let mut bytes = origins.choose(rng).expect("every decoder has seeds").clone();
-    // Mostly one change or two: more of them hide each other.
+    // Prefer one or two mutations, because the first error masks later ones.
     let changes = 1 << rng.random_range(0..4u32).min(rng.random_range(0..4));
     for _ in 0..changes {
-        change(rng, &mut bytes, corpus, words);
+        mutate_once(rng, &mut bytes, corpus, dictionary);
     }
     bytes.truncate(INPUT_BYTES_MAX);
     bytes
@@ -52,41 +50,42 @@ pub(super) fn mutated(rng: &mut SmallRng, corpus: &[Vec<u8>], seeds: usize, word
 
 /// Returns a seed in which two short parts or words are repeated thousands of times. That exposes deep
 /// recursion, and costs that grow with the product of two lengths.
-pub(super) fn amplified(rng: &mut SmallRng, seeds: &[Vec<u8>], words: &[&[u8]]) -> Vec<u8> {
+pub(super) fn amplified(rng: &mut SmallRng, seeds: &[Vec<u8>], dictionary: &[&[u8]]) -> Vec<u8> {
     let mut bytes = seeds.choose(rng).expect("every decoder has seeds").clone();
     let mut end = bytes.len();
     for _ in 0..2 {
-        let chosen = if rng.random() { token(rng, &bytes[..end]) } else { part(rng, &bytes[..end]) };
+        let chosen = if rng.random() { token(rng, &bytes[..end]) } else { random_range(rng, &bytes[..end]) };
         end = chosen.start;
-        let unit = words.choose(rng).filter(|_| rng.random_ratio(1, 3)).map_or(&bytes[chosen], |word| *word);
+        let unit =
+            dictionary.choose(rng).filter(|_| rng.random_ratio(1, 3)).map_or(&bytes[chosen], |word| *word);
         let repeated = unit.repeat(INPUT_BYTES_MAX / 2 / unit.len().max(1));
         bytes.splice(end..end, repeated);
     }
     bytes
 }
 
-fn change(rng: &mut SmallRng, bytes: &mut Vec<u8>, corpus: &[Vec<u8>], words: &[&[u8]]) {
+fn mutate_once(rng: &mut SmallRng, bytes: &mut Vec<u8>, corpus: &[Vec<u8>], dictionary: &[&[u8]]) {
     match rng.random_range(0..16) {
         0 | 1 => flip_bit(rng, bytes),
         2 => set_byte(rng, bytes),
         3 | 4 => set_number(rng, bytes),
         5 => bytes.truncate(rng.random_range(0..=bytes.len())),
         6 => remove(rng, bytes),
-        7 => double(rng, bytes),
+        7 => repeat_range(rng, bytes),
         8 => splice(rng, bytes, corpus),
-        9 | 10 => put_word(rng, bytes, words),
+        9 | 10 => put_word(rng, bytes, dictionary),
         11 => shift(rng, bytes),
-        _ => replace_token(rng, bytes, corpus, words),
+        _ => replace_token(rng, bytes, corpus, dictionary),
     }
 }
 
-fn place(rng: &mut SmallRng, bytes: &[u8]) -> usize {
+fn random_offset(rng: &mut SmallRng, bytes: &[u8]) -> usize {
     rng.random_range(0..=bytes.len())
 }
 
-/// A part of `bytes`, short more often than long.
-fn part(rng: &mut SmallRng, bytes: &[u8]) -> std::ops::Range<usize> {
-    let start = place(rng, bytes);
+/// Returns a random range of `bytes`, biased toward short ranges.
+fn random_range(rng: &mut SmallRng, bytes: &[u8]) -> std::ops::Range<usize> {
+    let start = random_offset(rng, bytes);
     let longest = (bytes.len() - start).min(1 << rng.random_range(0..12u32));
     start..start + rng.random_range(0..=longest)
 }
@@ -104,14 +103,14 @@ fn set_byte(rng: &mut SmallRng, bytes: &mut [u8]) {
     }
 }
 
-/// Writes a number of some width in some order: it may land on a length.
+/// Overwrites a random position with an integer of random width and byte order, aiming to hit a length field.
 fn set_number(rng: &mut SmallRng, bytes: &mut [u8]) {
     let number = match rng.random_range(0..4) {
         0 => bytes.len() as i64 + rng.random_range(-2..=2),
         1 => rng.random_range(0..300),
-        _ => *NUMBERS.choose(rng).expect("there are some"),
+        _ => *BOUNDARY_VALUES.choose(rng).expect("the list is not empty"),
     };
-    let width = *[1, 2, 4, 8].choose(rng).expect("there are some");
+    let width = *[1, 2, 4, 8].choose(rng).expect("the list is not empty");
     let encoded = if rng.random() {
         number.to_le_bytes()[..width].to_vec()
     } else {
@@ -124,13 +123,13 @@ fn set_number(rng: &mut SmallRng, bytes: &mut [u8]) {
 }
 
 fn remove(rng: &mut SmallRng, bytes: &mut Vec<u8>) {
-    let gone = part(rng, bytes);
-    bytes.drain(gone);
+    let range = random_range(rng, bytes);
+    bytes.drain(range);
 }
 
-/// Repeats a part, sometimes very often: what nests, nests deeply then.
-fn double(rng: &mut SmallRng, bytes: &mut Vec<u8>) {
-    let chosen = part(rng, bytes);
+/// Repeats a random range, occasionally thousands of times to produce deep nesting.
+fn repeat_range(rng: &mut SmallRng, bytes: &mut Vec<u8>) {
+    let chosen = random_range(rng, bytes);
     if chosen.is_empty() {
         return;
     }
@@ -142,42 +141,42 @@ fn double(rng: &mut SmallRng, bytes: &mut Vec<u8>) {
 
 fn splice(rng: &mut SmallRng, bytes: &mut Vec<u8>, corpus: &[Vec<u8>]) {
     let other = corpus.choose(rng).expect("every decoder has seeds");
-    let taken = other[part(rng, other)].to_vec();
-    let replaced = part(rng, bytes);
-    bytes.splice(replaced, taken);
+    let replacement = other[random_range(rng, other)].to_vec();
+    let replaced = random_range(rng, bytes);
+    bytes.splice(replaced, replacement);
 }
 
-fn put_word(rng: &mut SmallRng, bytes: &mut Vec<u8>, words: &[&[u8]]) {
-    let Some(word) = words.choose(rng) else { return };
-    let at = place(rng, bytes);
+fn put_word(rng: &mut SmallRng, bytes: &mut Vec<u8>, dictionary: &[&[u8]]) {
+    let Some(word) = dictionary.choose(rng) else { return };
+    let at = random_offset(rng, bytes);
     let replaced = if rng.random() { 0 } else { word.len().min(bytes.len() - at) };
     bytes.splice(at..at + replaced, word.iter().copied());
 }
 
-/// Puts a word, or a token of some other input, in the place of a token: texts keep their form more often
-/// than by anything else here.
-fn replace_token(rng: &mut SmallRng, bytes: &mut Vec<u8>, corpus: &[Vec<u8>], words: &[&[u8]]) {
+/// Replaces a token with one from the dictionary or another input. This is the mutation most likely to keep
+/// text syntactically valid.
+fn replace_token(rng: &mut SmallRng, bytes: &mut Vec<u8>, corpus: &[Vec<u8>], dictionary: &[&[u8]]) {
     let other = corpus.choose(rng).expect("every decoder has seeds");
-    let taken = match words.choose(rng) {
+    let replacement = match dictionary.choose(rng) {
         Some(word) if rng.random() => word.to_vec(),
         _ => other[token(rng, other)].to_vec(),
     };
     let replaced = token(rng, bytes);
-    bytes.splice(replaced, taken);
+    bytes.splice(replaced, replacement);
 }
 
-/// The letters and digits around a place, or the one byte that is neither.
+/// Returns the range of the word at a random offset, or of a single byte if there is no word.
 fn token(rng: &mut SmallRng, bytes: &[u8]) -> std::ops::Range<usize> {
-    let at = place(rng, bytes);
-    let of_name = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
-    let start = at - bytes[..at].iter().rev().take_while(|byte| of_name(byte)).count();
-    let end = at + bytes[at..].iter().take_while(|byte| of_name(byte)).count();
+    let at = random_offset(rng, bytes);
+    let is_name_byte = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
+    let start = at - bytes[..at].iter().rev().take_while(|byte| is_name_byte(byte)).count();
+    let end = at + bytes[at..].iter().take_while(|byte| is_name_byte(byte)).count();
     if start == end { at..(at + 1).min(bytes.len()) } else { start..end }
 }
 
-/// Moves everything behind a place by a few bytes.
+/// Inserts a few bytes at a random offset, shifting the rest of the input.
 fn shift(rng: &mut SmallRng, bytes: &mut Vec<u8>) {
-    let at = place(rng, bytes);
-    let filling: u8 = rng.random();
-    bytes.splice(at..at, std::iter::repeat_n(filling, rng.random_range(1..9)));
+    let at = random_offset(rng, bytes);
+    let filler: u8 = rng.random();
+    bytes.splice(at..at, std::iter::repeat_n(filler, rng.random_range(1..9)));
 }

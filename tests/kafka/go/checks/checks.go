@@ -1,5 +1,4 @@
-// Package checks has what both Go clients share: the command line, the records that are sent, and their
-// comparison.
+// Package checks provides the command line, test records, assertions and scenarios for both Go clients.
 package checks
 
 import (
@@ -24,7 +23,7 @@ type Header struct {
 	Value []byte
 }
 
-// Record is a record on its way to or from the server.
+// Record is a produced or consumed Kafka record.
 type Record struct {
 	Partition   int32
 	Offset      int64
@@ -33,10 +32,10 @@ type Record struct {
 	Headers     []Header
 }
 
-// ByKey as a partition leaves the choice to the client's own partitioner.
+// ByKey is a partition value that lets the client's partitioner choose.
 const ByKey int32 = -1
 
-// Options is the command line: BOOTSTRAP SCENARIO [ARGUMENT…] with options before, between or behind them.
+// Options is the parsed command line: BOOTSTRAP SCENARIO [ARGUMENT…], with flags in any position.
 type Options struct {
 	Bootstrap, Scenario       string
 	Rest                      []string
@@ -45,7 +44,7 @@ type Options struct {
 	Newest                    bool
 }
 
-// CommandLine reads the command line and sets the clock after which the program gives up.
+// CommandLine parses the command line and starts the timer for --deadline.
 func CommandLine() *Options {
 	options := &Options{}
 	set := flag.NewFlagSet(os.Args[0], flag.ExitOnError)
@@ -53,61 +52,61 @@ func CommandLine() *Options {
 	set.StringVar(&options.User, "user", "", "")
 	set.StringVar(&options.Password, "password", "", "")
 	set.BoolVar(&options.Newest, "newest", false,
-		"sarama: the newest protocol it knows, not the one it takes by itself")
-	seconds := set.Float64("deadline", 300, "seconds after which the program gives up")
-	ca := set.String("ca", "", "the certificate that signed the server's; its presence means TLS")
-	words, plain := os.Args[1:], []string{}
-	for len(words) > 0 {
-		Must(set.Parse(words))
-		if words = set.Args(); len(words) > 0 {
-			plain, words = append(plain, words[0]), words[1:]
+		"sarama only: use the newest protocol version instead of the default")
+	seconds := set.Float64("deadline", 300, "overall timeout in seconds")
+	ca := set.String("ca", "", "CA certificate file; enables TLS")
+	args, positional := os.Args[1:], []string{}
+	for len(args) > 0 {
+		Must(set.Parse(args))
+		if args = set.Args(); len(args) > 0 {
+			positional, args = append(positional, args[0]), args[1:]
 		}
 	}
-	True(len(plain) >= 2, "usage: PROGRAM BOOTSTRAP SCENARIO [ARGUMENT…]")
-	options.Bootstrap, options.Scenario, options.Rest = plain[0], plain[1], plain[2:]
+	True(len(positional) >= 2, "usage: PROGRAM BOOTSTRAP SCENARIO [ARGUMENT…]")
+	options.Bootstrap, options.Scenario, options.Rest = positional[0], positional[1], positional[2:]
 	if *ca != "" {
 		pem, err := os.ReadFile(*ca)
 		Must(err)
 		roots := x509.NewCertPool()
-		True(roots.AppendCertsFromPEM(pem), "the certificate can be read")
+		True(roots.AppendCertsFromPEM(pem), "cannot parse the CA certificate")
 		options.TLS = &tls.Config{RootCAs: roots}
 	}
 	time.AfterFunc(time.Duration(*seconds*float64(time.Second)), func() {
-		fmt.Printf("FAILED: not done after %g s\n", *seconds)
+		fmt.Printf("FAILED: timed out after %g s\n", *seconds)
 		os.Exit(1)
 	})
 	return options
 }
 
-// Must ends the scenario if a call failed.
+// Must fails the scenario if err is not nil.
 func Must(err error) {
 	if err != nil {
 		panic(err)
 	}
 }
 
-// True ends the scenario if something isn't so.
-func True(condition bool, what string) {
+// True fails the scenario if condition is false.
+func True(condition bool, label string) {
 	if !condition {
-		panic(what)
+		panic(label)
 	}
 }
 
-// Equal ends the scenario if two things aren't the same.
-func Equal[T comparable](actual, wanted T, what string) {
-	if actual != wanted {
-		panic(fmt.Sprintf("%s: %v instead of %v", what, actual, wanted))
+// Equal fails the scenario if the values differ.
+func Equal[T comparable](actual, expected T, label string) {
+	if actual != expected {
+		panic(fmt.Sprintf("%s: got %v, expected %v", label, actual, expected))
 	}
 }
 
-// Until waits for what the server or another consumer brings about.
-func Until(what string, condition func() bool) {
+// Until polls condition until it holds, and fails the scenario after 60 seconds.
+func Until(label string, condition func() bool) {
 	for deadline := time.Now().Add(60 * time.Second); !condition(); time.Sleep(20 * time.Millisecond) {
-		True(time.Now().Before(deadline), "not within 60 s: "+what)
+		True(time.Now().Before(deadline), "timed out after 60 s: "+label)
 	}
 }
 
-// Unique is a name that nothing has yet.
+// Unique returns name with a random suffix.
 func Unique(name string) string {
 	random := make([]byte, 6)
 	_, err := rand.Read(random)
@@ -115,9 +114,8 @@ func Unique(name string) string {
 	return name + "-" + hex.EncodeToString(random)
 }
 
-// RecordsFor makes records in which everything occurs that a client may send: null keys, null values,
-// empty ones,
-// values that compress well, headers with repeated names and with null values, explicit timestamps.
+// RecordsFor returns test records that cover null keys; null, empty and compressible values; repeated and
+// null headers; and explicit timestamps.
 func RecordsFor(codec string) []Record {
 	firstMs := time.Now().UnixMilli() - 3_600_000
 	records := []Record{}
@@ -141,23 +139,22 @@ func RecordsFor(codec string) []Record {
 	return records
 }
 
-// SameRecords compares one partition's records with those sent to it: in that order, with offsets that
-// have no gap.
+// SameRecords asserts that a partition holds the records sent to it, in order and with consecutive offsets.
 func SameRecords(received, sent []Record, partition int32) {
-	wanted := []Record{}
+	expected := []Record{}
 	for _, record := range sent {
 		if record.Partition == partition {
-			record.Offset = int64(len(wanted))
-			wanted = append(wanted, record)
+			record.Offset = int64(len(expected))
+			expected = append(expected, record)
 		}
 	}
-	Equal(len(received), len(wanted), fmt.Sprintf("records in partition %d", partition))
-	for position := range wanted {
-		Equal(Shown(received[position]), Shown(wanted[position]), "record")
+	Equal(len(received), len(expected), fmt.Sprintf("records in partition %d", partition))
+	for position := range expected {
+		Equal(ToJSON(received[position]), ToJSON(expected[position]), "record")
 	}
 }
 
-// Text is bytes as they are shown: text as a string, other bytes as an object with their base64.
+// text converts bytes for JSON output: a string if they are valid UTF-8, or else a base64 object.
 func text(data []byte) any {
 	switch {
 	case data == nil:
@@ -169,8 +166,8 @@ func text(data []byte) any {
 	}
 }
 
-// Shown is a record as a line of JSON.
-func Shown(record Record) string {
+// ToJSON formats a record as one line of JSON.
+func ToJSON(record Record) string {
 	headers := [][]any{}
 	for _, header := range record.Headers {
 		headers = append(headers, []any{header.Name, text(header.Value)})

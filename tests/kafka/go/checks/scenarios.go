@@ -11,19 +11,19 @@ import (
 	"time"
 )
 
-// Client is what the scenarios need of a client; each program translates it to its client's calls.
+// Client is the adapter that each program implements to run the scenarios with its Kafka library.
 type Client interface {
 	Send(topic, codec string, idempotent bool, records []Record)
-	// ReadFrom reads that many records of one partition, from an offset on, without a group.
+	// ReadFrom reads count records from a partition, starting at offset, without a consumer group.
 	ReadFrom(topic string, partition int32, offset int64, count int) []Record
-	// Join starts a member of a group; a record is committed if the handler, called by one at a time, says so.
+	// Join starts a group member, which commits each record for which handle returns true.
 	Join(group, topic string, handle func(Record) bool) Member
 
-	Ends(topic string, partition int32) (first, end int64)
+	Watermarks(topic string, partition int32) (first, end int64)
 	OffsetForTime(topic string, partition int32, timestampMs int64) int64
 
 	CreateTopic(name string, partitions int, configs map[string]string)
-	CreateAgainIsRefused(name string) bool
+	RejectsDuplicateTopic(name string) bool
 	AddPartitions(topic string, total int)
 	DeleteTopic(name string)
 	Topics() []string
@@ -36,17 +36,17 @@ type Client interface {
 	CommittedOffset(group, topic string, partition int32) int64
 	DeleteGroup(group string)
 
-	// Denied fails unless a wrong password is refused as what it is.
+	// Denied asserts that connecting fails with an authentication error.
 	Denied()
 }
 
-// Member is a consumer of a group.
+// Member is a member of a consumer group.
 type Member interface {
 	Partitions() []int32
 	Close()
 }
 
-// Run runs the scenarios that were asked for, and ends the program.
+// Run runs the requested scenarios and exits.
 func Run(client Client, options *Options) {
 	scenarios := map[string]func(){
 		"compressions": func() { compressions(client) },
@@ -60,8 +60,8 @@ func Run(client Client, options *Options) {
 	}
 	for name := range strings.SplitSeq(options.Scenario, ",") {
 		scenario, found := scenarios[name]
-		True(found, "no scenario "+name)
-		began := time.Now()
+		True(found, "unknown scenario "+name)
+		started := time.Now()
 		func() {
 			defer func() {
 				if failure := recover(); failure != nil {
@@ -71,16 +71,16 @@ func Run(client Client, options *Options) {
 			}()
 			scenario()
 		}()
-		fmt.Printf("%s: %.1f s\n", name, time.Since(began).Seconds())
+		fmt.Printf("%s: %.1f s\n", name, time.Since(started).Seconds())
 	}
 	fmt.Println("done")
 	os.Exit(0)
 }
 
-func sameTopic(client Client, topic string, sent []Record) {
+func checkTopic(client Client, topic string, sent []Record) {
 	for partition := range int32(4) {
-		first, end := client.Ends(topic, partition)
-		Equal(first, 0, "the beginning")
+		first, end := client.Watermarks(topic, partition)
+		Equal(first, 0, "start offset")
 		received := client.ReadFrom(topic, partition, 0, int(end))
 		SameRecords(received, sent, partition)
 	}
@@ -94,7 +94,7 @@ func compressions(client Client) {
 		client.Send(topic, codec, false, records)
 		sent = append(sent, records...)
 	}
-	sameTopic(client, topic, sent)
+	checkTopic(client, topic, sent)
 	client.DeleteTopic(topic)
 }
 
@@ -111,19 +111,19 @@ func idempotent(client Client) {
 		client.Send(topic, "none", true, records)
 		sent = append(sent, records...)
 	}
-	sameTopic(client, topic, sent)
+	checkTopic(client, topic, sent)
 	client.DeleteTopic(topic)
 }
 
-// collected is what a group's member got.
-type collected struct {
+// collector is a group member that stores the values it receives.
+type collector struct {
 	Member
 	mutex  sync.Mutex
 	values []string
 }
 
-func join(client Client, group, topic string) *collected {
-	member := &collected{}
+func join(client Client, group, topic string) *collector {
+	member := &collector{}
 	joined := client.Join(group, topic, func(record Record) bool {
 		member.mutex.Lock()
 		defer member.mutex.Unlock()
@@ -134,13 +134,13 @@ func join(client Client, group, topic string) *collected {
 	return member
 }
 
-// those starting with a word, sorted.
-func those(word string, members ...*collected) []string {
+// withPrefix returns the sorted values that the members received and that start with prefix.
+func withPrefix(prefix string, members ...*collector) []string {
 	values := []string{}
 	for _, member := range members {
 		member.mutex.Lock()
 		for _, value := range member.values {
-			if strings.HasPrefix(value, word) {
+			if strings.HasPrefix(value, prefix) {
 				values = append(values, value)
 			}
 		}
@@ -150,12 +150,11 @@ func those(word string, members ...*collected) []string {
 	return values
 }
 
-// sendKeyed sends records whose partition the client's own partitioner chooses; their values come back
-// sorted.
-func sendKeyed(client Client, topic, word string, count int) []string {
+// sendKeyed sends records through the client's partitioner and returns their sorted values.
+func sendKeyed(client Client, topic, prefix string, count int) []string {
 	records, values := []Record{}, []string{}
 	for number := range count {
-		values = append(values, fmt.Sprintf("%s %d", word, number))
+		values = append(values, fmt.Sprintf("%s %d", prefix, number))
 		records = append(records, Record{Partition: ByKey, Key: fmt.Appendf(nil, "key %d", number),
 			Value: []byte(values[number]), TimestampMs: time.Now().UnixMilli()})
 	}
@@ -167,23 +166,23 @@ func sendKeyed(client Client, topic, word string, count int) []string {
 func group(client Client) {
 	topic, name := Unique("group"), Unique("group")
 	client.CreateTopic(topic, 4, nil)
-	stays, leaves := join(client, name, topic), join(client, name, topic)
+	remaining, leaving := join(client, name, topic), join(client, name, topic)
 	Until("two consumers share four partitions", func() bool {
-		partitions := slices.Concat(stays.Partitions(), leaves.Partitions())
+		partitions := slices.Concat(remaining.Partitions(), leaving.Partitions())
 		slices.Sort(partitions)
-		return len(stays.Partitions()) == 2 && slices.Equal(partitions, []int32{0, 1, 2, 3})
+		return len(remaining.Partitions()) == 2 && slices.Equal(partitions, []int32{0, 1, 2, 3})
 	})
 	sent := sendKeyed(client, topic, "first", 200)
-	Until("both get everything", func() bool { return len(those("first", stays, leaves)) >= 200 })
-	True(slices.Equal(those("first", stays, leaves), sent), "first records, once each")
+	Until("all records are received", func() bool { return len(withPrefix("first", remaining, leaving)) >= 200 })
+	True(slices.Equal(withPrefix("first", remaining, leaving), sent), "first batch, exactly once")
 
 	sent = sendKeyed(client, topic, "second", 200)
-	leaves.Close()
-	unrepeated := func() []string { return slices.Compact(those("second", stays, leaves)) }
-	Until("the one that stays takes over", func() bool {
-		return len(stays.Partitions()) == 4 && len(unrepeated()) >= 200
+	leaving.Close()
+	distinct := func() []string { return slices.Compact(withPrefix("second", remaining, leaving)) }
+	Until("the remaining member takes over", func() bool {
+		return len(remaining.Partitions()) == 4 && len(distinct()) >= 200
 	})
-	True(slices.Equal(unrepeated(), sent), "second records, at least once")
+	True(slices.Equal(distinct(), sent), "second batch, at least once")
 	Until("everything is committed", func() bool {
 		sum := int64(0)
 		for partition := range int32(4) {
@@ -191,13 +190,13 @@ func group(client Client) {
 		}
 		return sum == 400
 	})
-	stays.Close()
+	remaining.Close()
 
 	sent = sendKeyed(client, topic, "third", 50)
 	later := join(client, name, topic)
-	Until("the group goes on behind what it committed", func() bool { return len(those("", later)) >= 50 })
+	Until("the group resumes at its committed offsets", func() bool { return len(withPrefix("", later)) >= 50 })
 	later.Close()
-	True(slices.Equal(those("", later), sent), "third records, and none before them")
+	True(slices.Equal(withPrefix("", later), sent), "only the third batch")
 	client.DeleteTopic(topic)
 }
 
@@ -210,23 +209,23 @@ func seek(client Client) {
 		records = append(records, Record{Value: fmt.Appendf(nil, "%d", number), TimestampMs: firstMs + number*1000})
 	}
 	client.Send(topic, "none", false, records)
-	for partition, wanted := range []int64{100, 0} {
-		first, end := client.Ends(topic, int32(partition))
-		Equal(first, 0, "the beginning")
-		Equal(end, wanted, "the end")
+	for partition, expected := range []int64{100, 0} {
+		first, end := client.Watermarks(topic, int32(partition))
+		Equal(first, 0, "start offset")
+		Equal(end, expected, "end offset")
 	}
 	Equal(client.OffsetForTime(topic, 0, firstMs+40_500), 41, "the offset for a time between two records")
-	Equal(client.OffsetForTime(topic, 0, firstMs+40_000), 40, "the offset for a record's very time")
+	Equal(client.OffsetForTime(topic, 0, firstMs+40_000), 40, "the offset for an exact timestamp")
 	for _, offset := range []int64{70, 3} {
 		received := client.ReadFrom(topic, 0, offset, 2)
-		Equal(received[0].Offset, offset, "the first record from there")
-		Equal(string(received[0].Value), strconv.FormatInt(offset, 10), "its value")
-		Equal(received[1].Offset, offset+1, "the record behind it")
+		Equal(received[0].Offset, offset, "first offset after seek")
+		Equal(string(received[0].Value), strconv.FormatInt(offset, 10), "first value after seek")
+		Equal(received[1].Offset, offset+1, "second offset after seek")
 	}
-	Equal(client.CommittedOffset(name, topic, 0), -1, "committed before any commit")
+	Equal(client.CommittedOffset(name, topic, 0), -1, "offset before the first commit")
 	client.CommitOffset(name, topic, 0, 42)
 	Equal(client.CommittedOffset(name, topic, 0), 42, "committed")
-	Equal(client.CommittedOffset(name, topic, 1), -1, "committed where nothing was")
+	Equal(client.CommittedOffset(name, topic, 1), -1, "offset of an uncommitted partition")
 	client.DeleteTopic(topic)
 }
 
@@ -234,7 +233,7 @@ func admin(client Client) {
 	topic, name := Unique("admin"), Unique("admin")
 	client.CreateTopic(topic, 3, map[string]string{"retention.ms": "3600000"})
 	Until("the topic is listed", func() bool { return slices.Contains(client.Topics(), topic) })
-	True(client.CreateAgainIsRefused(topic), "creating a topic that is there is refused as TOPIC_ALREADY_EXISTS")
+	True(client.RejectsDuplicateTopic(topic), "recreating a topic must fail with TOPIC_ALREADY_EXISTS")
 	Equal(client.PartitionCount(topic), 3, "partitions")
 	client.AddPartitions(topic, 5)
 	Until("there are two more partitions", func() bool { return client.PartitionCount(topic) == 5 })
@@ -244,16 +243,16 @@ func admin(client Client) {
 
 	client.Send(topic, "none", false, []Record{{Value: []byte("value"), TimestampMs: time.Now().UnixMilli()}})
 	member := join(client, name, topic)
-	Until("the consumer gets the record", func() bool { return len(those("", member)) == 1 })
+	Until("the consumer gets the record", func() bool { return len(withPrefix("", member)) == 1 })
 	True(slices.Contains(client.Groups(), name), "the group is listed")
 	Equal(client.GroupState(name), "Stable", "the group's state")
 	member.Close()
 	Until("the group is empty", func() bool { return client.GroupState(name) == "Empty" })
 	Equal(client.CommittedOffset(name, topic, 0), 1, "the group's offset")
 	client.DeleteGroup(name)
-	Until("the group is gone", func() bool { return !slices.Contains(client.Groups(), name) })
+	Until("the group is deleted", func() bool { return !slices.Contains(client.Groups(), name) })
 	client.DeleteTopic(topic)
-	Until("the topic is gone", func() bool { return !slices.Contains(client.Topics(), topic) })
+	Until("the topic is deleted", func() bool { return !slices.Contains(client.Topics(), topic) })
 }
 
 // recharge sends lines `card,amount,station` to RECHARGE, lines `train,station,state,time` to TRAINTOPIC.
@@ -265,7 +264,7 @@ func recharge(client Client, lines []string) {
 	}
 }
 
-// read prints exactly that many records and commits behind them: TOPIC COUNT GROUP.
+// read prints exactly COUNT records and commits their offsets. Its arguments are TOPIC COUNT GROUP.
 func read(client Client, arguments []string) {
 	True(len(arguments) == 3, "read TOPIC COUNT GROUP")
 	count, err := strconv.Atoi(arguments[1])
@@ -278,7 +277,7 @@ func read(client Client, arguments []string) {
 		if left == 0 {
 			return false
 		}
-		fmt.Println(Shown(record))
+		fmt.Println(ToJSON(record))
 		last[record.Partition] = record.Offset + 1
 		if left--; left == 0 {
 			close(printed)

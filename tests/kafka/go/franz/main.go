@@ -1,4 +1,4 @@
-// franz-go (kgo and kadm) as it comes as a Go module. Usage: see checks.CommandLine.
+// Runs the scenarios with franz-go (kgo and kadm). See checks.Options for usage.
 package main
 
 import (
@@ -19,8 +19,8 @@ import (
 )
 
 var (
-	must   = checks.Must
-	always = context.Background()
+	must = checks.Must
+	ctx  = context.Background()
 )
 
 type franz struct {
@@ -54,9 +54,9 @@ func (f franz) client(more ...kgo.Opt) *kgo.Client {
 	return client
 }
 
-func one[T any](answer T, err error) T {
+func unwrap[T any](response T, err error) T {
 	must(err)
-	return answer
+	return response
 }
 
 func (f franz) Send(topic, codec string, idempotent bool, records []checks.Record) {
@@ -80,7 +80,7 @@ func (f franz) Send(topic, codec string, idempotent bool, records []checks.Recor
 		sent = append(sent, &kgo.Record{Topic: topic, Partition: max(record.Partition, 0), Key: record.Key,
 			Value: record.Value, Timestamp: time.UnixMilli(record.TimestampMs), Headers: headers})
 	}
-	must(client.ProduceSync(always, sent...).FirstErr())
+	must(client.ProduceSync(ctx, sent...).FirstErr())
 }
 
 func received(record *kgo.Record) checks.Record {
@@ -99,7 +99,7 @@ func (f franz) ReadFrom(topic string, partition int32, offset int64, count int) 
 	defer client.Close()
 	records := []checks.Record{}
 	for len(records) < count {
-		fetches := client.PollRecords(always, count-len(records))
+		fetches := client.PollRecords(ctx, count-len(records))
 		must(fetches.Err())
 		fetches.EachRecord(func(record *kgo.Record) { records = append(records, received(record)) })
 	}
@@ -115,14 +115,14 @@ type member struct {
 }
 
 func (f franz) Join(group, topic string, handle func(checks.Record) bool) checks.Member {
-	staying, leave := context.WithCancel(always)
+	memberCtx, leave := context.WithCancel(ctx)
 	m := &member{partitions: map[int32]bool{}, leave: leave, ended: make(chan bool)}
-	owned := func(is bool) func(context.Context, *kgo.Client, map[string][]int32) {
+	owned := func(isOwned bool) func(context.Context, *kgo.Client, map[string][]int32) {
 		return func(_ context.Context, _ *kgo.Client, changed map[string][]int32) {
 			m.mutex.Lock()
 			defer m.mutex.Unlock()
 			for _, partition := range changed[topic] {
-				m.partitions[partition] = is
+				m.partitions[partition] = isOwned
 			}
 		}
 	}
@@ -132,23 +132,23 @@ func (f franz) Join(group, topic string, handle func(checks.Record) bool) checks
 		kgo.BlockRebalanceOnPoll(),
 		kgo.OnPartitionsAssigned(owned(true)), kgo.OnPartitionsRevoked(owned(false)),
 		kgo.OnPartitionsLost(owned(false)))
-	go m.poll(staying, handle)
+	go m.poll(memberCtx, handle)
 	return m
 }
 
-// Polls until the member leaves. What it has taken is committed first, with a client that is still open.
-func (m *member) poll(staying context.Context, handle func(checks.Record) bool) {
+// poll consumes until the member leaves. It commits the handled records before the client is closed.
+func (m *member) poll(memberCtx context.Context, handle func(checks.Record) bool) {
 	defer close(m.ended)
-	for staying.Err() == nil {
-		fetches := m.client.PollRecords(staying, 20)
-		taken := []*kgo.Record{}
+	for memberCtx.Err() == nil {
+		fetches := m.client.PollRecords(memberCtx, 20)
+		handled := []*kgo.Record{}
 		fetches.EachRecord(func(record *kgo.Record) {
 			if handle(received(record)) {
-				taken = append(taken, record)
+				handled = append(handled, record)
 			}
 		})
-		// A commit that comes while the partitions are being shared anew is refused; then the records come again.
-		if err := m.client.CommitRecords(always, taken...); err != nil && !errors.Is(err, context.Canceled) &&
+		// A commit can fail during a rebalance, in which case the records are redelivered.
+		if err := m.client.CommitRecords(ctx, handled...); err != nil && !errors.Is(err, context.Canceled) &&
 			!errors.Is(err, kerr.RebalanceInProgress) && !errors.Is(err, kerr.IllegalGeneration) {
 			must(err)
 		}
@@ -174,17 +174,17 @@ func (m *member) Close() {
 	m.client.CloseAllowingRebalance()
 }
 
-func (f franz) Ends(topic string, partition int32) (int64, int64) {
-	first, _ := one(f.admin.ListStartOffsets(always, topic)).Lookup(topic, partition)
-	end, _ := one(f.admin.ListEndOffsets(always, topic)).Lookup(topic, partition)
+func (f franz) Watermarks(topic string, partition int32) (int64, int64) {
+	first, _ := unwrap(f.admin.ListStartOffsets(ctx, topic)).Lookup(topic, partition)
+	end, _ := unwrap(f.admin.ListEndOffsets(ctx, topic)).Lookup(topic, partition)
 	must(errors.Join(first.Err, end.Err))
 	return first.Offset, end.Offset
 }
 
 func (f franz) OffsetForTime(topic string, partition int32, timestampMs int64) int64 {
-	answer, _ := one(f.admin.ListOffsetsAfterMilli(always, timestampMs, topic)).Lookup(topic, partition)
-	must(answer.Err)
-	return answer.Offset
+	response, _ := unwrap(f.admin.ListOffsetsAfterMilli(ctx, timestampMs, topic)).Lookup(topic, partition)
+	must(response.Err)
+	return response.Offset
 }
 
 func (f franz) CreateTopic(name string, partitions int, configs map[string]string) {
@@ -192,51 +192,51 @@ func (f franz) CreateTopic(name string, partitions int, configs map[string]strin
 	for key, value := range configs {
 		settings[key] = &value
 	}
-	must(one(f.admin.CreateTopic(always, int32(partitions), 1, settings, name)).Err)
+	must(unwrap(f.admin.CreateTopic(ctx, int32(partitions), 1, settings, name)).Err)
 }
 
-func (f franz) CreateAgainIsRefused(name string) bool {
-	_, err := f.admin.CreateTopic(always, 1, 1, nil, name)
+func (f franz) RejectsDuplicateTopic(name string) bool {
+	_, err := f.admin.CreateTopic(ctx, 1, 1, nil, name)
 	return errors.Is(err, kerr.TopicAlreadyExists)
 }
 
 func (f franz) AddPartitions(topic string, total int) {
-	must(one(f.admin.UpdatePartitions(always, total, topic)).Error())
+	must(unwrap(f.admin.UpdatePartitions(ctx, total, topic)).Error())
 }
 
 func (f franz) DeleteTopic(name string) {
-	must(one(f.admin.DeleteTopic(always, name)).Err)
+	must(unwrap(f.admin.DeleteTopic(ctx, name)).Err)
 }
 
 func (f franz) Topics() []string {
-	return one(f.admin.ListTopics(always)).Names()
+	return unwrap(f.admin.ListTopics(ctx)).Names()
 }
 
 func (f franz) PartitionCount(topic string) int {
-	details := one(f.admin.ListTopics(always, topic))[topic]
+	details := unwrap(f.admin.ListTopics(ctx, topic))[topic]
 	must(details.Err)
 	return len(details.Partitions)
 }
 
 func (f franz) TopicConfig(topic string) map[string]string {
 	found := map[string]string{}
-	for _, entry := range one(one(f.admin.DescribeTopicConfigs(always, topic)).On(topic, nil)).Configs {
+	for _, entry := range unwrap(unwrap(f.admin.DescribeTopicConfigs(ctx, topic)).On(topic, nil)).Configs {
 		found[entry.Key] = entry.MaybeValue()
 	}
 	return found
 }
 
 func (f franz) Cluster() ([]int32, int32) {
-	metadata := one(f.admin.BrokerMetadata(always))
+	metadata := unwrap(f.admin.BrokerMetadata(ctx))
 	return metadata.Brokers.NodeIDs(), metadata.Controller
 }
 
 func (f franz) Groups() []string {
-	return one(f.admin.ListGroups(always)).Groups()
+	return unwrap(f.admin.ListGroups(ctx)).Groups()
 }
 
 func (f franz) GroupState(group string) string {
-	described := one(f.admin.DescribeGroups(always, group))[group]
+	described := unwrap(f.admin.DescribeGroups(ctx, group))[group]
 	must(described.Err)
 	return described.State
 }
@@ -244,27 +244,27 @@ func (f franz) GroupState(group string) string {
 func (f franz) CommitOffset(group, topic string, partition int32, offset int64) {
 	offsets := kadm.Offsets{}
 	offsets.AddOffset(topic, partition, offset, -1)
-	must(f.admin.CommitAllOffsets(always, group, offsets))
+	must(f.admin.CommitAllOffsets(ctx, group, offsets))
 }
 
 func (f franz) CommittedOffset(group, topic string, partition int32) int64 {
-	answer, found := one(f.admin.FetchOffsetsForTopics(always, group, topic)).Lookup(topic, partition)
-	must(answer.Err)
+	response, found := unwrap(f.admin.FetchOffsetsForTopics(ctx, group, topic)).Lookup(topic, partition)
+	must(response.Err)
 	if !found {
 		return -1
 	}
-	return answer.At
+	return response.At
 }
 
 func (f franz) DeleteGroup(group string) {
-	must(one(f.admin.DeleteGroup(always, group)).Err)
+	must(unwrap(f.admin.DeleteGroup(ctx, group)).Err)
 }
 
 func (f franz) Denied() {
-	limited, cancel := context.WithTimeout(always, 15*time.Second)
+	timeoutCtx, cancel := context.WithTimeout(ctx, 15*time.Second)
 	defer cancel()
-	err := f.client(kgo.RequestRetries(1)).Ping(limited)
-	checks.True(err != nil, "a wrong password is refused")
+	err := f.client(kgo.RequestRetries(1)).Ping(timeoutCtx)
+	checks.True(err != nil, "a wrong password must be rejected")
 	if !errors.Is(err, kerr.SaslAuthenticationFailed) {
 		must(err)
 	}

@@ -1,4 +1,4 @@
-// sarama as it comes as a Go module. Usage: see checks.CommandLine.
+// Runs the scenarios with sarama. See checks.Options for usage.
 package main
 
 import (
@@ -18,7 +18,7 @@ var must = checks.Must
 
 type client struct {
 	options *checks.Options
-	// One of each, for everything but producing and consuming.
+	// These clients are shared by all operations except producing and consuming.
 	shared sarama.Client
 	admin  sarama.ClusterAdmin
 }
@@ -27,18 +27,18 @@ func main() {
 	options := checks.CommandLine()
 	c := &client{options: options}
 	if options.Scenario != "denied" {
-		c.shared = one(sarama.NewClient([]string{options.Bootstrap}, c.settings()))
-		c.admin = one(sarama.NewClusterAdminFromClient(c.shared))
+		c.shared = unwrap(sarama.NewClient([]string{options.Bootstrap}, c.settings()))
+		c.admin = unwrap(sarama.NewClusterAdminFromClient(c.shared))
 	}
 	checks.Run(c, options)
 }
 
-func one[T any](answer T, err error) T {
+func unwrap[T any](response T, err error) T {
 	must(err)
-	return answer
+	return response
 }
 
-// login is SCRAM from the library that sarama's own examples take.
+// login implements sarama.SCRAMClient with the library that sarama's examples use.
 type login struct {
 	*scram.ClientConversation
 	hash scram.HashGeneratorFcn
@@ -89,7 +89,7 @@ func (c *client) Send(topic, codec string, idempotent bool, records []checks.Rec
 	if records[0].Partition != checks.ByKey {
 		settings.Producer.Partitioner = sarama.NewManualPartitioner
 	}
-	producer := one(sarama.NewSyncProducer([]string{c.options.Bootstrap}, settings))
+	producer := unwrap(sarama.NewSyncProducer([]string{c.options.Bootstrap}, settings))
 	defer func() { must(producer.Close()) }()
 	messages := []*sarama.ProducerMessage{}
 	for _, record := range records {
@@ -121,9 +121,9 @@ func received(message *sarama.ConsumerMessage) checks.Record {
 }
 
 func (c *client) ReadFrom(topic string, partition int32, offset int64, count int) []checks.Record {
-	consumer := one(sarama.NewConsumer([]string{c.options.Bootstrap}, c.settings()))
+	consumer := unwrap(sarama.NewConsumer([]string{c.options.Bootstrap}, c.settings()))
 	defer func() { must(consumer.Close()) }()
-	messages := one(consumer.ConsumePartition(topic, partition, offset))
+	messages := unwrap(consumer.ConsumePartition(topic, partition, offset))
 	records := []checks.Record{}
 	for len(records) < count {
 		records = append(records, received(<-messages.Messages()))
@@ -132,7 +132,7 @@ func (c *client) ReadFrom(topic string, partition int32, offset int64, count int
 	return records
 }
 
-// member is a consumer of a group; sarama calls it back.
+// member is a consumer group member. It implements sarama.ConsumerGroupHandler.
 type member struct {
 	topic      string
 	handle     func(checks.Record) bool
@@ -162,13 +162,13 @@ func (m *member) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.
 }
 
 func (c *client) Join(group, topic string, handle func(checks.Record) bool) checks.Member {
-	staying, leave := context.WithCancel(context.Background())
+	memberCtx, leave := context.WithCancel(context.Background())
 	m := &member{topic: topic, handle: handle, leave: leave, ended: make(chan bool)}
-	m.group = one(sarama.NewConsumerGroup([]string{c.options.Bootstrap}, group, c.settings()))
+	m.group = unwrap(sarama.NewConsumerGroup([]string{c.options.Bootstrap}, group, c.settings()))
 	go func() {
 		defer close(m.ended)
-		for staying.Err() == nil {
-			if err := m.group.Consume(staying, []string{topic}, m); staying.Err() == nil {
+		for memberCtx.Err() == nil {
+			if err := m.group.Consume(memberCtx, []string{topic}, m); memberCtx.Err() == nil {
 				must(err)
 			}
 		}
@@ -188,13 +188,13 @@ func (m *member) Close() {
 	must(m.group.Close())
 }
 
-func (c *client) Ends(topic string, partition int32) (int64, int64) {
-	return one(c.shared.GetOffset(topic, partition, sarama.OffsetOldest)),
-		one(c.shared.GetOffset(topic, partition, sarama.OffsetNewest))
+func (c *client) Watermarks(topic string, partition int32) (int64, int64) {
+	return unwrap(c.shared.GetOffset(topic, partition, sarama.OffsetOldest)),
+		unwrap(c.shared.GetOffset(topic, partition, sarama.OffsetNewest))
 }
 
 func (c *client) OffsetForTime(topic string, partition int32, timestampMs int64) int64 {
-	return one(c.shared.GetOffset(topic, partition, timestampMs))
+	return unwrap(c.shared.GetOffset(topic, partition, timestampMs))
 }
 
 func (c *client) CreateTopic(name string, partitions int, configs map[string]string) {
@@ -206,7 +206,7 @@ func (c *client) CreateTopic(name string, partitions int, configs map[string]str
 		ConfigEntries: entries}, false))
 }
 
-func (c *client) CreateAgainIsRefused(name string) bool {
+func (c *client) RejectsDuplicateTopic(name string) bool {
 	err := c.admin.CreateTopic(name, &sarama.TopicDetail{NumPartitions: 1, ReplicationFactor: 1}, false)
 	return errors.Is(err, sarama.ErrTopicAlreadyExists)
 }
@@ -219,21 +219,21 @@ func (c *client) DeleteTopic(name string) { must(c.admin.DeleteTopic(name)) }
 
 func (c *client) Topics() []string {
 	names := []string{}
-	for name := range one(c.admin.ListTopics()) {
+	for name := range unwrap(c.admin.ListTopics()) {
 		names = append(names, name)
 	}
 	return names
 }
 
 func (c *client) PartitionCount(topic string) int {
-	metadata := one(c.admin.DescribeTopics([]string{topic}))[0]
+	metadata := unwrap(c.admin.DescribeTopics([]string{topic}))[0]
 	checks.Equal(metadata.Err, sarama.ErrNoError, "describing the topic")
 	return len(metadata.Partitions)
 }
 
 func (c *client) TopicConfig(topic string) map[string]string {
 	found := map[string]string{}
-	for _, entry := range one(c.admin.DescribeConfig(sarama.ConfigResource{Type: sarama.TopicResource,
+	for _, entry := range unwrap(c.admin.DescribeConfig(sarama.ConfigResource{Type: sarama.TopicResource,
 		Name: topic})) {
 		found[entry.Name] = entry.Value
 	}
@@ -252,30 +252,30 @@ func (c *client) Cluster() ([]int32, int32) {
 
 func (c *client) Groups() []string {
 	names := []string{}
-	for name := range one(c.admin.ListConsumerGroups()) {
+	for name := range unwrap(c.admin.ListConsumerGroups()) {
 		names = append(names, name)
 	}
 	return names
 }
 
 func (c *client) GroupState(group string) string {
-	description := one(c.admin.DescribeConsumerGroups([]string{group}))[0]
+	description := unwrap(c.admin.DescribeConsumerGroups([]string{group}))[0]
 	checks.Equal(description.Err, sarama.ErrNoError, "describing the group")
 	return description.State
 }
 
 func (c *client) CommitOffset(group, topic string, partition int32, offset int64) {
-	manager := one(sarama.NewOffsetManagerFromClient(group, c.shared))
-	place := one(manager.ManagePartition(topic, partition))
-	place.MarkOffset(offset, "")
+	manager := unwrap(sarama.NewOffsetManagerFromClient(group, c.shared))
+	partitionManager := unwrap(manager.ManagePartition(topic, partition))
+	partitionManager.MarkOffset(offset, "")
 	manager.Commit()
-	must(place.Close())
+	must(partitionManager.Close())
 	must(manager.Close())
 }
 
 func (c *client) CommittedOffset(group, topic string, partition int32) int64 {
-	answer := one(c.admin.ListConsumerGroupOffsets(group, map[string][]int32{topic: {partition}}))
-	block := answer.GetBlock(topic, partition)
+	response := unwrap(c.admin.ListConsumerGroupOffsets(group, map[string][]int32{topic: {partition}}))
+	block := response.GetBlock(topic, partition)
 	checks.Equal(block.Err, sarama.ErrNoError, "fetching the committed offset")
 	return block.Offset
 }
@@ -286,7 +286,7 @@ func (c *client) Denied() {
 	settings := c.settings()
 	settings.Metadata.Retry.Max = 0
 	_, err := sarama.NewClient([]string{c.options.Bootstrap}, settings)
-	checks.True(err != nil, "a wrong password is refused")
+	checks.True(err != nil, "a wrong password must be rejected")
 	if !errors.Is(err, sarama.ErrSASLAuthenticationFailed) {
 		must(err)
 	}

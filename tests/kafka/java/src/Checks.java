@@ -13,27 +13,27 @@ import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.header.Header;
 import org.apache.kafka.common.header.internals.RecordHeader;
 
-/** Comparison, waiting, and the records that are sent. */
+/** Assertions, polling and test records. */
 final class Checks {
     private Checks() {}
 
-    static void equal(Object actual, Object wanted, String what) {
-        if (!Objects.equals(actual, wanted)) {
-            throw new AssertionError(what + ": " + actual + " instead of " + wanted);
+    static void equal(Object actual, Object expected, String label) {
+        if (!Objects.equals(actual, expected)) {
+            throw new AssertionError(label + ": got " + actual + ", expected " + expected);
         }
     }
 
-    static void isTrue(boolean condition, String what) {
+    static void isTrue(boolean condition, String label) {
         if (!condition) {
-            throw new AssertionError(what);
+            throw new AssertionError(label);
         }
     }
 
-    /** Waits for what another thread or the server brings about. */
-    static void until(String what, Callable<Boolean> condition) throws Exception {
+    /** Polls a condition until it holds, and fails after 60 seconds. */
+    static void until(String label, Callable<Boolean> condition) throws Exception {
         long deadline = System.nanoTime() + 60_000_000_000L;
         while (!condition.call()) {
-            isTrue(System.nanoTime() < deadline, "not within 60 s: " + what);
+            isTrue(System.nanoTime() < deadline, "timed out after 60 s: " + label);
             Thread.sleep(20);
         }
     }
@@ -47,9 +47,8 @@ final class Checks {
     }
 
     /**
-     * Records in which everything occurs that a client may send: null keys, null values, empty ones,
-     * values that
-     * compress well, headers with repeated names and with null values, explicit timestamps.
+     * Returns test records that cover null keys; null, empty and compressible values; repeated and null
+     * headers; and explicit timestamps.
      */
     static List<ProducerRecord<byte[], byte[]>> recordsFor(String topic, String codec) {
         long firstMs = System.currentTimeMillis() - 3_600_000;
@@ -67,38 +66,35 @@ final class Checks {
         return records;
     }
 
-    /**
-     * Compares everything: in each partition the records sent to it, in that order, with offsets without a
-     * gap.
-     */
+    /** Asserts that each partition holds the records sent to it, in order and with consecutive offsets. */
     static void sameRecords(
             List<ConsumerRecord<byte[], byte[]>> received, List<ProducerRecord<byte[], byte[]>> sent) {
         for (int partition = 0; partition < 4; partition++) {
-            int which = partition;
-            List<String> wanted = new ArrayList<>();
+            int current = partition;
+            List<String> expected = new ArrayList<>();
             for (ProducerRecord<byte[], byte[]> record : sent) {
                 if (record.partition() == partition) {
-                    wanted.add(shown(partition, wanted.size(), record.key(), record.value(),
+                    expected.add(toJson(partition, expected.size(), record.key(), record.value(),
                             record.timestamp(),
                             record.headers()));
                 }
             }
             List<String> found = new ArrayList<>();
-            received.stream().filter(r -> r.partition() == which).forEach(record -> found.add(shown(record)));
-            equal(found.size(), wanted.size(), "records in partition " + partition);
-            for (int position = 0; position < wanted.size(); position++) {
-                equal(found.get(position), wanted.get(position), "partition " + partition);
+            received.stream().filter(r -> r.partition() == current).forEach(record -> found.add(toJson(record)));
+            equal(found.size(), expected.size(), "records in partition " + partition);
+            for (int position = 0; position < expected.size(); position++) {
+                equal(found.get(position), expected.get(position), "partition " + partition);
             }
         }
     }
 
-    /** A record as a line of JSON. */
-    static String shown(ConsumerRecord<byte[], byte[]> record) {
-        return shown(record.partition(), record.offset(), record.key(), record.value(), record.timestamp(),
+    /** Formats a record as one line of JSON. */
+    static String toJson(ConsumerRecord<byte[], byte[]> record) {
+        return toJson(record.partition(), record.offset(), record.key(), record.value(), record.timestamp(),
                 record.headers());
     }
 
-    private static String shown(
+    private static String toJson(
             int partition, long offset, byte[] key, byte[] value, long timestamp, Iterable<Header> headers) {
         List<String> pairs = new ArrayList<>();
         for (Header header : headers) {
@@ -108,7 +104,7 @@ final class Checks {
                 + json(value) + ", \"timestamp\": " + timestamp + ", \"headers\": " + pairs + "}";
     }
 
-    /** Text as a string; bytes that aren't UTF-8 as an object with their base64. */
+    /** Formats bytes as a JSON string if they are valid UTF-8, or else as a base64 object. */
     private static String json(byte[] data) {
         if (data == null) {
             return "null";

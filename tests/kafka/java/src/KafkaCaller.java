@@ -33,9 +33,8 @@ import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /**
- * Apache Kafka's own Java client as it comes from Maven Central; one source for every version from 2.3 on.
- * Calls that
- * some version lacks are made by name.
+ * Runs the scenarios with Apache Kafka's Java client, version 2.3 or later. Methods that are missing from
+ * some versions are called through reflection.
  */
 @SuppressWarnings({"deprecation", "removal"})
 public final class KafkaCaller {
@@ -47,26 +46,26 @@ public final class KafkaCaller {
         admin = AdminClient.create(options.settings());
     }
 
-    /** Several scenarios may be named, separated by commas. */
-    public static void main(String[] words) {
-        Options options = new Options(words);
-        Thread watch = new Thread(() -> {
+    /** Runs a comma-separated list of scenarios. */
+    public static void main(String[] args) {
+        Options options = new Options(args);
+        Thread watchdog = new Thread(() -> {
             try {
                 Thread.sleep(options.deadlineSeconds() * 1000L);
             } catch (InterruptedException never) {
                 return;
             }
-            System.out.println("FAILED: not done after " + options.deadlineSeconds() + " s");
+            System.out.println("FAILED: timed out after " + options.deadlineSeconds() + " s");
             Runtime.getRuntime().halt(1);
         });
-        watch.setDaemon(true);
-        watch.start();
+        watchdog.setDaemon(true);
+        watchdog.start();
         try {
             KafkaCaller caller = new KafkaCaller(options);
             for (String scenario : options.scenario.split(",")) {
-                long began = System.nanoTime();
+                long started = System.nanoTime();
                 caller.run(scenario);
-                System.out.printf("%s: %.1f s%n", scenario, (System.nanoTime() - began) / 1e9);
+                System.out.printf("%s: %.1f s%n", scenario, (System.nanoTime() - started) / 1e9);
             }
         } catch (Throwable failure) {
             failure.printStackTrace();
@@ -88,12 +87,12 @@ public final class KafkaCaller {
             case "recharge" -> recharge();
             case "read" -> read();
             case "denied" -> denied();
-            default -> throw new AssertionError("no scenario " + scenario);
+            default -> throw new AssertionError("unknown scenario " + scenario);
         }
     }
 
-    private KafkaProducer<byte[], byte[]> producer(String... more) throws Exception {
-        Properties settings = options.settings(more);
+    private KafkaProducer<byte[], byte[]> producer(String... overrides) throws Exception {
+        Properties settings = options.settings(overrides);
         settings.put("acks", "all");
         return new KafkaProducer<>(settings, new ByteArraySerializer(), new ByteArraySerializer());
     }
@@ -116,19 +115,19 @@ public final class KafkaCaller {
             for (ProducerRecord<byte[], byte[]> record : records) {
                 sent.add(producer.send(record));
             }
-            for (Future<?> answer : sent) {
-                answer.get();
+            for (Future<?> future : sent) {
+                future.get();
             }
         }
     }
 
-    /** Everything in a topic of four partitions, and a moment more in which nothing else may come. */
+    /** Reads count records from a four-partition topic, then polls once more to catch unexpected ones. */
     private List<ConsumerRecord<byte[], byte[]>> readAll(String topic, int count) throws Exception {
         List<ConsumerRecord<byte[], byte[]>> records = new ArrayList<>();
         try (KafkaConsumer<byte[], byte[]> consumer = consumer(Checks.unique("reader"))) {
             consumer.assign(IntStream.range(0, 4).mapToObj(p -> new TopicPartition(topic, p)).collect(
                     Collectors.toList()));
-            Checks.until(count + " records come", () -> {
+            Checks.until(count + " records are received", () -> {
                 consumer.poll(Duration.ofMillis(200)).forEach(records::add);
                 return records.size() >= count;
             });
@@ -167,11 +166,11 @@ public final class KafkaCaller {
         admin.deleteTopics(List.of(topic)).all().get();
     }
 
-    private List<String> sendKeyed(String topic, String word, int count) throws Exception {
+    private List<String> sendKeyed(String topic, String prefix, int count) throws Exception {
         List<ProducerRecord<byte[], byte[]>> records = new ArrayList<>();
         List<String> values = new ArrayList<>();
         for (int number = 0; number < count; number++) {
-            values.add(word + " " + number);
+            values.add(prefix + " " + number);
             records.add(new ProducerRecord<>(topic, Checks.bytes("key " + number),
                     Checks.bytes(values.get(number))));
         }
@@ -189,46 +188,46 @@ public final class KafkaCaller {
         String topic = Checks.unique("group");
         String name = Checks.unique("group");
         createTopic(topic, 4, Map.of());
-        Member stays = member(name, topic);
-        Member leaves = member(name, topic);
+        Member remaining = member(name, topic);
+        Member leaving = member(name, topic);
         List<String> first = new ArrayList<>();
         Checks.until("two consumers share four partitions", () -> {
-            first.addAll(stays.take());
-            first.addAll(leaves.take());
-            Set<Integer> both = new HashSet<>(stays.partitions);
-            both.addAll(leaves.partitions);
-            return stays.partitions.size() == 2 && leaves.partitions.size() == 2 && both.size() == 4;
+            first.addAll(remaining.take());
+            first.addAll(leaving.take());
+            Set<Integer> both = new HashSet<>(remaining.partitions);
+            both.addAll(leaving.partitions);
+            return remaining.partitions.size() == 2 && leaving.partitions.size() == 2 && both.size() == 4;
         });
         List<String> sentFirst = sendKeyed(topic, "first", 200);
-        Checks.until("both get everything", () -> {
-            first.addAll(stays.take());
-            first.addAll(leaves.take());
+        Checks.until("all records are received", () -> {
+            first.addAll(remaining.take());
+            first.addAll(leaving.take());
             return new HashSet<>(first).size() == 200;
         });
-        Checks.equal(Checks.sorted(first), Checks.sorted(sentFirst), "first records, once each");
+        Checks.equal(Checks.sorted(first), Checks.sorted(sentFirst), "first batch, exactly once");
 
         Set<String> sentSecond = new HashSet<>(sendKeyed(topic, "second", 200));
-        Set<String> second = new HashSet<>(leaves.end());
-        Checks.until("the one that stays takes over", () -> {
-            second.addAll(stays.take());
-            return second.size() >= 200 && stays.partitions.size() == 4;
+        Set<String> second = new HashSet<>(leaving.end());
+        Checks.until("the remaining member takes over", () -> {
+            second.addAll(remaining.take());
+            return second.size() >= 200 && remaining.partitions.size() == 4;
         });
-        Checks.equal(second, sentSecond, "second records, at least once");
+        Checks.equal(second, sentSecond, "second batch, at least once");
         Checks.until("everything is committed", () -> 400 == IntStream.range(0,
                 4).mapToLong(partition -> Math.max(
-                stays.committed.getOrDefault(partition, 0L), leaves.committed.getOrDefault(partition,
+                remaining.committed.getOrDefault(partition, 0L), leaving.committed.getOrDefault(partition,
                         0L))).sum());
-        stays.end();
+        remaining.end();
 
         List<String> sentThird = sendKeyed(topic, "third", 50);
         List<String> third = new ArrayList<>();
         Member later = member(name, topic);
-        Checks.until("the group goes on behind what it committed", () -> {
+        Checks.until("the group resumes at its committed offsets", () -> {
             third.addAll(later.take());
             return third.size() >= 50;
         });
         later.end();
-        Checks.equal(Checks.sorted(third), Checks.sorted(sentThird), "third records, and none before them");
+        Checks.equal(Checks.sorted(third), Checks.sorted(sentThird), "only the third batch");
         admin.deleteTopics(List.of(topic)).all().get();
     }
 
@@ -258,13 +257,13 @@ public final class KafkaCaller {
         try (KafkaConsumer<byte[], byte[]> consumer = consumer(name)) {
             consumer.assign(List.of(full));
             Checks.equal(consumer.beginningOffsets(List.of(full, empty)), Map.of(full, 0L, empty, 0L),
-                    "beginnings");
-            Checks.equal(consumer.endOffsets(List.of(full, empty)), Map.of(full, 100L, empty, 0L), "ends");
+                    "start offsets");
+            Checks.equal(consumer.endOffsets(List.of(full, empty)), Map.of(full, 100L, empty, 0L), "end offsets");
             OffsetAndTimestamp found = consumer.offsetsForTimes(Map.of(full, firstMs + 40_500)).get(full);
             Checks.equal(found.offset(), 41L, "the offset for a time between two records");
-            Checks.equal(found.timestamp(), firstMs + 41_000, "the time of the record there");
+            Checks.equal(found.timestamp(), firstMs + 41_000, "timestamp at that offset");
             found = consumer.offsetsForTimes(Map.of(full, firstMs + 40_000)).get(full);
-            Checks.equal(found.offset(), 40L, "the offset for a record's very time");
+            Checks.equal(found.offset(), 40L, "the offset for an exact timestamp");
             Checks.equal(consumer.offsetsForTimes(Map.of(full, firstMs + 100_000)).get(full), null,
                     "the offset for a time after all records");
             for (long offset : new long[] {70, 3}) {
@@ -276,26 +275,26 @@ public final class KafkaCaller {
             consumer.seekToEnd(List.of(full));
             Checks.equal(consumer.position(full), 100L, "the position at the end");
             sendAll(List.of(new ProducerRecord<>(topic, 0, null, Checks.bytes("one more"))));
-            Checks.equal(next(consumer).offset(), 100L, "what comes after seeking to the end");
-            Checks.equal(committed(consumer, full), null, "committed before any commit");
+            Checks.equal(next(consumer).offset(), 100L, "a new record after seeking to the end");
+            Checks.equal(committed(consumer, full), null, "offset before the first commit");
             consumer.commitSync(Map.of(full, new OffsetAndMetadata(42, "half")));
         }
         try (KafkaConsumer<byte[], byte[]> consumer = consumer(name)) {
             Checks.equal(committed(consumer, full).offset(), 42L, "committed");
-            Checks.equal(committed(consumer, full).metadata(), "half", "the metadata committed with it");
-            Checks.equal(committed(consumer, empty), null, "committed where nothing was");
+            Checks.equal(committed(consumer, full).metadata(), "half", "committed metadata");
+            Checks.equal(committed(consumer, empty), null, "offset of an uncommitted partition");
         }
         admin.deleteTopics(List.of(topic)).all().get();
     }
 
-    private static OffsetAndMetadata committed(KafkaConsumer<byte[], byte[]> consumer, TopicPartition place)
+    private static OffsetAndMetadata committed(KafkaConsumer<byte[], byte[]> consumer, TopicPartition partition)
             throws Exception {
         try {
-            Method ofSeveral = KafkaConsumer.class.getMethod("committed", Set.class);
-            return (OffsetAndMetadata) ((Map<?, ?>) ofSeveral.invoke(consumer, Set.of(place))).get(place);
+            Method bySet = KafkaConsumer.class.getMethod("committed", Set.class);
+            return (OffsetAndMetadata) ((Map<?, ?>) bySet.invoke(consumer, Set.of(partition))).get(partition);
         } catch (NoSuchMethodException before24) {
-            Method ofOne = KafkaConsumer.class.getMethod("committed", TopicPartition.class);
-            return (OffsetAndMetadata) ofOne.invoke(consumer, place);
+            Method byPartition = KafkaConsumer.class.getMethod("committed", TopicPartition.class);
+            return (OffsetAndMetadata) byPartition.invoke(consumer, partition);
         }
     }
 
@@ -317,10 +316,10 @@ public final class KafkaCaller {
         Checks.until("the topic is listed", () -> admin.listTopics().names().get().contains(topic));
         try {
             createTopic(topic, 3, Map.of());
-            throw new AssertionError("creating a topic that is there is refused");
-        } catch (ExecutionException refused) {
-            Checks.isTrue(refused.getCause() instanceof TopicExistsException,
-                    "it exists: " + refused.getCause());
+            throw new AssertionError("creating an existing topic must fail");
+        } catch (ExecutionException error) {
+            Checks.isTrue(error.getCause() instanceof TopicExistsException,
+                    "expected TopicExistsException, got " + error.getCause());
         }
         Checks.equal(describe(topic).partitions().size(), 3, "partitions");
         admin.createPartitions(Map.of(topic, NewPartitions.increaseTo(5))).all().get();
@@ -347,17 +346,17 @@ public final class KafkaCaller {
                 admin.listConsumerGroupOffsets(name).partitionsToOffsetAndMetadata().get();
         Checks.equal(offsets.get(new TopicPartition(topic, 0)).offset(), 1L, "the group's offset");
         admin.deleteConsumerGroups(List.of(name)).all().get();
-        Checks.until("the group is gone", () ->
+        Checks.until("the group is deleted", () ->
                 admin.listConsumerGroups().all().get().stream().noneMatch(g -> g.groupId().equals(name)));
         admin.deleteTopics(List.of(topic)).all().get();
-        Checks.until("the topic is gone", () -> !admin.listTopics().names().get().contains(topic));
+        Checks.until("the topic is deleted", () -> !admin.listTopics().names().get().contains(topic));
     }
 
     private String state(String group) throws Exception {
         return admin.describeConsumerGroups(List.of(group)).all().get().get(group).state().toString();
     }
 
-    /** Lines `card,amount,station` go to RECHARGE, lines `train,station,state,time` to TRAINTOPIC. */
+    /** Sends `card,amount,station` lines to RECHARGE and `train,station,state,time` lines to TRAINTOPIC. */
     private void recharge() throws Exception {
         List<ProducerRecord<byte[], byte[]>> records = new ArrayList<>();
         for (String line : options.rest) {
@@ -367,33 +366,33 @@ public final class KafkaCaller {
         sendAll(records);
     }
 
-    /** Prints exactly that many records and commits behind them: TOPIC COUNT GROUP. */
+    /** Prints exactly COUNT records and commits their offsets. The arguments are TOPIC COUNT GROUP. */
     private void read() throws Exception {
         int left = Integer.parseInt(options.rest.get(1));
         try (KafkaConsumer<byte[], byte[]> consumer = consumer(options.rest.get(2))) {
             consumer.subscribe(List.of(options.rest.get(0)));
-            Map<TopicPartition, OffsetAndMetadata> behind = new HashMap<>();
+            Map<TopicPartition, OffsetAndMetadata> nextOffsets = new HashMap<>();
             while (left > 0) {
                 for (ConsumerRecord<byte[], byte[]> record : consumer.poll(Duration.ofMillis(200))) {
                     if (left-- > 0) {
-                        System.out.println(Checks.shown(record));
-                        behind.put(new TopicPartition(record.topic(), record.partition()),
+                        System.out.println(Checks.toJson(record));
+                        nextOffsets.put(new TopicPartition(record.topic(), record.partition()),
                                 new OffsetAndMetadata(record.offset() + 1));
                     }
                 }
             }
-            consumer.commitSync(behind);
+            consumer.commitSync(nextOffsets);
         }
     }
 
     private void denied() throws Exception {
         try {
             admin.describeCluster().nodes().get();
-        } catch (ExecutionException refused) {
-            Checks.isTrue(refused.getCause() instanceof AuthenticationException,
-                    "an authentication error: " + refused.getCause());
+        } catch (ExecutionException error) {
+            Checks.isTrue(error.getCause() instanceof AuthenticationException,
+                    "expected an authentication error: " + error.getCause());
             return;
         }
-        throw new AssertionError("a wrong password is refused");
+        throw new AssertionError("a wrong password must be rejected");
     }
 }

@@ -15,9 +15,8 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.errors.RetriableException;
 
 /**
- * A consumer of a group on a thread of its own, committing what it has handed over. A commit may come too
- * late, when
- * the partitions are being shared anew: then the records come again.
+ * A consumer group member that runs on its own thread and commits after each record. A commit can fail during
+ * a rebalance, in which case the record is redelivered.
  */
 final class Member extends Thread {
     final Map<Integer, Long> committed = new ConcurrentHashMap<>();
@@ -41,7 +40,7 @@ final class Member extends Thread {
             while (!stopping) {
                 for (ConsumerRecord<byte[], byte[]> record : consumer.poll(Duration.ofMillis(100))) {
                     received.add(new String(record.value(), StandardCharsets.UTF_8));
-                    commitBehind(record);
+                    commitAfter(record);
                 }
                 partitions =
                         consumer.assignment().stream()
@@ -52,14 +51,14 @@ final class Member extends Thread {
         }
     }
 
-    private void commitBehind(ConsumerRecord<byte[], byte[]> record) {
-        long behind = record.offset() + 1;
+    private void commitAfter(ConsumerRecord<byte[], byte[]> record) {
+        long nextOffset = record.offset() + 1;
         try {
             consumer.commitSync(Map.of(new TopicPartition(topic, record.partition()),
-                    new OffsetAndMetadata(behind)));
-            committed.put(record.partition(), behind);
-        } catch (CommitFailedException | RetriableException tooLate) {
-            // The next owner gets the record again.
+                    new OffsetAndMetadata(nextOffset)));
+            committed.put(record.partition(), nextOffset);
+        } catch (CommitFailedException | RetriableException rebalancing) {
+            // The record is redelivered to the partition's next owner.
         }
     }
 

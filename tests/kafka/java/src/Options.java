@@ -11,8 +11,8 @@ import java.util.Map;
 import java.util.Properties;
 
 /**
- * The command line: BOOTSTRAP SCENARIO [ARGUMENT…] [--sasl MECHANISM --user NAME --password WORD] [--ca
- * FILE].
+ * The parsed command line:
+ * BOOTSTRAP SCENARIO [ARGUMENT…] [--sasl MECHANISM --user NAME --password PASSWORD] [--ca FILE]
  */
 final class Options {
     final String bootstrap;
@@ -20,26 +20,26 @@ final class Options {
     final List<String> rest;
     private final Map<String, String> named = new HashMap<>();
 
-    Options(String[] words) {
-        List<String> plain = new ArrayList<>();
-        for (int position = 0; position < words.length; position++) {
-            if (words[position].startsWith("--")) {
-                named.put(words[position], words[++position]);
+    Options(String[] args) {
+        List<String> positional = new ArrayList<>();
+        for (int position = 0; position < args.length; position++) {
+            if (args[position].startsWith("--")) {
+                named.put(args[position], args[++position]);
             } else {
-                plain.add(words[position]);
+                positional.add(args[position]);
             }
         }
-        bootstrap = plain.get(0);
-        scenario = plain.get(1);
-        rest = plain.subList(2, plain.size());
+        bootstrap = positional.get(0);
+        scenario = positional.get(1);
+        rest = positional.subList(2, positional.size());
     }
 
     int deadlineSeconds() {
         return Integer.parseInt(named.getOrDefault("--deadline", "300"));
     }
 
-    /** What every producer, consumer and admin client needs, and what is added for one of them. */
-    Properties settings(String... more) throws Exception {
+    /** Returns the common client settings, plus overrides given as alternating keys and values. */
+    Properties settings(String... overrides) throws Exception {
         Properties settings = new Properties();
         String sasl = named.get("--sasl");
         String ca = named.get("--ca");
@@ -59,13 +59,13 @@ final class Options {
             settings.put("ssl.truststore.password", "changeit");
             settings.put("ssl.truststore.type", "PKCS12");
         }
-        for (int position = 0; position < more.length; position += 2) {
-            settings.put(more[position], more[position + 1]);
+        for (int position = 0; position < overrides.length; position += 2) {
+            settings.put(overrides[position], overrides[position + 1]);
         }
         return settings;
     }
 
-    /** Clients before 2.7 take no PEM file. */
+    /** Converts the CA certificate to a PKCS12 trust store, because clients before 2.7 cannot read PEM. */
     private static synchronized String trustStore(String ca) throws Exception {
         Path path = Files.createTempFile("trust", ".p12");
         path.toFile().deleteOnExit();

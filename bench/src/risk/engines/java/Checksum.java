@@ -1,10 +1,10 @@
 package peers;
 
-/** Over all that an engine finds: payment x position x value. */
+/** A checksum of an engine's results: the sum of payment number * position * value. */
 public final class Checksum {
     long sum;
 
-    /** A rule that hits has the value 1, and its number as position. */
+    /** Adds one result. For a rule match, the position is the rule number and the value is 1. */
     public void add(long payment, long position, long value) {
         sum += payment * position * value;
     }

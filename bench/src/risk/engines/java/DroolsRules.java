@@ -10,11 +10,11 @@ import org.kie.api.builder.KieFileSystem;
 import org.kie.api.runtime.KieSession;
 import org.kie.api.runtime.rule.FactHandle;
 
-/** Rules in DRL, compiled to Java, in one session: a payment comes, its rules fire, it goes. */
+/** The Drools driver. It inserts each payment into one session, fires the rules and deletes the payment. */
 public final class DroolsRules {
     public static void main(String[] arguments) throws Exception {
         KieBase rules = compile(Files.readString(Path.of(arguments[3])));
-        Passes.run(arguments, checksum -> new Judge(rules.newKieSession(), checksum));
+        Passes.run(arguments, checksum -> new Evaluator(rules.newKieSession(), checksum));
     }
 
     private static KieBase compile(String drl) {
@@ -28,10 +28,10 @@ public final class DroolsRules {
         return services.newKieContainer(services.getRepository().getDefaultReleaseId()).getKieBase();
     }
 
-    private static final class Judge implements Passes.Engine {
+    private static final class Evaluator implements Passes.Engine {
         private final KieSession session;
 
-        Judge(KieSession session, Checksum checksum) {
+        Evaluator(KieSession session, Checksum checksum) {
             this.session = session;
             session.setGlobal("checksum", checksum);
         }

@@ -11,17 +11,17 @@ import com.espertech.esper.runtime.client.EPStatement;
 import java.nio.file.Files;
 import java.nio.file.Path;
 
-/** Statements in EPL: those named `rule` and a number find payments, `window` and a number their values. */
+/** The Esper driver. Statements named `rule N` report matches, and `window N` report aggregates. */
 public final class EsperStatements {
     public static void main(String[] arguments) throws Exception {
         String epl = Files.readString(Path.of(arguments[3]));
         Configuration configuration = configuration(epl.contains("@Priority"));
         EPCompiled compiled =
             EPCompilerProvider.getCompiler().compile(epl, new CompilerArguments(configuration));
-        Passes.run(arguments, checksum -> new Judge(configuration, compiled, checksum));
+        Passes.run(arguments, checksum -> new Evaluator(configuration, compiled, checksum));
     }
 
-    /** As fast as one thread can have it: no timer, no locks, no order kept between threads. */
+    /** Tunes Esper for one thread by disabling the timer, locking and cross-thread ordering. */
     private static Configuration configuration(boolean hasPriorities) {
         Configuration configuration = new Configuration();
         configuration.getCommon().addEventType(Payment.class);
@@ -34,11 +34,11 @@ public final class EsperStatements {
         return configuration;
     }
 
-    private static final class Judge implements Passes.Engine {
+    private static final class Evaluator implements Passes.Engine {
         private final EPRuntime runtime;
         private final EventSender payments;
 
-        Judge(Configuration configuration, EPCompiled compiled, Checksum checksum) throws Exception {
+        Evaluator(Configuration configuration, EPCompiled compiled, Checksum checksum) throws Exception {
             runtime = EPRuntimeProvider.getRuntime("peer", configuration);
             for (EPStatement statement : runtime.getDeploymentService().deploy(compiled).getStatements()) {
                 String[] name = statement.getName().split(" ");

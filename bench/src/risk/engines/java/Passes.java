@@ -7,31 +7,31 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.function.Consumer;
 
-/** Has an engine judge all payments, again and again: Java is fast once it is warm. */
+/** A timing loop that runs an engine over all payments repeatedly, so that the JIT compiler warms up. */
 final class Passes {
-    private static final int LEAST = 4;
+    private static final int MIN_PASSES = 4;
 
-    /** An engine that has seen nothing yet. */
+    /** An engine instance, used for a single pass. */
     interface Engine extends Consumer<Payment>, AutoCloseable {
         @Override
         void close();
     }
 
-    interface Start {
-        Engine with(Checksum checksum) throws Exception;
+    interface EngineFactory {
+        Engine create(Checksum checksum) throws Exception;
     }
 
     /**
-     * Prints payments a second and the checksum of each pass.
+     * Prints payments per second and the checksum of each pass.
      *
-     * @param arguments the file of the payments, how many there are, and for how many seconds at least
+     * @param arguments the payments file, the number of payments, and the minimum duration in seconds
      */
-    static void run(String[] arguments, Start start) throws Exception {
+    static void run(String[] arguments, EngineFactory factory) throws Exception {
         Payment[] payments = read(Path.of(arguments[0]), Integer.parseInt(arguments[1]));
         double secondsLeft = Double.parseDouble(arguments[2]);
-        for (int pass = 0; pass < LEAST || secondsLeft > 0; pass++) {
+        for (int pass = 0; pass < MIN_PASSES || secondsLeft > 0; pass++) {
             Checksum checksum = new Checksum();
-            try (Engine engine = start.with(checksum)) {
+            try (Engine engine = factory.create(checksum)) {
                 long begin = System.nanoTime();
                 for (Payment payment : payments) {
                     engine.accept(payment);

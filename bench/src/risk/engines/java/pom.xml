@@ -31,7 +31,7 @@
       <artifactId>esper-runtime</artifactId>
       <version>${esper.version}</version>
     </dependency>
-    <!-- Both log through slf4j, which complains without a binding. -->
+    <!-- Both engines log through SLF4J, which prints a warning without a binding. -->
     <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-nop</artifactId>

@@ -1,28 +1,28 @@
-//! How JDBC describes our types: the numbers of `java.sql.Types`, sizes and radixes.
+//! JDBC metadata for column types: `java.sql.Types` codes, sizes and radixes.
 
 use tollgate_schema::types::Type;
 
-/// What JDBC says of a type.
+/// The JDBC description of a type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct JdbcType {
-    /// The number in `java.sql.Types`.
+    /// The `java.sql.Types` code.
     pub(super) code: i32,
-    /// Without the length.
+    /// The type name, without a length.
     pub(super) name: &'static str,
-    /// Bits or digits, without the sign; the declared length of VARCHAR and VARBINARY.
+    /// The precision in bits or digits, excluding the sign. For VARCHAR and VARBINARY, the declared length.
     pub(super) size: i32,
-    /// Of `size`; none where that counts characters or bytes.
+    /// The radix of `size`, or `None` if `size` is a length.
     pub(super) radix: Option<i32>,
-    /// Digits after the point.
+    /// The number of digits after the decimal point.
     pub(super) scale: Option<i32>,
-    /// Most bytes of a value of VARCHAR or VARBINARY.
+    /// The maximum size of a VARCHAR or VARBINARY value in bytes.
     pub(super) octets: Option<i32>,
 }
 
-pub(super) fn describe(of: Type) -> JdbcType {
+pub(super) fn describe(column_type: Type) -> JdbcType {
     let number =
         |code, name, bits| JdbcType { code, name, size: bits, radix: Some(2), scale: None, octets: None };
-    match of {
+    match column_type {
         Type::TinyInt => number(-6, "TINYINT", 7),
         Type::SmallInt => number(5, "SMALLINT", 15),
         Type::Integer => number(4, "INTEGER", 31),

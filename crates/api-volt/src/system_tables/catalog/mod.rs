@@ -1,4 +1,4 @@
-//! `@SystemCatalog(selector)`: what is declared, in the columns of JDBC's metadata.
+//! `@SystemCatalog(selector)`, which describes the schema in the format of JDBC's `DatabaseMetaData`.
 
 mod jdbc;
 mod procedures;
@@ -16,7 +16,7 @@ use tollgate_schema::{
     ddl,
 };
 
-/// What is asked for.
+/// The part of the catalog to return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Selector {
     Tables,
@@ -33,7 +33,7 @@ pub enum Selector {
     Tasks,
     Topics,
     Config,
-    /// Not VoltDB's: the DDL of all that clients may know.
+    /// The DDL of all objects visible to clients. This is a Tollgate extension.
     Schema,
 }
 
@@ -56,7 +56,7 @@ const NAMES: [(&str, Selector); 15] = [
 ];
 
 impl Selector {
-    /// `params`: the call's parameter set.
+    /// Decodes the selector from a call's parameter set, ignoring case.
     pub fn read(params: &[u8]) -> Result<Selector, SystemError> {
         let params = read_params("@SystemCatalog", params)?;
         let [name] = params[..] else {
@@ -69,16 +69,18 @@ impl Selector {
             .map(|(_, selector)| selector)
             .ok_or_else(|| {
                 SystemError::graceful(format!(
-                    "Invalid @SystemCatalog selector {name}. Known here: {}.",
+                    "Invalid @SystemCatalog selector {name}. Supported selectors: {}.",
                     NAMES.map(|(known, _)| known).join(", ")
                 ))
             })
     }
 }
 
-/// `procedures`: what clients can call, the default procedures of tables among it, system procedures not.
-/// `config`: name, value and description of each setting.
-pub fn answer(
+/// Builds the result table for `selector`.
+///
+/// `procedures` includes the default procedures of tables but not system procedures. `config` holds the name,
+/// value and description of each setting.
+pub fn respond(
     selector: Selector,
     catalog: &Catalog,
     procedures: &[ProcedureInfo],
@@ -104,19 +106,19 @@ pub fn answer(
                 r.put_str(&text);
             })
         }
-        // There are no Java classes and no functions of users, and users and roles are not for everybody to
-        // know.
-        Selector::Functions => nothing(&[
+        // Java classes and user-defined functions are not supported. Users and roles are omitted because any
+        // client can make this call.
+        Selector::Functions => empty_table(&[
             ("FUNCTION_TYPE", STRING),
             ("FUNCTION_NAME", STRING),
             ("CLASS_NAME", STRING),
             ("METHOD_NAME", STRING),
         ]),
         Selector::Classes => {
-            nothing(&[("CLASS_NAME", STRING), ("VOLT_PROCEDURE", TINYINT), ("ACTIVE_PROC", TINYINT)])
+            empty_table(&[("CLASS_NAME", STRING), ("VOLT_PROCEDURE", TINYINT), ("ACTIVE_PROC", TINYINT)])
         }
-        Selector::Roles => nothing(&[("ROLE", STRING), ("PERMISSIONS", STRING)]),
-        Selector::Users => nothing(&[("USER", STRING), ("ROLES", STRING)]),
+        Selector::Roles => empty_table(&[("ROLE", STRING), ("PERMISSIONS", STRING)]),
+        Selector::Users => empty_table(&[("USER", STRING), ("ROLES", STRING)]),
         Selector::Tasks => ResultTables::new().with(
             &[
                 ("TASK_NAME", STRING),
@@ -144,7 +146,7 @@ pub fn answer(
     }
 }
 
-fn nothing(columns: &[Column]) -> ResultTables {
+fn empty_table(columns: &[Column]) -> ResultTables {
     ResultTables::new().with(columns, [(); 0], |_, ()| ())
 }
 
@@ -175,11 +177,11 @@ mod tests {
     #[test]
     fn selectors() {
         for (name, selector) in NAMES {
-            assert_eq!(Selector::read(&texts(&[&name.to_lowercase()])), Ok(selector));
-            let answer = answer(selector, &Catalog::default(), &[], &[]);
-            assert_eq!(answer.tables().count, 1, "{name}");
+            assert_eq!(Selector::read(&string_params(&[&name.to_lowercase()])), Ok(selector));
+            let result = respond(selector, &Catalog::default(), &[], &[]);
+            assert_eq!(result.tables().count, 1, "{name}");
         }
-        assert!(Selector::read(&texts(&["MOON"])).unwrap_err().text.contains("MOON"));
-        assert!(Selector::read(&texts(&[])).is_err());
+        assert!(Selector::read(&string_params(&["MOON"])).unwrap_err().text.contains("MOON"));
+        assert!(Selector::read(&string_params(&[])).is_err());
     }
 }

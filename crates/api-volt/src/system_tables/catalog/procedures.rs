@@ -1,4 +1,5 @@
-//! PROCEDURES, by whose remarks clients send each call to its partition, and PROCEDURECOLUMNS.
+//! The PROCEDURES and PROCEDURECOLUMNS selectors. Clients use the `REMARKS` column of PROCEDURES to route
+//! calls to partitions.
 
 use super::jdbc;
 use crate::system_tables::{
@@ -21,12 +22,12 @@ pub(super) fn procedures(procedures: &[ProcedureInfo]) -> ResultTables {
     ];
     ResultTables::new().with(&columns, procedures, |r, procedure| {
         r.put_null().put_null().put_str(&procedure.name).put_null().put_null().put_null();
-        // 0 is JDBC's "may or may not return a result".
+        // 0 is JDBC's `procedureResultUnknown`.
         r.put_str(&remarks(procedure)).put_i16(0).put_str(&procedure.name);
     })
 }
 
-/// Never NULL and always JSON: the Go client fails on anything else.
+/// Returns the routing metadata as JSON. The Go client fails if this column is NULL or not JSON.
 fn remarks(procedure: &ProcedureInfo) -> String {
     let partition = match procedure.routing {
         Routing::Everywhere => None,
@@ -79,7 +80,7 @@ pub(super) fn procedure_columns(procedures: &[ProcedureInfo]) -> ResultTables {
         };
         let length = param.param_type.fixed_width().map_or(jdbc.size, |width| width as i32);
         r.put_null().put_null().put_str(&procedure.name).put_str(&param.name);
-        // 1 is JDBC's "parameter in", and below, 2 its "nobody knows whether it may be null".
+        // 1 is JDBC's `procedureColumnIn`. The 2 written for `NULLABLE` below is `procedureNullableUnknown`.
         r.put_i16(1).put_i32(jdbc.code).put_str(jdbc.name).put_i32(jdbc.size).put_i32(length);
         for number in [jdbc.scale, jdbc.radix] {
             match number {
@@ -103,7 +104,7 @@ mod tests {
     use expect_test::expect;
     use tollgate_schema::types::Type;
 
-    fn some() -> Vec<ProcedureInfo> {
+    fn sample_procedures() -> Vec<ProcedureInfo> {
         let param = |name: &str, param_type, array| ParamInfo { name: name.into(), param_type, array };
         let names = param("names", Type::Varchar { max: 9, in_bytes: true }, true);
         let params = vec![param("voter", Type::BigInt, false), names];
@@ -121,14 +122,14 @@ mod tests {
     }
 
     #[test]
-    fn remarks_for_clients_that_route() {
+    fn remarks_contain_routing_metadata() {
         expect![[r#"
             PROCEDURE_CAT | PROCEDURE_SCHEM | PROCEDURE_NAME | RESERVED1 | RESERVED2 | RESERVED3 | REMARKS | PROCEDURE_TYPE | SPECIFIC_NAME
               NULL | NULL | Vote | NULL | NULL | NULL | {"readOnly":false,"singlePartition":true,"partitionParameter":0,"partitionParameterType":6,"compound":false} | 0 | Vote
               NULL | NULL | Count | NULL | NULL | NULL | {"readOnly":true,"singlePartition":false,"compound":false} | 0 | Count
               NULL | NULL | Sweep | NULL | NULL | NULL | {"readOnly":false,"singlePartition":true,"partitionParameter":-1,"partitionParameterType":-1,"compound":false} | 0 | Sweep
         "#]]
-        .assert_eq(&render(&procedures(&some())));
+        .assert_eq(&render(&procedures(&sample_procedures())));
     }
 
     #[test]
@@ -138,6 +139,6 @@ mod tests {
               NULL | NULL | Vote | voter | 1 | -5 | BIGINT | 63 | 8 | NULL | 2 | 2 | PARTITION_PARAMETER | NULL | NULL | NULL | NULL | 1 |  | Vote
               NULL | NULL | Vote | names | 1 | 12 | VARCHAR | 9 | 9 | NULL | NULL | 2 | ARRAY_PARAMETER | NULL | NULL | NULL | 9 | 2 |  | Vote
         "#]]
-        .assert_eq(&render(&procedure_columns(&some())));
+        .assert_eq(&render(&procedure_columns(&sample_procedures())));
     }
 }

@@ -1,4 +1,4 @@
-//! TABLES, COLUMNS, INDEXINFO, PRIMARYKEYS.
+//! The TABLES, COLUMNS, INDEXINFO and PRIMARYKEYS selectors of `@SystemCatalog`.
 
 use super::jdbc;
 use crate::system_tables::tables::{INTEGER, ResultTables, SMALLINT, STRING, TINYINT};
@@ -11,12 +11,12 @@ use tollgate_schema::{
 };
 use tollgate_sql::{PlanBudget, PlanContext, describe_view};
 
-/// Those that are not the server's own.
-fn shown(catalog: &Catalog) -> impl Iterator<Item = &TableDef> {
+/// Returns all tables except system tables.
+fn user_tables(catalog: &Catalog) -> impl Iterator<Item = &TableDef> {
     catalog.tables.iter().filter(|table| !table.is_internal())
 }
 
-/// `RowWriter` with the cells JDBC has but we have nothing for.
+/// Writes `count` NULLs, for JDBC columns that do not apply.
 fn nulls<'r, 'w>(r: &'r mut RowWriter<'w>, count: usize) -> &'r mut RowWriter<'w> {
     for _ in 0..count {
         r.put_null();
@@ -24,7 +24,7 @@ fn nulls<'r, 'w>(r: &'r mut RowWriter<'w>, count: usize) -> &'r mut RowWriter<'w
     r
 }
 
-fn maybe<'r, 'w>(r: &'r mut RowWriter<'w>, number: Option<i32>) -> &'r mut RowWriter<'w> {
+fn put_opt_i32<'r, 'w>(r: &'r mut RowWriter<'w>, number: Option<i32>) -> &'r mut RowWriter<'w> {
     match number {
         Some(number) => r.put_i32(number),
         None => r.put_null(),
@@ -44,7 +44,7 @@ pub(super) fn tables(catalog: &Catalog) -> ResultTables {
         ("SELF_REFERENCING_COL_NAME", STRING),
         ("REF_GENERATION", STRING),
     ];
-    let stored = shown(catalog).map(|table| {
+    let stored = user_tables(catalog).map(|table| {
         let kind = match table.kind {
             TableKind::Table(_) => "TABLE",
             TableKind::Stream { .. } => "EXPORT",
@@ -59,7 +59,8 @@ pub(super) fn tables(catalog: &Catalog) -> ResultTables {
     })
 }
 
-/// The partitioning column and a view's source, as a JSON object; none if there is neither.
+/// Returns a JSON object with the partitioning column and a view's source table, or `None` if neither
+/// applies.
 fn remarks(catalog: &Catalog, table: &TableDef) -> Option<String> {
     let mut remarks = serde_json::Map::new();
     if let Some(column) = table.partition_column {
@@ -102,10 +103,10 @@ pub(super) fn columns(catalog: &Catalog) -> ResultTables {
         let jdbc = jdbc::describe(column.column_type);
         nulls(r, 2).put_str(column.table).put_str(&column.name).put_i32(jdbc.code).put_str(jdbc.name);
         r.put_i32(jdbc.size).put_null();
-        maybe(maybe(r, jdbc.scale), jdbc.radix).put_i32(i32::from(column.nullable));
+        put_opt_i32(put_opt_i32(r, jdbc.scale), jdbc.radix).put_i32(i32::from(column.nullable));
         r.put_opt_str(column.is_partitioning.then_some("PARTITION_COLUMN"));
         r.put_opt_str(column.default.as_deref());
-        maybe(nulls(r, 2), jdbc.octets).put_i32(column.position as i32 + 1);
+        put_opt_i32(nulls(r, 2), jdbc.octets).put_i32(column.position as i32 + 1);
         r.put_str(if column.nullable { "YES" } else { "NO" });
         nulls(r, 4).put_str("NO");
     })
@@ -123,7 +124,7 @@ struct ColumnInfo<'a> {
 }
 
 fn stored_columns(catalog: &Catalog) -> impl Iterator<Item = ColumnInfo<'_>> {
-    shown(catalog).flat_map(|table| {
+    user_tables(catalog).flat_map(|table| {
         table.visible().iter().enumerate().map(|(position, column)| ColumnInfo {
             table: &table.name,
             position,
@@ -136,7 +137,7 @@ fn stored_columns(catalog: &Catalog) -> impl Iterator<Item = ColumnInfo<'_>> {
     })
 }
 
-/// Those of the views that are not stored. One whose query can't be planned has none.
+/// Returns the columns of virtual views, skipping views whose query cannot be planned.
 fn computed_columns(catalog: &Catalog) -> impl Iterator<Item = ColumnInfo<'_>> {
     catalog.query_views.iter().flat_map(|view| {
         let columns =
@@ -153,7 +154,7 @@ fn computed_columns(catalog: &Catalog) -> impl Iterator<Item = ColumnInfo<'_>> {
     })
 }
 
-/// A default as SQL text.
+/// Returns the column's default value as a SQL expression.
 fn default_text(column: &ColumnDef) -> Option<String> {
     if column.default_now {
         return Some("CURRENT_TIMESTAMP".to_owned());
@@ -176,7 +177,7 @@ fn default_text(column: &ColumnDef) -> Option<String> {
     })
 }
 
-/// `java.sql.DatabaseMetaData`'s number of an index that is neither statistics, clustered nor hashed.
+/// The value of `java.sql.DatabaseMetaData.tableIndexOther`.
 const INDEX_OTHER: i16 = 3;
 
 pub(super) fn index_info(catalog: &Catalog) -> ResultTables {
@@ -195,7 +196,7 @@ pub(super) fn index_info(catalog: &Catalog) -> ResultTables {
         ("PAGES", INTEGER),
         ("FILTER_CONDITION", STRING),
     ];
-    let rows = shown(catalog).flat_map(|table| {
+    let rows = user_tables(catalog).flat_map(|table| {
         let unique = table.primary_key.iter().chain(&table.uniques);
         let unique = unique.map(|k| (&k.name, &k.columns, true));
         let indexes = unique.chain(table.indexes.iter().map(|i| (&i.name, &i.columns, i.unique)));
@@ -219,7 +220,7 @@ pub(super) fn primary_keys(catalog: &Catalog) -> ResultTables {
         ("KEY_SEQ", SMALLINT),
         ("PK_NAME", STRING),
     ];
-    let rows = shown(catalog).flat_map(|table| {
+    let rows = user_tables(catalog).flat_map(|table| {
         let columns = |key: &'_ KeyDef| key.columns.clone();
         let key = table.primary_key.as_ref();
         let name = key.map_or("", |k| k.name.as_str());
@@ -294,8 +295,8 @@ mod tests {
             indexes: vec![],
             ..cards.clone()
         };
-        let own = TableDef { name: "TOLLGATE_SESSIONS".into(), ..cards.clone() };
-        Catalog { tables: vec![cards, view, own], ..Catalog::default() }
+        let system_table = TableDef { name: "TOLLGATE_SESSIONS".into(), ..cards.clone() };
+        Catalog { tables: vec![cards, view, system_table], ..Catalog::default() }
     }
 
     #[test]
@@ -309,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_as_jdbc_sees_them() {
+    fn columns_use_jdbc_types() {
         expect![[r#"
             TABLE_CAT | TABLE_SCHEM | TABLE_NAME | COLUMN_NAME | DATA_TYPE | TYPE_NAME | COLUMN_SIZE | BUFFER_LENGTH | DECIMAL_DIGITS | NUM_PREC_RADIX | NULLABLE | REMARKS | COLUMN_DEF | SQL_DATA_TYPE | SQL_DATETIME_SUB | CHAR_OCTET_LENGTH | ORDINAL_POSITION | IS_NULLABLE | SCOPE_CATALOG | SCOPE_SCHEMA | SCOPE_TABLE | SOURCE_DATA_TYPE | IS_AUTOINCREMENT
               NULL | NULL | CARDS | ID | 4 | INTEGER | 31 | NULL | NULL | 2 | 0 | PARTITION_COLUMN | NULL | NULL | NULL | NULL | 1 | NO | NULL | NULL | NULL | NULL | NO

@@ -1,4 +1,4 @@
-//! TYPEINFO: the types a column can have.
+//! The TYPEINFO selector of `@SystemCatalog`, which lists the supported column types.
 
 use super::jdbc;
 use crate::system_tables::tables::{INTEGER, ResultTables, SMALLINT, STRING, TINYINT};
@@ -16,7 +16,7 @@ const TYPES: [Type; 9] = [
     Type::Varbinary { max: VALUE_BYTES_MAX },
 ];
 
-// JDBC's numbers for how a type can be searched.
+// These are JDBC's `typePredBasic` and `typeSearchable`.
 const SEARCH_BUT_NOT_LIKE: i16 = 2;
 const SEARCH_ALL: i16 = 3;
 
@@ -41,10 +41,10 @@ pub(super) fn type_info() -> ResultTables {
         ("SQL_DATETIME_SUB", INTEGER),
         ("NUM_PREC_RADIX", INTEGER),
     ];
-    ResultTables::new().with(&columns, TYPES, |r, of| {
-        let jdbc = jdbc::describe(of);
-        let is_text = matches!(of, Type::Varchar { .. });
-        let (prefix, suffix) = match of {
+    ResultTables::new().with(&columns, TYPES, |r, column_type| {
+        let jdbc = jdbc::describe(column_type);
+        let is_text = matches!(column_type, Type::Varchar { .. });
+        let (prefix, suffix) = match column_type {
             Type::Varchar { .. } | Type::Timestamp => (Some("'"), Some("'")),
             Type::Varbinary { .. } => (Some("x'"), Some("'")),
             _ => (None, None),
@@ -75,9 +75,11 @@ mod tests {
     fn one_row_for_each_type() {
         let rendered = render(&type_info());
         assert_eq!(rendered.lines().count(), 1 + TYPES.len());
-        let decimal = "  DECIMAL | 3 | 38 | NULL | NULL | NULL | 1 | 0 | 2 | 0 | 1 | 0 | DECIMAL | 12 | 12 | NULL | NULL | 10";
+        let decimal = "  DECIMAL | 3 | 38 | NULL | NULL | NULL | 1 | 0 | 2 | 0 | 1 | 0 | DECIMAL | 12 | 12 | NULL | \
+             NULL | 10";
         assert!(rendered.lines().any(|l| l == decimal), "{rendered}");
-        let varchar = "  VARCHAR | 12 | 1048576 | ' | ' | max_length | 1 | 1 | 3 | 0 | 0 | 0 | VARCHAR | NULL | NULL | NULL | NULL | NULL";
+        let varchar = "  VARCHAR | 12 | 1048576 | ' | ' | max_length | 1 | 1 | 3 | 0 | 0 | 0 | VARCHAR | NULL | NULL \
+             | NULL | NULL | NULL";
         assert!(rendered.lines().any(|l| l == varchar), "{rendered}");
     }
 }

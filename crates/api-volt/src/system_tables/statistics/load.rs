@@ -1,5 +1,5 @@
-//! Who is connected and how busy the node is: LIVECLIENTS, LIMITS, IOSTATS, CPU, QUEUE, STARVATION
-//! (IDLETIME).
+//! Connection and load statistics: LIVECLIENTS, LIMITS, IOSTATS, CPU, QUEUE and STARVATION (also called
+//! IDLETIME).
 
 use super::{big, int, prefixed};
 use crate::system_tables::{
@@ -61,7 +61,7 @@ pub(super) fn cpu(stats: &NodeStats) -> ResultTables {
     })
 }
 
-/// Waits in microseconds.
+/// Builds the QUEUE table. Wait times are in microseconds.
 pub(super) fn queue(stats: &NodeStats) -> ResultTables {
     let columns = [
         ("SITE_ID", INTEGER),
@@ -76,7 +76,7 @@ pub(super) fn queue(stats: &NodeStats) -> ResultTables {
     })
 }
 
-/// Times in microseconds.
+/// Builds the IDLETIME table. Times are in microseconds.
 pub(super) fn idle_time(stats: &NodeStats) -> ResultTables {
     let columns = [
         ("SITE_ID", INTEGER),

@@ -1,4 +1,4 @@
-//! `@Statistics(selector [, since last call])`.
+//! The parameters and result tables of `@Statistics(selector [, delta_flag])`.
 
 mod load;
 mod procedures;
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tollgate_node::calls::volt::SystemError;
 use tollgate_schema::{codec::RowWriter, ring::Ring};
 
-/// What is asked about.
+/// The category of statistics to return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Selector {
     Topo,
@@ -35,13 +35,13 @@ pub enum Selector {
     Cpu,
     Queue,
     IdleTime,
-    /// Several of the others in one answer.
+    /// Several of the other categories in one response.
     Management,
 }
 
 impl Selector {
-    /// Whether each node has rows of its own in the answer.
-    pub fn is_by_node(self) -> bool {
+    /// Returns whether each node contributes its own rows to the result.
+    pub fn is_per_node(self) -> bool {
         !matches!(self, Selector::Topo | Selector::PartitionCount)
     }
 }
@@ -69,16 +69,17 @@ const NAMES: [(&str, Selector); 20] = [
     ("MANAGEMENT", Selector::Management),
 ];
 
-/// The parameters of a call, read.
+/// The decoded parameters of an `@Statistics` call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
     pub selector: Selector,
-    /// Counts since the last such call; with [`Selector::Topo`]: the ring as compressed JSON.
+    /// Requests the change in each counter since the last call that set this flag. For [`Selector::Topo`], it
+    /// instead requests the hash ring as compressed JSON.
     pub flag: bool,
 }
 
 impl Request {
-    /// `params`: the call's parameter set.
+    /// Decodes a call's parameter set. The selector is case-insensitive.
     pub fn read(params: &[u8]) -> Result<Request, SystemError> {
         let params = read_params("@Statistics", params)?;
         let (selector, flag) = match params[..] {
@@ -96,7 +97,7 @@ impl Request {
         else {
             let text = format!(
                 "First argument to @Statistics must be a valid STRING selector, instead was {name}. \
-                 Known here: {}.",
+                 Supported selectors: {}.",
                 NAMES.map(|(known, _)| known).join(", ")
             );
             return Err(SystemError::graceful(text));
@@ -105,8 +106,8 @@ impl Request {
     }
 }
 
-/// One node's answer, from facts that it gathered for this selector.
-pub fn answer(request: Request, cluster: &ClusterInfo, ring: &Ring, stats: &NodeStats) -> ResultTables {
+/// Builds the result tables for one node from the `stats` that it collected for this request.
+pub fn respond(request: Request, cluster: &ClusterInfo, ring: &Ring, stats: &NodeStats) -> ResultTables {
     match request.selector {
         Selector::Topo => topology::topo(cluster, ring, request.flag),
         Selector::PartitionCount => topology::partition_count(cluster, stats),
@@ -138,10 +139,10 @@ pub fn answer(request: Request, cluster: &ClusterInfo, ring: &Ring, stats: &Node
     }
 }
 
-/// The columns most of these tables begin with.
+/// The leading columns of most statistics tables.
 const PREFIX: [Column; 3] = [("TIMESTAMP", BIGINT), ("HOST_ID", INTEGER), ("HOSTNAME", STRING)];
 
-/// A table that begins with [`PREFIX`]; `fill` puts the cells after it.
+/// Builds a table that starts with the `PREFIX` columns. `fill` writes the remaining cells of each row.
 fn prefixed<I>(
     stats: &NodeStats,
     columns: &[Column],
@@ -155,17 +156,17 @@ fn prefixed<I>(
     })
 }
 
-/// A count as a BIGINT, the largest for one that does not fit.
+/// Converts a count to a BIGINT, saturating on overflow.
 fn big(count: u64) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }
 
-/// A count as an INTEGER, the largest for one that does not fit.
+/// Converts a count to an INTEGER, saturating on overflow.
 fn int(count: impl TryInto<i32>) -> i32 {
     count.try_into().unwrap_or(i32::MAX)
 }
 
-/// Bytes as kilobytes, the unit of memory here.
+/// Converts bytes to kilobytes, rounding up.
 fn kilobytes(bytes: u64) -> i64 {
     big(bytes.div_ceil(1024))
 }
@@ -176,8 +177,8 @@ mod tests {
     use tollgate_schema::codec::status::Status;
 
     #[test]
-    fn selectors_in_any_case_with_or_without_a_flag() {
-        let read = |values: &[&str]| Request::read(&texts(values));
+    fn selector_is_case_insensitive_and_flag_is_optional() {
+        let read = |values: &[&str]| Request::read(&string_params(values));
         assert_eq!(read(&["topo"]), Ok(Request { selector: Selector::Topo, flag: false }));
         assert_eq!(read(&["StarVation"]), Ok(Request { selector: Selector::IdleTime, flag: false }));
         let mut params = Vec::new();
@@ -188,9 +189,9 @@ mod tests {
     }
 
     #[test]
-    fn refusals() {
+    fn invalid_arguments_are_rejected() {
         let check = |values: &[&str], prefix: &str| {
-            let error = Request::read(&texts(values)).unwrap_err();
+            let error = Request::read(&string_params(values)).unwrap_err();
             assert_eq!(error.status, Status::GracefulFailure);
             assert!(error.text.starts_with(prefix), "{}", error.text);
         };
@@ -200,17 +201,17 @@ mod tests {
     }
 
     #[test]
-    fn every_selector_answers_even_without_facts() {
+    fn every_selector_handles_empty_stats() {
         let ring = Ring::new(1);
         for (name, selector) in NAMES {
             for flag in [false, true] {
                 let request = Request { selector, flag };
-                let answer = answer(request, &ClusterInfo::default(), &ring, &NodeStats::default());
-                assert!(!render(&answer).is_empty(), "{name}");
+                let result = respond(request, &ClusterInfo::default(), &ring, &NodeStats::default());
+                assert!(!render(&result).is_empty(), "{name}");
             }
         }
         let request = Request { selector: Selector::Management, flag: false };
-        let management = answer(request, &ClusterInfo::default(), &ring, &NodeStats::default());
+        let management = respond(request, &ClusterInfo::default(), &ring, &NodeStats::default());
         assert_eq!(management.tables().count, 9);
     }
 }

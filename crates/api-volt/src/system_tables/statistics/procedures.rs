@@ -1,4 +1,4 @@
-//! How calls went: PROCEDURE, PROCEDUREPROFILE, INITIATOR, LATENCY.
+//! Procedure call statistics: PROCEDURE, PROCEDUREPROFILE, INITIATOR and LATENCY.
 
 use super::{big, int, prefixed};
 use crate::system_tables::{
@@ -6,7 +6,7 @@ use crate::system_tables::{
     tables::{BIGINT, INTEGER, ResultTables, STRING, TINYINT},
 };
 
-/// Times in nanoseconds, sizes in bytes.
+/// Builds the PROCEDURE table. Times are in nanoseconds and sizes in bytes.
 pub(super) fn procedure(stats: &NodeStats) -> ResultTables {
     let columns = [
         ("SITE_ID", INTEGER),
@@ -43,12 +43,12 @@ fn mean(total: u64, count: u64) -> u64 {
     total.checked_div(count).unwrap_or(0)
 }
 
-/// What one procedure cost in all partitions together.
+/// The totals of one procedure across all partitions.
 #[derive(Default)]
 struct Profile {
     calls: u64,
     timed_calls: u64,
-    /// Estimated for the calls that were not timed.
+    /// The total execution time, extrapolated from the timed calls.
     cost_ns: u128,
     total_ns: u64,
     min_ns: Option<u64>,
@@ -57,7 +57,7 @@ struct Profile {
     failures: u64,
 }
 
-/// Each procedure's share of all execution time, the costliest first. Times in nanoseconds.
+/// Builds the PROCEDUREPROFILE table, sorted by descending share of execution time. Times are in nanoseconds.
 pub(super) fn profile(stats: &NodeStats) -> ResultTables {
     let mut profiles: Vec<(&str, Profile)> = Vec::new();
     for p in &stats.procedures {
@@ -97,7 +97,7 @@ pub(super) fn profile(stats: &NodeStats) -> ResultTables {
     })
 }
 
-/// Times in milliseconds, as a client sees them.
+/// Builds the INITIATOR table. Times are in milliseconds, from request to response.
 pub(super) fn initiator(stats: &NodeStats) -> ResultTables {
     let columns = [
         ("SITE_ID", INTEGER),
@@ -118,7 +118,7 @@ pub(super) fn initiator(stats: &NodeStats) -> ResultTables {
     })
 }
 
-/// Times in microseconds, intervals in milliseconds.
+/// Builds the LATENCY table. Latencies are in microseconds and intervals in milliseconds.
 pub(super) fn latency(stats: &NodeStats) -> ResultTables {
     let columns = [
         ("TIMESTAMP", BIGINT),
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_profile_adds_partitions_up() {
+    fn profile_sums_partitions() {
         let stats = NodeStats {
             now_ms: 5,
             procedures: vec![
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_procedure_in_one_partition() {
+    fn procedure_table_reports_one_partition() {
         let stats = NodeStats { procedures: vec![call_stats(2, "P", 100, 500)], ..NodeStats::default() };
         expect![[r#"
             TIMESTAMP | HOST_ID | HOSTNAME | SITE_ID | PARTITION_ID | PROCEDURE | INVOCATIONS | TIMED_INVOCATIONS | MIN_EXECUTION_TIME | MAX_EXECUTION_TIME | AVG_EXECUTION_TIME | MIN_RESULT_SIZE | MAX_RESULT_SIZE | AVG_RESULT_SIZE | MIN_PARAMETER_SET_SIZE | MAX_PARAMETER_SET_SIZE | AVG_PARAMETER_SET_SIZE | ABORTS | FAILURES | TRANSACTIONAL | COMPOUND
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn latency_counts_calls_a_second() {
+    fn latency_reports_calls_per_second() {
         let interval =
             LatencyStats { interval_ms: 5_000, calls: 1_000, p50_us: 80, max_us: 900, ..Default::default() };
         let stats = NodeStats { latency: vec![interval], ..NodeStats::default() };

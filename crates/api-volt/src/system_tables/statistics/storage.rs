@@ -1,4 +1,4 @@
-//! What is kept, where and how large: TABLE, INDEX, MEMORY, COMMANDLOG, SNAPSHOTSTATUS, TTL.
+//! Storage statistics: TABLE, INDEX, MEMORY, COMMANDLOG, SNAPSHOTSTATUS and TTL.
 
 use super::{big, int, kilobytes, prefixed};
 use crate::system_tables::{
@@ -6,7 +6,7 @@ use crate::system_tables::{
     tables::{BIGINT, FLOAT, INTEGER, ResultTables, STRING, TINYINT},
 };
 
-/// Memory in kilobytes. A table here has no limit of its own, so nothing is a share of it.
+/// Builds the TABLE result. Memory is in kilobytes. Tables have no row limit, so `PERCENT_FULL` is always 0.
 pub(super) fn table(stats: &NodeStats) -> ResultTables {
     let columns = [
         ("SITE_ID", INTEGER),
@@ -31,7 +31,7 @@ pub(super) fn table(stats: &NodeStats) -> ResultTables {
     })
 }
 
-/// Memory in kilobytes.
+/// Builds the INDEX table. Memory is in kilobytes.
 pub(super) fn index(stats: &NodeStats) -> ResultTables {
     let columns = [
         ("SITE_ID", INTEGER),
@@ -53,7 +53,7 @@ pub(super) fn index(stats: &NodeStats) -> ResultTables {
     })
 }
 
-/// Memory in kilobytes. What is Java's own is 0 here.
+/// Builds the MEMORY table. Memory is in kilobytes, and the JVM columns are always 0.
 pub(super) fn memory(stats: &NodeStats) -> ResultTables {
     let columns = [
         ("RSS", INTEGER),
@@ -90,7 +90,8 @@ pub(super) fn command_log(stats: &NodeStats) -> ResultTables {
     })
 }
 
-/// Sizes in bytes, times in milliseconds, duration in seconds, throughput in bytes a second.
+/// Builds the SNAPSHOTSTATUS table. Sizes are in bytes, timestamps in milliseconds, durations in seconds and
+/// throughput in bytes per second.
 pub(super) fn snapshot_status(stats: &NodeStats) -> ResultTables {
     let columns = [
         ("TABLE", STRING),
@@ -194,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_under_way_and_one_done() {
+    fn snapshot_status_reports_running_and_completed() {
         let snapshot = |end_ms| SnapshotStats {
             name: "S".into(),
             start_ms: 5_000,

@@ -1,4 +1,4 @@
-//! TOPO: what a client needs to send each call to the node that leads its partition. PARTITIONCOUNT.
+//! The TOPO and PARTITIONCOUNT statistics. Clients use TOPO to send each call to its partition's leader.
 
 use super::{int, prefixed};
 use crate::system_tables::{
@@ -9,12 +9,13 @@ use flate2::{Compression, write::GzEncoder};
 use std::io::Write;
 use tollgate_schema::ring::Ring;
 
-/// The number under which the coordinator of multi-partition transactions stands among the partitions.
+/// The pseudo-partition ID of the multi-partition coordinator.
 const COORDINATOR_PARTITION: i32 = 16_383;
 
-/// Leaders and replicas by partition, then the ring: raw, or as JSON compressed by gzip.
+/// Builds two tables: the leader and replicas of each partition, and the hash ring. The ring is gzipped JSON
+/// if `json` is set, and binary otherwise.
 pub(super) fn topo(cluster: &ClusterInfo, ring: &Ring, json: bool) -> ResultTables {
-    // A site is a node's share of a partition; the partition's own number serves as its name.
+    // VoltDB calls a partition replica a site. The partition number doubles as the site ID.
     let site = |node: i32, partition: usize| format!("{node}:{partition}");
     let mut rows: Vec<(i32, String, String)> = cluster
         .partitions
@@ -41,8 +42,8 @@ pub(super) fn topo(cluster: &ClusterInfo, ring: &Ring, json: bool) -> ResultTabl
 
 fn gzip(bytes: &[u8]) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-    encoder.write_all(bytes).expect("a Vec takes all bytes");
-    encoder.finish().expect("a Vec takes all bytes")
+    encoder.write_all(bytes).expect("writing to a Vec cannot fail");
+    encoder.finish().expect("writing to a Vec cannot fail")
 }
 
 pub(super) fn partition_count(cluster: &ClusterInfo, stats: &NodeStats) -> ResultTables {
@@ -72,7 +73,7 @@ mod tests {
 
     #[test]
     fn leaders_replicas_and_the_ring() {
-        let answer = topo(&cluster(), &Ring::new(2), false);
+        let result = topo(&cluster(), &Ring::new(2), false);
         expect![[r#"
             Partition | Sites | Leader
               0 | 0:0,1:0 | 0:0
@@ -81,14 +82,14 @@ mod tests {
             HASHTYPE | HASHCONFIG
               ELASTIC | 131076 bytes
         "#]]
-        .assert_eq(&render(&answer));
+        .assert_eq(&render(&result));
     }
 
     #[test]
-    fn the_flag_gives_json() {
+    fn flag_selects_gzipped_json_ring() {
         let ring = Ring::new(2);
-        let answer = topo(&cluster(), &ring, true);
-        let table = answer.tables().iter().nth(1).unwrap().unwrap().to_values().unwrap();
+        let result = topo(&cluster(), &ring, true);
+        let table = result.tables().iter().nth(1).unwrap().unwrap().to_values().unwrap();
         let Value::Varbinary(config) = &table[0][1] else { panic!("{table:?}") };
         let mut json = String::new();
         flate2::read::GzDecoder::new(&config[..]).read_to_string(&mut json).unwrap();

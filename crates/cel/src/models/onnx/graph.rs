@@ -1,28 +1,27 @@
-//! What an ONNX file says, as read. Only this file knows the numbers that `onnx.proto` gives to fields, and
-//! it never knows what an operator does.
+//! Decodes the graph structure of an ONNX file. The field numbers come from `onnx.proto`.
 
 use super::{super::require, protobuf::Message};
 use rustc_hash::{FxHashMap, FxHashSet};
 
-/// The type of 32-bit floats.
+/// The ONNX data type code for 32-bit floats.
 pub(super) const FLOAT: i64 = 1;
 
-/// A layer of a network takes three operators, and all trees together one.
+/// The operator limit. A neural network layer needs three operators, and a whole tree ensemble needs one.
 const OPERATORS_MAX: usize = 1024;
 
 pub(super) struct Graph<'a> {
     pub(super) input: &'a str,
     pub(super) width: usize,
-    /// The last output: a classifier has its label first, and then its probabilities.
+    /// The name of the last output. A classifier outputs its label first and its probabilities last.
     pub(super) output: &'a str,
     pub(super) constants: FxHashMap<&'a str, Tensor>,
-    /// Those that the output depends on, in the file's order.
+    /// The operators that the output depends on, in file order.
     pub(super) operators: Vec<Operator<'a>>,
 }
 
 pub(super) struct Tensor {
     pub(super) shape: Vec<i64>,
-    /// Empty if they are of another type, or in another file.
+    /// The elements. Empty if they are not floats or are stored in an external file.
     pub(super) floats: Vec<f32>,
 }
 
@@ -45,10 +44,12 @@ impl<'a> Graph<'a> {
             [input] => input.text(1).ok().zip(width(input)),
             _ => None,
         };
-        let (input, width) = input.ok_or("convert it with a single input of FloatTensorType([None, n])")?;
+        let (input, width) = input.ok_or(
+            "unsupported model inputs; convert the model with a single input of FloatTensorType([None, n])",
+        )?;
         let output = graph.message(12)?.text(1)?;
 
-        require!(graph.messages(1).count() <= OPERATORS_MAX, "it has more than {OPERATORS_MAX} operators");
+        require!(graph.messages(1).count() <= OPERATORS_MAX, "model has more than {OPERATORS_MAX} operators");
         let all = graph.messages(1).map(|node| Operator::read(&node?)).collect::<Result<Vec<_>, _>>()?;
         let (mut needed, mut operators) = (FxHashSet::from_iter([output]), Vec::new());
         for operator in all.into_iter().rev() {
@@ -64,12 +65,12 @@ impl<'a> Graph<'a> {
 
 fn tensor<'a>(tensor: &Message<'a>) -> Result<(&'a str, Tensor), String> {
     let (name, shape, element) = (tensor.text(8)?, tensor.integers(1)?, tensor.integer(2)?);
-    // They come as a list or as raw bytes, which look the same.
+    // `float_data` (field 4) and `raw_data` (field 9) have the same encoding.
     let floats = if element == FLOAT { [tensor.floats(4)?, tensor.floats(9)?].concat() } else { Vec::new() };
     Ok((name, Tensor { shape, floats }))
 }
 
-/// How many columns an input has, if it is a matrix of floats.
+/// Returns the number of columns of an input, or `None` if it is not a float matrix.
 fn width(input: &Message<'_>) -> Option<usize> {
     let tensor_type = input.message(2).ok()?.message(1).ok()?;
     let (element, shape) = (tensor_type.integer(1).ok()?, tensor_type.message(2).ok()?);

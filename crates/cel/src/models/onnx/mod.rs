@@ -1,5 +1,5 @@
-//! Translates the operators of an ONNX [`graph`] into steps. One event is scored at a time, so every value
-//! between operators is a single row of floats; what would make anything else of it is refused.
+//! Translates ONNX operators into model steps. Events are scored one at a time, so every intermediate value
+//! is a single row of floats. Operators that produce other shapes are rejected.
 
 mod graph;
 mod protobuf;
@@ -13,7 +13,7 @@ use graph::{FLOAT, Graph, Operator, Tensor};
 use rustc_hash::FxHashMap;
 use std::ops::{Add, Div, Mul, Neg, Sub};
 
-const UNSUPPORTED: &str = "it is not supported; docs/guides/models.md lists those that are";
+const UNSUPPORTED: &str = "not supported; see docs/guides/models.md for the supported operators";
 
 pub(super) fn read(bytes: &[u8]) -> Result<Model, String> {
     let Graph { input, width, output, constants, operators } = Graph::read(bytes)?;
@@ -21,9 +21,9 @@ pub(super) fn read(bytes: &[u8]) -> Result<Model, String> {
     let mut translator = Translator { model, constants, rows: FxHashMap::from_iter([(input, inputs)]) };
     for operator in &operators {
         let row = match operator.domain {
-            "" | "ai.onnx" => translator.general(operator),
-            "ai.onnx.ml" => translator.classical(operator),
-            other => Err(format!("its domain {other} is not supported")),
+            "" | "ai.onnx" => translator.core_operator(operator),
+            "ai.onnx.ml" => translator.ml_operator(operator),
+            other => Err(format!("domain {other} is not supported")),
         };
         let row = row.map_err(|error| format!("operator {}: {error}", operator.kind))?;
         // The first output of a classifier is its label, which is not computed.
@@ -31,7 +31,11 @@ pub(super) fn read(bytes: &[u8]) -> Result<Model, String> {
         translator.rows.extend(name.map(|name| (*name, row)));
     }
     let scores = translator.row(output)?;
-    require!(scores.width <= 2, "it gives {} numbers; train it for one, or for two classes", scores.width);
+    require!(
+        scores.width <= 2,
+        "model outputs {} values; train a single-output regressor or a binary classifier",
+        scores.width
+    );
     translator.model.push(Step::Fold(scores, |_, second| second))?;
     Ok(translator.model)
 }
@@ -39,15 +43,15 @@ pub(super) fn read(bytes: &[u8]) -> Result<Model, String> {
 struct Translator<'a> {
     model: Model,
     constants: FxHashMap<&'a str, Tensor>,
-    /// What is computed so far, by its name in the graph.
+    /// The values translated so far, by their names in the graph.
     rows: FxHashMap<&'a str, Vector>,
 }
 
 impl Translator<'_> {
-    /// The operators that networks are made of.
-    fn general(&mut self, operator: &Operator<'_>) -> Result<Vector, String> {
+    /// Translates an operator of the default `ai.onnx` domain, which neural networks use.
+    fn core_operator(&mut self, operator: &Operator<'_>) -> Result<Vector, String> {
         if let "Concat" | "Softmax" = operator.kind {
-            require!(matches!(operator.integer("axis", 1)?, 1 | -1), "its axis must be 1");
+            require!(matches!(operator.integer("axis", 1)?, 1 | -1), "axis must be 1");
         }
         let mut input = |position| self.input(operator, position);
         let step = match operator.kind {
@@ -58,14 +62,14 @@ impl Translator<'_> {
             }
             "Reshape" => {
                 let row = input(0)?;
-                require!(row.width == 1, "only a single number can be given another shape");
+                require!(row.width == 1, "only a single value can be reshaped");
                 return Ok(row);
             }
             "Add" => Step::Binary(input(0)?, input(1)?, f32::add),
             "Sub" => Step::Binary(input(0)?, input(1)?, f32::sub),
             "Mul" => Step::Binary(input(0)?, input(1)?, f32::mul),
             "Div" => Step::Binary(input(0)?, input(1)?, f32::div),
-            // `max` would make 0 of a missing number.
+            // `f32::max` would turn a missing value (NaN) into 0.
             "Relu" => Step::Unary(input(0)?, |number| if number < 0.0 { 0.0 } else { number }),
             "Sigmoid" => Step::Unary(input(0)?, logistic),
             "Tanh" => Step::Unary(input(0)?, libm::tanhf),
@@ -77,30 +81,30 @@ impl Translator<'_> {
         self.model.push(step)
     }
 
-    /// The operators of trees, linear models, and what prepares their inputs.
-    fn classical(&mut self, operator: &Operator<'_>) -> Result<Vector, String> {
+    /// Translates an operator of the `ai.onnx.ml` domain: trees, linear models and preprocessing.
+    fn ml_operator(&mut self, operator: &Operator<'_>) -> Result<Vector, String> {
         let row = self.input(operator, 0)?;
         if operator.kind.ends_with("Classifier") {
             let classes = operator.texts("classlabels_strings")?.len()
                 + operator.integers("classlabels_ints")?.len()
                 + operator.integers("classlabels_int64s")?.len();
-            require!(classes == 2, "it has {classes} classes; train it for two");
+            require!(classes == 2, "model has {classes} classes; train a binary classifier");
         }
         let transform = operator.text("post_transform", "NONE")?;
         let result = match operator.kind {
             "ZipMap" => row,
             "Scaler" => {
-                let centred = self.with(row, operator.floats("offset")?, f32::sub)?;
-                self.with(centred, operator.floats("scale")?, f32::mul)?
+                let centered = self.with_constants(row, operator.floats("offset")?, f32::sub)?;
+                self.with_constants(centered, operator.floats("scale")?, f32::mul)?
             }
             "Imputer" => {
                 require!(operator.float("replaced_value_float", 0.0)?.is_nan(), "only NaN can be replaced");
                 let imputed = |number: f32, default| if number.is_nan() { default } else { number };
-                self.with(row, operator.floats("imputed_value_floats")?, imputed)?
+                self.with_constants(row, operator.floats("imputed_value_floats")?, imputed)?
             }
             "Normalizer" => {
-                require!(operator.text("norm", "MAX")? == "L1", "its norm must be L1");
-                self.shares(row)?
+                require!(operator.text("norm", "MAX")? == "L1", "norm must be L1");
+                self.normalize_l1(row)?
             }
             "LinearRegressor" => self.linear(operator, row, 1)?,
             "LinearClassifier" => self.linear(operator, row, 2)?,
@@ -108,7 +112,7 @@ impl Translator<'_> {
                 self.model.push(Step::Forest(row, trees::forest(operator, "target", row.width)?))?
             }
             "TreeEnsembleClassifier" => {
-                // The leaves speak of the second class: as shares of a probability, or as a margin.
+                // The leaves sum to either the probability or the margin of the second class.
                 let second =
                     self.model.push(Step::Forest(row, trees::forest(operator, "class", row.width)?))?;
                 let has_negative = operator.floats("class_weights")?.iter().any(|weight| *weight < 0.0);
@@ -124,12 +128,12 @@ impl Translator<'_> {
                 self.model.push(Step::Unary(result, logistic))
             }
             ("SOFTMAX", "LinearClassifier") => self.softmax(result),
-            _ => Err(format!("the post_transform {transform} is not supported")),
+            _ => Err(format!("post_transform {transform} is not supported")),
         }
     }
 
     fn input(&mut self, operator: &Operator<'_>, position: usize) -> Result<Vector, String> {
-        self.row(operator.inputs.get(position).ok_or("it lacks an input")?)
+        self.row(operator.inputs.get(position).ok_or("missing input")?)
     }
 
     fn row(&mut self, name: &str) -> Result<Vector, String> {
@@ -141,12 +145,12 @@ impl Translator<'_> {
             [width] | [1, width] => floats.len() as i64 == width,
             _ => false,
         });
-        let constant = constant.ok_or_else(|| format!("'{name}' is no row of floats"))?;
+        let constant = constant.ok_or_else(|| format!("'{name}' is not a row of floats"))?;
         self.model.push(Step::Constant(constant.floats.clone()))
     }
 
-    /// A function of a row and of constants.
-    fn with(
+    /// Adds steps that apply `function` element-wise to `row` and `constants`.
+    fn with_constants(
         &mut self,
         row: Vector,
         constants: Vec<f32>,
@@ -158,26 +162,26 @@ impl Translator<'_> {
 
     fn linear(&mut self, operator: &Operator<'_>, row: Vector, width: usize) -> Result<Vector, String> {
         let sums = self.model.push(Step::Dense(row, operator.floats("coefficients")?))?;
-        require!(sums.width == width, "it has {} rows of coefficients instead of {width}", sums.width);
+        require!(sums.width == width, "found {} rows of coefficients, expected {width}", sums.width);
         let intercepts = operator.floats("intercepts")?;
-        if intercepts.is_empty() { Ok(sums) } else { self.with(sums, intercepts, f32::add) }
+        if intercepts.is_empty() { Ok(sums) } else { self.with_constants(sums, intercepts, f32::add) }
     }
 
-    /// A row times a constant matrix, and a bias if there is one.
+    /// Translates `MatMul` or `Gemm`: a row times a constant matrix, plus an optional bias.
     fn layer(&mut self, operator: &Operator<'_>) -> Result<Vector, String> {
         let factors = [operator.float("alpha", 1.0)?, operator.float("beta", 1.0)?];
         require!(
             factors == [1.0; 2] && operator.integer("transA", 0)? == 0,
-            "alpha and beta must be 1, transA 0"
+            "alpha and beta must be 1, and transA must be 0"
         );
         let row = self.input(operator, 0)?;
         let matrix = operator.inputs.get(1).and_then(|name| self.constants.get(name));
-        let Tensor { shape, floats } = matrix.ok_or("its second input must be a constant")?;
+        let Tensor { shape, floats } = matrix.ok_or("second input must be a constant")?;
         let (is_transposed, outputs) = (operator.integer("transB", 0)? != 0, floats.len() / row.width);
         let expected = if is_transposed { [outputs, row.width] } else { [row.width, outputs] };
         require!(
             *shape == expected.map(|length| length as i64) && outputs * row.width == floats.len(),
-            "its weights must be floats in this file, a matrix for {} inputs",
+            "weights must be a float matrix for {} inputs, stored in the model file",
             row.width
         );
         let column = |output| floats.iter().copied().skip(output).step_by(outputs);
@@ -189,14 +193,14 @@ impl Translator<'_> {
     }
 
     fn softmax(&mut self, row: Vector) -> Result<Vector, String> {
-        // With the greatest taken off, no power overflows.
+        // Subtract the maximum so that `exp` cannot overflow.
         let greatest = self.model.push(Step::Fold(row, f32::max))?;
         let powers = self.model.push(Step::Binary(row, greatest, |number, top| libm::expf(number - top)))?;
-        self.shares(powers)
+        self.normalize_l1(powers)
     }
 
-    /// Each number divided by the sum of their magnitudes.
-    fn shares(&mut self, row: Vector) -> Result<Vector, String> {
+    /// Adds steps that divide each element by the row's L1 norm.
+    fn normalize_l1(&mut self, row: Vector) -> Result<Vector, String> {
         let magnitudes = self.model.push(Step::Unary(row, f32::abs))?;
         let sum = self.model.push(Step::Fold(magnitudes, f32::add))?;
         self.model.push(Step::Binary(row, sum, |number, sum| if sum == 0.0 { number } else { number / sum }))

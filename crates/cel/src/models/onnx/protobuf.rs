@@ -1,12 +1,12 @@
-//! The fields of a Protocol Buffers message, by their numbers. It borrows the bytes, so no length in them is
-//! ever allocated, and reads a nested message only when asked, so nothing recurses. Knows nothing of ONNX.
+//! A minimal Protocol Buffers decoder that is safe for untrusted input. It borrows the input instead of
+//! allocating from declared lengths, and decodes nested messages on demand instead of recursing.
 
-const DAMAGED: &str = "it is damaged, or no ONNX file";
+const CORRUPT: &str = "file is corrupt or not an ONNX model";
 
 #[derive(Clone, Copy)]
 enum Field<'a> {
     Integer(i64),
-    /// A text, a message, a number of fixed width, or packed numbers.
+    /// A string, a nested message, a fixed-width number or packed numbers.
     Bytes(&'a [u8]),
 }
 
@@ -20,12 +20,12 @@ impl<'a> Message<'a> {
             let length = match tag & 7 {
                 0 => None,
                 1 => Some(8),
-                2 => Some(usize::try_from(varint(&mut bytes)?).map_err(|_| DAMAGED)?),
+                2 => Some(usize::try_from(varint(&mut bytes)?).map_err(|_| CORRUPT)?),
                 5 => Some(4),
-                _ => return Err(DAMAGED.into()),
+                _ => return Err(CORRUPT.into()),
             };
             let field = match length {
-                Some(length) => Field::Bytes(bytes.split_off(..length).ok_or(DAMAGED)?),
+                Some(length) => Field::Bytes(bytes.split_off(..length).ok_or(CORRUPT)?),
                 None => Field::Integer(varint(&mut bytes)?),
             };
             fields.push((tag >> 3, field));
@@ -40,7 +40,7 @@ impl<'a> Message<'a> {
     fn bytes(&self, number: i64) -> impl Iterator<Item = Result<&'a [u8], String>> {
         self.fields(number).map(|field| match field {
             Field::Bytes(bytes) => Ok(bytes),
-            Field::Integer(_) => Err(DAMAGED.into()),
+            Field::Integer(_) => Err(CORRUPT.into()),
         })
     }
 
@@ -49,11 +49,11 @@ impl<'a> Message<'a> {
     }
 
     pub(super) fn message(&self, number: i64) -> Result<Message<'a>, String> {
-        self.messages(number).last().ok_or(DAMAGED)?
+        self.messages(number).last().ok_or(CORRUPT)?
     }
 
     pub(super) fn texts(&self, number: i64) -> Result<Vec<&'a str>, String> {
-        self.bytes(number).map(|bytes| str::from_utf8(bytes?).map_err(|_| DAMAGED.into())).collect()
+        self.bytes(number).map(|bytes| str::from_utf8(bytes?).map_err(|_| CORRUPT.into())).collect()
     }
 
     pub(super) fn text(&self, number: i64) -> Result<&'a str, String> {
@@ -82,7 +82,7 @@ impl<'a> Message<'a> {
     pub(super) fn floats(&self, number: i64) -> Result<Vec<f32>, String> {
         let mut floats = Vec::new();
         for bytes in self.bytes(number) {
-            let (words, []) = bytes?.as_chunks() else { return Err(DAMAGED.into()) };
+            let (words, []) = bytes?.as_chunks() else { return Err(CORRUPT.into()) };
             floats.extend(words.iter().copied().map(f32::from_le_bytes));
         }
         Ok(floats)
@@ -92,11 +92,11 @@ impl<'a> Message<'a> {
 fn varint(bytes: &mut &[u8]) -> Result<i64, String> {
     let mut number = 0;
     for shift in (0..64).step_by(7) {
-        let byte = *bytes.split_off_first().ok_or(DAMAGED)?;
+        let byte = *bytes.split_off_first().ok_or(CORRUPT)?;
         number |= i64::from(byte & 0x7F) << shift;
         if byte < 0x80 {
             return Ok(number);
         }
     }
-    Err(DAMAGED.into())
+    Err(CORRUPT.into())
 }

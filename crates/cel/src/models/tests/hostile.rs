@@ -1,41 +1,41 @@
-//! Files that are unsupported, damaged or meant to do harm.
+//! Tests with unsupported, corrupt and malicious model files.
 
 use super::{super::steps::Step, *};
 use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 
 #[track_caller]
-fn assert_refused(file: &str, text: &str, expected: &str) {
+fn assert_rejected(file: &str, text: &str, expected: &str) {
     let error = read(file, text).map(drop).expect_err(expected);
-    assert!(error.contains(expected), "'{error}' lacks '{expected}'");
+    assert!(error.contains(expected), "'{error}' does not contain '{expected}'");
 }
 
 #[test]
-fn what_is_not_supported_is_refused_by_name() {
+fn unsupported_models_are_rejected_with_reason() {
     for (file, expected) in [
-        ("refused_svm.onnx", "operator SVMRegressor: it is not supported"),
-        ("refused_classes.onnx", "it has 3 classes"),
+        ("refused_svm.onnx", "operator SVMRegressor: not supported"),
+        ("refused_classes.onnx", "model has 3 classes"),
         ("refused_doubles.onnx", "FloatTensorType"),
         ("refused_categories.json", "categorical splits"),
         ("scores.json", "missing field `learner`"),
-        ("train.py", "is an .onnx, or a .json"),
+        ("train.py", "an .onnx file or an XGBoost .json file"),
     ] {
-        assert_refused(file, &text(file), expected);
+        assert_rejected(file, &text(file), expected);
     }
-    assert_refused("a.onnx", "?", "base64");
-    assert_refused("a.onnx", "", "no ONNX file");
-    assert_refused("a.onnx", &STANDARD.encode(b"\x3a\xff\xff\xff\xff\xff\xff\xff\xff\x7f"), "damaged");
-    assert_refused("a.json", &" ".repeat(DDL_BYTES_MAX + 1), "train a smaller model");
-    assert_refused("a.json", &"{\"a\":".repeat(100_000), "save_model");
+    assert_rejected("a.onnx", "?", "base64");
+    assert_rejected("a.onnx", "", "not an ONNX model");
+    assert_rejected("a.onnx", &STANDARD.encode(b"\x3a\xff\xff\xff\xff\xff\xff\xff\xff\x7f"), "corrupt");
+    assert_rejected("a.json", &" ".repeat(DDL_BYTES_MAX + 1), "train a smaller model");
+    assert_rejected("a.json", &"{\"a\":".repeat(100_000), "save_model");
 }
 
 #[test]
-fn unsound_trees_are_refused() {
+fn invalid_trees_are_rejected() {
     let tree = |member| format!("gradient_booster/model/trees/0/{member}");
     let parameter = |member| format!("learner_model_param/{member}");
     let cases: [(String, serde_json::Value, &str); 10] = [
-        (tree("left_children/1"), 0.into(), "in a circle"),
-        (tree("right_children/0"), 15.into(), "tree 0: it has no node 15"),
-        (tree("split_indices/0"), 4.into(), "input 4, and there are 4"),
+        (tree("left_children/1"), 0.into(), "contains a cycle"),
+        (tree("right_children/0"), 15.into(), "tree 0: node 15 does not exist"),
+        (tree("split_indices/0"), 4.into(), "input 4, but the model has only 4"),
         (tree("split_conditions/14"), 1e30.into(), "larger unit"),
         (tree("default_left"), [0].into(), "differ in length"),
         (parameter("num_feature"), "4000000000".into(), "1 to 1024"),
@@ -47,12 +47,12 @@ fn unsound_trees_are_refused() {
     for (path, value, expected) in cases {
         let mut model: serde_json::Value = text("xgboost_classifier.json").parse().unwrap();
         *model.pointer_mut(&format!("/learner/{path}")).unwrap() = value;
-        assert_refused("a.json", &model.to_string(), expected);
+        assert_rejected("a.json", &model.to_string(), expected);
     }
 }
 
 #[test]
-fn a_few_operators_cannot_ask_for_gigabytes() {
+fn exponential_concat_exceeds_operation_limit() {
     let (mut model, inputs) = Model::new(4).unwrap();
     let doubled = (0..30).try_fold(inputs, |row, _| model.push(Step::Concat(vec![row, row])));
     assert!(doubled.unwrap_err().contains("250000 operations"));
@@ -66,13 +66,13 @@ fn mutate(bytes: &mut Vec<u8>, random: &mut SmallRng) {
         2 => bytes[at..].iter_mut().take(other % 10).for_each(|byte| *byte = 0xFF),
         3 => bytes.swap(at, other),
         4 | 5 => bytes[at] = random.random_range(0..16),
-        // Most digits stay digits, so that JSON stays JSON.
+        // Flipping a low bit usually turns a digit into another digit, which keeps JSON valid.
         _ => bytes[at] ^= 1 << random.random_range(0..3),
     }
 }
 
 #[test]
-fn a_mutated_file_is_refused_or_scores_without_a_panic() {
+fn mutated_files_never_panic() {
     const MUTANTS: usize = 300;
     let numbers = [None, Some(0.0), Some(-1.0), Some(7.0), Some(f32::MAX), Some(f32::NEG_INFINITY)];
     let mut random = SmallRng::seed_from_u64(8);

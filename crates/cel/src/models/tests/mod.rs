@@ -1,4 +1,5 @@
-//! Models against what their own libraries scored: `crates/cel/tests/models/train.py` made both.
+//! Compares model scores with those of the original libraries. `crates/cel/tests/models/train.py` generates
+//! the models and the expected scores.
 
 mod hostile;
 mod trees;
@@ -19,7 +20,7 @@ fn text(file: &str) -> String {
 #[derive(Deserialize)]
 struct Reference {
     inputs: Vec<[Option<f32>; 4]>,
-    /// By file, one for each row of inputs.
+    /// The expected score for each input row, by model file name.
     scores: BTreeMap<String, Vec<Option<f64>>>,
 }
 
@@ -32,7 +33,7 @@ fn is_close(found: Option<f64>, expected: Option<f64>) -> bool {
 }
 
 #[test]
-fn scores_are_those_of_the_libraries_and_the_same_on_every_machine() {
+fn scores_match_libraries_and_are_deterministic() {
     let (Reference { inputs, scores }, mut hash) = (reference(), Sha256::new());
     for (file, scores) in scores {
         let model = read(&file, &text(&file)).unwrap_or_else(|error| panic!("{file}: {error}"));
@@ -43,13 +44,13 @@ fn scores_are_those_of_the_libraries_and_the_same_on_every_machine() {
             hash.update(score.map_or(i128::MIN, |score| score.0).to_le_bytes());
         }
     }
-    // Only new fixtures may change this: history that is replayed has to get the scores that it got.
+    // Update this hash only when the fixtures change. Replayed events must get their original scores.
     expect_test::expect!["f7e19dc8978c570e6ea4898925eae7256ccb6a805d1742f338fe961fcf3f53e2"]
         .assert_eq(&format!("{:x}", hash.finalize()));
 }
 
 #[test]
-fn base64_may_have_lines() {
+fn base64_may_contain_line_breaks() {
     let mut text = text("linear.onnx");
     text.insert_str(76, "\r\n");
     assert_eq!(read("linear.onnx", &text).unwrap().inputs, 4);

@@ -1,11 +1,11 @@
-//! Trees in integers against comparisons of floats.
+//! Tests for the integer representation of decision trees.
 
 use super::super::forest::{Children, Comparison, Forest, Node};
 use proptest::{num::f32::ANY, prelude::*};
 
 proptest! {
     #[test]
-    fn a_branch_compares_as_floats_do(threshold in ANY, other in ANY, missing in 1..3_u32) {
+    fn branch_matches_float_comparison(threshold in ANY, other in ANY, missing in 1..3_u32) {
         prop_assume!(!threshold.is_nan());
         for input in [other, threshold, -threshold, threshold.next_up(), threshold.next_down(), -f32::NAN] {
             for (comparison, holds) in [
@@ -26,13 +26,13 @@ proptest! {
 }
 
 #[test]
-fn large_leaves_neither_overflow_nor_swallow_small_ones() {
+fn leaf_sum_is_exact_for_mixed_magnitudes() {
     let nodes = [2e9, 2e9, 0.25, -2e9, -2e9].map(|value| Node::leaf(value).unwrap());
     assert_eq!(Forest::new(nodes.to_vec(), (0..5).collect(), 0.5, 1).unwrap().sum(&[0.0]), 0.75);
 }
 
 #[test]
-fn a_deep_tree_with_shared_children_needs_no_stack() {
+fn deep_tree_does_not_overflow_stack() {
     let branch =
         |next| Node::branch(0, Comparison::Less, 0.0, Children { yes: next, no: next, missing: next });
     let nodes = (1..100_000).map(branch).chain([Node::leaf(7.0)]).map(Result::unwrap).collect();

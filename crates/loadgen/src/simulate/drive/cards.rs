@@ -1,6 +1,6 @@
-//! Cards: created once, then recharged.
+//! Creates and recharges cards over the VoltDB protocol.
 
-use super::{DriverContext, DriverResult, LAST_REPLIES_MAX, Stopwatch};
+use super::{DRAIN_TIMEOUT, DriverContext, DriverResult, Stopwatch};
 use crate::simulate::{
     cards::{self, Card, Recharge},
     choice::StationChoice,
@@ -14,11 +14,11 @@ use tollgate_client::{ClientError, Connection, Pipeline, ServerAddress, pacer::P
 use tollgate_schema::{codec::ParamWriter, value::Value};
 use tollgate_sys::clock;
 
-/// Creates cards 1 to `count` unless they are there. `progress` is told how many have been sent. Returns
-/// whether there was anything to do.
+/// Creates cards 1 to `count`, reporting the number sent to `progress`. Returns `false` if they already
+/// exist.
 pub fn create(drive: &DriverContext, count: i32, mut progress: impl FnMut(i32)) -> Result<bool> {
     let mut connection = Connection::open(&drive.server)?;
-    if is_there(&mut connection, count)? {
+    if card_exists(&mut connection, count)? {
         return Ok(false);
     }
     let tally = Arc::new(Mutex::new(CallTally::default()));
@@ -26,40 +26,40 @@ pub fn create(drive: &DriverContext, count: i32, mut progress: impl FnMut(i32)) 
     let mut pipeline = Pipeline::open(&drive.server, drive.window, move |(), reply| {
         counted.lock().add(&reply);
     })?;
-    // The last one tells that all are there, so it is created after them.
+    // The last card marks the set as complete, so it is inserted only after all others have succeeded.
     for card_id in 1..count {
         if card_id % PROGRESS_EVERY == 0 {
             progress(card_id);
-            ensure!(!drive.stop.is_stopped(), "stopped before all cards were created; the next run goes on");
+            ensure!(!drive.stop.is_stopped(), "stopped before all cards were created; run again to continue");
         }
         insert(&mut pipeline, &cards::card(card_id))?;
     }
-    pipeline.finish(LAST_REPLIES_MAX)?;
+    pipeline.finish(DRAIN_TIMEOUT)?;
     check(&tally.lock())?;
     let mut last = Pipeline::open(&drive.server, 1, move |(), reply| {
         tally.lock().add(&reply);
     })?;
     insert(&mut last, &cards::card(count))?;
-    last.finish(LAST_REPLIES_MAX)?;
-    ensure!(is_there(&mut connection, count)?, "the last card could not be created");
+    last.finish(DRAIN_TIMEOUT)?;
+    ensure!(card_exists(&mut connection, count)?, "the last card could not be created");
     progress(count);
     Ok(true)
 }
 
 const PROGRESS_EVERY: i32 = 1_000;
 
-/// Whether cards 1 to `count` were created.
-pub fn are_there(server: &ServerAddress, count: i32) -> Result<bool> {
-    is_there(&mut Connection::open(server)?, count)
+/// Returns whether cards 1 to `count` exist.
+pub fn all_exist(server: &ServerAddress, count: i32) -> Result<bool> {
+    card_exists(&mut Connection::open(server)?, count)
 }
 
-fn is_there(connection: &mut Connection, card_id: i32) -> Result<bool> {
-    let answer = connection.call("CARDS.select", &[Value::Integer(card_id)])?;
-    ensure!(answer.is_success(), "CARDS.select: {}", answer.status_text);
-    Ok(!answer.into_first_table().rows.is_empty())
+fn card_exists(connection: &mut Connection, card_id: i32) -> Result<bool> {
+    let response = connection.call("CARDS.select", &[Value::Integer(card_id)])?;
+    ensure!(response.is_success(), "CARDS.select: {}", response.status_text);
+    Ok(!response.into_first_table().rows.is_empty())
 }
 
-/// A card that was there before is no failure: a run that was stopped left some.
+/// Fails on any error except duplicates, which an interrupted run can cause.
 fn check(tally: &CallTally) -> Result<()> {
     let reasons = &tally.failures.reasons;
     let other = reasons.keys().find(|reason| !is_duplicate(reason));
@@ -67,7 +67,7 @@ fn check(tally: &CallTally) -> Result<()> {
     Ok(())
 }
 
-/// Whether an insert failed because the row is there already.
+/// Returns whether an insert failed because the row already exists.
 pub fn is_duplicate(reason: &str) -> bool {
     let reason = reason.to_ascii_lowercase();
     ["constraint", "duplicate", "unique", "primary key"].iter().any(|word| reason.contains(word))
@@ -77,14 +77,14 @@ fn insert(pipeline: &mut Pipeline<()>, card: &Card) -> Result<(), ClientError> {
     pipeline.call("CARDS.insert", (), clock::now(), |params| put_card(params, card))
 }
 
-/// In the order of the table's columns.
+/// Writes a card's values in column order.
 fn put_card(params: &mut ParamWriter<'_>, card: &Card) {
     params.put_i32(card.card_id).put_i8(1).put_i8(0).put_i32(card.balance_cents).put_null();
     params.put_str(&card.name).put_str(&card.phone).put_str(&card.email).put_i8(card.notify);
 }
 
-/// Recharges of any cards, when they are due.
-pub(super) struct RechargesDue {
+/// A paced source of random recharges.
+pub(super) struct RechargeSchedule {
     pacer: Pacer,
     cards: i32,
     random: SmallRng,
@@ -92,13 +92,13 @@ pub(super) struct RechargesDue {
     watch: Stopwatch,
 }
 
-impl RechargesDue {
-    pub(super) fn new(per_second: f64, cards: i32, random: SmallRng) -> RechargesDue {
+impl RechargeSchedule {
+    pub(super) fn new(per_second: f64, cards: i32, random: SmallRng) -> RechargeSchedule {
         let (stations, watch) = (StationChoice::default(), Stopwatch::start());
-        RechargesDue { pacer: Pacer::new(per_second, 0), cards, random, stations, watch }
+        RechargeSchedule { pacer: Pacer::new(per_second, 0), cards, random, stations, watch }
     }
 
-    /// Waits for the next ones; each with when it was due. `None`: it is time to end.
+    /// Waits for the next recharges and returns them with their due times, or `None` when the run ends.
     pub(super) fn next(&mut self, drive: &DriverContext) -> Option<Vec<(Recharge, Instant)>> {
         if !drive.wait_until(self.watch.at(self.pacer.next_us())) {
             return None;
@@ -113,7 +113,7 @@ impl RechargesDue {
     }
 }
 
-/// Recharges any of cards 1 to `cards`, so many a second.
+/// Recharges random cards from 1 to `cards` at the given rate.
 pub fn recharges(
     drive: &DriverContext,
     per_second: f64,
@@ -125,7 +125,7 @@ pub fn recharges(
     let mut pipeline = Pipeline::open(&drive.server, drive.window, move |(), reply| {
         counted.lock().add(&reply);
     })?;
-    let mut due = RechargesDue::new(per_second, cards, random);
+    let mut due = RechargeSchedule::new(per_second, cards, random);
     while let Some(batch) = due.next(drive) {
         for (recharge, due) in batch {
             pipeline.call("RechargeCard", (), due, |params| {
@@ -135,7 +135,7 @@ pub fn recharges(
         }
         pipeline.flush()?;
     }
-    pipeline.finish(LAST_REPLIES_MAX)
+    pipeline.finish(DRAIN_TIMEOUT)
 }
 
 #[cfg(test)]
@@ -153,7 +153,7 @@ mod tests {
     };
     use tollgate_sys::stop::StopSignal;
 
-    /// A server that has these cards; inserting one again fails.
+    /// Starts a mock server that stores `cards` and rejects duplicates.
     fn server(cards: &Arc<Mutex<BTreeSet<i64>>>, connections: usize) -> tollgate_client::ServerAddress {
         let cards = cards.clone();
         testing::serve_many(connections, move |call, out| {
@@ -179,19 +179,19 @@ mod tests {
     }
 
     #[test]
-    fn cards_are_created_once_and_what_is_missing_is_added() {
+    fn create_adds_only_missing_cards() {
         let cards = Arc::new(Mutex::new(BTreeSet::from([5, 6])));
         let server = server(&cards, 4);
         let drive = DriverContext { server, stop: Arc::new(StopSignal::default()), end: None, window: 16 };
-        let mut told = Vec::new();
-        assert!(create(&drive, 2_500, |sent| told.push(sent)).unwrap());
+        let mut reported = Vec::new();
+        assert!(create(&drive, 2_500, |sent| reported.push(sent)).unwrap());
         assert_eq!(*cards.lock(), (1..=2_500).collect());
-        assert_eq!(told, [1_000, 2_000, 2_500]);
+        assert_eq!(reported, [1_000, 2_000, 2_500]);
         assert!(!create(&drive, 2_500, |_| panic!("nothing to do")).unwrap());
     }
 
     #[test]
-    fn a_stop_leaves_the_last_card_out() {
+    fn interrupted_create_omits_last_card() {
         let cards = Arc::new(Mutex::new(BTreeSet::new()));
         let server = server(&cards, 2);
         let stop = Arc::new(StopSignal::default());

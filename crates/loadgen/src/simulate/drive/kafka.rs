@@ -1,7 +1,8 @@
-//! Trains, recharges and payments over the Kafka port: records for the topics that call procedures, from an
-//! idempotent producer. Never knows: what the server does with a record, only whether it was taken.
+//! Sends train events, recharges and payments to Kafka topics with an idempotent producer.
+//!
+//! Only delivery is measured, not the results of the procedures that the topics invoke.
 
-use super::{DriverContext, LAST_REPLIES_MAX, Stopwatch, cards::RechargesDue, trains::Timetable};
+use super::{DRAIN_TIMEOUT, DriverContext, Stopwatch, cards::RechargeSchedule, trains::Timetable};
 use crate::simulate::{cards::Recharge, payments::Payments, tally::CallTally, trains::TrainEvent};
 use anyhow::{Context, Result, ensure};
 use parking_lot::Mutex;
@@ -22,10 +23,10 @@ use tollgate_sys::clock;
 const TRAIN_TOPIC: &str = "TRAINTOPIC";
 const RECHARGE_TOPIC: &str = "RECHARGE";
 const PAYMENT_TOPIC: &str = "transaction_topic";
-/// A record that did not arrive by then is an error.
+/// The delivery timeout for a record.
 const DELIVERY_MAX_MS: &str = "10000";
 
-/// What a client's library says of itself is for whoever looks for it.
+/// Forwards a librdkafka log message at debug level.
 pub fn log(level: RDKafkaLogLevel, facility: &str, message: &str) {
     tracing::debug!(target: "librdkafka", ?level, facility, "{message}");
 }
@@ -33,15 +34,15 @@ pub fn log(level: RDKafkaLogLevel, facility: &str, message: &str) {
 /// Reads the credentials from the environment.
 ///
 /// # Errors
-/// If they require TLS or SCRAM and librdkafka was built without OpenSSL.
+/// Fails if they require TLS or SCRAM and librdkafka was built without OpenSSL.
 pub fn credentials() -> Result<Credentials> {
-    let credentials = Credentials::of_environment()?;
-    if !credentials.user.is_empty() || credentials.authorities.is_some() {
+    let credentials = Credentials::from_env()?;
+    if !credentials.user.is_empty() || credentials.ca_file.is_some() {
         let features = ClientConfig::new().create_native_config()?.get("builtin.features")?;
         ensure!(
             features.split(',').any(|feature| feature == "ssl"),
-            "the Kafka client in this build does not support SCRAM or TLS; rebuild with `--features kafka-tls`, \
-             or unset TOLLGATE_USER and TOLLGATE_CA_FILE"
+            "the Kafka client in this build does not support SCRAM or TLS; rebuild with `--features \
+             kafka-tls`, or unset TOLLGATE_USER and TOLLGATE_CA_FILE"
         );
     }
     Ok(credentials)
@@ -52,13 +53,13 @@ pub fn client_config(address: &str) -> Result<ClientConfig> {
     let credentials = credentials()?;
     let mut config = ClientConfig::new();
     let sasl = if credentials.user.is_empty() { "" } else { "sasl_" };
-    let transport = if credentials.authorities.is_some() { "ssl" } else { "plaintext" };
+    let transport = if credentials.ca_file.is_some() { "ssl" } else { "plaintext" };
     config.set("bootstrap.servers", address).set("security.protocol", format!("{sasl}{transport}"));
     if !credentials.user.is_empty() {
         config.set("sasl.mechanism", "SCRAM-SHA-256");
         config.set("sasl.username", &credentials.user).set("sasl.password", &credentials.password);
     }
-    if let Some(authorities) = &credentials.authorities {
+    if let Some(authorities) = &credentials.ca_file {
         config.set("ssl.ca.location", authorities.to_string_lossy());
     }
     if let Some((certificate, key)) = &credentials.certificate {
@@ -68,7 +69,7 @@ pub fn client_config(address: &str) -> Result<ClientConfig> {
     Ok(config)
 }
 
-/// Counts what became of the records.
+/// A producer context that counts delivery reports.
 struct Counter(Arc<Mutex<CallTally>>);
 
 impl ClientContext for Counter {
@@ -82,7 +83,7 @@ impl ClientContext for Counter {
 }
 
 impl ProducerContext for Counter {
-    /// When the record was due.
+    /// The time at which the record was due.
     type DeliveryOpaque = Box<Instant>;
 
     fn delivery(&self, result: &DeliveryResult<'_>, due: Box<Instant>) {
@@ -110,11 +111,11 @@ impl Sender {
         config.set("message.timeout.ms", DELIVERY_MAX_MS);
         config.set("queue.buffering.max.messages", window.to_string());
         let producer = ThreadedProducer::from_config_and_context(&config, Counter(tally.clone()));
-        let producer = producer.with_context(|| format!("a producer for {kafka}"))?;
+        let producer = producer.with_context(|| format!("cannot create a producer for {kafka}"))?;
         Ok(Sender { producer, topic, tally: tally.clone() })
     }
 
-    /// A full queue is a failure of this record alone: the rate does not wait for the server.
+    /// Sends a record. A full queue fails the record instead of blocking, so the send rate is maintained.
     fn send(&self, value: &str, due: Instant) -> Result<()> {
         let record = BaseRecord::<(), str, _>::with_opaque_to(self.topic, Box::new(due)).payload(value);
         match self.producer.send(record) {
@@ -123,17 +124,19 @@ impl Sender {
                 self.tally.lock().failures.add("the producer's queue is full");
                 Ok(())
             }
-            Err((error, _)) => Err(error).with_context(|| format!("a record for {}", self.topic)),
+            Err((error, _)) => Err(error).with_context(|| format!("cannot send a record to {}", self.topic)),
         }
     }
 
-    /// Waits for the last reports. A record without one is a failure by then.
+    /// Waits for the outstanding delivery reports.
     fn finish(self) -> Result<()> {
-        self.producer.flush(LAST_REPLIES_MAX).with_context(|| format!("the last records of {}", self.topic))
+        self.producer
+            .flush(DRAIN_TIMEOUT)
+            .with_context(|| format!("cannot flush the records for {}", self.topic))
     }
 }
 
-/// As [`super::trains::trains`], over the Kafka port at `kafka`.
+/// Sends train events to the Kafka port at `kafka`. See [`super::trains::trains`].
 pub fn trains(drive: &DriverContext, kafka: &str, speed: f64, tally: &Arc<Mutex<CallTally>>) -> Result<()> {
     let sender = Sender::open(kafka, drive.window, TRAIN_TOPIC, tally)?;
     let mut timetable = Timetable::new(speed);
@@ -145,7 +148,7 @@ pub fn trains(drive: &DriverContext, kafka: &str, speed: f64, tally: &Arc<Mutex<
     sender.finish()
 }
 
-/// As [`super::cards::recharges`], over the Kafka port at `kafka`.
+/// Sends recharges to the Kafka port at `kafka`. See [`super::cards::recharges`].
 pub fn recharges(
     drive: &DriverContext,
     kafka: &str,
@@ -155,7 +158,7 @@ pub fn recharges(
     tally: &Arc<Mutex<CallTally>>,
 ) -> Result<()> {
     let sender = Sender::open(kafka, drive.window, RECHARGE_TOPIC, tally)?;
-    let mut recharges = RechargesDue::new(per_second, cards, random);
+    let mut recharges = RechargeSchedule::new(per_second, cards, random);
     while let Some(batch) = recharges.next(drive) {
         for (recharge, due) in batch {
             sender.send(&recharge_text(&recharge), due)?;
@@ -164,7 +167,7 @@ pub fn recharges(
     sender.finish()
 }
 
-/// So many payments a second.
+/// Sends payments to the Kafka port at `kafka` at the given rate.
 pub fn payments(
     drive: &DriverContext,
     kafka: &str,
@@ -199,7 +202,7 @@ mod tests {
     use crate::simulate::trains::Activity;
 
     #[test]
-    fn records_are_rows_in_the_order_of_the_parameters() {
+    fn records_are_csv_in_parameter_order() {
         let event = TrainEvent { train_id: 3, station_id: 17, activity: Activity::Departure, time_us: 0 };
         assert_eq!(train_text(&event, 86_400_000_001), "3,17,1,1970-01-02 00:00:00.000001");
         let recharge = Recharge { card_id: 9, amount_cents: 2_000, station_id: 4 };

@@ -1,22 +1,22 @@
-//! The line's stations and trains, put into their tables.
+//! Loads the line's stations and trains.
 
 use crate::simulate::line::{FARE_CENTS, STATIONS, TRAINS};
 use anyhow::{Result, ensure};
 use tollgate_client::{Connection, ServerAddress};
 use tollgate_schema::value::Value;
 
-/// Puts stations and trains in unless they are there.
+/// Inserts the stations and trains unless they already exist.
 pub fn create(server: &ServerAddress) -> Result<()> {
     let mut connection = Connection::open(server)?;
-    // The last train goes in last.
+    // The last train is inserted last, so it marks the load as complete.
     let last = Value::SmallInt(TRAINS.len() as i16);
-    let answer = connection.call("TRAINS.select", &[last])?;
+    let response = connection.call("TRAINS.select", &[last])?;
     ensure!(
-        answer.is_success(),
+        response.is_success(),
         "the simulators need a server with the metro's schema: TRAINS.select: {}",
-        answer.status_text
+        response.status_text
     );
-    if !answer.into_first_table().rows.is_empty() {
+    if !response.into_first_table().rows.is_empty() {
         return Ok(());
     }
     for station in &STATIONS {
@@ -35,7 +35,7 @@ pub fn create(server: &ServerAddress) -> Result<()> {
 }
 
 fn upsert(connection: &mut Connection, procedure: &str, row: &[Value]) -> Result<()> {
-    let answer = connection.call(procedure, row)?;
-    ensure!(answer.is_success(), "{procedure}: {}", answer.status_text);
+    let response = connection.call(procedure, row)?;
+    ensure!(response.is_success(), "{procedure}: {}", response.status_text);
     Ok(())
 }

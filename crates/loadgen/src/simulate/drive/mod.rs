@@ -1,4 +1,4 @@
-//! The simulators against a server: each is a loop on its caller's thread, until it is told to stop.
+//! Runs the simulators against a server. Each driver blocks its calling thread until it is stopped.
 
 pub mod cards;
 pub mod kafka;
@@ -28,26 +28,26 @@ pub struct DriverContext {
     pub window: u32,
 }
 
-/// How fast to go.
+/// The request rate.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Rate {
     PerSecond(f64),
-    /// As fast as the server answers.
+    /// As fast as the server responds.
     Max,
 }
 
-/// How long a simulator waits for its last replies.
-const LAST_REPLIES_MAX: Duration = Duration::from_secs(30);
+/// The time to wait for outstanding responses at the end of a run.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Microseconds since a driver began.
+/// A clock that counts microseconds since a driver started.
 struct Stopwatch(Instant);
 
-/// Returns the first tick after `moment`. All simulators wake at the same ticks and send the calls that are
+/// Returns the first tick after `time`. All simulators wake at the same ticks and send the calls that are
 /// due, which avoids a wakeup per call. Latency is measured from the time that a call was due.
-fn at_tick(moment: Instant) -> Instant {
+fn at_tick(time: Instant) -> Instant {
     const TICK_US: u64 = 1_000;
     static FIRST: LazyLock<Instant> = LazyLock::new(clock::now);
-    let since_us = moment.saturating_duration_since(*FIRST).as_micros() as u64 + 1;
+    let since_us = time.saturating_duration_since(*FIRST).as_micros() as u64 + 1;
     *FIRST + Duration::from_micros(since_us.next_multiple_of(TICK_US))
 }
 
@@ -66,13 +66,13 @@ impl Stopwatch {
 }
 
 impl DriverContext {
-    /// Waits until then, but no longer than until the end; true: go on.
-    fn wait_until(&self, moment: Instant) -> bool {
-        let moment = at_tick(moment);
-        !self.stop.wait_until(stop::earlier(moment, self.end)) && !stop::has_passed(self.end)
+    /// Waits until `time` or the end of the run. Returns whether the run should continue.
+    fn wait_until(&self, time: Instant) -> bool {
+        let time = at_tick(time);
+        !self.stop.wait_until(stop::earlier(time, self.end)) && !stop::has_passed(self.end)
     }
 
-    fn goes_on(&self) -> bool {
+    fn is_running(&self) -> bool {
         !self.stop.is_stopped() && !stop::has_passed(self.end)
     }
 }

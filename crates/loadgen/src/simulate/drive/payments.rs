@@ -1,8 +1,9 @@
-//! Payments over HTTP, on connections that stay open: `POST /api/v1/risk/assess`. A payment that may have
-//! been lost on its way is sent again with the same id, so that it is judged once. Before a run it
-//! gives the node what the rules go by: a blacklist, tagged accounts, and a month of past payments.
+//! Sends payments to `POST /api/v1/risk/assess` over persistent HTTP connections.
+//!
+//! Retries reuse the payment ID, so each payment is evaluated once. This module also loads the data that the
+//! rules need: a blocklist, account risk tags and a month of history.
 
-use super::{DriverContext, LAST_REPLIES_MAX, Rate, Stopwatch};
+use super::{DRAIN_TIMEOUT, DriverContext, Rate, Stopwatch};
 use crate::simulate::{
     assessments::{Assessment, AssessmentTally},
     payments::{self, PastTransaction, Payment, Payments},
@@ -26,51 +27,50 @@ use tollgate_sys::clock;
 const ASSESS: &str = "/api/v1/risk/assess";
 const BLOCKED_USERS: &str = "/api/v1/lists/blocked_users";
 
-/// Calls that prepare a run, sent before the first of them is answered.
-const CALLS_UNDER_WAY: u32 = 1_000;
-/// A bank tells of a fraud so long after it.
+/// The maximum number of setup calls in flight.
+const SETUP_CALLS_IN_FLIGHT: u32 = 1_000;
+/// The delay between a fraudulent payment and its chargeback.
 const CHARGEBACK_DELAY_US: i64 = 7 * 86_400_000_000;
-/// Payments under way, each on its own connection.
+/// The number of connections, each with one payment in flight.
 const CONNECTIONS: usize = 32;
-/// A payment that could not be sent is tried again after this long.
-const REPEAT_AFTER: Duration = Duration::from_millis(50);
-/// One that found no server for so long has failed.
-const REPEAT_MAX: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// The time after which an undelivered payment counts as failed.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Puts users on the blacklist, and tags the accounts that are a risk.
+/// Fills the user blocklist and tags the risky accounts.
 pub fn prepare(server: &ServerAddress, http: &ServerAddress) -> Result<()> {
     let put: Vec<_> = payments::blocked_users().map(|user| json!({ "entry": user })).collect();
-    post(http, BLOCKED_USERS, &json!({ "put": put })).context("the blacklist could not be filled")?;
+    post(http, BLOCKED_USERS, &json!({ "put": put })).context("cannot fill the blocklist")?;
     let tagged = call_each(server, "RISK_TAGS.upsert", payments::risk_tags(), |(account, level), params| {
         params.put_str(account).put_i8(*level);
     });
-    tagged.context("accounts could not be tagged")
+    tagged.context("cannot tag accounts")
 }
 
-/// Has the payments of the last month decided, and labels the frauds that a bank would have told of by now.
-/// Answers the ids of the other frauds.
-pub fn make_past(server: &ServerAddress, http: &ServerAddress, pack: &str) -> Result<Vec<String>> {
+/// Submits a month of past payments and labels the fraudulent ones that are old enough for a chargeback.
+/// Returns the IDs of the fraudulent payments that remain unlabeled.
+pub fn load_history(server: &ServerAddress, http: &ServerAddress, pack: &str) -> Result<Vec<String>> {
     let now_us = clock::wall_us();
     call_each(server, "DecideTransaction", payments::past_month(), |payment, params| {
         params.put_str(&payment.transaction_id).put_str(&payment.account_id);
         params.put_str(&payment.amount.to_string()).put_timestamp(now_us - payment.age_us);
     })?;
-    let (told, untold): (Vec<PastTransaction>, _) = payments::past_month()
+    let (reported, unreported): (Vec<PastTransaction>, _) = payments::past_month()
         .filter(|payment| payment.is_fraud)
         .partition(|payment| payment.age_us > CHARGEBACK_DELAY_US);
-    let labels: Vec<_> = told.iter().map(|payment| [&payment.transaction_id, "chargeback"]).collect();
+    let labels: Vec<_> = reported.iter().map(|payment| [&payment.transaction_id, "chargeback"]).collect();
     post(http, &format!("/api/v1/packs/{pack}/policies/transactions/labels"), &json!({ "labels": labels }))?;
-    Ok(untold.into_iter().map(|payment| payment.transaction_id).collect())
+    Ok(unreported.into_iter().map(|payment| payment.transaction_id).collect())
 }
 
 fn post(http: &ServerAddress, path: &str, body: &Json) -> Result<()> {
-    let client = HttpClient::new(http, &Credentials::of_environment()?)?;
-    let answer = client.request("POST", path, body.to_string().as_bytes())?;
-    ensure!(answer.status == 200, "{}", String::from_utf8_lossy(&answer.body));
+    let client = HttpClient::new(http, &Credentials::from_env()?)?;
+    let response = client.request("POST", path, body.to_string().as_bytes())?;
+    ensure!(response.status == 200, "{}", String::from_utf8_lossy(&response.body));
     Ok(())
 }
 
-/// Calls a procedure for each item, and fails if one call does.
+/// Calls a procedure for each item. Fails if any call fails.
 fn call_each<T>(
     server: &ServerAddress,
     procedure: &str,
@@ -79,18 +79,18 @@ fn call_each<T>(
 ) -> Result<()> {
     let tally = Arc::new(Mutex::new(CallTally::default()));
     let counted = tally.clone();
-    let mut pipeline = Pipeline::open(server, CALLS_UNDER_WAY, move |(), reply| {
+    let mut pipeline = Pipeline::open(server, SETUP_CALLS_IN_FLIGHT, move |(), reply| {
         counted.lock().add(&reply);
     })?;
     for item in items {
         pipeline.call(procedure, (), clock::now(), |params| write(&item, params))?;
     }
-    pipeline.finish(LAST_REPLIES_MAX)?;
+    pipeline.finish(DRAIN_TIMEOUT)?;
     let tally = tally.lock();
     tally.failures.reasons.keys().next().map_or(Ok(()), |reason| Err(anyhow!("{reason}")))
 }
 
-/// Sends payments at a rate, whatever the server does; each one's duration counts from when it was due.
+/// Sends payments on a fixed schedule. Latency is measured from each payment's due time.
 pub fn payments(
     drive: &DriverContext,
     http: &ServerAddress,
@@ -103,31 +103,31 @@ pub fn payments(
         Rate::Max => None,
     };
     let schedule = Mutex::new(Schedule { payments, pacer, watch: Stopwatch::start() });
-    let client = HttpClient::new(http, &Credentials::of_environment()?)?;
+    let client = HttpClient::new(http, &Credentials::from_env()?)?;
     let sender = Sender { drive, client, schedule, tally };
     std::thread::scope(|scope| {
         for number in 0..CONNECTIONS {
             let thread = std::thread::Builder::new().name(format!("payments-{number}"));
-            thread.spawn_scoped(scope, || sender.work()).context("a thread for payments")?;
+            thread.spawn_scoped(scope, || sender.work()).context("cannot spawn a payment thread")?;
         }
         Ok(())
     })
 }
 
-/// What is paid when.
+/// A paced source of payments.
 struct Schedule {
     payments: Payments,
-    /// `None`: the next payment is due at once.
+    /// The pacer, or `None` if the rate is unlimited.
     pacer: Option<Pacer>,
     watch: Stopwatch,
 }
 
 impl Schedule {
-    /// Waits for the next payment; `None`: it is time to end. Others wait for this one meanwhile, for theirs
-    /// come later.
+    /// Waits for the next payment, or returns `None` when the run ends. Holding the lock while waiting is
+    /// harmless, because the payments of other threads are due later.
     fn next(&mut self, drive: &DriverContext) -> Option<(Payment, Instant)> {
         let due = match &mut self.pacer {
-            None => drive.goes_on().then(clock::now)?,
+            None => drive.is_running().then(clock::now)?,
             Some(pacer) => {
                 let due_us = pacer.next_us();
                 let due = self.watch.at(due_us);
@@ -142,7 +142,7 @@ impl Schedule {
     }
 }
 
-/// What all threads that send payments have in common.
+/// The state shared by the sender threads.
 struct Sender<'a> {
     drive: &'a DriverContext,
     client: HttpClient,
@@ -156,31 +156,31 @@ impl Sender<'_> {
             let next = self.schedule.lock().next(self.drive);
             let Some((payment, due)) = next else { return };
             self.tally.lock().sent += 1;
-            let body = serde_json::to_vec(&payment).expect("a payment is JSON");
-            let answer = self.send(&body).map_err(|error| error.to_string());
-            let outcome = answer.and_then(|answer| Assessment::of(&answer));
+            let body = serde_json::to_vec(&payment).expect("a payment is serializable");
+            let response = self.send(&body).map_err(|error| error.to_string());
+            let outcome = response.and_then(|response| Assessment::from_response(&response));
             self.tally.lock().add(outcome, due.elapsed());
         }
     }
 
     fn send(&self, body: &[u8]) -> Result<HttpResponse, ClientError> {
-        let end = clock::now() + REPEAT_MAX;
+        let end = clock::now() + RETRY_TIMEOUT;
         loop {
-            let answer = self.client.request("POST", ASSESS, body);
-            let is_final = match &answer {
-                Ok(answer) => answer.status != UNAVAILABLE,
-                Err(error) => matches!(error, ClientError::NotAServer { .. }),
+            let response = self.client.request("POST", ASSESS, body);
+            let is_final = match &response {
+                Ok(response) => response.status != UNAVAILABLE,
+                Err(error) => matches!(error, ClientError::WrongProtocol { .. }),
             };
-            let gives_up = || clock::now() >= end || self.drive.stop.wait_until(clock::now() + REPEAT_AFTER);
+            let gives_up = || clock::now() >= end || self.drive.stop.wait_until(clock::now() + RETRY_DELAY);
             if is_final || gives_up() {
-                return answer;
+                return response;
             }
-            self.tally.lock().repeated += 1;
+            self.tally.lock().retries += 1;
         }
     }
 }
 
-/// The status of a server that asks to be tried again.
+/// The HTTP status that triggers a retry.
 const UNAVAILABLE: u16 = 503;
 
 #[cfg(test)]
@@ -194,12 +194,12 @@ mod tests {
     use tollgate_client::testing;
     use tollgate_sys::stop::StopSignal;
 
-    /// The server loses each payment the first time, and is not ready for it the second time.
+    /// The mock server drops the first attempt of each payment and returns 503 for the second.
     #[test]
-    fn a_payment_that_was_lost_is_sent_again_with_its_id() {
+    fn retries_reuse_payment_id() {
         let seen: Arc<Mutex<BTreeMap<String, u32>>> = Arc::default();
         let stop = Arc::new(StopSignal::default());
-        let (requests, told) = (seen.clone(), stop.clone());
+        let (requests, stopper) = (seen.clone(), stop.clone());
         let http = testing::listen_many(200, move |mut stream| {
             let mut request = Vec::new();
             let mut bytes = [0; 4096];
@@ -219,14 +219,14 @@ mod tests {
                 *times += 1;
                 *times
             };
-            let answer = match times {
+            let response = match times {
                 1 => return,
                 2 => "HTTP/1.1 503 Busy\r\nContent-Length: 0\r\n\r\n",
                 _ => "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}",
             };
-            let _ = stream.write_all(answer.as_bytes());
+            let _ = stream.write_all(response.as_bytes());
             if requests.lock().values().filter(|times| **times > 2).count() >= 20 {
-                told.stop();
+                stopper.stop();
             }
         });
         let tally = Arc::new(Mutex::new(AssessmentTally::default()));
@@ -236,6 +236,6 @@ mod tests {
         let tally = tally.lock();
         assert_eq!(tally.sent, tally.answered + tally.failures.count);
         assert!(tally.answered >= 20, "{} answered, {:?}", tally.answered, tally.failures);
-        assert!(tally.repeated >= 40, "{} repeated", tally.repeated);
+        assert!(tally.retries >= 40, "{} repeated", tally.retries);
     }
 }

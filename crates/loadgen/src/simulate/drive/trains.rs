@@ -1,6 +1,6 @@
-//! `TRAIN_EVENTS.insert` for each arrival and departure.
+//! Calls `TRAIN_EVENTS.insert` for each simulated arrival and departure.
 
-use super::{DriverContext, DriverResult, LAST_REPLIES_MAX, Stopwatch};
+use super::{DRAIN_TIMEOUT, DriverContext, DriverResult, Stopwatch};
 use crate::simulate::{
     tally::CallTally,
     trains::{TrainEvent, Trains},
@@ -10,7 +10,7 @@ use std::{sync::Arc, time::Instant};
 use tollgate_client::Pipeline;
 use tollgate_sys::clock;
 
-/// The trains on real time, `speed` times as fast as real ones.
+/// A schedule that plays train events at `speed` times real time.
 pub(super) struct Timetable {
     trains: Trains,
     speed: f64,
@@ -20,7 +20,7 @@ pub(super) struct Timetable {
 
 impl Timetable {
     pub(super) fn new(speed: f64) -> Timetable {
-        assert!(speed > 0.0, "trains go forward in time");
+        assert!(speed > 0.0, "speed must be positive");
         Timetable {
             trains: Trains::new(0),
             speed,
@@ -33,8 +33,8 @@ impl Timetable {
         (train_us as f64 / self.speed) as u64
     }
 
-    /// Waits for what happens next; each event with its time on the wall clock, and when it was due.
-    /// `None`: it is time to end.
+    /// Waits for the next events and returns each with its wall clock timestamp and due time. Returns `None`
+    /// when the run ends.
     pub(super) fn next(&mut self, drive: &DriverContext) -> Option<Vec<(TrainEvent, i64, Instant)>> {
         if !drive.wait_until(self.watch.at(self.real_us(self.trains.next_us()))) {
             return None;
@@ -49,7 +49,7 @@ impl Timetable {
     }
 }
 
-/// Runs the trains, `speed` times as fast as real ones.
+/// Runs the train simulation at `speed` times real time.
 pub fn trains(drive: &DriverContext, speed: f64, tally: &Arc<Mutex<CallTally>>) -> DriverResult {
     let counted = tally.clone();
     let mut pipeline = Pipeline::open(&drive.server, drive.window, move |(), reply| {
@@ -65,7 +65,7 @@ pub fn trains(drive: &DriverContext, speed: f64, tally: &Arc<Mutex<CallTally>>) 
         }
         pipeline.flush()?;
     }
-    pipeline.finish(LAST_REPLIES_MAX)
+    pipeline.finish(DRAIN_TIMEOUT)
 }
 
 #[cfg(test)]
@@ -82,7 +82,7 @@ mod tests {
     use tollgate_sys::stop::StopSignal;
 
     #[test]
-    fn events_go_out_with_their_time_until_told_to_stop() {
+    fn sends_timestamped_events_until_stopped() {
         let seen: Arc<Mutex<Vec<Vec<Value>>>> = Arc::default();
         let stop = Arc::new(StopSignal::default());
         let server = {

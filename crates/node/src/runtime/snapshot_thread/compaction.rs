@@ -1,6 +1,8 @@
-//! Log compaction for a node that is short of disk space. Such a node rejects writes, so its log would never
-//! reach `snapshot.log_bytes`. It requests a [scrub](super::scrub) instead, which replaces both snapshots and
-//! removes the old log segments and the spares, and which also works on a follower.
+//! WAL compaction for a node that is low on disk space.
+//!
+//! Such a node rejects writes, so its WAL would never reach `snapshot.log_bytes`. It requests a
+//! [scrub](super::scrub) instead, which replaces both snapshots and removes old and spare WAL segments. This
+//! also works on a follower.
 
 use super::Snapshots;
 use std::{fs, io};
@@ -8,20 +10,22 @@ use tollgate_cluster::consensus::Consensus;
 use tollgate_config::Config;
 use tollgate_sys::usage;
 
-/// The least gain that justifies two snapshots.
+/// Minimum reclaimable space that justifies writing two snapshots.
 const GAIN_BYTES_MIN: u64 = 1 << 20;
 
-/// Snapshots leave a quarter of `limits.disk_free_bytes` to the log, but no more than this.
+/// Cap on the disk space that snapshots leave for the WAL, which is otherwise a quarter of
+/// `limits.disk_free_bytes`.
 const LOG_RESERVE_BYTES_MAX: u64 = 256 << 20;
 
 impl Snapshots {
     /// Starts a compaction if disk space is short and the log has grown or the tables have shrunk.
-    pub(super) fn compact_if_short(&mut self) {
+    pub(super) fn compact_if_disk_low(&mut self) {
         let source = &self.source;
         let row_bytes = source.board.row_bytes();
         self.peak_row_bytes = self.peak_row_bytes.max(row_bytes);
-        let (scrub, (committed_index, _)) = source.replication.read(|now| (now.scrub(), now.log_ends()));
-        if self.has_room_for(0)
+        let (scrub, (committed_index, _)) =
+            source.replication.read(|consensus| (consensus.scrub(), consensus.committed_and_last_index()));
+        if self.has_disk_space(0)
             || scrub.done_index < scrub.wanted_index
             || committed_index <= scrub.done_index
         {
@@ -36,7 +40,7 @@ impl Snapshots {
                 deleted_bytes,
                 "disk space is short: compacting the log and the snapshots"
             );
-            source.replication.change(Consensus::want_scrub);
+            source.replication.change(Consensus::request_scrub);
             self.peak_row_bytes = row_bytes;
         }
     }

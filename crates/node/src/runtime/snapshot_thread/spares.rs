@@ -1,8 +1,10 @@
-//! Makes the segments that the log will go on in. Without them the log thread makes its own, and calls wait
-//! for it; so a disk without room for more is no trouble yet, and is left to those who write.
+//! Preallocation of spare WAL segments.
 //!
-//! To fill one slows the log's syncs, so beside calls it is filled little faster than the log grows. An idle
-//! node hurries, and makes all that it keeps if it has written much. Never knows: what is in the log.
+//! Without a spare, the log thread creates the next segment itself, which delays calls but is otherwise
+//! harmless. Spares are therefore skipped when disk space is low.
+//!
+//! Filling a spare slows down WAL syncs, so under load it is paced to the WAL's growth. An idle node fills at
+//! full speed, and builds a full set of spares if it has had significant writes.
 
 use super::{RateLimiter, Snapshots};
 use anyhow::Result;
@@ -10,18 +12,19 @@ use std::time::{Duration, Instant};
 use tollgate_cluster::log::NewSpare;
 use tollgate_sys::clock;
 
-/// A spare that was begun gets at least one step this often.
+/// Maximum interval between fill steps of an unfinished spare.
 pub(super) const FILL_EVERY: Duration = Duration::from_millis(200);
 
-/// Snapshots wait no longer for spares, even if the log takes them as fast as they are made.
-pub(super) const STINT: Duration = Duration::from_secs(2);
+/// Maximum time spent filling spares before snapshots get a turn, even if the WAL consumes them immediately.
+pub(super) const FILL_TIME_SLICE: Duration = Duration::from_secs(2);
 
-/// Spares are filled so many times as fast as the log grows, so that they catch up with it.
-const LEAD: u64 = 2;
+/// Ratio of the fill rate to the WAL's growth rate.
+const FILL_RATE_FACTOR: u64 = 2;
 
 impl Snapshots {
-    /// Goes on with `spare` or begins one, and answers what is unfinished. `before_bytes` had been appended
-    /// when the thread began its last wait. No step begins after `until`.
+    /// Continues filling `spare` or starts a new one, and returns the unfinished spare, if any.
+    /// `before_bytes` is the total appended to the WAL before the thread's last wait. No step starts after
+    /// `until`.
     pub(super) fn make_spares(
         &self,
         spare: Option<NewSpare>,
@@ -31,7 +34,7 @@ impl Snapshots {
         self.fill_spares(spare, before_bytes, until).unwrap_or_else(|error| {
             if !self.stop.is_stopped() {
                 let reason = error.root_cause();
-                tracing::warn!("a spare log segment could not be made, the log makes its own: {reason}");
+                tracing::warn!("cannot preallocate a log segment, so it will be created on demand: {reason}");
             }
             None
         })
@@ -43,21 +46,23 @@ impl Snapshots {
         before_bytes: u64,
         until: Instant,
     ) -> Result<Option<NewSpare>> {
-        let maker = &self.source.spares;
-        let has_written_much = before_bytes > maker.segment_bytes() / 2;
+        let preallocator = &self.source.spares;
+        let has_written_much = before_bytes > preallocator.segment_bytes() / 2;
         let mut pace = RateLimiter::new(&self.source.config.snapshot, &self.stop);
-        // A burst that has ended while no spare was being filled is no reason to hurry.
+        // Growth from before this spare was started does not count toward its fill rate.
         let counted_from = if spare.is_some() { before_bytes } else { self.appended_bytes() };
         loop {
             let appended_bytes = self.appended_bytes();
             let is_idle = appended_bytes == before_bytes;
-            let is_wanted = || maker.wanted() || is_idle && has_written_much && !maker.is_full();
-            // Since it was begun, old segments may have become spares, or others have filled the disk.
-            spare = spare.filter(|spare| !maker.is_full() && self.has_room_for(spare.missing_bytes()));
-            if spare.is_none() && is_wanted() && self.has_room_for(maker.segment_bytes()) {
-                spare = Some(maker.begin()?);
+            let is_wanted =
+                || preallocator.is_low() || is_idle && has_written_much && !preallocator.is_full();
+            // Recheck, because old segments may have been recycled or the disk may have filled up.
+            spare =
+                spare.filter(|spare| !preallocator.is_full() && self.has_disk_space(spare.remaining_bytes()));
+            if spare.is_none() && is_wanted() && self.has_disk_space(preallocator.segment_bytes()) {
+                spare = Some(preallocator.begin()?);
             }
-            let is_due = is_idle || pace.spent < LEAD * (appended_bytes - counted_from);
+            let is_due = is_idle || pace.spent < FILL_RATE_FACTOR * (appended_bytes - counted_from);
             let Some(unfinished) = spare.take_if(|_| is_due && clock::now() < until) else {
                 return Ok(spare);
             };

@@ -1,12 +1,12 @@
-//! What can be wrong with a client's message. No text here holds a password,
-//! a proof or a key; names are shown escaped, so that they cannot forge lines of a log.
+//! SASL errors. The messages never contain a password, proof or key. User names are escaped to prevent log
+//! injection.
 
 use thiserror::Error;
 
-/// Why a client was refused: for the log, not for the client.
+/// The reason a SASL exchange failed. It is meant for the log and must not be sent to the client.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum SaslError {
-    #[error("message: {length} bytes, at most {bytes_max} are taken")]
+    #[error("message: {length} bytes exceeds the limit of {bytes_max}")]
     TooLong { length: usize, bytes_max: usize },
     #[error("message: not valid UTF-8")]
     NotUtf8,
@@ -14,41 +14,41 @@ pub enum SaslError {
     Missing { field: &'static str },
     #[error("{field}: empty")]
     Empty { field: &'static str },
-    #[error("{field}: {length} bytes, at most {bytes_max} are taken")]
+    #[error("{field}: {length} bytes exceeds the limit of {bytes_max}")]
     FieldTooLong { field: &'static str, length: usize, bytes_max: usize },
-    #[error("{field}: a character that is not allowed there")]
+    #[error("{field}: invalid character")]
     Character { field: &'static str },
     #[error("{field}: \"=\" must be followed by 2C or 3D")]
     Escape { field: &'static str },
     #[error("{field}: not valid base64")]
     Base64 { field: &'static str },
-    #[error("proof: {length} bytes, {needed} are needed")]
+    #[error("proof: expected {needed} bytes, got {length}")]
     ProofLength { length: usize, needed: usize },
     #[error("gs2-header: channel binding is not supported")]
     ChannelBinding,
-    #[error("channel-binding: not the header of the client's first message")]
+    #[error("channel-binding: does not match the header of the first message")]
     ChannelBindingChanged,
-    #[error("nonce: not the one of this exchange")]
+    #[error("nonce: does not match this exchange")]
     Nonce,
     #[error("extension: mandatory extensions (m=) are not supported")]
     MandatoryExtension,
     #[error("extension: delegation tokens (tokenauth) are not supported")]
     DelegationToken,
-    #[error("extension: not an attribute and its value")]
+    #[error("extension: expected attribute=value")]
     Extension,
-    #[error("message: {extra} fields too many")]
+    #[error("message: {extra} extra fields")]
     ExtraFields { extra: usize },
-    #[error("authzid: user {user:?} may not act for another")]
+    #[error("authzid: user {user:?} may not act as another user")]
     OtherIdentity { user: String },
-    /// One error for both, so that no log or answer built of it tells one from the other.
-    #[error("user {user:?}: unknown, or with a wrong password")]
+    /// An unknown user or a wrong password. Using one error for both prevents user enumeration.
+    #[error("user {user:?}: unknown user or wrong password")]
     Credentials { user: String },
-    #[error("message: the exchange is over")]
-    Over,
+    #[error("message: the exchange has already finished")]
+    Finished,
 }
 
 impl SaslError {
-    /// RFC 5802's word for it, section 7, `server-error-value`.
+    /// Returns the `server-error-value` for this error (RFC 5802, section 7).
     pub(super) fn scram_value(&self) -> &'static str {
         match self {
             SaslError::Credentials { .. } | SaslError::ProofLength { .. } => "invalid-proof",
@@ -56,7 +56,7 @@ impl SaslError {
             SaslError::ChannelBindingChanged => "channel-bindings-dont-match",
             SaslError::MandatoryExtension | SaslError::DelegationToken => "extensions-not-supported",
             SaslError::Escape { .. } => "invalid-username-encoding",
-            SaslError::Nonce | SaslError::OtherIdentity { .. } | SaslError::Over => "other-error",
+            SaslError::Nonce | SaslError::OtherIdentity { .. } | SaslError::Finished => "other-error",
             _ => "invalid-encoding",
         }
     }

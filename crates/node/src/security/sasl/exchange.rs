@@ -1,5 +1,5 @@
-//! One client's way to its user: which message comes when, for each mechanism. Whatever goes wrong ends it.
-//! Never knows how often a client may try.
+//! The state machine of one SASL exchange. Any error ends the exchange. The caller is responsible for
+//! limiting attempts.
 
 use super::{MESSAGE_BYTES_MAX, error::SaslError, plain, scram};
 use crate::security::verifier::{Hash, ScramKeys};
@@ -7,34 +7,33 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use std::fmt;
 use tollgate_config::Mechanism;
 
-/// Random bytes that an exchange needs.
+/// Number of random bytes in the server nonce.
 pub const NONCE_BYTES: usize = 24;
 
-/// Who there is, and who comes in.
+/// The user database that an exchange authenticates against.
 pub trait Users {
-    /// A name that nobody has gets keys, too, which no password has.
+    /// Returns the SCRAM keys for `name`. An unknown user gets decoy keys that match no password.
     fn scram_keys(&self, hash: Hash, name: &str) -> ScramKeys;
     fn admits_password(&self, name: &str, password: &str) -> bool;
-    /// Is asked about a wrong proof, too, so that it can be counted.
-    fn admits_proof(&self, name: &str, is_right: bool) -> bool;
+    /// Decides a SCRAM login. It is also called for an invalid proof, so that failures can be counted.
+    fn admits_proof(&self, name: &str, is_valid: bool) -> bool;
 }
 
-/// What a message led to.
+/// The result of processing a client message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// The client has to answer this.
+    /// A challenge to send to the client.
     Continue(Vec<u8>),
-    /// The client is this user; the bytes prove the server to it.
+    /// The client authenticated as `user`. `bytes` authenticate the server to the client.
     Done { user: String, bytes: Vec<u8> },
-    /// The client is nobody. The reason is for the log; a client is told no more than the bytes and that it
-    /// failed.
+    /// Authentication failed. Send only `bytes` to the client; `reason` is for the log.
     Refused { reason: SaslError, bytes: Vec<u8> },
 }
 
-/// An authentication under way.
+/// A SASL exchange in progress.
 pub struct Exchange {
     mechanism: Mechanism,
-    /// The protocol has named the user, and the name in SCRAM's message means nothing.
+    /// The user named by the enclosing protocol, which overrides the name in the SCRAM message.
     user: Option<String>,
     state: State,
 }
@@ -42,7 +41,7 @@ pub struct Exchange {
 enum State {
     Start { server_nonce: String },
     Challenged(Box<scram::Challenged>),
-    Over,
+    Finished,
 }
 
 impl fmt::Debug for Exchange {
@@ -50,7 +49,7 @@ impl fmt::Debug for Exchange {
         let state = match self.state {
             State::Start { .. } => "start",
             State::Challenged(_) => "challenged",
-            State::Over => "over",
+            State::Finished => "over",
         };
         let mechanism = self.mechanism.name();
         out.debug_struct("Exchange").field("mechanism", &mechanism).field("state", &state).finish()
@@ -58,9 +57,10 @@ impl fmt::Debug for Exchange {
 }
 
 impl Exchange {
-    /// The nonce must be fresh bytes of a cryptographic source: it is what keeps old proofs from working.
+    /// Starts an exchange. To prevent replay attacks, `server_nonce` must be fresh and cryptographically
+    /// random.
     pub fn new(mechanism: Mechanism, server_nonce: [u8; NONCE_BYTES]) -> Exchange {
-        // Base64 has none of the characters a nonce must not have.
+        // All base64 characters are valid in a nonce.
         Exchange {
             mechanism,
             user: None,
@@ -68,7 +68,7 @@ impl Exchange {
         }
     }
 
-    /// SCRAM-SHA-256 for a user who is named beforehand, as PostgreSQL's clients do it.
+    /// Starts a SCRAM-SHA-256 exchange for a user who is already named, as in the PostgreSQL protocol.
     pub fn for_user(user: &str, server_nonce: [u8; NONCE_BYTES]) -> Exchange {
         Exchange { user: Some(user.to_owned()), ..Exchange::new(Mechanism::ScramSha256, server_nonce) }
     }
@@ -78,10 +78,10 @@ impl Exchange {
         Exchange { mechanism, user: None, state: State::Start { server_nonce: server_nonce.to_owned() } }
     }
 
-    /// Takes the client's next message.
+    /// Processes the client's next message.
     pub fn step(&mut self, users: &impl Users, client_bytes: &[u8]) -> Step {
-        // An exchange that fails here is over: no message can be tried twice.
-        let state = std::mem::replace(&mut self.state, State::Over);
+        // On failure the state stays `Finished`, so the client cannot retry a message.
+        let state = std::mem::replace(&mut self.state, State::Finished);
         match self.advance(state, users, client_bytes) {
             Ok(step) => step,
             Err(reason) => {
@@ -105,7 +105,7 @@ impl Exchange {
                 let (user, bytes) = scram::check(users, *challenged, text)?;
                 return Ok(Step::Done { user, bytes });
             }
-            State::Over => return Err(SaslError::Over),
+            State::Finished => return Err(SaslError::Finished),
         };
         let hash = match self.mechanism {
             Mechanism::Plain => {
@@ -115,8 +115,9 @@ impl Exchange {
             Mechanism::ScramSha256 => Hash::Sha256,
             Mechanism::ScramSha512 => Hash::Sha512,
         };
-        let (challenged, answer) = scram::challenge(users, hash, &server_nonce, text, self.user.as_deref())?;
+        let (challenged, challenge) =
+            scram::challenge(users, hash, &server_nonce, text, self.user.as_deref())?;
         self.state = State::Challenged(Box::new(challenged));
-        Ok(Step::Continue(answer))
+        Ok(Step::Continue(challenge))
     }
 }

@@ -1,5 +1,5 @@
-//! How the messages of a SCRAM client are read (RFC 5802, section 7): strictly, in the one order the grammar
-//! has. Never knows users or keys.
+//! A strict parser for SCRAM client messages (RFC 5802, section 7). Attributes must appear in the order that
+//! the grammar specifies.
 
 use super::{NAME_BYTES_MAX, error::SaslError};
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -9,9 +9,9 @@ const CLIENT_NONCE_BYTES_MAX: usize = 512;
 /// `client-first-message`.
 #[derive(Debug)]
 pub(super) struct ClientFirst<'a> {
-    /// With its last comma, as the final message repeats it.
+    /// Includes the trailing comma, as repeated in the final message.
     pub(super) gs2_header: &'a str,
-    /// What signatures are made over.
+    /// The part of the message that is signed.
     pub(super) bare: &'a str,
     pub(super) user: String,
     pub(super) nonce: &'a str,
@@ -23,11 +23,11 @@ pub(super) struct ClientFinal<'a> {
     pub(super) channel_binding: Vec<u8>,
     pub(super) nonce: &'a str,
     pub(super) proof: Vec<u8>,
-    /// What signatures are made over.
+    /// The part of the message that is signed.
     pub(super) without_proof: &'a str,
 }
 
-/// `named`: the user, where the protocol has named him already.
+/// Parses the first message. `named` is the user name from the enclosing protocol, if any.
 pub(super) fn client_first<'a>(text: &'a str, named: Option<&str>) -> Result<ClientFirst<'a>, SaslError> {
     let (flag, rest) = text.split_once(',').ok_or(SaslError::Missing { field: "gs2-header" })?;
     match flag {
@@ -49,7 +49,7 @@ pub(super) fn client_first<'a>(text: &'a str, named: Option<&str>) -> Result<Cli
     let nonce = value(fields.next(), "r=", "nonce")?;
     check_nonce(nonce)?;
     fields.try_for_each(check_extension)?;
-    // Kafka's brokers too let a client act only for itself.
+    // Like Kafka brokers, require the authorization identity to match the user.
     if !authzid.is_empty() && sasl_name(value(Some(authzid), "a=", "authzid")?, "authzid")? != user {
         return Err(SaslError::OtherIdentity { user });
     }
@@ -75,7 +75,7 @@ fn base64(value: &str, field: &'static str) -> Result<Vec<u8>, SaslError> {
     STANDARD.decode(value).map_err(|_| SaslError::Base64 { field })
 }
 
-/// `saslname`: a comma is written =2C and an equals sign =3D.
+/// Decodes a `saslname`, in which `=2C` is a comma and `=3D` is an equals sign.
 fn sasl_name(value: &str, field: &'static str) -> Result<String, SaslError> {
     if value.contains('\0') {
         return Err(SaslError::Character { field });
@@ -99,7 +99,7 @@ fn sasl_name(value: &str, field: &'static str) -> Result<String, SaslError> {
     Ok(name)
 }
 
-/// `printable`: ASCII without spaces and commas.
+/// Checks that a nonce is `printable`: ASCII without spaces or commas.
 fn check_nonce(nonce: &str) -> Result<(), SaslError> {
     if nonce.len() > CLIENT_NONCE_BYTES_MAX {
         let length = nonce.len();
@@ -111,10 +111,11 @@ fn check_nonce(nonce: &str) -> Result<(), SaslError> {
     Ok(())
 }
 
-/// Extensions are optional and ignored, as the RFC has it, but for `tokenauth`: its password is not a user's.
+/// Validates an extension. Optional ones are ignored, as the RFC requires. `tokenauth` is rejected, because
+/// its credential is a delegation token rather than a password.
 fn check_extension(part: &str) -> Result<(), SaslError> {
     let (attribute, value) = part.split_once('=').ok_or(SaslError::Extension)?;
-    // The RFC has one letter; Kafka's own extensions have words.
+    // The RFC allows only one-letter names, but Kafka's extensions use longer ones.
     if attribute.is_empty() || !attribute.bytes().all(|byte| byte.is_ascii_alphabetic()) {
         return Err(SaslError::Extension);
     }

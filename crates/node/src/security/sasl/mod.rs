@@ -1,11 +1,10 @@
-//! The server's side of SASL: PLAIN (RFC 4616), SCRAM-SHA-256 and SCRAM-SHA-512 (RFC 5802, RFC 7677), as
-//! state machines from bytes to bytes. Bytes from outside are believed nothing, and an unknown user cannot be
-//! told from a wrong password. Never knows sockets, a port's frames, clocks, where randomness comes from.
+//! Server-side SASL without I/O: PLAIN (RFC 4616), SCRAM-SHA-256 and SCRAM-SHA-512 (RFC 5802, RFC 7677). All
+//! input is untrusted, and an unknown user is indistinguishable from a wrong password.
 //!
-//! In reading order: `exchange`, one client's way to its user; `plain` and `scram`, the mechanisms;
-//! `message`, how SCRAM's messages are read; `error`, what can be wrong.
+//! `exchange` is the state machine, `plain` and `scram` implement the mechanisms, and `message` parses SCRAM
+//! messages.
 //!
-//! Passwords and names are taken as their UTF-8 bytes, without SASLprep: so do Kafka's clients.
+//! Like Kafka clients, this module uses passwords and names as UTF-8 bytes, without SASLprep.
 
 mod error;
 mod exchange;
@@ -22,7 +21,7 @@ pub use error::SaslError;
 pub use exchange::{Exchange, NONCE_BYTES, Step, Users};
 pub use tollgate_config::Mechanism;
 
-/// A message of a client is at most so long.
+/// Maximum length of a client message.
 pub const MESSAGE_BYTES_MAX: usize = 4096;
-/// A user's name is at most so long.
+/// Maximum length of a user name.
 pub const NAME_BYTES_MAX: usize = 256;

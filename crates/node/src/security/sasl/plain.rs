@@ -1,10 +1,10 @@
-//! PLAIN (RFC 4616): one message with the password in it. Never knows whether the connection is encrypted;
-//! its caller must.
+//! The PLAIN mechanism (RFC 4616), in which a single message contains the password. The caller is responsible
+//! for encrypting the connection.
 
 use super::{NAME_BYTES_MAX, Users, error::SaslError};
 use tollgate_config::limits::PASSWORD_BYTES_MAX;
 
-/// The user, if the message has its password.
+/// Returns the user name if the message contains valid credentials.
 pub(super) fn authenticate(users: &impl Users, text: &str) -> Result<String, SaslError> {
     let mut fields = text.split('\0');
     let authzid = fields.next().unwrap_or_default();

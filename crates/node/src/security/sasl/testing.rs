@@ -1,8 +1,9 @@
-//! One user, for tests and fuzzers.
+//! A user database for tests and fuzzers.
 
 use super::Users;
 use crate::security::verifier::{Hash, ScramKeys};
 
+/// A `Users` implementation with a single user.
 pub struct OneUser {
     name: String,
     password: String,
@@ -29,7 +30,7 @@ impl Users for OneUser {
         name == self.name && password == self.password
     }
 
-    fn admits_proof(&self, _name: &str, is_right: bool) -> bool {
-        is_right
+    fn admits_proof(&self, _name: &str, is_valid: bool) -> bool {
+        is_valid
     }
 }

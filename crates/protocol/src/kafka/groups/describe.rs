@@ -1,9 +1,9 @@
-//! What an operator may see of a group. Never changes one.
+//! Read-only views of a group, for the DescribeGroups and ListGroups APIs.
 
 use super::group::{Group, Phase};
 use bytes::Bytes;
 
-/// A group's state, by the names the protocol has for it. A group that is not here is "Dead".
+/// The state of a group, as named in the Kafka protocol. A group that does not exist is reported as "Dead".
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupState {
     Empty,
@@ -23,6 +23,7 @@ impl GroupState {
     }
 }
 
+/// A group and its members, as returned by DescribeGroups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Description {
     pub state: GroupState,
@@ -33,7 +34,7 @@ pub struct Description {
     pub members: Vec<MemberDescription>,
 }
 
-/// Metadata and assignment are empty unless the group is stable: before, they are about to change.
+/// A member of a described group. `metadata` and `assignment` are empty unless the group is stable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberDescription {
     pub member_id: String,
@@ -44,6 +45,7 @@ pub struct MemberDescription {
     pub assignment: Bytes,
 }
 
+/// A group summary, as returned by ListGroups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupListing {
     pub group: String,
@@ -72,7 +74,7 @@ impl Group {
         }
     }
 
-    pub(super) fn listed(&self) -> GroupListing {
+    pub(super) fn listing(&self) -> GroupListing {
         GroupListing {
             group: self.id.clone(),
             protocol_type: self.protocol_type.clone(),

@@ -1,9 +1,9 @@
-//! What the coordinator wants done: answers to be sent, changes to be persisted. Never knows how.
+//! The outputs of the group state machine: responses to send and state changes to persist.
 
 use super::error::GroupError;
 use bytes::Bytes;
 
-/// One thing to be done, in the order given.
+/// An action for the caller to perform. Effects must be performed in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     Joined {
@@ -14,23 +14,23 @@ pub enum Effect {
         waiter: u64,
         result: Result<SyncResult, GroupError>,
     },
-    /// To a heartbeat.
-    Answer {
+    /// The response to a Heartbeat request.
+    Heartbeat {
         waiter: u64,
         result: Result<(), GroupError>,
     },
-    /// To a leave, in the order asked.
+    /// The response to a LeaveGroup request, with members in request order.
     Left {
         waiter: u64,
         members: Vec<LeaveResult>,
     },
-    /// To be made durable, a group's changes in the order given; then `Groups::persisted` is to be called.
-    /// No state: the group is to be forgotten.
+    /// A change to make durable and then acknowledge with `Groups::persisted`. The changes of a group must be
+    /// written in order. If `state` is `None`, the group is deleted.
     Persist {
         group: String,
         change: u64,
         state: Option<Vec<u8>>,
-        /// Since the first change without them, nobody is in the group.
+        /// Whether the group has members. The first change without members marks when it became empty.
         has_members: bool,
     },
 }
@@ -48,7 +48,7 @@ pub struct JoinResult {
     pub skip_assignment: bool,
 }
 
-/// What the leader needs to know of a member.
+/// A member and its subscription metadata, as sent to the group leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinedMember {
     pub member_id: String,
@@ -56,7 +56,7 @@ pub struct JoinedMember {
     pub metadata: Bytes,
 }
 
-/// Why a join failed, and the member id the answer carries.
+/// A JoinGroup error and the member ID to include in the response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{error}")]
 pub struct JoinError {
@@ -80,7 +80,7 @@ pub struct LeaveResult {
     pub result: Result<(), GroupError>,
 }
 
-/// Collects effects and numbers the changes.
+/// A queue of effects that also assigns sequence numbers to persisted changes.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
     pub(super) effects: Vec<Effect>,
@@ -92,7 +92,7 @@ impl Outbox {
         self.effects.push(Effect::Joined { waiter, result: Ok(joined) });
     }
 
-    pub(super) fn not_joined(&mut self, waiter: u64, error: GroupError, member_id: &str) {
+    pub(super) fn join_failed(&mut self, waiter: u64, error: GroupError, member_id: &str) {
         let result = Err(JoinError { error, member_id: member_id.to_owned() });
         self.effects.push(Effect::Joined { waiter, result });
     }
@@ -101,7 +101,7 @@ impl Outbox {
         self.effects.push(Effect::Synced { waiter, result });
     }
 
-    /// Returns the change's number, under which `Groups::persisted` will speak of it.
+    /// Queues a `Persist` effect and returns the change number that `Groups::persisted` will acknowledge.
     pub(super) fn persist(&mut self, group: &str, state: Option<Vec<u8>>, has_members: bool) -> u64 {
         self.changes += 1;
         let (group, change) = (group.to_owned(), self.changes);

@@ -1,43 +1,42 @@
-//! What a group's coordinator refuses, one to one with the protocol's error codes. Never knows a response's
-//! layout.
+//! Errors from group requests and from restoring persisted group state.
 
-/// Why a request is refused. Each variant is one code of Kafka's protocol.
+/// The reason a group request was rejected. Each variant maps to one Kafka error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum GroupError {
-    #[error("coordinator: not available now, try again")]
+    #[error("the group coordinator is not available; retry the request")]
     CoordinatorNotAvailable,
-    #[error("coordinator: another node coordinates this group")]
+    #[error("this node is not the coordinator of the group")]
     NotCoordinator,
-    #[error("generation: not the group's current one")]
+    #[error("the generation ID does not match the group's current generation")]
     IllegalGeneration,
-    #[error("protocols: none that all members of the group support, or another protocol type")]
+    #[error("the member's protocol type or protocols are incompatible with the group")]
     InconsistentGroupProtocol,
-    #[error("group: its id is empty or too long")]
+    #[error("the group ID is empty or too long")]
     InvalidGroupId,
-    #[error("member_id: not a member of the group")]
+    #[error("the member ID is not a member of the group")]
     UnknownMemberId,
-    #[error("session_timeout_ms: outside the bounds")]
+    #[error("the session timeout is outside the allowed range")]
     InvalidSessionTimeout,
-    #[error("group: it is rebalancing, join again")]
+    #[error("the group is rebalancing; rejoin the group")]
     RebalanceInProgress,
-    #[error("request: a part of it is longer than it may be")]
+    #[error("a request field exceeds its size limit")]
     InvalidRequest,
-    #[error("group: it has members")]
+    #[error("the group is not empty")]
     NonEmptyGroup,
-    #[error("group: there is none of this id")]
+    #[error("the group does not exist")]
     GroupIdNotFound,
-    #[error("member_id: join again with the one given")]
+    #[error("a member ID is required; rejoin with the assigned ID")]
     MemberIdRequired,
-    #[error("group: no room for another member, or for another group")]
+    #[error("the limit on groups or group members has been reached")]
     GroupMaxSizeReached,
-    #[error("instance_id: a newer member took it over")]
+    #[error("the member was fenced by a newer member with the same instance ID")]
     FencedInstanceId,
-    #[error("group: its members are subscribed to the topic")]
+    #[error("the group is still subscribed to the topic")]
     SubscribedToTopic,
 }
 
 impl GroupError {
-    /// The code as it stands in a response.
+    /// Returns the Kafka error code.
     pub fn code(self) -> i16 {
         match self {
             GroupError::CoordinatorNotAvailable => 15,
@@ -59,29 +58,29 @@ impl GroupError {
     }
 }
 
-/// Why a group's persisted state is not taken back.
+/// An error from restoring a group's persisted state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StateError {
-    #[error("group: {0:?} is already here")]
-    AlreadyHere(String),
-    #[error("group: its id is empty or too long")]
+    #[error("group {0:?} already exists")]
+    AlreadyExists(String),
+    #[error("the group ID is empty or too long")]
     GroupId,
-    #[error("group: no room for another one")]
+    #[error("the limit on groups has been reached")]
     TooManyGroups,
-    #[error("version: {0} is not known, only 1")]
+    #[error("unsupported group state version {0}, expected 1")]
     Version(u8),
-    #[error("{field}: {needed} bytes are needed, {left} are left")]
+    #[error("{field}: expected {needed} bytes, found {left}")]
     Truncated { field: &'static str, needed: usize, left: usize },
-    #[error("{field}: {value} is more than {most}")]
+    #[error("{field}: {value} exceeds the limit of {most}")]
     TooLarge { field: &'static str, value: usize, most: usize },
-    #[error("{field}: {value} is not possible here")]
+    #[error("{field}: invalid value {value}")]
     Value { field: &'static str, value: i64 },
     #[error("{field}: not valid UTF-8")]
     NotUtf8 { field: &'static str },
-    #[error("{field}: stands there twice")]
+    #[error("{field}: duplicate value")]
     Duplicate { field: &'static str },
-    #[error("{field}: does not fit the members")]
+    #[error("{field}: inconsistent with the member list")]
     Inconsistent { field: &'static str },
-    #[error("state: {left} bytes too many")]
+    #[error("{left} unexpected bytes after the group state")]
     Trailing { left: usize },
 }

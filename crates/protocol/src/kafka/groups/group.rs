@@ -1,5 +1,4 @@
-//! One group: its members, its generation, its phase, and the questions all rules ask of it. Never knows
-//! other groups.
+//! The state of one consumer group, and the helpers shared by its join, sync and rebalance logic.
 
 use super::{
     describe::GroupState,
@@ -11,34 +10,35 @@ use super::{
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Where a group stands between two generations.
+/// The position of a group in the rebalance cycle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     /// No members.
     Empty,
     /// Members are joining the next generation.
-    Preparing { deadline_ms: u64, initial: Option<Initial> },
-    /// The generation is complete, its assignment is not durable yet.
+    Preparing { deadline_ms: u64, initial: Option<InitialDelay> },
+    /// The join phase has completed, but the assignment is not yet durable.
     Completing,
-    /// Each member may have its assignment.
+    /// The assignment is durable, and members can fetch it.
     Stable,
 }
 
-/// A join phase of a group that was empty: it lasts a while, for others to arrive.
+/// The delay in the first join phase of an empty group, which gives more members time to join.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Initial {
-    /// By how much it may still be extended.
+pub(super) struct InitialDelay {
+    /// The time by which the delay can still be extended.
     pub(super) remaining_ms: u64,
-    /// Someone arrived since the last extension.
+    /// Whether a member has joined since the last extension.
     pub(super) member_added: bool,
 }
 
-/// The join of a static member that took over its place: answered when that is durable.
+/// The join of a static member that replaces its previous instance. The response is held until `change` is
+/// durable.
 #[derive(Clone, Debug)]
 pub(super) struct Takeover {
     pub(super) change: u64,
     pub(super) member_id: String,
-    pub(super) answer: JoinResult,
+    pub(super) response: JoinResult,
 }
 
 #[derive(Clone, Debug)]
@@ -46,28 +46,28 @@ pub(super) struct Group {
     pub(super) id: String,
     pub(super) generation: i32,
     pub(super) phase: Phase,
-    /// Kept when the group becomes empty; the next first member may bring another one.
+    /// The protocol type. An empty group retains it, but the next member to join can replace it.
     pub(super) protocol_type: String,
-    /// None while there are no members, or none that completed a join.
+    /// The selected protocol, or `None` if no current member has completed a join.
     pub(super) protocol_name: Option<String>,
     pub(super) leader: Option<String>,
     pub(super) members: BTreeMap<String, Member>,
-    /// Member ids by instance id.
+    /// The member IDs of static members, by instance ID.
     pub(super) instances: BTreeMap<String, String>,
-    /// Member ids that were given out and have not come back yet, with the time they are given up.
+    /// Member IDs that were issued but not yet used to join, with their expiry times.
     pub(super) pending: BTreeMap<String, u64>,
-    /// Members of this generation that have not synced yet, and the time they are given up.
+    /// Members that have not synced in this generation. They are removed at `sync_deadline_ms`.
     pub(super) unsynced: BTreeSet<String>,
     pub(super) sync_deadline_ms: Option<u64>,
-    /// The change that carries this generation's assignment, while it is not durable.
-    pub(super) assigning: Option<u64>,
+    /// The number of the in-flight change that persists this generation's assignment.
+    pub(super) pending_assignment: Option<u64>,
     pub(super) takeovers: Vec<Takeover>,
-    /// The next generation is at least this one.
+    /// The lower bound for the next generation.
     pub(super) generation_floor: i32,
-    /// Up to here generations may be told; see `limits::GENERATIONS_RESERVED`.
+    /// The highest generation that may be sent to members. See `limits::GENERATIONS_RESERVED`.
     pub(super) generation_reserved: i32,
-    /// The change that reserves further ones, and up to where.
-    pub(super) reserving: Option<(u64, i32)>,
+    /// The in-flight reservation of more generations, as (change number, new upper bound).
+    pub(super) pending_reservation: Option<(u64, i32)>,
 }
 
 impl Group {
@@ -84,22 +84,23 @@ impl Group {
             pending: BTreeMap::new(),
             unsynced: BTreeSet::new(),
             sync_deadline_ms: None,
-            assigning: None,
+            pending_assignment: None,
             takeovers: Vec::new(),
             generation_floor: 1,
-            // What was never persisted is never restored either, so these need no writing.
+            // The first reservation need not be persisted, because a group without stored state is never
+            // restored.
             generation_reserved: GENERATIONS_RESERVED,
-            reserving: None,
+            pending_reservation: None,
         }
     }
 
-    /// Whether forgetting it would lose nothing: nobody was ever told of a generation.
-    pub(super) fn is_nothing(&self) -> bool {
+    /// Returns whether the group can be dropped because it has no members and never had a generation.
+    pub(super) fn is_unused(&self) -> bool {
         self.generation == 0 && self.members.is_empty() && self.pending.is_empty()
     }
 
-    /// Whether nobody is in it, or about to be.
-    pub(super) fn is_deserted(&self) -> bool {
+    /// Returns whether the group has neither current nor pending members.
+    pub(super) fn is_vacant(&self) -> bool {
         self.phase == Phase::Empty && self.members.is_empty() && self.pending.is_empty()
     }
 
@@ -116,12 +117,12 @@ impl Group {
         self.leader.as_deref() == Some(member_id)
     }
 
-    /// How long the slowest member may take to join again.
+    /// Returns the longest rebalance timeout of any member.
     pub(super) fn rebalance_timeout_ms(&self) -> u64 {
         self.members.values().map(|member| u64::from(member.rebalance_timeout_ms)).max().unwrap_or(0)
     }
 
-    /// Whether this is a member, under this instance id if it names one.
+    /// Checks that `member_id` is in the group and owns `instance_id`, if one is given.
     pub(super) fn check_member(&self, member_id: &str, instance_id: Option<&str>) -> Result<(), GroupError> {
         if let Some(instance_id) = instance_id {
             let holder = self.instances.get(instance_id).ok_or(GroupError::UnknownMemberId)?;
@@ -132,8 +133,13 @@ impl Group {
         if self.members.contains_key(member_id) { Ok(()) } else { Err(GroupError::UnknownMemberId) }
     }
 
-    /// Whether a member with these protocols, other than `member_id` itself, fits to the others.
-    pub(super) fn fits(&self, member_id: &str, protocol_type: &str, protocols: &[(String, Bytes)]) -> bool {
+    /// Returns whether these protocols are compatible with all members other than `member_id`.
+    pub(super) fn is_compatible(
+        &self,
+        member_id: &str,
+        protocol_type: &str,
+        protocols: &[(String, Bytes)],
+    ) -> bool {
         if protocol_type.is_empty() || protocols.is_empty() {
             return false;
         }
@@ -145,7 +151,7 @@ impl Group {
             && protocols.iter().any(|(name, _)| others().all(|member| member.supports(name)))
     }
 
-    /// The protocol all support that most would choose; the leader's order decides between equals.
+    /// Selects a protocol by vote among those that all members support. The leader's preference breaks ties.
     pub(super) fn select_protocol(&self) -> Option<String> {
         let leader = self.leader.as_ref().and_then(|id| self.members.get(id))?;
         let common = |name: &str| self.members.values().all(|member| member.supports(name));
@@ -153,11 +159,11 @@ impl Group {
             leader.protocols.iter().map(|(name, _)| name.as_str()).filter(|name| common(name)).collect();
         let mut votes = vec![0usize; candidates.len()];
         for member in self.members.values() {
-            let wanted = member
+            let preferred = member
                 .protocols
                 .iter()
                 .find_map(|(name, _)| candidates.iter().position(|candidate| candidate == name));
-            if let Some(vote) = wanted.and_then(|position| votes.get_mut(position)) {
+            if let Some(vote) = preferred.and_then(|position| votes.get_mut(position)) {
                 *vote += 1;
             }
         }
@@ -169,8 +175,8 @@ impl Group {
         self.pending.is_empty() && self.members.values().all(|member| member.join_waiter.is_some())
     }
 
-    /// What this member is told of the current generation.
-    pub(super) fn joined(&self, member_id: &str) -> JoinResult {
+    /// Builds a member's JoinGroup response for the current generation.
+    pub(super) fn join_result(&self, member_id: &str) -> JoinResult {
         let members = if self.is_leader(member_id) { self.joined_members() } else { Vec::new() };
         JoinResult {
             generation: self.generation,
@@ -185,15 +191,15 @@ impl Group {
 
     pub(super) fn joined_members(&self) -> Vec<JoinedMember> {
         let protocol = self.protocol_name.as_deref().unwrap_or_default();
-        let one = |member: &Member| JoinedMember {
+        let describe = |member: &Member| JoinedMember {
             member_id: member.id.clone(),
             instance_id: member.instance_id.clone(),
             metadata: member.metadata(protocol),
         };
-        self.members.values().map(one).collect()
+        self.members.values().map(describe).collect()
     }
 
-    pub(super) fn synced(&self, member: &Member) -> SyncResult {
+    pub(super) fn sync_result(&self, member: &Member) -> SyncResult {
         SyncResult {
             protocol_type: self.protocol_type.clone(),
             protocol_name: self.protocol_name.clone().unwrap_or_default(),
@@ -201,10 +207,11 @@ impl Group {
         }
     }
 
-    /// Takes a member out; what it waits for ends with this error. `removed` has to follow.
-    pub(super) fn take_out(&mut self, member_id: &str, error: GroupError, out: &mut Outbox) -> bool {
+    /// Removes a member and fails its pending requests with `error`. Returns whether the member existed, in
+    /// which case the caller must call `on_members_removed`.
+    pub(super) fn remove_member(&mut self, member_id: &str, error: GroupError, out: &mut Outbox) -> bool {
         let Some(mut member) = self.members.remove(member_id) else { return false };
-        member.refuse(error, out);
+        member.fail_pending(error, out);
         if let Some(instance_id) = &member.instance_id {
             self.instances.remove(instance_id);
         }
@@ -214,8 +221,8 @@ impl Group {
         true
     }
 
-    /// Members were taken out: the others share their part.
-    pub(super) fn removed(&mut self, config: &Config, now_ms: u64, out: &mut Outbox) {
+    /// Starts or advances a rebalance after members were removed.
+    pub(super) fn on_members_removed(&mut self, config: &Config, now_ms: u64, out: &mut Outbox) {
         match self.phase {
             Phase::Empty => {}
             Phase::Preparing { .. } => self.try_complete_join(now_ms, out),
@@ -223,17 +230,17 @@ impl Group {
         }
     }
 
-    pub(super) fn no_longer_unsynced(&mut self, member_id: &str) {
+    pub(super) fn mark_synced(&mut self, member_id: &str) {
         self.unsynced.remove(member_id);
         if self.unsynced.is_empty() {
             self.sync_deadline_ms = None;
         }
     }
 
-    /// The coordinator gives the group up: everyone who waits is told so.
-    pub(super) fn refuse_all(&mut self, error: GroupError, out: &mut Outbox) {
+    /// Fails the pending requests of all members.
+    pub(super) fn fail_all_pending(&mut self, error: GroupError, out: &mut Outbox) {
         for member in self.members.values_mut() {
-            member.refuse(error, out);
+            member.fail_pending(error, out);
         }
     }
 }

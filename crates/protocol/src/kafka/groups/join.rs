@@ -1,27 +1,26 @@
-//! A member joins: as a new one, as a known one, or as a static one that takes its place over. Never knows
-//! when the join phase ends.
+//! Handles JoinGroup requests from new members, rejoining members and restarted static members.
 
 use super::{
     effects::Outbox,
     error::GroupError,
     group::{Group, Phase, Takeover},
     limits::{self, Config, REBALANCE_TIMEOUT_MIN_MS},
-    member::{Member, bytes_of},
+    member::{Member, total_bytes},
     requests::JoinGroup,
     state,
 };
 use bytes::Bytes;
 
-/// What a join needs besides its request.
-pub(super) struct Arrival<'a> {
+/// The inputs to a join other than the request.
+pub(super) struct JoinContext<'a> {
     pub(super) config: &'a Config,
-    /// The random part of the member id, should one be given.
+    /// The random suffix to use if a member ID is generated.
     pub(super) suffix: u128,
     pub(super) waiter: u64,
     pub(super) now_ms: u64,
 }
 
-/// What can be refused without looking at the group.
+/// Validates the parts of a request that do not depend on group state.
 pub(super) fn check(request: &JoinGroup, config: &Config) -> Result<(), GroupError> {
     check_group_id(&request.group)?;
     let timeout_ms = u32::try_from(request.session_timeout_ms).unwrap_or(0);
@@ -36,7 +35,7 @@ pub(super) fn check(request: &JoinGroup, config: &Config) -> Result<(), GroupErr
         && request.protocol_type.len() <= limits::PROTOCOL_NAME_BYTES_MAX
         && request.protocols.len() <= limits::PROTOCOLS_MAX
         && names_fit
-        && bytes_of(&request.protocols) <= limits::METADATA_BYTES_MAX;
+        && total_bytes(&request.protocols) <= limits::METADATA_BYTES_MAX;
     if fits { Ok(()) } else { Err(GroupError::InvalidRequest) }
 }
 
@@ -46,76 +45,76 @@ pub(super) fn check_group_id(group: &str) -> Result<(), GroupError> {
 }
 
 impl Group {
-    pub(super) fn join(&mut self, request: &JoinGroup, arrival: &Arrival<'_>, out: &mut Outbox) {
-        let result = self.join_or_refuse(request, arrival, out);
+    pub(super) fn join(&mut self, request: &JoinGroup, context: &JoinContext<'_>, out: &mut Outbox) {
+        let result = self.try_join(request, context, out);
         if let Err((error, member_id)) = result {
-            out.not_joined(arrival.waiter, error, &member_id);
+            out.join_failed(context.waiter, error, &member_id);
         }
     }
 
-    fn join_or_refuse(
+    fn try_join(
         &mut self,
         request: &JoinGroup,
-        arrival: &Arrival<'_>,
+        context: &JoinContext<'_>,
         out: &mut Outbox,
     ) -> Result<(), (GroupError, String)> {
-        let refuse = |error| (error, request.member_id.clone());
-        let own_id = match &request.instance_id {
+        let reject = |error| (error, request.member_id.clone());
+        let existing_id = match &request.instance_id {
             Some(instance_id) if request.member_id.is_empty() => {
                 self.instances.get(instance_id).cloned().unwrap_or_default()
             }
             _ => request.member_id.clone(),
         };
-        if !self.fits(&own_id, &request.protocol_type, &request.protocols) {
-            return Err(refuse(GroupError::InconsistentGroupProtocol));
+        if !self.is_compatible(&existing_id, &request.protocol_type, &request.protocols) {
+            return Err(reject(GroupError::InconsistentGroupProtocol));
         }
-        let others = self.members.values().filter(|member| member.id != own_id);
+        let others = self.members.values().filter(|member| member.id != existing_id);
         let others_bytes: usize = others.map(Member::metadata_bytes).sum();
-        if others_bytes.saturating_add(bytes_of(&request.protocols)) > limits::GROUP_BYTES_MAX {
-            return Err(refuse(GroupError::GroupMaxSizeReached));
+        if others_bytes.saturating_add(total_bytes(&request.protocols)) > limits::GROUP_BYTES_MAX {
+            return Err(reject(GroupError::GroupMaxSizeReached));
         }
         if request.member_id.is_empty() {
-            return self.join_without_id(request, &own_id, arrival, out);
+            return self.join_without_id(request, &existing_id, context, out);
         }
         if self.pending.contains_key(&request.member_id) && request.instance_id.is_none() {
             self.pending.remove(&request.member_id);
-            self.add(request, request.member_id.clone(), arrival, out);
+            self.add(request, request.member_id.clone(), context, out);
             return Ok(());
         }
-        self.check_member(&request.member_id, request.instance_id.as_deref()).map_err(refuse)?;
-        self.join_again(request, arrival, out).map_err(refuse)
+        self.check_member(&request.member_id, request.instance_id.as_deref()).map_err(reject)?;
+        self.rejoin(request, context, out).map_err(reject)
     }
 
     fn join_without_id(
         &mut self,
         request: &JoinGroup,
         replaced_id: &str,
-        arrival: &Arrival<'_>,
+        context: &JoinContext<'_>,
         out: &mut Outbox,
     ) -> Result<(), (GroupError, String)> {
-        let first_part = request.instance_id.as_ref().unwrap_or(&request.client_id);
-        let member_id = format!("{first_part}-{:032x}", arrival.suffix);
+        let prefix = request.instance_id.as_ref().unwrap_or(&request.client_id);
+        let member_id = format!("{prefix}-{:032x}", context.suffix);
         if self.members.contains_key(&member_id) || self.pending.contains_key(&member_id) {
-            // Another suffix will do.
+            // The generated ID is already in use. The client retries this error and gets a new suffix.
             return Err((GroupError::CoordinatorNotAvailable, String::new()));
         }
         if !replaced_id.is_empty() {
-            self.take_over(request, replaced_id, member_id, arrival, out);
+            self.take_over(request, replaced_id, member_id, context, out);
             return Ok(());
         }
-        if self.members.len() + self.pending.len() >= arrival.config.members_max {
+        if self.members.len() + self.pending.len() >= context.config.members_max {
             return Err((GroupError::GroupMaxSizeReached, String::new()));
         }
         if request.requires_known_member_id && request.instance_id.is_none() {
             let timeout_ms = u64::try_from(request.session_timeout_ms).unwrap_or(0);
-            self.pending.insert(member_id.clone(), arrival.now_ms.saturating_add(timeout_ms));
+            self.pending.insert(member_id.clone(), context.now_ms.saturating_add(timeout_ms));
             return Err((GroupError::MemberIdRequired, member_id));
         }
-        self.add(request, member_id, arrival, out);
+        self.add(request, member_id, context, out);
         Ok(())
     }
 
-    fn add(&mut self, request: &JoinGroup, member_id: String, arrival: &Arrival<'_>, out: &mut Outbox) {
+    fn add(&mut self, request: &JoinGroup, member_id: String, context: &JoinContext<'_>, out: &mut Outbox) {
         let mut member = Member {
             id: member_id.clone(),
             instance_id: request.instance_id.clone(),
@@ -125,12 +124,12 @@ impl Group {
             rebalance_timeout_ms: 0,
             protocols: Vec::new(),
             assignment: Bytes::new(),
-            join_waiter: Some(arrival.waiter),
+            join_waiter: Some(context.waiter),
             sync_waiter: None,
             is_new: true,
             deadline_ms: 0,
         };
-        update(&mut member, request, arrival.now_ms);
+        update(&mut member, request, context.now_ms);
         if self.members.is_empty() {
             self.protocol_type.clone_from(&request.protocol_type);
         }
@@ -144,17 +143,18 @@ impl Group {
                 if let Some(initial) = initial {
                     initial.member_added = true;
                 }
-                self.try_complete_join(arrival.now_ms, out);
+                self.try_complete_join(context.now_ms, out);
             }
-            _ => self.prepare_rebalance(arrival.config, arrival.now_ms, out),
+            _ => self.prepare_rebalance(context.config, context.now_ms, out),
         }
     }
 
-    /// A member joins under the id it has. Without any change in the group it is told again what it missed.
-    fn join_again(
+    /// Handles a join from an existing member. If nothing has changed, the member is assumed to have missed
+    /// the previous response and gets it again.
+    fn rejoin(
         &mut self,
         request: &JoinGroup,
-        arrival: &Arrival<'_>,
+        context: &JoinContext<'_>,
         out: &mut Outbox,
     ) -> Result<(), GroupError> {
         let is_leader = self.is_leader(&request.member_id);
@@ -162,51 +162,51 @@ impl Group {
         let same_type = self.protocol_type == request.protocol_type;
         let member = self.members.get_mut(&request.member_id).ok_or(GroupError::UnknownMemberId)?;
         let unchanged = same_type && member.protocols == request.protocols;
-        let missed_answer = match self.phase {
+        let is_retry = match self.phase {
             Phase::Empty => return Err(GroupError::UnknownMemberId),
             Phase::Preparing { .. } => false,
             Phase::Completing => unchanged,
-            // A leader that joins again asks for a rebalance: what it sees has changed.
+            // A leader rejoins to request a rebalance, for example after topic metadata has changed.
             Phase::Stable => unchanged && !is_leader,
         };
-        update(member, request, arrival.now_ms);
+        update(member, request, context.now_ms);
         if alone {
             self.protocol_type.clone_from(&request.protocol_type);
         }
-        if missed_answer && member.join_waiter.is_none() {
-            // One that never got its first answer is heard of now.
+        if is_retry && member.join_waiter.is_none() {
+            // The member can send heartbeats after this response, so the normal session timeout applies.
             member.is_new = false;
-            member.alive(arrival.now_ms);
-            out.joined(arrival.waiter, self.joined(&request.member_id));
+            member.reset_deadline(context.now_ms);
+            out.joined(context.waiter, self.join_result(&request.member_id));
             return Ok(());
         }
-        member.waits_for_join(arrival.waiter, out);
+        member.set_join_waiter(context.waiter, out);
         match self.phase {
-            Phase::Preparing { .. } => self.try_complete_join(arrival.now_ms, out),
-            _ => self.prepare_rebalance(arrival.config, arrival.now_ms, out),
+            Phase::Preparing { .. } => self.try_complete_join(context.now_ms, out),
+            _ => self.prepare_rebalance(context.config, context.now_ms, out),
         }
         Ok(())
     }
 
-    /// A static member was started anew: it gets its earlier place under a new id, and the earlier one, if it
-    /// still runs, is fenced. A stable group goes on without a rebalance.
+    /// Gives a restarted static member a new member ID and fences its previous instance. A stable group does
+    /// not rebalance unless the selected protocol changes.
     fn take_over(
         &mut self,
         request: &JoinGroup,
         replaced_id: &str,
         member_id: String,
-        arrival: &Arrival<'_>,
+        context: &JoinContext<'_>,
         out: &mut Outbox,
     ) {
         let Some(mut member) = self.members.remove(replaced_id) else { return };
-        member.refuse(GroupError::FencedInstanceId, out);
+        member.fail_pending(GroupError::FencedInstanceId, out);
         let was_leader = self.is_leader(replaced_id);
         let leader_before = self.leader.clone().unwrap_or_default();
         member.id.clone_from(&member_id);
-        // It does not know its id until it is answered, but its session has always run.
+        // The member continues the previous instance's session, so it does not count as new.
         member.is_new = false;
-        member.join_waiter = Some(arrival.waiter);
-        update(&mut member, request, arrival.now_ms);
+        member.join_waiter = Some(context.waiter);
+        update(&mut member, request, context.now_ms);
         if let Some(instance_id) = &member.instance_id {
             self.instances.insert(instance_id.clone(), member_id.clone());
         }
@@ -221,41 +221,42 @@ impl Group {
         }
         self.members.insert(member_id.clone(), member);
         match self.phase {
-            Phase::Preparing { .. } => self.try_complete_join(arrival.now_ms, out),
+            Phase::Preparing { .. } => self.try_complete_join(context.now_ms, out),
             Phase::Stable if self.select_protocol() == self.protocol_name => {
-                let mut answer = self.joined(&member_id);
+                let mut response = self.join_result(&member_id);
                 if was_leader && request.supports_skip_assignment {
-                    answer.skip_assignment = true;
+                    response.skip_assignment = true;
                 } else {
-                    // Named as leader it would assign, and a stable group would not pass that on.
-                    answer.leader = leader_before;
-                    answer.members = Vec::new();
+                    // Report the old leader ID. Otherwise this member would compute an assignment, which a
+                    // stable group ignores.
+                    response.leader = leader_before;
+                    response.members = Vec::new();
                 }
                 let change = out.persist(&self.id, Some(state::write(self)), true);
-                self.takeovers.push(Takeover { change, member_id, answer });
+                self.takeovers.push(Takeover { change, member_id, response });
             }
-            _ => self.prepare_rebalance(arrival.config, arrival.now_ms, out),
+            _ => self.prepare_rebalance(context.config, context.now_ms, out),
         }
     }
 
-    /// Whether the place a static member took over is durable.
-    pub(super) fn took_over(
+    /// Completes a static member's join if the takeover was persisted. Otherwise fails it and rebalances.
+    pub(super) fn on_takeover_persisted(
         &mut self,
         takeover: Takeover,
         ok: bool,
-        arrival: &Arrival<'_>,
+        context: &JoinContext<'_>,
         out: &mut Outbox,
     ) {
         let Some(member) = self.members.get_mut(&takeover.member_id) else { return };
-        member.alive(arrival.now_ms);
+        member.reset_deadline(context.now_ms);
         if ok {
             if let Some(waiter) = member.join_waiter.take() {
-                out.joined(waiter, takeover.answer);
+                out.joined(waiter, takeover.response);
             }
             return;
         }
-        member.refuse(GroupError::CoordinatorNotAvailable, out);
-        self.prepare_rebalance(arrival.config, arrival.now_ms, out);
+        member.fail_pending(GroupError::CoordinatorNotAvailable, out);
+        self.prepare_rebalance(context.config, context.now_ms, out);
     }
 }
 
@@ -266,5 +267,5 @@ fn update(member: &mut Member, request: &JoinGroup, now_ms: u64) {
     member.protocols.clone_from(&request.protocols);
     member.client_id.clone_from(&request.client_id);
     member.client_host.clone_from(&request.client_host);
-    member.alive(now_ms);
+    member.reset_deadline(now_ms);
 }

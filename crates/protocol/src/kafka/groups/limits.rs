@@ -1,64 +1,66 @@
-//! How much a client may make the coordinator hold, each bound with its reason. What is beyond is refused.
+//! Size limits and timeouts of the group coordinator. Requests that exceed a limit are rejected.
 
-/// A group costs a few hundred bytes while it is empty, and stays for a week after its last member left:
-/// programs that make one up at each start leave some thousands. As many as this are a fault or an attack.
+/// The maximum number of groups. An empty group uses a few hundred bytes and is retained for a week, so
+/// applications that generate a group ID on every start can accumulate thousands.
 pub const GROUPS_MAX: usize = 100_000;
 
-/// A rebalance answers the leader with every member's metadata: past this one answer grows too long.
+/// The maximum number of members per group. It bounds the leader's JoinGroup response, which lists them all.
 pub const MEMBERS_MAX: usize = 1_000;
 
-/// Group ids stand in every persisted change's key; this is far more than any client's naming needs.
+/// The maximum length of a group ID, which is part of the key of every persisted change.
 pub const GROUP_ID_BYTES_MAX: usize = 249;
 
-/// Client ids become the first part of member ids, which come back with every heartbeat.
+/// The maximum length of a client ID, which becomes the prefix of the member ID sent with every heartbeat.
 pub const CLIENT_ID_BYTES_MAX: usize = 512;
 
-/// A host is an address in text or a name, of which DNS allows 255 bytes.
+/// The maximum length of a client's address or host name, matching the DNS limit.
 pub const CLIENT_HOST_BYTES_MAX: usize = 255;
 
-/// Instance ids are held to the length of topic names by the clients themselves.
+/// The maximum length of an instance ID. Kafka clients enforce the same limit.
 pub const INSTANCE_ID_BYTES_MAX: usize = 249;
 
-/// A member id is a client id or an instance id, a dash and 32 hexadecimal digits.
+/// The maximum length of a member ID: a client or instance ID, a dash and 32 hexadecimal digits.
 pub const MEMBER_ID_BYTES_MAX: usize = CLIENT_ID_BYTES_MAX + 1 + 32;
 
-/// Protocol types and protocol names are words: "consumer", "range".
+/// The maximum length of a protocol type or name, such as "consumer" or "range".
 pub const PROTOCOL_NAME_BYTES_MAX: usize = 255;
 
-/// Clients offer one protocol for each assignor they know: seldom more than four.
+/// The maximum number of protocols per member. Clients offer one per assignor, and rarely more than four.
 pub const PROTOCOLS_MAX: usize = 64;
 
-/// All of one member's protocols together. Stream libraries put whole task maps here, tens of kilobytes.
+/// The maximum total size of one member's protocols. Kafka Streams sends task maps of tens of kilobytes.
 pub const METADATA_BYTES_MAX: usize = 448 << 10;
 
-/// One member's assignment. Connect's contains every connector's and task's name.
+/// The maximum size of one member's assignment. Kafka Connect lists every connector and task in it.
 pub const ASSIGNMENT_BYTES_MAX: usize = 448 << 10;
 
-/// All members' metadata, and likewise all assignments: a group is persisted as one change, which has to
-/// stay a small part of what the log takes at once.
+/// The limit on a group's total metadata, and separately on its total assignments. A group is persisted as
+/// one change, which must be much smaller than the maximum log write.
 pub const GROUP_BYTES_MAX: usize = 448 << 10;
 
-/// Kafka's default bounds for a session: shorter ones flap, longer ones block a group behind the dead.
+/// The minimum session timeout. This and the maximum are Kafka's defaults: shorter timeouts cause spurious
+/// rebalances, and longer ones let a dead member block the group.
 pub const SESSION_TIMEOUT_MIN_MS: u32 = 6_000;
 pub const SESSION_TIMEOUT_MAX_MS: u32 = 1_800_000;
 
-/// A member that allows less than this for a rebalance would be thrown out of each of them.
+/// The minimum rebalance timeout. Lower values are raised to this, or the member would miss every rebalance.
 pub const REBALANCE_TIMEOUT_MIN_MS: u32 = 1_000;
 
-/// Kafka's default: long enough for the other members of a starting application to arrive.
+/// The time that an empty group waits for more members before its first rebalance. This is Kafka's default.
 pub const INITIAL_REBALANCE_DELAY_MS: u32 = 3_000;
 
-/// A new member cannot send heartbeats before its join is answered. When its client went away meanwhile,
-/// nobody would notice: so its join is ended after this time and a living client joins again.
+/// The timeout of a new member's first join. The member cannot send heartbeats until the join completes, so
+/// this is the only way to detect that it has died. A live client simply joins again.
 pub const NEW_MEMBER_JOIN_TIMEOUT_MS: u32 = 300_000;
 
-/// How many generations one persisted state reserves. Generations whose leader never synced are not
-/// persisted, yet a member may hold one of them: a restored group goes on after the reserved ones, so that
-/// no generation is used twice. Each sync renews the reservation; only a group that fails to sync this often
-/// in a row has to write another one.
+/// The number of generations reserved by each persisted state.
+///
+/// Members learn of a generation at the end of the join phase, but it is persisted only when the leader
+/// syncs. To avoid reusing a generation, a restored group resumes after the reserved range. Every sync renews
+/// the reservation, so a separate write is rarely needed.
 pub const GENERATIONS_RESERVED: i32 = 1_024;
 
-/// The bounds an operator may move.
+/// The configurable limits of the coordinator.
 #[derive(Clone, Debug)]
 pub struct Config {
     pub initial_rebalance_delay_ms: u32,

@@ -1,17 +1,16 @@
-//! The coordinator of consumer groups, by Kafka's classic protocol: who is in a group, which generation it is
-//! in, what each member was assigned. Decides only: requests and the time go in, answers and changes to be
-//! persisted come out. Never knows sockets, wire versions, clocks, rows, offsets.
+//! A consumer group coordinator for Kafka's classic group protocol.
 //!
-//! In reading order: `requests` and `effects`, what goes in and out; `group` and `member`, what is held;
-//! `join`, `rebalance`, `sync`, a generation's way; `liveness`, heartbeats, commits and leaves; `timers`,
-//! what happens when nobody speaks; `state`, a group as it is persisted; `subscription`, the topics that
-//! members want; `describe`, for operators; `limits` and `error`.
+//! [`Groups`] is a deterministic state machine that tracks membership, generations and assignments. It
+//! performs no I/O and does not store offsets. The caller must:
 //!
-//! The shell's part: it calls one method for each request, then takes the effects by `drain` and carries them
-//! out in order; it makes the changes durable in the order given and reports each by `persisted`; it calls
-//! `tick` at `next_deadline_ms`. Every waiter gets exactly one answer. A connection that closes is no leave:
-//! the answer to its waiter is thrown away. Each life of the coordinator has its own `Groups`: reports on
-//! changes of an earlier one must not reach it.
+//! 1. Call the matching method for each request, passing a `waiter` token that identifies the response.
+//! 2. Collect the resulting effects with [`Groups::drain`] and perform them in order.
+//! 3. Report the outcome of each `Persist` effect with [`Groups::persisted`].
+//! 4. Call [`Groups::tick`] at [`Groups::next_deadline_ms`].
+//!
+//! Every waiter gets exactly one response. If its connection has closed, discard the response; the member
+//! stays in the group. Create a new `Groups` each time this node becomes the coordinator, and do not pass it
+//! the outcomes of an earlier instance's changes.
 
 mod describe;
 mod effects;
@@ -39,7 +38,7 @@ pub use requests::{Identity, JoinGroup, LeavingMember, SyncGroup};
 
 use effects::Outbox;
 use group::Group;
-use join::Arrival;
+use join::JoinContext;
 use rustc_hash::FxHashMap;
 use std::collections::BTreeSet;
 
@@ -48,7 +47,7 @@ use std::collections::BTreeSet;
 pub struct Groups {
     config: Config,
     groups: FxHashMap<String, Entry>,
-    /// Which group is to be looked at when. May be earlier than needed, never later.
+    /// The next time to check each group. An entry may be earlier than necessary, but never later.
     deadlines: BTreeSet<(u64, String)>,
     out: Outbox,
 }
@@ -56,7 +55,7 @@ pub struct Groups {
 #[derive(Debug)]
 struct Entry {
     group: Group,
-    /// Where it stands in `deadlines`.
+    /// The group's current entry in `Groups::deadlines`.
     deadline_ms: Option<u64>,
 }
 
@@ -65,24 +64,25 @@ impl Groups {
         Groups { config, ..Groups::default() }
     }
 
-    /// What is to be done, since the last call.
+    /// Returns the effects queued since the last call.
     pub fn drain(&mut self) -> Vec<Effect> {
         std::mem::take(&mut self.out.effects)
     }
 
-    /// `suffix` is random; it becomes part of the member id, if one is given.
+    /// Handles a JoinGroup request. `suffix` is a random number that is used if a member ID is generated.
     pub fn join(&mut self, request: JoinGroup, suffix: u128, waiter: u64, now_ms: u64) {
-        if let Err(error) = self.make_room(&request) {
-            return self.out.not_joined(waiter, error, &request.member_id);
+        if let Err(error) = self.ensure_group(&request) {
+            return self.out.join_failed(waiter, error, &request.member_id);
         }
         let Some(entry) = self.groups.get_mut(&request.group) else {
-            return self.out.not_joined(waiter, GroupError::UnknownMemberId, &request.member_id);
+            return self.out.join_failed(waiter, GroupError::UnknownMemberId, &request.member_id);
         };
-        let arrival = Arrival { config: &self.config, suffix, waiter, now_ms };
-        entry.group.join(&request, &arrival, &mut self.out);
-        self.settle(&request.group);
+        let context = JoinContext { config: &self.config, suffix, waiter, now_ms };
+        entry.group.join(&request, &context, &mut self.out);
+        self.reschedule(&request.group);
     }
 
+    /// Handles a SyncGroup request.
     pub fn sync(&mut self, request: SyncGroup, waiter: u64, now_ms: u64) {
         if let Err(error) = join::check_group_id(&request.group) {
             return self.out.synced(waiter, Err(error));
@@ -91,37 +91,39 @@ impl Groups {
             return self.out.synced(waiter, Err(GroupError::UnknownMemberId));
         };
         entry.group.sync(&request, waiter, now_ms, &mut self.out);
-        self.settle(&request.group);
+        self.reschedule(&request.group);
     }
 
+    /// Handles a Heartbeat request.
     pub fn heartbeat(&mut self, identity: &Identity, waiter: u64, now_ms: u64) {
-        // It only puts deadlines off, so the group's place in `deadlines` stays right.
+        // A heartbeat can only extend a deadline, so the entry in `deadlines` needs no update.
         let result = join::check_group_id(&identity.group).and_then(|()| {
             let entry = self.groups.get_mut(&identity.group).ok_or(GroupError::UnknownMemberId)?;
             entry.group.heartbeat(identity, now_ms)
         });
-        self.out.effects.push(Effect::Answer { waiter, result });
+        self.out.effects.push(Effect::Heartbeat { waiter, result });
     }
 
+    /// Handles a LeaveGroup request.
     pub fn leave(&mut self, group: &str, leaving: Vec<LeavingMember>, waiter: u64, now_ms: u64) {
         let members = match (join::check_group_id(group), self.groups.get_mut(group)) {
             (Ok(()), Some(entry)) => entry.group.leave(leaving, &self.config, now_ms, &mut self.out),
             (checked, _) => {
                 let error = checked.err().unwrap_or(GroupError::UnknownMemberId);
-                let refused = |one: LeavingMember| LeaveResult {
-                    member_id: one.member_id,
-                    instance_id: one.instance_id,
+                let reject = |member: LeavingMember| LeaveResult {
+                    member_id: member.member_id,
+                    instance_id: member.instance_id,
                     result: Err(error),
                 };
-                leaving.into_iter().map(refused).collect()
+                leaving.into_iter().map(reject).collect()
             }
         };
         self.out.effects.push(Effect::Left { waiter, members });
-        self.settle(group);
+        self.reschedule(group);
     }
 
-    /// Whether offsets may be committed. A negative generation is that of a consumer without a group's
-    /// protocol, or of an operator: allowed while the group has no members.
+    /// Checks whether offsets may be committed. Standalone consumers and admin clients send a negative
+    /// generation, which is allowed only while the group has no members.
     pub fn check_commit(&mut self, identity: &Identity, now_ms: u64) -> Result<(), GroupError> {
         join::check_group_id(&identity.group)?;
         match self.groups.get_mut(&identity.group) {
@@ -131,7 +133,7 @@ impl Groups {
         }
     }
 
-    /// None for a group that is not here, which the protocol calls "Dead".
+    /// Describes a group. Returns `None` if it does not exist, which Kafka reports as "Dead".
     pub fn describe(&self, group: &str) -> Option<Description> {
         self.groups.get(group).map(|entry| entry.group.describe())
     }
@@ -140,14 +142,14 @@ impl Groups {
         self.groups.get(group).is_some_and(|entry| !entry.group.members.is_empty())
     }
 
-    /// By name, so that the order is always the same.
+    /// Lists all groups, sorted by ID.
     pub fn list(&self) -> Vec<GroupListing> {
-        let mut all: Vec<GroupListing> = self.groups.values().map(|entry| entry.group.listed()).collect();
+        let mut all: Vec<GroupListing> = self.groups.values().map(|entry| entry.group.listing()).collect();
         all.sort_by(|left, right| left.group.cmp(&right.group));
         all
     }
 
-    /// Forgets a group without members. Whether it has offsets is the shell's to know, and to delete.
+    /// Deletes a group that has no members. The caller is responsible for deleting its offsets.
     pub fn delete(&mut self, group: &str) -> Result<(), GroupError> {
         join::check_group_id(group)?;
         let entry = self.groups.get(group).ok_or(GroupError::GroupIdNotFound)?;
@@ -159,58 +161,66 @@ impl Groups {
         Ok(())
     }
 
-    /// The shell forgot a group that nobody was in for long. If somebody came meanwhile, it is here to stay.
-    pub fn forgotten(&mut self, group: &str) {
-        if self.groups.get(group).is_some_and(|entry| entry.group.is_deserted()) {
+    /// Drops a group whose stored state has expired, unless a member has joined in the meantime.
+    pub fn on_expired(&mut self, group: &str) {
+        if self.groups.get(group).is_some_and(|entry| entry.group.is_vacant()) {
             self.remove(group);
         }
     }
 
-    /// Whether what was read of a topic may be forgotten: not while members are subscribed to it.
-    pub fn check_forget(&self, group: &str, topic: &str) -> Result<(), GroupError> {
+    /// Checks whether the group's offsets for `topic` may be deleted, which requires that no member
+    /// subscribes to it.
+    pub fn check_offset_delete(&self, group: &str, topic: &str) -> Result<(), GroupError> {
         join::check_group_id(group)?;
-        self.groups.get(group).map_or(Ok(()), |entry| entry.group.check_forget(topic))
+        self.groups.get(group).map_or(Ok(()), |entry| entry.group.check_offset_delete(topic))
     }
 
-    /// A change is durable, or could not be made so.
+    /// Reports the outcome of a `Persist` effect. `ok` is true if the change is durable.
     pub fn persisted(&mut self, group: &str, change: u64, ok: bool, now_ms: u64) {
         let Some(entry) = self.groups.get_mut(group) else { return };
-        let held = &mut entry.group;
-        if held.assigning == Some(change) {
-            held.assigned(ok, &self.config, now_ms, &mut self.out);
-        } else if let Some((_, reserved)) = held.reserving.filter(|(reserving, _)| *reserving == change) {
-            held.reserved(reserved, ok, now_ms, &mut self.out);
-        } else if let Some(position) = held.takeovers.iter().position(|one| one.change == change) {
-            let takeover = held.takeovers.remove(position);
-            let arrival = Arrival { config: &self.config, suffix: 0, waiter: 0, now_ms };
-            held.took_over(takeover, ok, &arrival, &mut self.out);
+        let state = &mut entry.group;
+        if state.pending_assignment == Some(change) {
+            state.on_assignment_persisted(ok, &self.config, now_ms, &mut self.out);
+        } else if let Some((_, reserved)) =
+            state.pending_reservation.filter(|(reserving, _)| *reserving == change)
+        {
+            state.on_reservation_persisted(reserved, ok, now_ms, &mut self.out);
+        } else if let Some(position) = state.takeovers.iter().position(|takeover| takeover.change == change) {
+            let takeover = state.takeovers.remove(position);
+            let context = JoinContext { config: &self.config, suffix: 0, waiter: 0, now_ms };
+            state.on_takeover_persisted(takeover, ok, &context, &mut self.out);
         }
-        self.settle(group);
+        self.reschedule(group);
     }
 
-    /// Brings a group back from its persisted state; its members go on as if nothing had been.
+    /// Restores a group from its persisted state. Its members continue without a rebalance.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the ID or state is invalid, the group already exists, or the group limit has been reached.
     pub fn restore(&mut self, group: &str, state: &[u8], now_ms: u64) -> Result<(), StateError> {
         join::check_group_id(group).map_err(|_| StateError::GroupId)?;
         if self.groups.contains_key(group) {
-            return Err(StateError::AlreadyHere(group.to_owned()));
+            return Err(StateError::AlreadyExists(group.to_owned()));
         }
         if self.groups.len() >= self.config.groups_max {
             return Err(StateError::TooManyGroups);
         }
         let restored = state::read(group, state, now_ms)?;
         self.groups.insert(group.to_owned(), Entry { group: restored, deadline_ms: None });
-        self.settle(group);
+        self.reschedule(group);
         Ok(())
     }
 
-    /// This node no longer coordinates the group: whoever waits is told so, nothing is persisted.
+    /// Drops a group that this node no longer coordinates. Pending requests fail with `NotCoordinator`, and
+    /// nothing is persisted.
     pub fn hand_over(&mut self, group: &str) {
         if let Some(mut group) = self.remove(group) {
-            group.refuse_all(GroupError::NotCoordinator, &mut self.out);
+            group.fail_all_pending(GroupError::NotCoordinator, &mut self.out);
         }
     }
 
-    /// Ends what is over by now.
+    /// Processes all timeouts that have expired by `now_ms`.
     pub fn tick(&mut self, now_ms: u64) {
         let mut due = Vec::new();
         while let Some((deadline_ms, group)) = self.deadlines.pop_first() {
@@ -225,17 +235,19 @@ impl Groups {
                 entry.deadline_ms = None;
                 entry.group.tick(&self.config, now_ms, &mut self.out);
             }
-            self.settle(&group);
+            self.reschedule(&group);
         }
     }
 
-    /// When `tick` is due. It may turn out to have nothing to do: heartbeats put deadlines off.
+    /// Returns the time of the next `tick`. That tick may do nothing if heartbeats have extended the
+    /// deadline.
     pub fn next_deadline_ms(&self) -> Option<u64> {
         self.deadlines.first().map(|(deadline_ms, _)| *deadline_ms)
     }
 
-    /// A group comes into being with its first member, if the request is one that could be its first.
-    fn make_room(&mut self, request: &JoinGroup) -> Result<(), GroupError> {
+    /// Validates a join and creates its group if necessary. Only a request without a member ID can create
+    /// one.
+    fn ensure_group(&mut self, request: &JoinGroup) -> Result<(), GroupError> {
         join::check(request, &self.config)?;
         if self.groups.contains_key(&request.group) {
             return Ok(());
@@ -251,10 +263,10 @@ impl Groups {
         Ok(())
     }
 
-    /// After each change: a group of which nothing is left goes, any other is put where its next deadline is.
-    fn settle(&mut self, group: &str) {
+    /// Updates a group's entry in `deadlines` after a change, or drops the group if it is unused.
+    fn reschedule(&mut self, group: &str) {
         let Some(entry) = self.groups.get_mut(group) else { return };
-        if entry.group.is_nothing() {
+        if entry.group.is_unused() {
             self.remove(group);
             return;
         }

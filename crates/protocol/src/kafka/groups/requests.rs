@@ -1,29 +1,29 @@
-//! What members ask of the coordinator, after the wire version was left behind. Never knows frames.
+//! Requests to the group coordinator, in a form that is independent of the wire version.
 
 use bytes::Bytes;
 
-/// A member wants into the group, or into its next generation.
+/// A request to join a group or its next generation.
 #[derive(Clone, Debug)]
 pub struct JoinGroup {
     pub group: String,
-    /// Empty when the member has none yet.
+    /// The member ID, or empty on the first join.
     pub member_id: String,
     pub instance_id: Option<String>,
     pub protocol_type: String,
-    /// Name and metadata, the preferred one first.
+    /// The name and metadata of each supported protocol, in order of preference.
     pub protocols: Vec<(String, Bytes)>,
     pub session_timeout_ms: i32,
-    /// Version 0 has none: the session timeout stands for it.
+    /// The rebalance timeout. For version 0, which lacks this field, pass the session timeout.
     pub rebalance_timeout_ms: i32,
     pub client_id: String,
     pub client_host: String,
-    /// From version 4 on a member without an id is given one first and must come back with it.
+    /// Whether a new member must obtain an ID and then join again with it (version 4 and later).
     pub requires_known_member_id: bool,
-    /// From version 9 on a leader can be told not to assign.
+    /// Whether the client understands `skip_assignment` (version 9 and later).
     pub supports_skip_assignment: bool,
 }
 
-/// A member of a completed join asks for its assignment; the leader brings everyone's.
+/// A request for a member's assignment. The leader's request supplies the assignments of all members.
 #[derive(Clone, Debug)]
 pub struct SyncGroup {
     pub group: String,
@@ -36,7 +36,7 @@ pub struct SyncGroup {
     pub assignments: Vec<(String, Bytes)>,
 }
 
-/// Who speaks, in a heartbeat or a commit.
+/// The sender of a heartbeat or offset commit.
 #[derive(Clone, Debug)]
 pub struct Identity {
     pub group: String,

@@ -1,28 +1,28 @@
-//! A group as it is persisted, and its way back. Bytes that come back are believed nothing: each length is
-//! held against its limit and against what is left before anything is taken.
+//! Encodes and decodes the persisted state of a group. The decoder checks every length against its limit and
+//! the remaining input before allocating.
 //!
-//! Version 1, numbers big-endian. `text` is a `u16` length and that many bytes of UTF-8; `blob` is a `u32`
-//! length and that many bytes; `text?` is a `u8`, 0 for none or 1, and with 1 a `text`.
+//! Integers are big-endian. `text` is UTF-8 with a `u16` length prefix, and `blob` is bytes with a `u32`
+//! length prefix. `text?` is a `u8` flag, followed by a `text` if the flag is 1.
 //!
-//! | bytes | field |
+//! | Type | Field |
 //! |---|---|
-//! | `u8` | version, 1 |
+//! | `u8` | format version, always 1 |
 //! | `i32` | generation, at least 0 |
-//! | `i32` | generations reserved up to here, at least the generation |
+//! | `i32` | highest reserved generation, at least the generation |
 //! | `text` | protocol type |
-//! | `text?` | protocol name; none exactly when there are no members |
-//! | `text?` | leader's member id; none exactly when there are no members |
-//! | `u32` | how many members, each of them as follows, in the order of their ids |
-//! | `text` | member id |
-//! | `text?` | instance id |
-//! | `text` | client id |
+//! | `text?` | protocol name, absent if and only if there are no members |
+//! | `text?` | leader's member ID, absent if and only if there are no members |
+//! | `u32` | member count; the remaining fields repeat for each member, in ID order |
+//! | `text` | member ID |
+//! | `text?` | instance ID |
+//! | `text` | client ID |
 //! | `text` | client host |
-//! | `u32` | session timeout, milliseconds |
-//! | `u32` | rebalance timeout, milliseconds |
-//! | `blob` | metadata for the protocol chosen |
+//! | `u32` | session timeout in milliseconds |
+//! | `u32` | rebalance timeout in milliseconds |
+//! | `blob` | metadata for the selected protocol |
 //! | `blob` | assignment |
 //!
-//! Nothing follows the last member.
+//! Trailing bytes are an error.
 
 use super::{
     error::StateError,
@@ -36,87 +36,87 @@ use bytes::{Buf, BufMut, Bytes};
 const VERSION: u8 = 1;
 
 pub(super) fn write(group: &Group) -> Vec<u8> {
-    // Never less than what another change, perhaps still on its way, reserves.
-    let reserving = group.reserving.map_or(0, |(_, reserved)| reserved);
+    // Never shrink an earlier reservation, including one that is still in flight.
+    let reserving = group.pending_reservation.map_or(0, |(_, reserved)| reserved);
     let reserved = group.generation.saturating_add(GENERATIONS_RESERVED);
     let reserved = reserved.max(group.generation_reserved).max(reserving);
-    let mut to = head(group, reserved);
+    let mut out = header(group, reserved);
     let protocol = group.protocol_name.as_deref();
-    put_optional(&mut to, protocol);
-    put_optional(&mut to, group.leader.as_deref());
-    to.put_u32(group.members.len() as u32);
+    put_optional(&mut out, protocol);
+    put_optional(&mut out, group.leader.as_deref());
+    out.put_u32(group.members.len() as u32);
     for member in group.members.values() {
-        put_text(&mut to, &member.id);
-        put_optional(&mut to, member.instance_id.as_deref());
-        put_text(&mut to, &member.client_id);
-        put_text(&mut to, &member.client_host);
-        to.put_u32(member.session_timeout_ms);
-        to.put_u32(member.rebalance_timeout_ms);
-        put_blob(&mut to, &member.metadata(protocol.unwrap_or_default()));
-        put_blob(&mut to, &member.assignment);
+        put_text(&mut out, &member.id);
+        put_optional(&mut out, member.instance_id.as_deref());
+        put_text(&mut out, &member.client_id);
+        put_text(&mut out, &member.client_host);
+        out.put_u32(member.session_timeout_ms);
+        out.put_u32(member.rebalance_timeout_ms);
+        put_blob(&mut out, &member.metadata(protocol.unwrap_or_default()));
+        put_blob(&mut out, &member.assignment);
     }
-    to
+    out
 }
 
-/// The group without its members: nothing but the generations that may be told.
+/// Encodes a state that has no members and only reserves generations up to `reserved`.
 pub(super) fn write_reservation(group: &Group, reserved: i32) -> Vec<u8> {
-    let mut to = head(group, reserved);
-    put_optional(&mut to, None);
-    put_optional(&mut to, None);
-    to.put_u32(0);
-    to
+    let mut out = header(group, reserved);
+    put_optional(&mut out, None);
+    put_optional(&mut out, None);
+    out.put_u32(0);
+    out
 }
 
-fn head(group: &Group, reserved: i32) -> Vec<u8> {
-    let mut to = vec![VERSION];
-    to.put_i32(group.generation);
-    to.put_i32(reserved);
-    put_text(&mut to, &group.protocol_type);
-    to
+fn header(group: &Group, reserved: i32) -> Vec<u8> {
+    let mut out = vec![VERSION];
+    out.put_i32(group.generation);
+    out.put_i32(reserved);
+    put_text(&mut out, &group.protocol_type);
+    out
 }
 
-/// Every text was held to its limit, far below 64 KiB, when it came in.
-fn put_text(to: &mut Vec<u8>, text: &str) {
+/// Appends a length-prefixed string. Request validation keeps all strings well below 64 KiB.
+fn put_text(out: &mut Vec<u8>, text: &str) {
     debug_assert!(text.len() <= usize::from(u16::MAX));
-    to.put_u16(text.len() as u16);
-    to.put_slice(text.as_bytes());
+    out.put_u16(text.len() as u16);
+    out.put_slice(text.as_bytes());
 }
 
-fn put_optional(to: &mut Vec<u8>, text: Option<&str>) {
-    to.put_u8(u8::from(text.is_some()));
+fn put_optional(out: &mut Vec<u8>, text: Option<&str>) {
+    out.put_u8(u8::from(text.is_some()));
     if let Some(text) = text {
-        put_text(to, text);
+        put_text(out, text);
     }
 }
 
-fn put_blob(to: &mut Vec<u8>, bytes: &[u8]) {
-    to.put_u32(bytes.len() as u32);
-    to.put_slice(bytes);
+fn put_blob(out: &mut Vec<u8>, bytes: &[u8]) {
+    out.put_u32(bytes.len() as u32);
+    out.put_slice(bytes);
 }
 
-/// Brings a group back: its members' sessions begin now, their assignment is the one they have.
+/// Decodes a group. Members keep their assignments, and their sessions restart at `now_ms`.
 pub(super) fn read(id: &str, state: &[u8], now_ms: u64) -> Result<Group, StateError> {
-    let mut from = Reader(state);
-    let version = from.u8("version")?;
+    let mut reader = Reader(state);
+    let version = reader.u8("version")?;
     if version != VERSION {
         return Err(StateError::Version(version));
     }
     let mut group = Group::new(id);
-    group.generation = from.not_negative("generation")?;
-    group.generation_reserved = from.not_negative("generation_reserved")?;
+    group.generation = reader.not_negative("generation")?;
+    group.generation_reserved = reader.not_negative("generation_reserved")?;
     if group.generation_reserved < group.generation {
         return Err(StateError::Inconsistent { field: "generation_reserved" });
     }
     group.generation_floor = group.generation_reserved.saturating_add(1);
-    group.protocol_type = from.text("protocol_type", limits::PROTOCOL_NAME_BYTES_MAX)?;
-    group.protocol_name = from.optional("protocol_name", limits::PROTOCOL_NAME_BYTES_MAX)?;
-    group.leader = from.optional("leader", limits::MEMBER_ID_BYTES_MAX)?;
-    let count = from.u32("members")?;
-    from.within("members", count, limits::MEMBERS_MAX)?;
+    group.protocol_type = reader.text("protocol_type", limits::PROTOCOL_NAME_BYTES_MAX)?;
+    group.protocol_name = reader.optional("protocol_name", limits::PROTOCOL_NAME_BYTES_MAX)?;
+    group.leader = reader.optional("leader", limits::MEMBER_ID_BYTES_MAX)?;
+    let count = reader.u32("members")?;
+    reader.check_limit("members", count, limits::MEMBERS_MAX)?;
     let protocol = group.protocol_name.clone().unwrap_or_default();
     for _ in 0..count {
-        let mut member = from.member(&protocol)?;
-        member.alive(now_ms);
+        let mut member = reader.member(&protocol)?;
+        member.reset_deadline(now_ms);
         if let Some(instance_id) = &member.instance_id
             && group.instances.insert(instance_id.clone(), member.id.clone()).is_some()
         {
@@ -126,8 +126,8 @@ pub(super) fn read(id: &str, state: &[u8], now_ms: u64) -> Result<Group, StateEr
             return Err(StateError::Duplicate { field: "member_id" });
         }
     }
-    if !from.0.is_empty() {
-        return Err(StateError::Trailing { left: from.0.len() });
+    if !reader.0.is_empty() {
+        return Err(StateError::Trailing { left: reader.0.len() });
     }
     check(&group)?;
     group.phase = if group.members.is_empty() { Phase::Empty } else { Phase::Stable };
@@ -146,7 +146,7 @@ fn check(group: &Group) -> Result<(), StateError> {
     if leader_fits { Ok(()) } else { Err(StateError::Inconsistent { field: "leader" }) }
 }
 
-/// What is left to read.
+/// A cursor over the unread input.
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -158,9 +158,9 @@ impl<'a> Reader<'a> {
         Ok(taken)
     }
 
-    fn within(&self, field: &'static str, value: u32, most: usize) -> Result<usize, StateError> {
+    fn check_limit(&self, field: &'static str, value: u32, max: usize) -> Result<usize, StateError> {
         let value = usize::try_from(value).unwrap_or(usize::MAX);
-        if value > most { Err(StateError::TooLarge { field, value, most }) } else { Ok(value) }
+        if value > max { Err(StateError::TooLarge { field, value, most: max }) } else { Ok(value) }
     }
 
     fn u8(&mut self, field: &'static str) -> Result<u8, StateError> {
@@ -176,24 +176,24 @@ impl<'a> Reader<'a> {
         if value < 0 { Err(StateError::Value { field, value: i64::from(value) }) } else { Ok(value) }
     }
 
-    fn text(&mut self, field: &'static str, most: usize) -> Result<String, StateError> {
+    fn text(&mut self, field: &'static str, max: usize) -> Result<String, StateError> {
         let length = self.take(2, field)?.get_u16();
-        let length = self.within(field, u32::from(length), most)?;
+        let length = self.check_limit(field, u32::from(length), max)?;
         let text = std::str::from_utf8(self.take(length, field)?);
         text.map(str::to_owned).map_err(|_| StateError::NotUtf8 { field })
     }
 
-    fn optional(&mut self, field: &'static str, most: usize) -> Result<Option<String>, StateError> {
+    fn optional(&mut self, field: &'static str, max: usize) -> Result<Option<String>, StateError> {
         match self.u8(field)? {
             0 => Ok(None),
-            1 => self.text(field, most).map(Some),
+            1 => self.text(field, max).map(Some),
             other => Err(StateError::Value { field, value: i64::from(other) }),
         }
     }
 
-    fn blob(&mut self, field: &'static str, most: usize) -> Result<Bytes, StateError> {
+    fn blob(&mut self, field: &'static str, max: usize) -> Result<Bytes, StateError> {
         let length = self.u32(field)?;
-        let length = self.within(field, length, most)?;
+        let length = self.check_limit(field, length, max)?;
         Ok(Bytes::copy_from_slice(self.take(length, field)?))
     }
 

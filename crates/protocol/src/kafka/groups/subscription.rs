@@ -1,5 +1,5 @@
-//! Which topics a group's members want. Only consumers say so in a form that is known here: their protocol
-//! type is "consumer", and their metadata begins with a version and the names of the topics.
+//! Reads topic subscriptions from member metadata. Only the "consumer" protocol type has a known format,
+//! which starts with a version and a list of topic names.
 
 use super::{error::GroupError, group::Group};
 use bytes::Buf;
@@ -8,9 +8,9 @@ use bytes::Buf;
 const CONSUMER: &str = "consumer";
 
 impl Group {
-    /// Whether what the group has read of a topic may be forgotten. What can't be told is taken for a
-    /// subscription.
-    pub(super) fn check_forget(&self, topic: &str) -> Result<(), GroupError> {
+    /// Checks whether the group's offsets for `topic` may be deleted. A member whose metadata cannot be
+    /// parsed is assumed to be subscribed.
+    pub(super) fn check_offset_delete(&self, topic: &str) -> Result<(), GroupError> {
         if self.members.is_empty() {
             return Ok(());
         }
@@ -18,13 +18,13 @@ impl Group {
             return Err(GroupError::NonEmptyGroup);
         }
         let Some(protocol) = &self.protocol_name else { return Err(GroupError::SubscribedToTopic) };
-        let wants = |metadata: &[u8]| topics(metadata).is_none_or(|topics| topics.contains(&topic));
-        let is_wanted = self.members.values().any(|member| wants(&member.metadata(protocol)));
-        if is_wanted { Err(GroupError::SubscribedToTopic) } else { Ok(()) }
+        let subscribes = |metadata: &[u8]| topics(metadata).is_none_or(|topics| topics.contains(&topic));
+        let is_subscribed = self.members.values().any(|member| subscribes(&member.metadata(protocol)));
+        if is_subscribed { Err(GroupError::SubscribedToTopic) } else { Ok(()) }
     }
 }
 
-/// The topics of a consumer's metadata; `None`: it is none. What follows them is the assignor's.
+/// Parses the topic list and ignores the assignor data after it. Returns `None` if the metadata is malformed.
 fn topics(mut metadata: &[u8]) -> Option<Vec<&str>> {
     let _version = metadata.try_get_i16().ok()?;
     let count = metadata.try_get_i32().ok()?;
@@ -42,11 +42,11 @@ fn topics(mut metadata: &[u8]) -> Option<Vec<&str>> {
 mod tests {
     use super::*;
 
-    /// As Java's client writes it, version 1: "a" and "bc", no user data, no partitions.
+    /// Version 1 metadata from the Java client: topics "a" and "bc", with no user data or partitions.
     const METADATA: &[u8] = b"\0\x01\0\0\0\x02\0\x01a\0\x02bc\xff\xff\xff\xff\0\0\0\0";
 
     #[test]
-    fn topics_are_read_or_it_is_said_that_they_can_t_be() {
+    fn parses_topics_and_rejects_malformed_metadata() {
         assert_eq!(topics(METADATA), Some(vec!["a", "bc"]));
         assert_eq!(topics(b"\0\0\0\0\0\0"), Some(Vec::new()));
         for length in 0..13 {

@@ -1,5 +1,5 @@
-//! A generation's assignment: the leader brings it, it is made durable, then each member is told its part.
-//! Never knows how it is made durable.
+//! Handles SyncGroup requests. The leader supplies the assignment, and each member receives its share once
+//! the assignment is durable.
 
 use super::{
     effects::{Outbox, SyncResult},
@@ -32,8 +32,8 @@ impl Group {
         if request.generation != self.generation {
             return Err(GroupError::IllegalGeneration);
         }
-        let differs = |asked: &Option<String>, ours: Option<&str>| {
-            asked.as_deref().is_some_and(|asked| ours.is_some_and(|ours| ours != asked))
+        let differs = |requested: &Option<String>, current: Option<&str>| {
+            requested.as_deref().is_some_and(|requested| current.is_some_and(|current| current != requested))
         };
         if differs(&request.protocol_type, Some(&self.protocol_type))
             || differs(&request.protocol_name, self.protocol_name.as_deref())
@@ -45,42 +45,50 @@ impl Group {
             Phase::Preparing { .. } => return Err(GroupError::RebalanceInProgress),
             Phase::Completing | Phase::Stable => {}
         }
-        // A generation has one assignment: the first its leader brought, until a rebalance follows.
-        let assigns =
-            self.phase == Phase::Completing && self.assigning.is_none() && self.is_leader(&request.member_id);
+        // Only the leader's first assignment in each generation is used.
+        let assigns = self.phase == Phase::Completing
+            && self.pending_assignment.is_none()
+            && self.is_leader(&request.member_id);
         if assigns {
             check_sizes(&request.assignments)?;
         }
-        self.no_longer_unsynced(&request.member_id);
+        self.mark_synced(&request.member_id);
         let Some(member) = self.members.get_mut(&request.member_id) else {
             return Err(GroupError::UnknownMemberId);
         };
-        // One whose join was lost and who speaks all the same has proven that it knows its id.
+        // A sync proves that the member knows its ID, even if its join response was lost.
         member.is_new = false;
-        member.alive(now_ms);
+        member.reset_deadline(now_ms);
         if self.phase == Phase::Stable {
-            return Ok(self.members.get(&request.member_id).map(|member| self.synced(member)));
+            return Ok(self.members.get(&request.member_id).map(|member| self.sync_result(member)));
         }
-        member.waits_for_sync(waiter, out);
+        member.set_sync_waiter(waiter, out);
         if assigns {
             self.assign(&request.assignments, out);
         }
         Ok(None)
     }
 
-    /// Members the leader left out get an empty assignment; those it made up get none.
+    /// Applies and persists the assignment. Omitted members get an empty one, and unknown members are
+    /// ignored.
     fn assign(&mut self, assignments: &[(String, Bytes)], out: &mut Outbox) {
         let by_id: BTreeMap<&str, &Bytes> =
             assignments.iter().map(|(member_id, assignment)| (member_id.as_str(), assignment)).collect();
         for member in self.members.values_mut() {
             member.assignment = by_id.get(member.id.as_str()).copied().cloned().unwrap_or_default();
         }
-        self.assigning = Some(out.persist(&self.id, Some(state::write(self)), true));
+        self.pending_assignment = Some(out.persist(&self.id, Some(state::write(self)), true));
     }
 
-    /// The assignment is durable, or is not.
-    pub(super) fn assigned(&mut self, ok: bool, config: &Config, now_ms: u64, out: &mut Outbox) {
-        self.assigning = None;
+    /// Completes the pending syncs if the assignment was persisted. Otherwise fails them and rebalances.
+    pub(super) fn on_assignment_persisted(
+        &mut self,
+        ok: bool,
+        config: &Config,
+        now_ms: u64,
+        out: &mut Outbox,
+    ) {
+        self.pending_assignment = None;
         if ok {
             self.phase = Phase::Stable;
             let reserved = self.generation.saturating_add(GENERATIONS_RESERVED);
@@ -88,13 +96,13 @@ impl Group {
         }
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for member_id in ids {
-            let synced = self.members.get(&member_id).map(|member| self.synced(member));
+            let synced = self.members.get(&member_id).map(|member| self.sync_result(member));
             let Some(member) = self.members.get_mut(&member_id) else { continue };
             if member.sync_waiter.is_some() {
-                member.alive(now_ms);
+                member.reset_deadline(now_ms);
             }
             let result = synced.filter(|_| ok).ok_or(GroupError::CoordinatorNotAvailable);
-            member.answer_sync(result, out);
+            member.complete_sync(result, out);
         }
         if !ok {
             self.prepare_rebalance(config, now_ms, out);

@@ -1,4 +1,4 @@
-//! What happens when nobody speaks: sessions end, phases end. Time comes in, no clock is read here.
+//! Expires member sessions, pending member IDs and rebalance phases. The caller supplies the current time.
 
 use super::{
     effects::Outbox,
@@ -11,23 +11,24 @@ impl Group {
     pub(super) fn tick(&mut self, config: &Config, now_ms: u64, out: &mut Outbox) {
         let pending_before = self.pending.len();
         self.pending.retain(|_, deadline_ms| *deadline_ms > now_ms);
-        let is_over = |deadline_ms: Option<u64>| deadline_ms.is_some_and(|deadline_ms| deadline_ms <= now_ms);
-        let mut gone: Vec<String> = self
+        let is_expired =
+            |deadline_ms: Option<u64>| deadline_ms.is_some_and(|deadline_ms| deadline_ms <= now_ms);
+        let mut expired: Vec<String> = self
             .members
             .values()
-            .filter(|member| is_over(member.expires_ms()))
+            .filter(|member| is_expired(member.expires_ms()))
             .map(|member| member.id.clone())
             .collect();
-        if is_over(self.sync_deadline_ms) {
-            gone.extend(std::mem::take(&mut self.unsynced));
+        if is_expired(self.sync_deadline_ms) {
+            expired.extend(std::mem::take(&mut self.unsynced));
             self.sync_deadline_ms = None;
         }
-        let mut any_gone = false;
-        for member_id in gone {
-            any_gone |= self.take_out(&member_id, GroupError::UnknownMemberId, out);
+        let mut any_removed = false;
+        for member_id in expired {
+            any_removed |= self.remove_member(&member_id, GroupError::UnknownMemberId, out);
         }
-        if any_gone {
-            self.removed(config, now_ms, out);
+        if any_removed {
+            self.on_members_removed(config, now_ms, out);
         } else if self.pending.len() < pending_before {
             self.try_complete_join(now_ms, out);
         }
@@ -38,7 +39,7 @@ impl Group {
         }
     }
 
-    /// When `tick` has something to do.
+    /// Returns the earliest deadline in the group.
     pub(super) fn next_deadline_ms(&self) -> Option<u64> {
         let members = self.members.values().filter_map(|member| member.expires_ms());
         let phase = match self.phase {

@@ -1,4 +1,4 @@
-//! AlterConfigs: all settings of a topic or broker are replaced.
+//! AlterConfigs: replaces the entire configuration of a topic or broker.
 
 use super::{codes::ErrorCode, message::message};
 
@@ -17,7 +17,7 @@ message! {
 
     struct AlterableConfig {
         name: String;
-        /// `None`: the default.
+        /// The new value, or `None` for the default.
         value: Option<String>;
     }
 

@@ -1,9 +1,8 @@
-//! The table of what is served: which API has which number, versions and messages. Never knows what they
-//! mean.
+//! The supported Kafka APIs, with their keys, version ranges and message types.
 
 use super::{error::ProtocolError, field::Field, reader::Reader, writer::Writer, *};
 
-/// From and to, both included.
+/// An inclusive range of API versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Versions {
     pub min: i16,
@@ -19,6 +18,7 @@ impl Versions {
 macro_rules! apis {
     ($($api:ident = $key:literal, $min:literal..=$max:literal, flexible $flexible:expr,
         $module:ident { $request:ident, $response:ident };)+) => {
+        /// A supported Kafka API.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i16)]
         pub enum ApiKey {
@@ -26,7 +26,7 @@ macro_rules! apis {
         }
 
         impl ApiKey {
-            /// All that are served, by their number.
+            /// All supported APIs, ordered by key.
             pub const ALL: &[ApiKey] = &[$(ApiKey::$api,)+];
 
             pub fn of_key(key: i16) -> Option<ApiKey> {
@@ -42,14 +42,14 @@ macro_rules! apis {
                 }
             }
 
-            /// What is answered by more than a refusal.
+            /// Returns the versions that the server implements. See also [`ApiKey::advertised`].
             pub fn served(self) -> Versions {
                 match self {
                     $(ApiKey::$api => Versions { min: $min, max: $max },)+
                 }
             }
 
-            /// Since which version lengths are compact and structs end in tagged fields.
+            /// Returns the first flexible version, which uses compact lengths and tagged fields.
             fn flexible_from(self) -> Option<i16> {
                 match self {
                     $(ApiKey::$api => $flexible,)+
@@ -57,13 +57,14 @@ macro_rules! apis {
             }
         }
 
+        /// The body of a request to any supported API.
         #[derive(Clone, Debug, PartialEq)]
         pub enum Request {
             $($api($module::$request),)+
         }
 
         impl Request {
-            /// Bytes behind the message are not looked at, as Kafka does not.
+            /// Decodes a request body. Trailing bytes are ignored, as in Kafka.
             pub fn read(api: ApiKey, reader: &mut Reader) -> Result<Request, ProtocolError> {
                 match api {
                     $(ApiKey::$api => Field::read(reader).map(Request::$api),)+
@@ -76,7 +77,7 @@ macro_rules! apis {
                 }
             }
 
-            /// For clients of other servers, and for tests.
+            /// Appends the request body. Used by clients and tests.
             pub fn write(&self, version: i16, out: &mut Out) -> Result<(), ProtocolError> {
                 let mut writer = Writer::new(out, version, self.api().is_flexible(version));
                 match self {
@@ -86,13 +87,14 @@ macro_rules! apis {
             }
         }
 
+        /// The body of a response from any supported API.
         #[derive(Clone, Debug, PartialEq)]
         pub enum Response {
             $($api($module::$response),)+
         }
 
         impl Response {
-            /// For clients of other servers, and for tests.
+            /// Decodes a response body. Used by clients and tests.
             pub fn read(api: ApiKey, reader: &mut Reader) -> Result<Response, ProtocolError> {
                 match api {
                     $(ApiKey::$api => Field::read(reader).map(Response::$api),)+
@@ -105,14 +107,14 @@ macro_rules! apis {
                 }
             }
 
-            /// One with nothing in it.
+            /// Returns a response with default values in all fields.
             pub fn empty(api: ApiKey) -> Response {
                 match api {
                     $(ApiKey::$api => Response::$api(Default::default()),)+
                 }
             }
 
-            /// Appends the body, without length and header.
+            /// Appends the response body, without the length prefix or header.
             pub fn write(&self, version: i16, out: &mut Out) -> Result<(), ProtocolError> {
                 let mut writer = Writer::new(out, version, self.api().is_flexible(version));
                 match self {
@@ -201,9 +203,10 @@ impl ApiKey {
         self as i16
     }
 
-    /// What the answer to `ApiVersions` says. Kafka itself tells Produce from 0 on, though it serves no
-    /// version before 3: a widespread client takes a server that lacks 0 for one that understands no
-    /// compression.
+    /// Returns the versions listed in the `ApiVersions` response.
+    ///
+    /// Like Kafka, this advertises Produce from version 0 even though versions before 3 are rejected. A
+    /// popular client disables compression if version 0 is missing.
     pub fn advertised(self) -> Versions {
         match self {
             ApiKey::Produce => Versions { min: 0, ..self.served() },
@@ -215,8 +218,8 @@ impl ApiKey {
         self.flexible_from().is_some_and(|from| version >= from)
     }
 
-    /// Version 1 has tagged fields, version 0 has none. A client that asks for versions cannot know yet which
-    /// header it would understand.
+    /// Returns 1 if the response header has tagged fields, and 0 otherwise. `ApiVersions` always uses 0,
+    /// because the client must parse it before versions have been negotiated.
     pub fn response_header_version(self, version: i16) -> i16 {
         i16::from(self != ApiKey::ApiVersions && self.is_flexible(version))
     }

@@ -1,4 +1,4 @@
-//! ApiVersions: which APIs and versions are served. The first question of every client.
+//! ApiVersions: lists the supported APIs and versions. Clients send this request first.
 
 use super::{
     api::{ApiKey, Versions},
@@ -26,7 +26,7 @@ message! {
 }
 
 impl ApiVersionsResponse {
-    /// With everything that is served.
+    /// Builds a response that lists every supported API.
     pub fn new(error: ErrorCode) -> ApiVersionsResponse {
         let api_keys = ApiKey::ALL.iter().map(|api| {
             let Versions { min, max } = api.advertised();

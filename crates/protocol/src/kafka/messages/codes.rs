@@ -1,8 +1,8 @@
-//! Kafka's error codes. Knows their numbers and names; never knows when which of them is answered.
+//! The error codes of the Kafka protocol.
 
 macro_rules! error_codes {
     ($($(#[$note:meta])* $name:ident = $code:literal,)+) => {
-        /// Names and numbers are Kafka's.
+        /// A Kafka error code, with the name and number from the protocol specification.
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i16)]
         pub enum ErrorCode {

@@ -1,5 +1,5 @@
-//! ConsumerGroupHeartbeat: a member of a group by the protocol of KIP-848. That is not served: the message is
-//! there to be refused, for a client whose request is not listed may wait for ever.
+//! ConsumerGroupHeartbeat: the heartbeat of the KIP-848 group protocol, which is not supported. The API is
+//! advertised only so that it can return an error, because clients may hang if it is missing.
 
 use super::{codes::ErrorCode, field::Uuid, message::message};
 
@@ -29,14 +29,14 @@ message! {
         member_id: Option<String>;
         member_epoch: i32;
         heartbeat_interval_ms: i32;
-        /// Whether an assignment follows: -1, for none ever does.
+        /// The presence marker of the assignment, which is always -1 (null).
         assignment: i8 = -1;
     }
 }
 
 impl ConsumerGroupHeartbeatResponse {
-    /// As Apache Kafka answers while the protocol is disabled.
-    pub fn refusal() -> ConsumerGroupHeartbeatResponse {
+    /// Returns the error that Apache Kafka sends when the protocol is disabled.
+    pub fn unsupported() -> ConsumerGroupHeartbeatResponse {
         let text = "the consumer group protocol of KIP-848 is not supported; use group.protocol=classic";
         ConsumerGroupHeartbeatResponse {
             error: ErrorCode::UnsupportedVersion,

@@ -1,4 +1,4 @@
-//! CreatePartitions: topics get more partitions.
+//! CreatePartitions: adds partitions to topics.
 
 use super::{codes::ErrorCode, message::message};
 
@@ -15,9 +15,9 @@ message! {
 
     struct CreatePartitionsTopic {
         name: String;
-        /// As many as there shall be in all.
+        /// The new total number of partitions.
         count: i32;
-        /// Brokers chosen by hand, for the new ones.
+        /// Manual replica assignments for the new partitions.
         assignments: Option<Vec<CreatePartitionsAssignment>>;
     }
 

@@ -1,4 +1,4 @@
-//! CreateTopics: topics are made.
+//! CreateTopics: creates topics.
 
 use super::{codes::ErrorCode, field::Uuid, message::message};
 
@@ -16,11 +16,11 @@ message! {
 
     struct CreatableTopic {
         name: String;
-        /// -1: as many as is usual here.
+        /// The partition count, or -1 for the server default.
         num_partitions: i32;
-        /// -1: as is usual here.
+        /// The replication factor, or -1 for the server default.
         replication_factor: i16;
-        /// Brokers chosen by hand.
+        /// Manual replica assignments.
         assignments: Vec<CreatableReplicaAssignment>;
         configs: Vec<CreatableTopicConfig>;
     }
@@ -50,7 +50,7 @@ message! {
         error_message: Option<String>;
         num_partitions: i32 [5..] = -1;
         replication_factor: i16 [5..] = -1;
-        /// Never null: clients in wide use cannot read that, though the format has it.
+        /// The topic's configuration. The protocol allows null, but popular clients cannot parse it.
         configs: Vec<CreatableTopicConfigs> [5..];
     }
 }

@@ -1,4 +1,4 @@
-//! DeleteGroups: groups are removed.
+//! DeleteGroups: deletes consumer groups.
 
 use super::{codes::ErrorCode, message::message};
 

@@ -1,4 +1,4 @@
-//! DeleteRecords: partitions forget what stands before an offset.
+//! DeleteRecords: deletes the records of a partition that precede an offset.
 
 use super::{codes::ErrorCode, message::message};
 
@@ -10,7 +10,7 @@ message! {
 
     struct DeleteRecordsPartition {
         partition_index: i32;
-        /// What stands before it goes; -1: everything that is committed.
+        /// The first offset to retain, or -1 for the high watermark.
         offset: i64;
     }
 
@@ -26,7 +26,7 @@ message! {
 
     struct DeleteRecordsPartitionResult {
         partition_index: i32;
-        /// The first offset that is left; -1 if there is an error.
+        /// The new log start offset, or -1 on error.
         low_watermark: i64;
         error: ErrorCode;
     }

@@ -1,4 +1,4 @@
-//! DeleteTopics: topics are removed.
+//! DeleteTopics: deletes topics.
 
 use super::{codes::ErrorCode, field::Uuid, message::message};
 
@@ -10,7 +10,7 @@ message! {
     }
 
     struct DeleteTopicState {
-        /// `None`: the id says which topic.
+        /// The topic name, or `None` if `topic_id` identifies the topic.
         name: Option<String>;
         topic_id: Uuid;
     }
@@ -28,11 +28,11 @@ message! {
     }
 }
 
-/// Since which version a topic may be named by its id.
+/// The first version that can identify a topic by ID.
 const BY_ID_FROM: i16 = 6;
 
 impl DeleteTopicsRequest {
-    /// What is to go, whichever version says so.
+    /// Returns the topics to delete, for any request version.
     pub fn into_topics(self, version: i16) -> Vec<DeleteTopicState> {
         if version >= BY_ID_FROM {
             return self.topics;

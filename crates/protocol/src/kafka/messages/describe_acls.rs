@@ -1,13 +1,13 @@
-//! DescribeAcls: who may do what.
+//! DescribeAcls: lists access control entries.
 
 use super::{codes::ErrorCode, message::message};
 
 message! {
     struct DescribeAclsRequest {
-        /// 1: any, as in all filters of numbers; `None` in those of names.
+        /// The resource type to match. The wildcard is 1 in numeric filters and `None` in string filters.
         resource_type_filter: i8;
         resource_name_filter: Option<String>;
-        /// 3: that very name.
+        /// The pattern type to match, where 3 means a literal name.
         pattern_type_filter: i8 = 3;
         principal_filter: Option<String>;
         host_filter: Option<String>;

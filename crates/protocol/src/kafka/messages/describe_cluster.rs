@@ -1,4 +1,4 @@
-//! DescribeCluster: the brokers.
+//! DescribeCluster: returns the cluster ID, controller and brokers.
 
 use super::{codes::ErrorCode, message::message};
 

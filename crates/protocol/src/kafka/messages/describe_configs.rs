@@ -1,4 +1,4 @@
-//! DescribeConfigs: settings of topics and brokers.
+//! DescribeConfigs: returns the configuration of topics and brokers.
 
 use super::{codes::ErrorCode, message::message};
 
@@ -13,7 +13,7 @@ message! {
         /// 2: topic; 4: broker.
         resource_type: i8;
         resource_name: String;
-        /// `None`: all.
+        /// The keys to describe, or `None` for all keys.
         configuration_keys: Option<Vec<String>>;
     }
 

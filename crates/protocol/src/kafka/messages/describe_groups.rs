@@ -1,4 +1,4 @@
-//! DescribeGroups: groups with their members.
+//! DescribeGroups: returns the state and members of consumer groups.
 
 use super::{codes::ErrorCode, message::message};
 use bytes::Bytes;
@@ -17,7 +17,7 @@ message! {
     struct DescribedGroup {
         error: ErrorCode;
         group_id: String;
-        /// Kafka's name for it, as `Stable`; `Dead` for a group that is not there.
+        /// The state name, such as `Stable`. A group that does not exist is `Dead`.
         group_state: String;
         protocol_type: String;
         protocol_data: String;

@@ -1,10 +1,10 @@
-//! DescribeLogDirs: how much room partitions take.
+//! DescribeLogDirs: returns the storage size of partitions.
 
 use super::{codes::ErrorCode, message::message};
 
 message! {
     struct DescribeLogDirsRequest {
-        /// `None`: all.
+        /// The topics to describe, or `None` for all topics.
         topics: Option<Vec<DescribableLogDirTopic>>;
     }
 
@@ -22,7 +22,7 @@ message! {
     struct DescribeLogDirsPartition {
         partition_index: i32;
         partition_size: i64;
-        /// How far this copy is behind the end.
+        /// The number of offsets by which this replica lags.
         offset_lag: i64;
         is_future_key: bool;
     }
@@ -31,7 +31,7 @@ message! {
         error: ErrorCode;
         log_dir: String;
         topics: Vec<DescribeLogDirsTopic>;
-        /// -1: not known.
+        /// The size of the volume, or -1 if unknown.
         total_bytes: i64 [4..] = -1;
         usable_bytes: i64 [4..] = -1;
     }

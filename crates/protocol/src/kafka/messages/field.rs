@@ -1,13 +1,13 @@
-//! Which Rust type is which type of the format. Never knows messages.
+//! Maps Rust types to the field types of the Kafka wire format.
 
 use super::{codes::ErrorCode, error::ProtocolError, reader::Reader, writer::Writer};
 use bytes::Bytes;
 
 pub type Uuid = [u8; 16];
 
-/// Can be a field, or an element of an array.
+/// A type that can be encoded as a message field or array element.
 pub trait Field: Sized + Default {
-    /// The least it takes, in that version.
+    /// Returns the minimum encoded size in the given version.
     fn bytes_min(version: i16, flexible: bool) -> usize;
     fn read(reader: &mut Reader) -> Result<Self, ProtocolError>;
     fn write(&self, writer: &mut Writer<'_>);
@@ -16,17 +16,17 @@ pub trait Field: Sized + Default {
         false
     }
 
-    /// Stands for null where null is not allowed.
+    /// Returns the value to write instead of null in versions where the field is not nullable.
     fn empty() -> Self {
         Self::default()
     }
 }
 
-/// Record batches, as pieces that may come from different places: they are written one behind the other.
+/// Record batches held in separate buffers, which are encoded as one concatenated field.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pieces(pub Vec<Bytes>);
 
-/// Bytes that are not to be seen in logs.
+/// Bytes that are redacted in `Debug` output.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Secret(pub Bytes);
 
@@ -215,7 +215,7 @@ impl<T: Field> Field for Option<Vec<T>> {
         let element_bytes_min = T::bytes_min(reader.version(), reader.is_flexible());
         let field = reader.field();
         let elements = reader.nullable_array(element_bytes_min, T::read);
-        // Elements have fields of their own.
+        // Reading the elements changed the current field name, so restore it.
         reader.enter(field);
         elements
     }

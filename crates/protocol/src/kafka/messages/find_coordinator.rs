@@ -1,4 +1,4 @@
-//! FindCoordinator: which broker leads a group.
+//! FindCoordinator: locates the broker that coordinates a group.
 
 use super::{codes::ErrorCode, message::message};
 
@@ -30,18 +30,18 @@ message! {
     }
 }
 
-/// Since which version a request has more than one key.
+/// The first version that allows multiple keys per request.
 const BATCHED_FROM: i16 = 4;
 
 impl FindCoordinatorRequest {
-    /// What is asked for, whichever version asks.
+    /// Returns the requested keys, for any request version.
     pub fn into_keys(self, version: i16) -> Vec<String> {
         if version < BATCHED_FROM { vec![self.key] } else { self.coordinator_keys }
     }
 }
 
 impl FindCoordinatorResponse {
-    /// One coordinator per key that was asked for.
+    /// Builds a response for `version` from one coordinator per requested key.
     pub fn new(version: i16, coordinators: Vec<Coordinator>) -> FindCoordinatorResponse {
         if version >= BATCHED_FROM {
             return FindCoordinatorResponse { coordinators, ..FindCoordinatorResponse::default() };

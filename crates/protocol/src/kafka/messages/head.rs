@@ -1,5 +1,4 @@
-//! What stands before a message, and frames. Tells an unknown API or version before the body is looked at;
-//! never knows bodies.
+//! Message framing and headers. Unknown APIs and versions are detected before the body is decoded.
 
 use super::{
     api::{ApiKey, Request, Response},
@@ -13,39 +12,41 @@ use super::{
 use bytes::Bytes;
 use thiserror::Error;
 
+/// The header of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RequestHead {
+pub struct RequestHeader {
     pub api: ApiKey,
-    /// One that is advertised, which need not be one that is served: see [`ApiKey::served`].
+    /// An advertised version, which is not necessarily implemented. See [`ApiKey::served`].
     pub version: i16,
     pub correlation_id: i32,
     pub client_id: Option<String>,
 }
 
-impl RequestHead {
-    /// If not, the only answer is [`ErrorCode::UnsupportedVersion`], in the form of that version.
+impl RequestHeader {
+    /// Returns whether the version is implemented. If it is not, respond with
+    /// [`ErrorCode::UnsupportedVersion`], encoded in the requested version.
     pub fn is_served(&self) -> bool {
         self.api.served().contains(self.version)
     }
 }
 
-/// A request that cannot be understood; where it can be told whom to answer, with the correlation id.
+/// An invalid or unsupported request header, with the correlation ID where available.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum HeadError {
+pub enum HeaderError {
     #[error("unknown API {key}, version {version}")]
     UnknownApi { key: i16, version: i16, correlation_id: i32 },
-    #[error("{api:?} has no version {version} here")]
+    #[error("unsupported version {version} of {api:?}")]
     UnsupportedVersion { api: ApiKey, version: i16, correlation_id: i32 },
     #[error(transparent)]
-    Broken(#[from] ProtocolError),
+    Malformed(#[from] ProtocolError),
 }
 
-impl HeadError {
-    /// The whole answer. Only a client that asks for versions understands one to a version that is not known
-    /// here; the connection of any other is to be closed.
-    pub fn answer(&self) -> Option<Out> {
+impl HeaderError {
+    /// Returns the error response for an unsupported `ApiVersions` version. Clients cannot parse a response
+    /// to any other header error, so this returns `None` and the caller must close the connection.
+    pub fn response_frame(&self) -> Option<Out> {
         match *self {
-            HeadError::UnsupportedVersion { api: ApiKey::ApiVersions, correlation_id, .. } => {
+            HeaderError::UnsupportedVersion { api: ApiKey::ApiVersions, correlation_id, .. } => {
                 let response = ApiVersionsResponse::new(ErrorCode::UnsupportedVersion).into();
                 let mut out = Out::default();
                 write_response(&mut out, ApiKey::ApiVersions, 0, correlation_id, &response).ok()?;
@@ -56,17 +57,18 @@ impl HeadError {
     }
 }
 
+/// An error from decoding a complete request.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ReadError {
-    #[error("head of the request: {0}")]
-    Head(#[from] HeadError),
-    #[error("body of the request: {0}")]
+    #[error("invalid request header: {0}")]
+    Head(#[from] HeaderError),
+    #[error("invalid request body: {0}")]
     Body(#[from] ProtocolError),
 }
 
-/// `frame`: without its length. The reader stands before the body.
-pub fn read_head(frame: Bytes) -> Result<(RequestHead, Reader), HeadError> {
-    // The client id is of the old form in every header.
+/// Decodes the header and returns a reader positioned at the body. `frame` excludes the length prefix.
+pub fn read_header(frame: Bytes) -> Result<(RequestHeader, Reader), HeaderError> {
+    // The client ID uses the non-compact encoding, even in flexible versions.
     let mut reader = Reader::new(frame.clone(), 0, false);
     reader.enter("RequestHeader.request_api_key");
     let key = reader.int16()?;
@@ -75,27 +77,27 @@ pub fn read_head(frame: Bytes) -> Result<(RequestHead, Reader), HeadError> {
     reader.enter("RequestHeader.correlation_id");
     let correlation_id = reader.int32()?;
     let Some(api) = ApiKey::of_key(key) else {
-        return Err(HeadError::UnknownApi { key, version, correlation_id });
+        return Err(HeaderError::UnknownApi { key, version, correlation_id });
     };
     if !api.advertised().contains(version) {
-        return Err(HeadError::UnsupportedVersion { api, version, correlation_id });
+        return Err(HeaderError::UnsupportedVersion { api, version, correlation_id });
     }
     reader.enter("RequestHeader.client_id");
     let client_id = reader.nullable_string()?;
     let body = frame.slice(frame.len() - reader.left()..);
     let mut reader = Reader::new(body, version, api.is_flexible(version));
-    // Those of the header.
+    // Skip the header's tagged fields.
     reader.tagged_fields()?;
-    Ok((RequestHead { api, version, correlation_id, client_id }, reader))
+    Ok((RequestHeader { api, version, correlation_id, client_id }, reader))
 }
 
-/// A whole request. `frame`: without its length.
+/// Decodes a complete request. `frame` excludes the length prefix.
 pub fn read_any(frame: Bytes) -> Result<Request, ReadError> {
-    let (head, mut reader) = read_head(frame)?;
+    let (head, mut reader) = read_header(frame)?;
     Ok(Request::read(head.api, &mut reader)?)
 }
 
-/// Appends a frame: length, header, body. After an error `out` is as it was.
+/// Appends a response frame: length, header and body. On error, `out` is unchanged.
 pub fn write_response(
     out: &mut Out,
     api: ApiKey,
@@ -115,7 +117,7 @@ pub fn write_response(
     })
 }
 
-/// Appends a frame: length, header, body. For clients of other servers, and for tests.
+/// Appends a request frame: length, header and body. Used by clients and tests.
 pub fn write_request(
     out: &mut Out,
     version: i16,
@@ -153,7 +155,7 @@ fn write_frame(
             Ok(())
         }
         Err(error) => {
-            out.cut(mark);
+            out.truncate_to(mark);
             Err(error)
         }
     }

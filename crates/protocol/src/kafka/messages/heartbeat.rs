@@ -1,4 +1,4 @@
-//! Heartbeat: a member is alive.
+//! Heartbeat: keeps a group member's session alive.
 
 use super::{codes::ErrorCode, message::message};
 

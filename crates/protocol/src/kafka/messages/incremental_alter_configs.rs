@@ -1,4 +1,4 @@
-//! IncrementalAlterConfigs: single settings of a topic or broker change.
+//! IncrementalAlterConfigs: changes individual settings of a topic or broker.
 
 use super::{codes::ErrorCode, message::message};
 
@@ -17,7 +17,7 @@ message! {
 
     struct AlterableConfig {
         name: String;
-        /// 0: set; 1: back to the default; 2: add to a list; 3: take out of it.
+        /// 0: set; 1: reset to the default; 2: append to a list; 3: remove from a list.
         config_operation: i8;
         value: Option<String>;
     }

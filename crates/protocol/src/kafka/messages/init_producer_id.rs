@@ -1,13 +1,13 @@
-//! InitProducerId: a producer gets the id under which its batches are numbered.
+//! InitProducerId: allocates the ID and epoch of an idempotent producer.
 
 use super::{codes::ErrorCode, message::message};
 
 message! {
     struct InitProducerIdRequest {
-        /// `None`: only numbered, without transactions.
+        /// `None` for a producer that is idempotent but not transactional.
         transactional_id: Option<String>;
         transaction_timeout_ms: i32;
-        /// -1: has none so far.
+        /// The current producer ID, or -1 if there is none yet.
         producer_id: i64 [3..] = -1;
         producer_epoch: i16 [3..] = -1;
     }

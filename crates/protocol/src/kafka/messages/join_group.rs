@@ -1,4 +1,4 @@
-//! JoinGroup: a member enters a group, or a new generation of it.
+//! JoinGroup: joins a consumer group, or rejoins it during a rebalance.
 
 use super::{codes::ErrorCode, message::message};
 use bytes::Bytes;
@@ -7,14 +7,14 @@ message! {
     struct JoinGroupRequest {
         group_id: String;
         session_timeout_ms: i32;
-        /// -1: as long as the session's.
+        /// The rebalance timeout, or -1 to use the session timeout.
         rebalance_timeout_ms: i32 [1..] = -1;
-        /// Empty: the member has none so far.
+        /// The member ID, or empty on the first join.
         member_id: String;
-        /// Of a member that keeps its place over restarts.
+        /// The ID of a static member, which keeps its membership across restarts.
         group_instance_id: Option<String> [5..];
         protocol_type: String;
-        /// In the member's order of preference.
+        /// The supported protocols, in order of preference.
         protocols: Vec<JoinGroupRequestProtocol>;
         reason: Option<String> [8..];
     }
@@ -30,12 +30,12 @@ message! {
         generation_id: i32 = -1;
         protocol_type: Option<String> [7..];
         protocol_name: Option<String> [.., nullable 7..];
-        /// The id of the member that has to assign.
+        /// The ID of the member that computes the assignment.
         leader: String;
-        /// The leader must not assign: what was assigned before still holds.
+        /// Whether the leader must skip computing an assignment because the existing one is still valid.
         skip_assignment: bool [9..];
         member_id: String;
-        /// Empty for all but the leader.
+        /// The group's members. Only the leader receives this list.
         members: Vec<JoinGroupResponseMember>;
     }
 

@@ -1,11 +1,11 @@
-//! LeaveGroup: members go.
+//! LeaveGroup: removes members from a consumer group.
 
 use super::{codes::ErrorCode, message::message};
 
 message! {
     struct LeaveGroupRequest {
         group_id: String;
-        /// One member only, in the oldest versions.
+        /// The leaving member, in versions that allow only one.
         member_id: String [..=2];
         members: Vec<MemberIdentity> [3..];
     }
@@ -29,11 +29,11 @@ message! {
     }
 }
 
-/// Since which version a request has more than one member.
+/// The first version that allows multiple members per request.
 const BATCHED_FROM: i16 = 3;
 
 impl LeaveGroupRequest {
-    /// Who goes, whichever version says so.
+    /// Returns the leaving members, for any request version.
     pub fn into_members(self, version: i16) -> Vec<MemberIdentity> {
         if version >= BATCHED_FROM {
             return self.members;
@@ -43,7 +43,7 @@ impl LeaveGroupRequest {
 }
 
 impl LeaveGroupResponse {
-    /// One answer per member that goes.
+    /// Builds a response for `version` from one result per leaving member.
     pub fn new(version: i16, members: Vec<MemberResponse>) -> LeaveGroupResponse {
         if version >= BATCHED_FROM {
             return LeaveGroupResponse { members, ..LeaveGroupResponse::default() };

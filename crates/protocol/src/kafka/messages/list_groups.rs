@@ -1,12 +1,12 @@
-//! ListGroups: which groups there are.
+//! ListGroups: lists consumer groups.
 
 use super::{codes::ErrorCode, message::message};
 
 message! {
     struct ListGroupsRequest {
-        /// Empty: all.
+        /// The states to include, or empty for all states.
         states_filter: Vec<String> [4..];
-        /// Empty: all.
+        /// The group types to include, or empty for all types.
         types_filter: Vec<String> [5..];
     }
 

@@ -1,12 +1,12 @@
-//! ListOffsets: the first, last, or next offset by time.
+//! ListOffsets: finds the earliest offset, the latest offset or the offset at a timestamp.
 
 use super::{codes::ErrorCode, message::message};
 
 message! {
     struct ListOffsetsRequest {
-        /// -1: not a replica, but a consumer.
+        /// The broker ID of a follower, or -1 for a consumer.
         replica_id: i32;
-        /// 0: the end is the last committed record's; 1: the last stable one's.
+        /// The meaning of "latest": 0 for the high watermark, or 1 for the last stable offset.
         isolation_level: i8 [2..];
         topics: Vec<ListOffsetsTopic>;
     }
@@ -14,8 +14,8 @@ message! {
     struct ListOffsetsPartition {
         partition_index: i32;
         current_leader_epoch: i32 [4..] = -1;
-        /// Milliseconds since 1970, or what is asked for: -1 the end, -2 the start, -3 the record of the
-        /// highest time, -4 the start of what is held locally, -5 the end of what is held elsewhere.
+        /// Milliseconds since the Unix epoch, or a special value: -1 (latest), -2 (earliest), -3 (maximum
+        /// timestamp), -4 (earliest local) or -5 (latest tiered).
         timestamp: i64;
     }
 
@@ -32,9 +32,9 @@ message! {
     struct ListOffsetsPartitionResponse {
         partition_index: i32;
         error: ErrorCode;
-        /// Of the record that was found; -1: of none.
+        /// The timestamp of the matching record, or -1 if there is none.
         timestamp: i64 = -1;
-        /// -1: there is no record of that time or later.
+        /// The matching offset, or -1 if there is no record at or after the requested time.
         offset: i64 = -1;
         leader_epoch: i32 [4..] = -1;
     }

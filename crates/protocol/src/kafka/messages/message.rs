@@ -1,12 +1,15 @@
-//! `message!`: a struct written down as Kafka's own definitions are, field by field in the order of the wire,
-//! each with the versions that have it. Never knows one message from another.
+//! The `message!` macro, which generates a struct and its codec. As in Kafka's message definitions, fields
+//! are listed in wire order with the versions that include them.
 
+/// Defines Kafka message structs. Fields take these forms:
+///
 /// ```text
 /// name: Type;                               in every version
-/// name: Type [9..] = -1;                    since version 9; -1 before
-/// name: Option<Type> [.., nullable 7..];    in every version; not null before version 7
+/// name: Type [9..] = -1;                    from version 9, with a default of -1
+/// name: Option<Type> [.., nullable 7..];    in every version, nullable from version 7
 /// ```
-/// Where a version does not allow null, null is refused when read, and written as the empty value.
+///
+/// In versions where a field is not nullable, decoding rejects null and encoding writes the empty value.
 macro_rules! message {
     (@default $type:ty) => { <$type as Default>::default() };
     (@default $type:ty, $default:expr) => { $default };
@@ -29,7 +32,7 @@ macro_rules! message {
             $($(#[$note])* pub $field: $type,)*
         }
 
-        // Not derived: some defaults are the format's own.
+        // This cannot be derived, because the protocol specifies nonzero defaults for some fields.
         #[allow(clippy::derivable_impls)]
         impl Default for $name {
             fn default() -> $name {

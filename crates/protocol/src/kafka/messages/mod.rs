@@ -1,14 +1,15 @@
-//! Kafka's messages: requests are read, responses written. Knows the bytes of the versions that are served;
-//! never knows connections, topics, or what a request does.
+//! Encoding and decoding of Kafka requests and responses, for all supported versions.
 //!
-//! | room | holds |
+//! | Module | Contents |
 //! |---|---|
-//! | [`api`] | the table of APIs, versions, messages; [`Request`], [`Response`] |
-//! | [`head`] | what stands before a message; frames |
-//! | [`reader`], [`writer`] | the primitive types, bounded; [`out`], what is written |
-//! | [`field`], [`message`] | which Rust type is which type of the format; how messages are written down |
-//! | [`codes`], [`error`] | Kafka's errors; ours |
-//! | the others | one family of messages each |
+//! | [`api`] | the supported APIs and versions, [`Request`] and [`Response`] |
+//! | [`head`] | headers and framing |
+//! | [`reader`], [`writer`] | primitive types |
+//! | [`out`] | the output buffer |
+//! | [`field`], `message` | the field types and the macro that defines messages |
+//! | [`codes`] | Kafka error codes |
+//! | [`error`] | encoding and decoding errors |
+//! | other modules | the request and response of one API |
 
 pub mod api;
 pub mod codes;
@@ -60,6 +61,6 @@ pub use api::{ApiKey, Request, Response, Versions};
 pub use codes::ErrorCode;
 pub use error::ProtocolError;
 pub use field::{Pieces, Secret, Uuid};
-pub use head::{HeadError, ReadError, RequestHead, read_any, read_head, write_request, write_response};
+pub use head::{HeaderError, ReadError, RequestHeader, read_any, read_header, write_request, write_response};
 pub use out::{Out, Parts};
 pub use reader::Reader;

@@ -1,11 +1,11 @@
-//! OffsetCommit: how far a group has read.
+//! OffsetCommit: stores a consumer group's offsets.
 
 use super::{codes::ErrorCode, message::message};
 
 message! {
     struct OffsetCommitRequest {
         group_id: String;
-        /// -1: no member, but someone who keeps offsets in the group only.
+        /// The generation, or -1 for a client that stores offsets without joining the group.
         generation_id_or_member_epoch: i32 = -1;
         member_id: String;
         group_instance_id: Option<String> [7..];
@@ -16,7 +16,7 @@ message! {
     struct OffsetCommitRequestPartition {
         partition_index: i32;
         committed_offset: i64;
-        /// -1: not known.
+        /// The leader epoch of the committed offset, or -1 if unknown.
         committed_leader_epoch: i32 [6..] = -1;
         committed_metadata: Option<String>;
     }

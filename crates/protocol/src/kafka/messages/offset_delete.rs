@@ -1,4 +1,4 @@
-//! OffsetDelete: a group forgets how far it read a topic.
+//! OffsetDelete: deletes a consumer group's committed offsets.
 
 use super::{codes::ErrorCode, message::message};
 

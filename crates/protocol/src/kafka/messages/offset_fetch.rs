@@ -1,14 +1,14 @@
-//! OffsetFetch: how far a group said it has read.
+//! OffsetFetch: returns a consumer group's committed offsets.
 
 use super::{codes::ErrorCode, message::message};
 
 message! {
     struct OffsetFetchRequest {
         group_id: String [..=7];
-        /// `None`: all that the group has.
+        /// The topics to fetch, or `None` for all topics with committed offsets.
         topics: Option<Vec<OffsetFetchRequestTopic>> [..=7, nullable 2..];
         groups: Vec<OffsetFetchRequestGroup> [8..];
-        /// Offsets that an open transaction may still change are an error.
+        /// Whether to return an error for offsets that an open transaction may still change.
         require_stable: bool [7..];
     }
 
@@ -39,7 +39,7 @@ message! {
 
     struct OffsetFetchResponsePartition {
         partition_index: i32;
-        /// -1: none was ever committed, which is no error.
+        /// The committed offset, or -1 if there is none. A missing offset is not an error.
         committed_offset: i64;
         committed_leader_epoch: i32 [5..] = -1;
         metadata: Option<String>;
@@ -52,11 +52,11 @@ message! {
     }
 }
 
-/// Since which version a request has more than one group.
+/// The first version that allows multiple groups per request.
 const BATCHED_FROM: i16 = 8;
 
 impl OffsetFetchRequest {
-    /// What is asked for, whichever version asks.
+    /// Returns the requested groups, for any request version.
     pub fn into_groups(self, version: i16) -> Vec<OffsetFetchRequestGroup> {
         if version >= BATCHED_FROM {
             return self.groups;
@@ -67,7 +67,7 @@ impl OffsetFetchRequest {
 }
 
 impl OffsetFetchResponse {
-    /// One answer per group that was asked for.
+    /// Builds a response for `version` from one result per requested group.
     pub fn new(version: i16, groups: Vec<OffsetFetchResponseGroup>) -> OffsetFetchResponse {
         if version >= BATCHED_FROM {
             return OffsetFetchResponse { groups, ..OffsetFetchResponse::default() };

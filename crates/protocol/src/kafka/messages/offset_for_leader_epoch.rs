@@ -1,10 +1,10 @@
-//! OffsetForLeaderEpoch: where a leader's epoch ended.
+//! OffsetForLeaderEpoch: returns the end offset of a leader epoch.
 
 use super::{codes::ErrorCode, message::message};
 
 message! {
     struct OffsetForLeaderEpochRequest {
-        /// Every negative one is a consumer.
+        /// The broker ID of a follower, or any negative value for a consumer.
         replica_id: i32 [3..] = -2;
         topics: Vec<OffsetForLeaderTopic>;
     }
@@ -29,7 +29,7 @@ message! {
         error: ErrorCode;
         partition: i32;
         leader_epoch: i32 = -1;
-        /// The offset behind the last record of that epoch; -1: nothing is known of it.
+        /// The offset after the epoch's last record, or -1 if the epoch is unknown.
         end_offset: i64 = -1;
     }
 

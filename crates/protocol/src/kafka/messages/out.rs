@@ -1,23 +1,23 @@
-//! What is to be sent: bytes that were written here, and long pieces of others, which stay where they are.
+//! An output buffer that references large payloads instead of copying them, for use with vectored writes.
 
 use bytes::{Buf, Bytes};
 use std::{collections::VecDeque, io::IoSlice};
 
-/// A piece that is shorter is copied: it costs less than to send it by itself.
+/// The size below which copying a piece is cheaper than sending it as a separate slice.
 const PIECE_BYTES_MIN: usize = 4 << 10;
 
-/// A response as it is written: its own bytes, and the pieces that go between them without a copy.
+/// Encoded output, made of owned bytes interleaved with shared pieces.
 #[derive(Debug, Default)]
 pub struct Out {
     pub(super) bytes: Vec<u8>,
-    /// Each belongs before so many of the bytes.
+    /// Shared pieces, each with its insertion offset in `bytes`.
     pieces: Vec<(usize, Bytes)>,
-    in_pieces: usize,
+    piece_bytes: usize,
 }
 
 impl Out {
     pub fn len(&self) -> usize {
-        self.bytes.len() + self.in_pieces
+        self.bytes.len() + self.piece_bytes
     }
 
     pub fn is_empty(&self) -> bool {
@@ -28,11 +28,11 @@ impl Out {
         if piece.len() < PIECE_BYTES_MIN {
             return self.bytes.extend_from_slice(piece);
         }
-        self.in_pieces += piece.len();
+        self.piece_bytes += piece.len();
         self.pieces.push((self.bytes.len(), piece.clone()));
     }
 
-    /// Appends all of another.
+    /// Appends the contents of `other`.
     pub fn append(&mut self, other: Out) {
         if self.is_empty() {
             *self = other;
@@ -40,22 +40,22 @@ impl Out {
         }
         let before = self.bytes.len();
         self.pieces.extend(other.pieces.into_iter().map(|(at, piece)| (before + at, piece)));
-        self.in_pieces += other.in_pieces;
+        self.piece_bytes += other.piece_bytes;
         self.bytes.extend_from_slice(&other.bytes);
     }
 
-    /// A point to which [`Out::cut`] goes back.
+    /// Returns the current position, for use with `truncate_to`.
     pub(super) fn mark(&self) -> (usize, usize) {
         (self.bytes.len(), self.pieces.len())
     }
 
-    /// Takes away what was put behind a mark.
-    pub(super) fn cut(&mut self, (bytes, pieces): (usize, usize)) {
+    /// Discards everything written after a `mark`.
+    pub(super) fn truncate_to(&mut self, (bytes, pieces): (usize, usize)) {
         self.bytes.truncate(bytes);
-        self.in_pieces -= self.pieces.drain(pieces..).map(|(_, piece)| piece.len()).sum::<usize>();
+        self.piece_bytes -= self.pieces.drain(pieces..).map(|(_, piece)| piece.len()).sum::<usize>();
     }
 
-    /// In the order they are sent.
+    /// Converts the output to a sequence of buffers in wire order.
     pub fn into_parts(self) -> Parts {
         let bytes = Bytes::from(self.bytes);
         let mut parts = VecDeque::with_capacity(2 * self.pieces.len() + 1);
@@ -67,10 +67,10 @@ impl Out {
         }
         parts.push_back(bytes.slice(from..));
         parts.retain(|part| !part.is_empty());
-        Parts { parts, left: bytes.len() + self.in_pieces }
+        Parts { parts, left: bytes.len() + self.piece_bytes }
     }
 
-    /// All of it in one, for those who look at it.
+    /// Copies the output into one contiguous vector.
     pub fn into_vec(self) -> Vec<u8> {
         self.into_parts().parts.iter().flatten().copied().collect()
     }
@@ -82,7 +82,7 @@ impl From<Vec<u8>> for Out {
     }
 }
 
-/// Bytes in several parts, none of them empty.
+/// A `Buf` over a sequence of non-empty buffers.
 #[derive(Debug)]
 pub struct Parts {
     parts: VecDeque<Bytes>,
@@ -105,7 +105,7 @@ impl Buf for Parts {
     }
 
     fn advance(&mut self, mut bytes: usize) {
-        assert!(bytes <= self.left, "no further than the end");
+        assert!(bytes <= self.left, "cannot advance past the end of the buffer");
         self.left -= bytes;
         while let Some(part) = self.parts.front_mut().filter(|_| bytes > 0) {
             let step = bytes.min(part.len());
@@ -123,15 +123,14 @@ mod tests {
     use super::*;
     use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 
-    /// Beside a vector that everything is copied to.
     #[test]
-    fn what_is_put_is_sent() {
+    fn random_operations_match_vec_model() {
         let mut random = SmallRng::seed_from_u64(4);
         for _ in 0..300 {
             let (mut out, mut model) = (Out::default(), Vec::new());
             for _ in 0..random.random_range(0..20) {
-                let long = random.random_range(0..3 * PIECE_BYTES_MIN);
-                let bytes: Vec<u8> = (0..long).map(|at| (at * 7 + model.len()) as u8).collect();
+                let length = random.random_range(0..3 * PIECE_BYTES_MIN);
+                let bytes: Vec<u8> = (0..length).map(|at| (at * 7 + model.len()) as u8).collect();
                 let mark = out.mark();
                 match random.random_range(0..5) {
                     0 => out.bytes.extend_from_slice(&bytes),
@@ -144,7 +143,7 @@ mod tests {
                     }
                     _ => {
                         out.put(&bytes.into());
-                        out.cut(mark);
+                        out.truncate_to(mark);
                         continue;
                     }
                 }

@@ -1,4 +1,4 @@
-//! Produce: record batches to be appended.
+//! Produce: appends record batches to partitions.
 
 use super::{codes::ErrorCode, message::message};
 use bytes::Bytes;
@@ -6,7 +6,7 @@ use bytes::Bytes;
 message! {
     struct ProduceRequest {
         transactional_id: Option<String> [3..];
-        /// 0: no answer at all may be sent; 1: the leader has it; -1: all that are in sync have it.
+        /// 0: send no response; 1: wait for the leader; -1: wait for all in-sync replicas.
         acks: i16;
         timeout_ms: i32;
         topic_data: Vec<TopicProduceData>;
@@ -14,7 +14,7 @@ message! {
 
     struct PartitionProduceData {
         index: i32;
-        /// Batches as they came, in the frame's own memory.
+        /// The encoded batches, as a slice of the request frame.
         records: Option<Bytes>;
     }
 
@@ -37,12 +37,12 @@ message! {
     struct PartitionProduceResponse {
         index: i32;
         error: ErrorCode;
-        /// Of the first record; -1 if there is an error.
+        /// The offset of the first record, or -1 on error.
         base_offset: i64;
-        /// -1: the records keep the times the producer gave them.
+        /// The broker's append time, or -1 if the records keep the producer's timestamps.
         log_append_time_ms: i64 [2..] = -1;
         log_start_offset: i64 [5..] = -1;
-        /// Which records made the whole batch be refused.
+        /// The records that caused the batch to be rejected.
         record_errors: Vec<BatchIndexAndErrorMessage> [8..];
         error_message: Option<String> [8..];
     }

@@ -1,25 +1,22 @@
-//! A cursor over the bytes of one message that believes no length. Knows the primitive types; never knows
-//! messages.
+//! Decodes Kafka's primitive types from untrusted input, validating every length before it is used.
 
 use super::error::ProtocolError;
 use bytes::Bytes;
 
-/// How many array elements one message may have, of all arrays together. An element takes up to a hundred
-/// times its bytes in memory once it is read, so a limit on the bytes of a frame alone would not bound
-/// memory.
+/// The maximum number of elements across all arrays of a message. A decoded element can be 100 times its
+/// encoded size, so the frame size limit alone does not bound memory well enough.
 pub const ELEMENTS_MAX: usize = 1 << 17;
 
-/// Room made ahead for an array; longer ones grow while their elements turn out to be there.
-const ROOM_AHEAD_MAX: usize = 1024;
+/// The maximum number of elements to preallocate. Longer arrays grow as their elements are decoded.
+const PREALLOCATE_MAX: usize = 1024;
 
-/// Reads what one version of one message has. Whether lengths are compact, and whether structs end in tagged
-/// fields, is a property of the version, so it is told once, here.
+/// A cursor over one message. In flexible versions, lengths are compact and structs end with tagged fields.
 #[derive(Clone, Debug)]
 pub struct Reader {
     rest: Bytes,
     version: i16,
     flexible: bool,
-    /// Named by errors.
+    /// The current field name, for error messages.
     field: &'static str,
     elements_left: usize,
     string_bytes: usize,
@@ -45,7 +42,7 @@ impl Reader {
         self.flexible
     }
 
-    /// Bytes not read so far.
+    /// Returns the number of unread bytes.
     pub fn left(&self) -> usize {
         self.rest.len()
     }
@@ -60,7 +57,7 @@ impl Reader {
         self.string_bytes
     }
 
-    /// What is read next, for errors.
+    /// Sets the field name to use in errors.
     pub fn enter(&mut self, field: &'static str) {
         self.field = field;
     }
@@ -104,12 +101,12 @@ impl Reader {
         self.fixed().map(i64::from_be_bytes)
     }
 
-    /// Kafka takes every number but zero for true.
+    /// Reads a boolean. As in Kafka, any nonzero byte is true.
     pub fn boolean(&mut self) -> Result<bool, ProtocolError> {
         Ok(self.int8()? != 0)
     }
 
-    /// Seven bits per byte, lowest first, at most 32 in all.
+    /// Reads an unsigned LEB128 integer of at most 32 bits.
     pub fn unsigned_varint(&mut self) -> Result<u32, ProtocolError> {
         let mut value = 0;
         for shift in [0, 7, 14, 21, 28] {
@@ -126,7 +123,7 @@ impl Reader {
         Err(ProtocolError::VariableLength { field: self.field })
     }
 
-    /// `None`: null. A compact length is one more than the length, so that zero can say null.
+    /// Reads a compact length, which is encoded as the length plus one. Zero means null and returns `None`.
     fn compact_length(&mut self) -> Result<Option<usize>, ProtocolError> {
         Ok(self.unsigned_varint()?.checked_sub(1).map(|length| length as usize))
     }
@@ -149,7 +146,7 @@ impl Reader {
         self.length_of(i64::from(length))
     }
 
-    /// Of bytes and of arrays.
+    /// Reads the length of a byte string or array.
     fn length(&mut self) -> Result<Option<usize>, ProtocolError> {
         if self.flexible {
             return self.compact_length();
@@ -175,7 +172,7 @@ impl Reader {
         self.not_null(string)
     }
 
-    /// A part of the frame, not a copy.
+    /// Reads a nullable byte string without copying it.
     pub fn nullable_bytes(&mut self) -> Result<Option<Bytes>, ProtocolError> {
         match self.length()? {
             Some(length) => self.take(length).map(Some),
@@ -188,7 +185,8 @@ impl Reader {
         self.not_null(bytes)
     }
 
-    /// `element_bytes_min`: the least an element takes.
+    /// Reads a nullable array. `element_bytes_min` is the minimum encoded size of an element, which is used
+    /// to reject impossible counts.
     pub fn nullable_array<T>(
         &mut self,
         element_bytes_min: usize,
@@ -205,26 +203,25 @@ impl Reader {
             .elements_left
             .checked_sub(count)
             .ok_or(ProtocolError::Elements { field, max: ELEMENTS_MAX })?;
-        let mut elements = Vec::with_capacity(count.min(ROOM_AHEAD_MAX));
+        let mut elements = Vec::with_capacity(count.min(PREALLOCATE_MAX));
         for _ in 0..count {
             elements.push(read(self)?);
         }
         Ok(Some(elements))
     }
 
-    /// For what the version does not allow to be null.
+    /// Unwraps the value of a non-nullable field, or returns `ProtocolError::Null`.
     pub fn not_null<T>(&self, value: Option<T>) -> Result<T, ProtocolError> {
         value.ok_or(ProtocolError::Null { field: self.field })
     }
 
-    /// The end of every struct of a flexible version: fields that may be left out. None is of use to a
-    /// server, all are skipped.
+    /// Skips the tagged fields that end each struct in flexible versions. The server uses none of them.
     pub fn tagged_fields(&mut self) -> Result<(), ProtocolError> {
         if !self.flexible {
             return Ok(());
         }
         self.field = "tagged fields";
-        // Each takes at least two bytes, so a count that lies soon meets the end.
+        // Each field consumes at least two bytes, so the input size bounds this loop.
         for _ in 0..self.unsigned_varint()? {
             let _tag = self.unsigned_varint()?;
             let length = self.unsigned_varint()? as usize;

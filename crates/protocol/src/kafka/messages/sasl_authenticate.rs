@@ -1,4 +1,4 @@
-//! SaslAuthenticate: one step of logging in.
+//! SaslAuthenticate: performs one step of a SASL exchange.
 
 use super::{codes::ErrorCode, field::Secret, message::message};
 use bytes::Bytes;
@@ -12,7 +12,7 @@ message! {
         error: ErrorCode;
         error_message: Option<String>;
         auth_bytes: Bytes;
-        /// 0: never has to log in again.
+        /// The time until the client must reauthenticate, or 0 if it never has to.
         session_lifetime_ms: i64 [1..];
     }
 }

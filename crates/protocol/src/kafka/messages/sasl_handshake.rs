@@ -1,4 +1,4 @@
-//! SaslHandshake: which mechanism to log in by.
+//! SaslHandshake: selects the SASL mechanism.
 
 use super::{codes::ErrorCode, message::message};
 
@@ -9,7 +9,7 @@ message! {
 
     struct SaslHandshakeResponse {
         error: ErrorCode;
-        /// All there are, also if there is no error: some clients look for theirs in it.
+        /// All enabled mechanisms. Some clients check this list even on success.
         mechanisms: Vec<String>;
     }
 }

@@ -4,11 +4,12 @@
 /// Returns each API's name and request frame, without the length prefix. The correlation ID is 258 and the
 /// client ID is "client".
 pub fn seeds() -> Vec<(&'static str, Vec<u8>)> {
-    SEEDS.iter().map(|(name, hex)| (*name, bytes_of(hex))).collect()
+    SEEDS.iter().map(|(name, hex)| (*name, decode_hex(hex))).collect()
 }
 
-fn bytes_of(hex: &str) -> Vec<u8> {
-    let digits: Vec<u8> = hex.chars().map(|digit| digit.to_digit(16).expect("a digit") as u8).collect();
+fn decode_hex(hex: &str) -> Vec<u8> {
+    let digits: Vec<u8> =
+        hex.chars().map(|digit| digit.to_digit(16).expect("valid hex digit") as u8).collect();
     digits.chunks(2).map(|pair| pair[0] << 4 | pair[1]).collect()
 }
 

@@ -1,4 +1,4 @@
-//! SyncGroup: the leader's assignment, and each member's part of it.
+//! SyncGroup: distributes the leader's assignment to the members of a group.
 
 use super::{codes::ErrorCode, message::message};
 use bytes::Bytes;
@@ -11,7 +11,7 @@ message! {
         group_instance_id: Option<String> [3..];
         protocol_type: Option<String> [5..];
         protocol_name: Option<String> [5..];
-        /// Empty from all but the leader.
+        /// The assignment of each member. Only the leader sends this list.
         assignments: Vec<SyncGroupRequestAssignment>;
     }
 

@@ -1,16 +1,16 @@
-//! Appends the primitive types to what is to be sent. Never knows messages.
+//! Encodes Kafka's primitive types.
 
 use super::{error::ProtocolError, out::Out};
 use bytes::Bytes;
 
-/// Writes what one version of one message has. A length that its format cannot tell is remembered and told at
-/// the end, so that the code of messages need not ask after every field.
+/// An encoder for one message. Length overflows are reported by [`Writer::finish`], so individual writes need
+/// no error handling.
 #[derive(Debug)]
 pub struct Writer<'out> {
     out: &'out mut Out,
     version: i16,
     flexible: bool,
-    /// Named by errors.
+    /// The current field name, for error messages.
     field: &'static str,
     error: Option<ProtocolError>,
 }
@@ -20,7 +20,7 @@ impl<'out> Writer<'out> {
         Writer { out, version, flexible, field: "message", error: None }
     }
 
-    /// What was written is of no use if this is an error.
+    /// Returns the first encoding error, if any. On error, the output must be discarded.
     pub fn finish(self) -> Result<(), ProtocolError> {
         self.error.map_or(Ok(()), Err)
     }
@@ -29,7 +29,7 @@ impl<'out> Writer<'out> {
         self.version
     }
 
-    /// What is written next, for errors.
+    /// Sets the field name to use in errors.
     pub fn enter(&mut self, field: &'static str) {
         self.field = field;
     }
@@ -74,7 +74,7 @@ impl<'out> Writer<'out> {
         let Some(length) = length else {
             return self.unsigned_varint(0);
         };
-        // No length that fits the frame's own, an i32, can overflow here.
+        // A length that fits in an `i32` cannot overflow a `u32` when incremented.
         match i32::try_from(length) {
             Ok(length) => self.unsigned_varint(length.unsigned_abs() + 1),
             Err(_) => self.too_long(length),
@@ -121,7 +121,7 @@ impl<'out> Writer<'out> {
         self.nullable_bytes(Some(bytes));
     }
 
-    /// The pieces are one value, behind one length.
+    /// Writes the concatenation of `pieces` as one length-prefixed value.
     pub fn pieces(&mut self, pieces: &[Bytes]) {
         self.length(Some(pieces.iter().map(Bytes::len).fold(0, usize::saturating_add)));
         pieces.iter().for_each(|piece| self.out.put(piece));
@@ -134,8 +134,8 @@ impl<'out> Writer<'out> {
         }
     }
 
-    /// The end of every struct of a flexible version. Clients live without the fields that could stand here,
-    /// and one widespread client cannot read them: there are never any.
+    /// Ends a struct with an empty set of tagged fields, in flexible versions. Clients do not need tagged
+    /// fields, and one popular client cannot parse them.
     pub fn tagged_fields(&mut self) {
         if self.flexible {
             self.unsigned_varint(0);

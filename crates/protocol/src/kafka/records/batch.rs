@@ -1,4 +1,4 @@
-//! A batch's head, and batches one after another. Never knows what is in the records.
+//! Splits a buffer into record batches, verifying their checksums and decoding their headers.
 
 use super::{
     compress::{self, Compression},
@@ -7,11 +7,11 @@ use super::{
 };
 use bytes::{Bytes, BytesMut};
 
-/// Bytes of a batch before its records.
-pub(super) const HEAD_BYTES: usize = 61;
-/// The batch's own length does not count what stands before its leader epoch.
+/// The size of the batch header.
+pub(super) const HEADER_BYTES: usize = 61;
+/// The offset from which the batch length is counted, which is that of the leader epoch.
 pub(super) const LENGTH_FROM: usize = 12;
-/// What the checksum covers: from the attributes to the end.
+/// The start of the checksummed range, which extends from the attributes to the end of the batch.
 pub(super) const CHECKED_FROM: usize = 21;
 pub(super) const CRC_AT: usize = 17;
 pub(super) const MAGIC_AT: usize = 16;
@@ -19,7 +19,7 @@ pub(super) const MAGIC: i8 = 2;
 const ATTRIBUTES_AT: usize = CHECKED_FROM;
 const MAX_TIMESTAMP_AT: usize = 35;
 
-/// The attribute of a batch whose time is the broker's, not the producer's.
+/// The attribute bit for timestamps assigned by the broker.
 const LOG_APPEND_TIME: i16 = 1 << 3;
 
 /// The header of a record batch. Timestamps are in milliseconds since the Unix epoch.
@@ -44,12 +44,12 @@ impl BatchHeader {
         Compression::of_code((self.attributes & 7) as u8)
     }
 
-    /// The broker's times, not the producer's.
+    /// Returns whether the timestamps were assigned by the broker rather than the producer.
     pub fn is_log_append_time(&self) -> bool {
         self.attributes & LOG_APPEND_TIME != 0
     }
 
-    /// The time of a record that came so much later than the first one.
+    /// Returns the timestamp of a record with the given delta.
     pub fn time_ms(&self, timestamp_delta_ms: i64) -> i64 {
         match self.is_log_append_time() {
             true => self.max_timestamp_ms,
@@ -61,34 +61,38 @@ impl BatchHeader {
         self.attributes & 1 << 4 != 0
     }
 
-    /// Markers of transactions, which no producer may send.
+    /// Returns whether the batch holds transaction markers, which producers must not send.
     pub fn is_control(&self) -> bool {
         self.attributes & 1 << 5 != 0
     }
 
-    /// The offset behind the last record's; `None`: it is more than an offset can be.
+    /// Returns the offset after the last record, or `None` on overflow.
     pub fn next_offset(&self) -> Option<i64> {
         self.base_offset.checked_add(i64::from(self.last_offset_delta))?.checked_add(1)
     }
 }
 
-/// A batch whose checksum is right.
+/// A record batch with a verified checksum.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Batch {
     pub head: BatchHeader,
-    /// All of it, as it came.
+    /// The encoded batch, including its header.
     pub bytes: Bytes,
 }
 
 impl Batch {
-    /// The records, decompressed to at most `bytes_max` bytes. Each may still turn out to be wrong.
+    /// Decompresses the batch and returns an iterator that validates each record as it is read.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the data is corrupt or decompresses to more than `bytes_max` bytes.
     pub fn records(&self, bytes_max: usize) -> Result<Records, RecordsError> {
-        let sent = self.bytes.slice(HEAD_BYTES..);
-        let plain = compress::decompress(self.head.compression()?, sent, bytes_max)?;
-        Records::new(plain, self.head.record_count, self.head.last_offset_delta)
+        let compressed = self.bytes.slice(HEADER_BYTES..);
+        let decompressed = compress::decompress(self.head.compression()?, compressed, bytes_max)?;
+        Records::new(decompressed, self.head.record_count, self.head.last_offset_delta)
     }
 
-    /// The same records, all of them with the time at which a log takes them.
+    /// Returns a copy of the batch with its log append time set to `time_ms`.
     pub fn appended_at(&self, time_ms: i64) -> Batch {
         let mut bytes = BytesMut::from(&self.bytes[..]);
         let attributes = self.head.attributes | LOG_APPEND_TIME;
@@ -96,10 +100,10 @@ impl Batch {
         bytes[MAX_TIMESTAMP_AT..MAX_TIMESTAMP_AT + 8].copy_from_slice(&time_ms.to_be_bytes());
         let crc = crc32c::crc32c(&bytes[CHECKED_FROM..]);
         bytes[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_be_bytes());
-        Batch { head: read_head(&bytes), bytes: bytes.freeze() }
+        Batch { head: read_header(&bytes), bytes: bytes.freeze() }
     }
 
-    /// A producer leaves no offset out.
+    /// Checks that the batch is non-empty and has no offset gaps, as required of producers.
     pub fn check_dense(&self) -> Result<(), RecordsError> {
         let BatchHeader { record_count, last_offset_delta, .. } = self.head;
         if record_count < 1 || record_count - 1 != last_offset_delta {
@@ -112,7 +116,7 @@ impl Batch {
     }
 }
 
-/// Reads one batch after another; ends after the first that is wrong.
+/// An iterator over concatenated batches. It ends after the first error.
 pub struct Batches {
     rest: Bytes,
 }
@@ -124,15 +128,15 @@ impl Batches {
 
     fn read(&mut self) -> Result<Batch, RecordsError> {
         let left = self.rest.len();
-        if left < HEAD_BYTES {
-            return Err(RecordsError::Truncated { field: "batch", needed: HEAD_BYTES, left });
+        if left < HEADER_BYTES {
+            return Err(RecordsError::Truncated { field: "batch", needed: HEADER_BYTES, left });
         }
         let length = i32::from_be_bytes(fixed(&self.rest, 8));
         let total = usize::try_from(length).ok().and_then(|length| length.checked_add(LENGTH_FROM));
-        let Some(total) = total.filter(|&total| total >= HEAD_BYTES) else {
+        let Some(total) = total.filter(|&total| total >= HEADER_BYTES) else {
             return Err(RecordsError::Value { field: "batch length", value: i64::from(length) });
         };
-        // Where the checksum is depends on it.
+        // Check the format version first, because it determines the position of the checksum.
         let magic = self.rest[MAGIC_AT] as i8;
         if magic != MAGIC {
             return Err(RecordsError::Magic(magic));
@@ -141,12 +145,12 @@ impl Batches {
             return Err(RecordsError::Truncated { field: "batch", needed: total, left });
         }
         let bytes = self.rest.split_to(total);
-        let said = u32::from_be_bytes(fixed(&bytes, CRC_AT));
+        let stored = u32::from_be_bytes(fixed(&bytes, CRC_AT));
         let computed = crc32c::crc32c(&bytes[CHECKED_FROM..]);
-        if said != computed {
-            return Err(RecordsError::Checksum { said, computed });
+        if stored != computed {
+            return Err(RecordsError::Checksum { stored, computed });
         }
-        Ok(Batch { head: read_head(&bytes), bytes })
+        Ok(Batch { head: read_header(&bytes), bytes })
     }
 }
 
@@ -165,7 +169,7 @@ impl Iterator for Batches {
     }
 }
 
-fn read_head(bytes: &[u8]) -> BatchHeader {
+fn read_header(bytes: &[u8]) -> BatchHeader {
     BatchHeader {
         base_offset: i64::from_be_bytes(fixed(bytes, 0)),
         leader_epoch: i32::from_be_bytes(fixed(bytes, 12)),
@@ -180,8 +184,7 @@ fn read_head(bytes: &[u8]) -> BatchHeader {
     }
 }
 
-/// # Panics
-/// If the bytes end before; a head's do not.
+/// Returns the `N` bytes at offset `at`. Panics if they are out of bounds.
 fn fixed<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
-    *bytes[at..].first_chunk().expect("a head is whole")
+    *bytes[at..].first_chunk().expect("the header length was checked")
 }

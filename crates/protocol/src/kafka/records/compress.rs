@@ -1,10 +1,10 @@
-//! The four compressions of records. What comes out is bounded whatever comes in. Never knows records.
+//! The gzip, Snappy, LZ4 and Zstandard codecs for record batches. Decompressed output is always size-limited.
 
 use super::{error::RecordsError, lz4};
 use bytes::Bytes;
 use std::io::{self, Read, Write};
 
-/// How the records of a batch are compressed; the numbers are the protocol's.
+/// The compression codec of a batch. Discriminants are the protocol's codec IDs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Compression {
     #[default]
@@ -24,7 +24,7 @@ impl Compression {
         known.ok_or(RecordsError::Compression(code))
     }
 
-    /// As topics' configurations spell it.
+    /// Returns the codec name used in topic configurations.
     pub fn name(self) -> &'static str {
         match self {
             Compression::None => "none",
@@ -39,8 +39,8 @@ impl Compression {
 /// A window of 8 MiB is the largest that a decoder has to support (RFC 8878, section 3.1.1.1.2).
 const ZSTD_WINDOW_LOG_MAX: u32 = 23;
 
-/// What the bytes were. `bytes_max` is what may come out; beside it a decoder holds a window or a block of
-/// its own, 8 MiB at most.
+/// Decompresses `bytes`, failing if the output exceeds `bytes_max`. The decoder uses up to 8 MiB of
+/// additional memory for its window or block.
 pub(super) fn decompress(
     compression: Compression,
     bytes: Bytes,
@@ -49,7 +49,7 @@ pub(super) fn decompress(
     let failed =
         |error: io::Error| RecordsError::Decompress { name: compression.name(), reason: error.to_string() };
     if bytes.is_empty() && compression != Compression::None {
-        // Some decoders take nothing for nothing compressed.
+        // Some decoders would accept empty input as a valid empty stream.
         return Err(RecordsError::Truncated { field: "records", needed: 1, left: 0 });
     }
     let plain = match compression {
@@ -60,7 +60,7 @@ pub(super) fn decompress(
             bounded(flate2::read::MultiGzDecoder::new(&bytes[..]), bytes_max).map_err(failed)?
         }
         Compression::Lz4 => {
-            lz4::check_whole(&bytes)?;
+            lz4::check_complete(&bytes)?;
             bounded(lz4_flex::frame::FrameDecoder::new(&bytes[..]), bytes_max).map_err(failed)?
         }
         Compression::Zstd => {
@@ -75,28 +75,28 @@ pub(super) fn decompress(
     Ok(plain.into())
 }
 
-/// Reads to the end, or one byte further than allowed.
+/// Reads at most `bytes_max + 1` bytes, so that the caller can detect oversized output.
 fn bounded(decoder: impl Read, bytes_max: usize) -> io::Result<Vec<u8>> {
     let mut plain = Vec::new();
     decoder.take(bytes_max as u64 + 1).read_to_end(&mut plain)?;
     Ok(plain)
 }
 
-/// What Java's library puts before its blocks, each of which has its length in front.
+/// The magic number of snappy-java (Xerial) framing, which consists of a header and length-prefixed blocks.
 const XERIAL_MAGIC: &[u8] = &[0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
-/// With its version and the oldest version that can read it.
-const XERIAL_HEAD_BYTES: usize = 16;
-/// Three bytes of Snappy stand for 64 at most.
-const SNAPPY_TIMES_MAX: usize = 22;
+/// The size of the header: magic number, version and minimum compatible version.
+const XERIAL_HEADER_BYTES: usize = 16;
+/// The maximum compression ratio of Snappy, in which 3 bytes expand to at most 64.
+const SNAPPY_RATIO_MAX: usize = 22;
 
-/// Snappy has no frame of its own in Kafka: Java's producers send blocks, others a single one as it is.
+/// Decompresses Snappy data. Java producers use Xerial framing, while others send a single raw block.
 fn snappy(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, RecordsError> {
     let mut plain = Vec::new();
     if !bytes.starts_with(XERIAL_MAGIC) {
         snappy_block(bytes, bytes_max, &mut plain)?;
         return Ok(plain);
     }
-    let needed = XERIAL_HEAD_BYTES;
+    let needed = XERIAL_HEADER_BYTES;
     let truncated = |needed, left| RecordsError::Truncated { field: "snappy block", needed, left };
     let mut rest = bytes.get(needed..).ok_or_else(|| truncated(needed, bytes.len()))?;
     while !rest.is_empty() {
@@ -113,14 +113,14 @@ fn snappy(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, RecordsError> {
 
 fn snappy_block(block: &[u8], bytes_max: usize, plain: &mut Vec<u8>) -> Result<(), RecordsError> {
     let failed = |reason: String| RecordsError::Decompress { name: "snappy", reason };
-    // The block says how long it was; it is believed as far as Snappy can compress.
+    // The declared length is untrusted, so check it against the maximum ratio before allocating.
     let length = snap::raw::decompress_len(block).map_err(|error| failed(error.to_string()))?;
     let start = plain.len();
     if length > bytes_max - start {
         return Err(RecordsError::TooLarge { bytes_max });
     }
-    if length > block.len().saturating_mul(SNAPPY_TIMES_MAX) {
-        return Err(failed(format!("{} bytes cannot become {length}", block.len())));
+    if length > block.len().saturating_mul(SNAPPY_RATIO_MAX) {
+        return Err(failed(format!("a block of {} bytes cannot decompress to {length} bytes", block.len())));
     }
     plain.resize(start + length, 0);
     let written = snap::raw::Decoder::new().decompress(block, &mut plain[start..]);
@@ -128,7 +128,7 @@ fn snappy_block(block: &[u8], bytes_max: usize, plain: &mut Vec<u8>) -> Result<(
     Ok(())
 }
 
-/// The other way, for our own bytes.
+/// Compresses encoded records.
 pub(super) fn compress(compression: Compression, plain: &[u8]) -> io::Result<Vec<u8>> {
     match compression {
         Compression::None => Ok(plain.to_vec()),
@@ -139,7 +139,7 @@ pub(super) fn compress(compression: Compression, plain: &[u8]) -> io::Result<Vec
         }
         Compression::Snappy => Ok(snap::raw::Encoder::new().compress_vec(plain)?),
         Compression::Lz4 => {
-            // Java's reader takes no blocks that depend on those before.
+            // The Java client does not support linked blocks.
             let info = lz4_flex::frame::FrameInfo::new().block_mode(lz4_flex::frame::BlockMode::Independent);
             let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(info, Vec::new());
             encoder.write_all(plain)?;

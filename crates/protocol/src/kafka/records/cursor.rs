@@ -1,8 +1,8 @@
-//! Reading numbers and lengths off bytes. Takes slices of them, allocates nothing.
+//! Decodes the varints and length-prefixed fields of records, without allocating.
 
 use super::error::RecordsError;
 
-/// What is left to read.
+/// A cursor over the unread input.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cursor<'a>(&'a [u8]);
 
@@ -29,14 +29,14 @@ impl<'a> Cursor<'a> {
         Ok(self.take(1, field)?[0])
     }
 
-    /// A zigzag number of at most 64 bits.
+    /// Reads a zigzag-encoded 64-bit varint.
     pub(super) fn varlong(&mut self, field: &'static str) -> Result<i64, RecordsError> {
         const BYTES_MAX: usize = 10;
         let mut bits = 0u64;
         for number in 0..BYTES_MAX {
             let byte = self.u8(field)?;
             let part = u64::from(byte & 0x7f);
-            // The tenth byte has room for one bit.
+            // The tenth byte may contribute only one bit.
             if number == BYTES_MAX - 1 && part > 1 {
                 break;
             }
@@ -48,13 +48,13 @@ impl<'a> Cursor<'a> {
         Err(RecordsError::Varint { field, bytes_max: BYTES_MAX })
     }
 
-    /// A zigzag number of at most 32 bits.
+    /// Reads a zigzag-encoded 32-bit varint.
     pub(super) fn varint(&mut self, field: &'static str) -> Result<i32, RecordsError> {
         let value = self.varlong(field)?;
         i32::try_from(value).map_err(|_| RecordsError::Value { field, value })
     }
 
-    /// A count or a length that cannot be negative, nor more than what is left.
+    /// Reads a count or length, which must be non-negative and must not exceed the remaining input.
     pub(super) fn length(&mut self, field: &'static str) -> Result<usize, RecordsError> {
         let value = self.varint(field)?;
         let length =
@@ -65,7 +65,7 @@ impl<'a> Cursor<'a> {
         Ok(length)
     }
 
-    /// Bytes behind their length; -1 stands for null.
+    /// Reads length-prefixed bytes. A length of -1 means null.
     pub(super) fn nullable(&mut self, field: &'static str) -> Result<Option<&'a [u8]>, RecordsError> {
         let value = self.varint(field)?;
         match usize::try_from(value) {

@@ -1,26 +1,25 @@
-//! What can be wrong with a record batch. Never knows the protocol's error codes, only what kind of fault it
-//! is.
+//! Errors from decoding record batches. The caller maps their kinds to Kafka error codes.
 
-/// Why a batch is not taken.
+/// The reason a record batch was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordsError {
-    #[error("{field}: {needed} bytes are needed, {left} are left")]
+    #[error("{field}: expected {needed} bytes, found {left}")]
     Truncated { field: &'static str, needed: usize, left: usize },
-    #[error("{field}: {value} is not possible here")]
+    #[error("{field}: invalid value {value}")]
     Value { field: &'static str, value: i64 },
-    #[error("{field}: a number of more than {bytes_max} bytes")]
+    #[error("{field}: varint exceeds {bytes_max} bytes")]
     Varint { field: &'static str, bytes_max: usize },
     #[error("{field}: not valid UTF-8")]
     NotUtf8 { field: &'static str },
-    #[error("{field}: {left} bytes too many")]
+    #[error("{field}: {left} unexpected trailing bytes")]
     Trailing { field: &'static str, left: usize },
-    #[error("crc: the batch says {said:#010x}, its bytes give {computed:#010x}")]
-    Checksum { said: u32, computed: u32 },
-    #[error("magic: record batches of version {0} are not supported, only 2")]
+    #[error("crc: checksum mismatch: stored {stored:#010x}, computed {computed:#010x}")]
+    Checksum { stored: u32, computed: u32 },
+    #[error("magic: unsupported record batch version {0}, expected 2")]
     Magic(i8),
-    #[error("attributes: {0} is no known compression")]
+    #[error("attributes: unknown compression codec {0}")]
     Compression(u8),
-    #[error("records: they do not decompress by {name}: {reason}")]
+    #[error("records: cannot decompress with {name}: {reason}")]
     Decompress { name: &'static str, reason: String },
     #[error("records: more than {bytes_max} bytes when decompressed")]
     TooLarge { bytes_max: usize },
@@ -44,7 +43,7 @@ pub enum RecordsErrorKind {
 }
 
 impl RecordsError {
-    pub fn fault(&self) -> RecordsErrorKind {
+    pub fn kind(&self) -> RecordsErrorKind {
         match self {
             RecordsError::Magic(_) => RecordsErrorKind::Version,
             RecordsError::Compression(_) => RecordsErrorKind::Compression,

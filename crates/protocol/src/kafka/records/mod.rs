@@ -1,12 +1,9 @@
-//! Kafka's record batches, format version 2: what a Produce request carries and a Fetch response brings.
-//! Bytes from outside are believed nothing: each length is checked before anything is allocated, a checksum
-//! before anything is read, and what compressed bytes become is bounded. Never knows sockets, topics, clocks.
+//! Kafka record batches (format version 2), the payload of Produce requests and Fetch responses.
 //!
-//! In reading order: `batch`, a batch's head and how batches follow each other; `record`, the records in one;
-//! `compress`, the four compressions; `lz4`, whether a frame is whole; `write`, the way out; `retain`, a
-//! batch with less in it; `error`, what can be wrong.
+//! [`Batches`] and [`Records`] decode batches, and [`BatchWriter`] builds them. Input is untrusted: checksums
+//! are verified before parsing, lengths are checked before allocating, and decompressed sizes are limited.
 //!
-//! Source of the layout: the message format in Apache Kafka's documentation ("Record Batch", "Record").
+//! The layout follows the "Record Batch" and "Record" sections of the Apache Kafka documentation.
 
 mod batch;
 mod compress;
@@ -25,4 +22,4 @@ pub use compress::Compression;
 pub use error::{RecordsError, RecordsErrorKind};
 pub use record::{Record, RecordHeader, RecordRef, Records};
 pub use retain::{Retained, retain};
-pub use write::{BatchWriter, NewRecord, Producer, place};
+pub use write::{BatchWriter, NewRecord, Producer, set_log_position};

@@ -1,63 +1,63 @@
-//! The records of one batch, decompressed. Never knows what keys and values mean.
+//! Decodes and validates the records of a decompressed batch.
 
 use super::{cursor::Cursor, error::RecordsError};
 use bytes::Bytes;
 
-/// A record; its bytes are shared with the batch.
+/// A record that shares its bytes with the batch.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Record {
     pub offset_delta: i32,
-    /// Milliseconds behind the batch's base timestamp.
+    /// The record's timestamp minus the batch's base timestamp.
     pub timestamp_delta_ms: i64,
     pub key: Option<Bytes>,
-    /// `None` deletes the key, in a compacted topic.
+    /// The value, or `None` for a tombstone, which deletes the key in a compacted topic.
     pub value: Option<Bytes>,
-    /// In the order they came; a key may come again.
+    /// The headers in their original order. Keys may repeat.
     pub headers: Vec<RecordHeader>,
 }
 
-/// A header; its key is UTF-8.
+/// A record header. The key is valid UTF-8.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RecordHeader {
     pub key: Bytes,
     pub value: Option<Bytes>,
 }
 
-/// A record where it lies in its batch: see [`Record`].
+/// A [`Record`] that borrows from its batch.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RecordRef<'a> {
     pub offset_delta: i32,
     pub timestamp_delta_ms: i64,
     pub key: Option<&'a [u8]>,
     pub value: Option<&'a [u8]>,
-    /// Key and value of each.
+    /// The key and value of each header.
     pub headers: Vec<(&'a [u8], Option<&'a [u8]>)>,
 }
 
-/// Reads one record after another; ends after the first that is wrong. As many come as the batch says, their
-/// offsets increase, and nothing stands behind them.
+/// An iterator over the records of a batch. It checks that the count matches the header, offsets increase and
+/// no bytes are left over. It ends after the first error.
 #[derive(Clone, Debug)]
 pub struct Records {
     plain: Bytes,
-    /// Where the next record begins.
+    /// The byte offset of the next record.
     at: usize,
     left: usize,
     previous_delta: i32,
     last_delta: i32,
 }
 
-/// Each of length, attributes, times, offsets, key, value and headers takes a byte at least.
+/// The minimum size of a record: one byte for each of its seven fields.
 const RECORD_BYTES_MIN: usize = 7;
-/// A header's two lengths.
+/// The minimum size of a header: one byte each for the key and value lengths.
 const HEADER_BYTES_MIN: usize = 2;
-/// Headers of one record. A decoded header takes up to 32 times its encoded size.
+/// The maximum number of headers per record. A decoded header takes up to 32 times its encoded size.
 const HEADERS_MAX: usize = 1 << 15;
 
 impl Records {
     pub(super) fn new(plain: Bytes, count: i32, last_delta: i32) -> Result<Records, RecordsError> {
         let field = "record count";
-        let wrong = |_| RecordsError::Value { field, value: i64::from(count) };
-        let left = usize::try_from(count).map_err(wrong)?;
+        let invalid = |_| RecordsError::Value { field, value: i64::from(count) };
+        let left = usize::try_from(count).map_err(invalid)?;
         if left > plain.len() / RECORD_BYTES_MIN {
             let needed = left.saturating_mul(RECORD_BYTES_MIN);
             return Err(RecordsError::Truncated { field, needed, left: plain.len() });
@@ -73,7 +73,8 @@ impl Records {
         self.plain.len()
     }
 
-    /// The next record, without a share in the batch's bytes: the quickest way to look at all of them.
+    /// Returns the next record as borrowed slices. This is faster than `next`, which updates reference
+    /// counts.
     pub fn next_ref(&mut self) -> Option<Result<RecordRef<'_>, RecordsError>> {
         let Records { plain, at, left, previous_delta, last_delta } = self;
         if *left == 0 {
@@ -133,7 +134,7 @@ impl Iterator for Records {
 }
 
 fn read_record(mut cursor: Cursor<'_>) -> Result<RecordRef<'_>, RecordsError> {
-    // No attribute of a record is in use; one that comes into use must not refuse older servers.
+    // No record attributes are defined yet. Ignore them for forward compatibility.
     cursor.u8("record attributes")?;
     let timestamp_delta_ms = cursor.varlong("timestamp delta")?;
     let offset_delta = cursor.varint("offset delta")?;

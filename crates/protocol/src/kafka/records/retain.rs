@@ -1,8 +1,7 @@
-//! A batch with some of its records left out: their offsets and times, and all that is said of the batch,
-//! stay. Never knows why.
+//! Removes records from a batch, for log compaction. The remaining records keep their offsets and timestamps.
 
 use super::{
-    batch::{Batch, CHECKED_FROM, CRC_AT, HEAD_BYTES, LENGTH_FROM},
+    batch::{Batch, CHECKED_FROM, CRC_AT, HEADER_BYTES, LENGTH_FROM},
     compress,
     error::RecordsError,
     record::Record,
@@ -10,35 +9,35 @@ use super::{
 };
 use bytes::{Bytes, BytesMut};
 
-/// Where a batch says how many records it has.
+/// The offset of the record count in the batch header.
 const COUNT_AT: usize = 57;
 
-/// What is left of a batch.
+/// The result of filtering a batch.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Retained {
-    /// Every record.
+    /// No record was removed.
     All,
-    /// No record.
+    /// Every record was removed.
     Nothing,
-    /// Some: the batch that takes the place of the one there was.
+    /// A replacement batch that holds the remaining records.
     Some(Bytes),
 }
 
-/// Leaves out the records that `keep` does not want. `bytes_max`: of the records, decompressed.
+/// Removes the records for which `keep` returns false. `bytes_max` limits the decompressed size.
 pub fn retain(
     batch: &Batch,
     bytes_max: usize,
     mut keep: impl FnMut(&Record) -> bool,
 ) -> Result<Retained, RecordsError> {
-    let (mut records, mut one) = (Vec::new(), Vec::new());
+    let (mut records, mut encoded) = (Vec::new(), Vec::new());
     let mut count: i32 = 0;
     for record in batch.records(bytes_max)? {
         let record = record?;
         if keep(&record) {
-            one.clear();
-            write(&record, &mut one);
-            put_varlong(&mut records, one.len() as i64);
-            records.extend_from_slice(&one);
+            encoded.clear();
+            write(&record, &mut encoded);
+            put_varlong(&mut records, encoded.len() as i64);
+            records.extend_from_slice(&encoded);
             count += 1;
         }
     }
@@ -50,16 +49,16 @@ pub fn retain(
     }
     let compression = batch.head.compression()?;
     let failed = |error: std::io::Error| RecordsError::Decompress {
-        name: "the compression they came with",
+        name: "the original codec",
         reason: error.to_string(),
     };
     let body = compress::compress(compression, &records).map_err(failed)?;
-    let mut out = BytesMut::with_capacity(HEAD_BYTES + body.len());
-    out.extend_from_slice(&batch.bytes[..HEAD_BYTES]);
+    let mut out = BytesMut::with_capacity(HEADER_BYTES + body.len());
+    out.extend_from_slice(&batch.bytes[..HEADER_BYTES]);
     out.extend_from_slice(&body);
-    let length = i32::try_from(out.len() - LENGTH_FROM).expect("it is shorter than a batch may be");
+    let length = i32::try_from(out.len() - LENGTH_FROM).expect("the batch length fits in an i32");
     out[8..LENGTH_FROM].copy_from_slice(&length.to_be_bytes());
-    out[COUNT_AT..HEAD_BYTES].copy_from_slice(&count.to_be_bytes());
+    out[COUNT_AT..HEADER_BYTES].copy_from_slice(&count.to_be_bytes());
     let crc = crc32c::crc32c(&out[CHECKED_FROM..]);
     out[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_be_bytes());
     Ok(Retained::Some(out.freeze()))
@@ -84,9 +83,8 @@ mod tests {
     use crate::kafka::records::{BatchWriter, Batches, Compression, NewRecord, Producer};
     use rand::{Rng, SeedableRng, rngs::SmallRng};
 
-    /// Random batches, random records left out: what is left is what was wanted, unchanged.
     #[test]
-    fn what_is_left_is_as_it_was() {
+    fn retained_records_are_unchanged() {
         let mut rng = SmallRng::seed_from_u64(6);
         for compression in Compression::ALL.into_iter().cycle().take(400) {
             let mut writer = BatchWriter::new();
@@ -105,13 +103,13 @@ mod tests {
             let batch = Batches::new(bytes).next().unwrap().unwrap();
             let before: Vec<Record> = batch.records(1 << 20).unwrap().map(Result::unwrap).collect();
             let chance = rng.random_range(0..=10);
-            let wanted: Vec<bool> = before.iter().map(|_| rng.random_range(0..10) < chance).collect();
-            let mut turn = wanted.iter();
-            let retained = retain(&batch, 1 << 20, |_| *turn.next().unwrap()).unwrap();
+            let keep: Vec<bool> = before.iter().map(|_| rng.random_range(0..10) < chance).collect();
+            let mut choices = keep.iter();
+            let retained = retain(&batch, 1 << 20, |_| *choices.next().unwrap()).unwrap();
             let expected: Vec<Record> =
-                before.into_iter().zip(&wanted).filter(|(_, wanted)| **wanted).map(|(r, _)| r).collect();
+                before.into_iter().zip(&keep).filter(|(_, keep)| **keep).map(|(r, _)| r).collect();
             match retained {
-                Retained::All => assert_eq!(expected.len(), wanted.len()),
+                Retained::All => assert_eq!(expected.len(), keep.len()),
                 Retained::Nothing => assert!(expected.is_empty()),
                 Retained::Some(bytes) => {
                     let left = Batches::new(bytes).next().unwrap().unwrap();

@@ -1,4 +1,4 @@
-//! An archive in memory.
+//! Archive tests that use an in-memory target.
 
 use super::{
     super::{
@@ -25,9 +25,9 @@ impl Target for Memory {
         self.0.lock().get(name).cloned().ok_or(NotFound).with_context(|| name.to_string())
     }
 
-    fn list(&self, folder: &str) -> Result<Vec<(String, u64)>> {
+    fn list(&self, directory: &str) -> Result<Vec<(String, u64)>> {
         let files = self.0.lock();
-        let found = files.iter().filter(|(name, _)| name.starts_with(folder));
+        let found = files.iter().filter(|(name, _)| name.starts_with(directory));
         Ok(found.map(|(name, content)| (name.clone(), content.len() as u64)).collect())
     }
 
@@ -46,7 +46,7 @@ fn segment(number: u64) -> String {
     format!("{number:016x}.log")
 }
 
-/// Puts down pieces with this content, one behind the other.
+/// Stores `contents` as consecutive pieces of a file.
 fn stored(target: &Memory, name: &str, contents: &[&str]) -> StoredFile {
     let mut stored = file(name, &[]);
     for content in contents {
@@ -61,8 +61,8 @@ fn names(files: &[&StoredFile]) -> Vec<String> {
     files.iter().map(|file| file.name.clone()).collect()
 }
 
-/// Backups at 10 s, 20 s and 30 s; the log between the last two is missing.
-fn three(target: &Memory) -> Archive<'_> {
+/// Creates backups at 10 s, 20 s and 30 s, with a gap in the log between the last two.
+fn three_backups(target: &Memory) -> Archive<'_> {
     let mut archive = Archive::open(target).unwrap();
     let files: [&[(String, &[&str])]; 3] = [
         &[(segment(1), &["a"]), (segment(2), &["b"]), (SNAPSHOT.to_string(), &["s"])],
@@ -79,9 +79,9 @@ fn three(target: &Memory) -> Archive<'_> {
 }
 
 #[test]
-fn a_moment_is_in_the_backup_after_it_and_what_the_one_before_has_of_older_files() {
+fn point_in_time_uses_files_of_adjacent_backups() {
     let target = Memory::default();
-    let archive = three(&target);
+    let archive = three_backups(&target);
     let choose = |seconds: i64| archive.choose(Some(seconds * 1_000_000)).unwrap();
     let between = choose(15);
     assert_eq!(names(&between.segments), [segment(1), segment(2), segment(3)]);
@@ -89,17 +89,17 @@ fn a_moment_is_in_the_backup_after_it_and_what_the_one_before_has_of_older_files
     assert_eq!(names(&choose(10).segments), [segment(1), segment(2)]);
     let gap = choose(25);
     assert_eq!(names(&gap.segments), [segment(9)]);
-    let rows = archive.rows().into_iter().map(|(first, last)| (first.taken_us, last.taken_us));
-    assert_eq!(rows.collect::<Vec<_>>(), [(10_000_000, 20_000_000), (30_000_000, 30_000_000)]);
+    let chains = archive.chains().into_iter().map(|(first, last)| (first.taken_us, last.taken_us));
+    assert_eq!(chains.collect::<Vec<_>>(), [(10_000_000, 20_000_000), (30_000_000, 30_000_000)]);
     assert_eq!(names(&archive.choose(None).unwrap().segments), [segment(9)]);
     let error = archive.choose(Some(30_000_001)).err().unwrap().to_string();
-    assert!(error.contains("reaches up to 1970-01-01T00:00:30.000000Z"), "{error}");
+    assert!(error.contains("ends at 1970-01-01T00:00:30.000000Z"), "{error}");
 }
 
 #[test]
-fn a_damaged_newest_backup_is_not_passed_over_in_silence() {
+fn corrupt_newest_manifest_is_reported() {
     let target = Memory::default();
-    three(&target);
+    three_backups(&target);
     let name = "backups/00000000000040000000.toml";
     target.put(name, b"x").unwrap();
     let archive = Archive::open(&target).unwrap();
@@ -111,32 +111,32 @@ fn a_damaged_newest_backup_is_not_passed_over_in_silence() {
 }
 
 #[test]
-fn what_is_held_of_the_newest_backup_ends_before_the_first_damage() {
+fn reusable_data_ends_at_first_corrupt_piece() {
     let target = Memory::default();
     let mut archive = Archive::open(&target).unwrap();
     let files = [segment(1), segment(2), segment(3)].map(|name| stored(&target, &name, &["ab", "cd", "ef"]));
     archive.add(manifest(1, files.to_vec())).unwrap();
-    let piece = |file: usize, place: usize| files[file].named_pieces().nth(place).unwrap().0;
-    let damaged = [piece(0, 0), piece(1, 1)];
-    target.delete(&damaged[0]).unwrap();
-    target.put(&damaged[1], b"cD").unwrap();
-    // Of a copy that was cut off: the rest of the damaged piece would not fit behind it.
+    let piece = |file: usize, index: usize| files[file].named_pieces().nth(index).unwrap().0;
+    let corrupt = [piece(0, 0), piece(1, 1)];
+    target.delete(&corrupt[0]).unwrap();
+    target.put(&corrupt[1], b"cD").unwrap();
+    // This leftover of an interrupted copy is shorter than the corrupt piece and must not replace it.
     stored(&target, &segment(2), &["ab", "c"]);
-    let held = archive.held(&mut ()).unwrap();
-    let shown: Vec<_> = held.files.iter().map(|file| (file.name.clone(), file.bytes())).collect();
-    assert_eq!(shown, [(segment(2), 2), (segment(3), 6)]);
-    assert!(held.damaged.keys().eq(&damaged), "{:?}", held.damaged);
+    let reusable = archive.reusable_files(&mut ()).unwrap();
+    let sizes: Vec<_> = reusable.files.iter().map(|file| (file.name.clone(), file.bytes())).collect();
+    assert_eq!(sizes, [(segment(2), 2), (segment(3), 6)]);
+    assert!(reusable.corrupt.keys().eq(&corrupt), "{:?}", reusable.corrupt);
 }
 
 #[test]
-fn backups_stay_as_long_as_the_newest_says_and_pieces_as_long_as_one_has_them() {
+fn retention_deletes_old_backups_and_unreferenced_pieces() {
     let target = Memory::default();
-    let mut archive = three(&target);
+    let mut archive = three_backups(&target);
     let mut next = manifest(45_000_000, vec![stored(&target, &segment(9), &["e", "f"])]);
     next.keep_s = 20;
     archive.add(next.clone()).unwrap();
     let taken: Vec<i64> = archive.backups().iter().map(|backup| backup.taken_us / 1_000_000).collect();
-    assert_eq!(taken, [20, 30, 45], "the one before the last twenty seconds is where they begin");
+    assert_eq!(taken, [20, 30, 45], "the last backup before the 20 s retention period must remain");
     assert_eq!(target.list("pieces").unwrap().len(), 5, "{:?}", target.list("pieces"));
     next.taken_us += 1;
     next.keep_s = 0;
@@ -146,28 +146,28 @@ fn backups_stay_as_long_as_the_newest_says_and_pieces_as_long_as_one_has_them() 
 }
 
 #[test]
-fn what_a_backup_that_was_cut_off_has_left_is_held_if_it_is_whole() {
+fn intact_pieces_of_interrupted_backup_are_reused() {
     let target = Memory::default();
-    let archive = three(&target);
+    let archive = three_backups(&target);
     stored(&target, &segment(9), &["e", "more"]);
     stored(&target, SNAPSHOT, &["half", " of it"]);
-    let damaged = stored(&target, &segment(10), &["damaged"]);
-    target.put(&damaged.named_pieces().next().unwrap().0, b"Damaged").unwrap();
-    let held = archive.held(&mut ()).unwrap().files;
-    let shown: Vec<_> = held.iter().map(|file| (file.name.clone(), file.bytes())).collect();
-    assert_eq!(shown, [(SNAPSHOT.to_string(), 10), (segment(9), 5)]);
+    let corrupt = stored(&target, &segment(10), &["damaged"]);
+    target.put(&corrupt.named_pieces().next().unwrap().0, b"Damaged").unwrap();
+    let reusable = archive.reusable_files(&mut ()).unwrap().files;
+    let sizes: Vec<_> = reusable.iter().map(|file| (file.name.clone(), file.bytes())).collect();
+    assert_eq!(sizes, [(SNAPSHOT.to_string(), 10), (segment(9), 5)]);
     let mut text = String::new();
-    archive.read(&held[0]).read_to_string(&mut text).unwrap();
+    archive.read(&reusable[0]).read_to_string(&mut text).unwrap();
     assert_eq!(text, "half of it");
-    let whole = protocol::mark(10, &mut |at, buffer| {
+    let expected = protocol::fingerprint(10, &mut |at, buffer| {
         buffer.copy_from_slice(&b"half of it"[at as usize..][..buffer.len()]);
         Ok(())
     });
-    assert_eq!(held[0].mark, whole.unwrap());
+    assert_eq!(reusable[0].mark, expected.unwrap());
 }
 
 #[test]
-fn a_damaged_piece_is_named() {
+fn read_error_names_the_corrupt_piece() {
     let target = Memory::default();
     let archive = Archive::open(&target).unwrap();
     let file = stored(&target, SNAPSHOT, &["first", "second"]);
@@ -175,25 +175,25 @@ fn a_damaged_piece_is_named() {
     target.put(&second, b"Second").unwrap();
     let error = archive.read(&file).read_to_end(&mut Vec::new()).unwrap_err();
     assert!(error.kind() == io::ErrorKind::InvalidData && error.to_string().contains(&second), "{error}");
-    let (content, damage) = archive.read_segment(&file);
+    let (content, corruption) = archive.read_segment(&file);
     assert!(
         content == "firstSecond"
-            && matches!(damage, Some(PieceError::Corrupt(text)) if text.contains(&second))
+            && matches!(corruption, Some(PieceError::Corrupt(text)) if text.contains(&second))
     );
     target.delete(&second).unwrap();
-    let (content, damage) = archive.read_segment(&file);
+    let (content, corruption) = archive.read_segment(&file);
     assert!(
         content == "first"
-            && matches!(damage, Some(PieceError::Corrupt(text)) if text.contains("is missing"))
+            && matches!(corruption, Some(PieceError::Corrupt(text)) if text.contains("is missing"))
     );
 }
 
 #[test]
-fn an_unavailable_store_is_not_reported_as_a_corrupt_backup() {
+fn unavailable_store_is_not_reported_as_corruption() {
     use crate::backup::{restore::Restorable, target::Directory};
     for name in [segment(1), SNAPSHOT.to_string()] {
         let directory = tempfile::tempdir().unwrap();
-        let target = Directory::to_write(directory.path()).unwrap();
+        let target = Directory::open_for_write(directory.path()).unwrap();
         let file = stored(&Memory::default(), &name, &["content"]);
         let piece = directory.path().join(file.named_pieces().next().unwrap().0);
         let mut archive = Archive::open(&target).unwrap();
@@ -203,6 +203,6 @@ fn an_unavailable_store_is_not_reported_as_a_corrupt_backup() {
         // A directory in its place makes the read fail.
         std::fs::create_dir(piece).unwrap();
         assert!(error().starts_with("the backup store is unavailable"), "{}", error());
-        assert!(archive.held(&mut ()).is_err());
+        assert!(archive.reusable_files(&mut ()).is_err());
     }
 }

@@ -1,8 +1,8 @@
-//! The continuous backup of `[backup]`: while this node leads, it makes a backup every few seconds
-//! ([`copier`]) and removes what is too old ([`pruner`]). These are backups like any other, in the same form.
-//! Whatever fails is told and tried again; nothing here holds up a call or ends the node.
+//! Continuous backup, configured by `[backup]`.
 //!
-//! Runs on: a thread of its own, and one more for the pruner while the node leads.
+//! The leader takes a backup every few seconds (`copier`) and deletes expired data (`pruner`), each on a
+//! dedicated thread. The format is the same as that of `tollgate backup`. Failures are reported and retried;
+//! they never block calls or stop the node.
 
 mod copier;
 mod pruner;
@@ -32,41 +32,42 @@ use tollgate_config::{Config, StorageLocation};
 use tollgate_node::runtime::{replication::Replication, thread::join};
 use tollgate_sys::{clock, threads::lower_priority};
 
-/// A node that does not lead looks this often whether it does.
-const LEADERSHIP_EVERY: Duration = Duration::from_millis(100);
-/// The pruner's pause, unless the retention is shorter.
-const PRUNE_EVERY: Duration = Duration::from_secs(600);
-/// A restore that reads from a running node's backups has so long, unless the retention is shorter.
-const GRACE: Duration = Duration::from_secs(3600);
-/// Another node is taken to be gone when it has missed so many backups; and what failed and is costly, such
-/// as reading all manifests, is tried again after at most so many.
-const PATIENCE_INTERVALS: u32 = 10;
-/// A failure that lasts is logged this often.
-const WARN_EVERY: Duration = Duration::from_secs(60);
+/// Interval at which a follower checks whether it has become the leader.
+const LEADERSHIP_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval between pruning runs, capped at the retention period.
+const PRUNE_INTERVAL: Duration = Duration::from_secs(600);
+/// Time that unreferenced pieces are retained so that running restores can finish, capped at the retention
+/// period.
+const GRACE_PERIOD: Duration = Duration::from_secs(3600);
+/// Number of missed backup intervals after which another node is presumed to have stopped. It is also the
+/// maximum backoff for expensive operations, such as reading all manifests.
+const WAIT_INTERVALS_MAX: u32 = 10;
+/// Interval between warnings about a persistent failure.
+const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How the continuous backup is.
+/// The status of continuous backup.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct BackupStatus {
-    /// Everything that was answered by then is in a backup, microseconds since 1970; 0: none was made since
-    /// this node began to lead.
+    /// The time up to which all acknowledged transactions are backed up, in microseconds since the Unix
+    /// epoch. It is 0 if no backup has completed since this node became the leader.
     pub last_success_us: i64,
-    /// Why the last attempt has failed, if it has.
+    /// The error of the last attempt, if it failed.
     pub error: Option<String>,
-    /// Why old backups are not removed, if that is so.
+    /// The error of the last pruning run, if it failed.
     pub pruning_error: Option<String>,
-    /// Attempts that failed since the start.
+    /// Number of failed attempts since startup.
     pub failures: u64,
-    /// Written to the target since the start.
+    /// Bytes written to the target since startup.
     pub written_bytes: u64,
-    /// The last backup that had all files of the node.
+    /// Timestamp of the last backup that contained all of the node's current files.
     #[serde(skip)]
-    level_us: i64,
-    /// Pieces that the pruner misses, for the copier.
+    caught_up_us: i64,
+    /// Missing pieces found by the pruner, which the copier should upload again.
     #[serde(skip)]
     lost_pieces: Vec<String>,
 }
 
-/// What the thread uses of its node.
+/// The node components that the backup thread uses.
 pub struct BackupParts {
     pub config: Arc<Config>,
     pub replication: Replication,
@@ -74,35 +75,36 @@ pub struct BackupParts {
     pub status: Arc<Mutex<BackupStatus>>,
 }
 
+/// A handle to the continuous backup thread.
 pub struct BackupThread {
     stop: Sender<()>,
     thread: JoinHandle<()>,
 }
 
 impl BackupThread {
-    /// Finds out at a node's start what it can without the target: credentials and authorities that are
-    /// missing would else show only when the node has to lead.
+    /// Validates the configuration at startup without contacting the target. Otherwise, missing credentials
+    /// or CA files would go unnoticed until the node becomes the leader.
     pub fn check(config: &Config) -> Result<()> {
         match &config.backup.to {
-            Some(place @ StorageLocation::Bucket { .. }) => {
-                target::to_write(place, &config.backup.s3).map(drop)
+            Some(location @ StorageLocation::Bucket { .. }) => {
+                target::open_for_write(location, &config.backup.s3).map(drop)
             }
-            Some(StorageLocation::Directory(path)) => target::ensure_apart(path),
+            Some(StorageLocation::Directory(path)) => target::ensure_not_nested(path),
             None => Ok(()),
         }
         .context("[backup]")
     }
 
-    /// `None`: the configuration asks for no backups.
+    /// Starts the thread, or returns `None` if continuous backup is not configured.
     pub fn start(parts: BackupParts) -> Result<Option<BackupThread>> {
-        let Some(place) = parts.config.backup.to.clone() else { return Ok(None) };
+        let Some(location) = parts.config.backup.to.clone() else { return Ok(None) };
         let (stop, stopped) = bounded(0);
-        let mut worker = Worker { parts, place, stopped, warned: None };
+        let mut worker = Worker { parts, location, stopped, warned_at: None };
         let thread = std::thread::Builder::new().name("backup".to_string()).spawn(move || worker.run());
-        Ok(Some(BackupThread { stop, thread: thread.context("the backup thread could not be started")? }))
+        Ok(Some(BackupThread { stop, thread: thread.context("cannot start the backup thread")? }))
     }
 
-    /// Makes a last backup, if there is time for it.
+    /// Stops the thread, waiting until `deadline` for it to take a final backup.
     pub fn stop(self, deadline: Instant) {
         drop(self.stop);
         join(self.thread, deadline);
@@ -111,21 +113,21 @@ impl BackupThread {
 
 struct Worker {
     parts: BackupParts,
-    place: StorageLocation,
-    /// Its sender goes when the node stops.
+    location: StorageLocation,
+    /// A channel that disconnects when the node shuts down.
     stopped: Receiver<()>,
-    /// When the failure that lasts was logged last.
-    warned: Option<Instant>,
+    /// The time of the last warning about the current failure.
+    warned_at: Option<Instant>,
 }
 
-/// Waits until then; false if the channel's sender has gone.
+/// Sleeps until `until`. Returns `false` as soon as the channel is disconnected.
 fn wait(ended: &Receiver<()>, until: Instant) -> bool {
     ended.recv_deadline(until) != Err(RecvTimeoutError::Disconnected)
 }
 
 impl BackupParts {
-    fn leads(&self, tenure: LeaderEpoch) -> bool {
-        self.replication.leadership().tenure == Some(tenure)
+    fn is_leader(&self, leader_epoch: LeaderEpoch) -> bool {
+        self.replication.leadership().leader_epoch == Some(leader_epoch)
     }
 
     fn open(&self, request: &Request) -> Result<Source> {
@@ -134,20 +136,27 @@ impl BackupParts {
     }
 }
 
-/// Refuses a target with the backups of another database; with `patience`, also one that another node has
-/// backed up to within that time. `offer`: the answer to the copier's first request.
-fn ensure_turn(archive: &Archive<'_>, offer: &Offer, member: u64, patience: Option<Duration>) -> Result<()> {
+/// Rejects a target that contains backups of another database, or that another node has written to within
+/// `takeover_delay`. `offer` is the response to the copier's first request.
+fn ensure_sole_writer(
+    archive: &Archive<'_>,
+    offer: &Offer,
+    member: u64,
+    takeover_delay: Option<Duration>,
+) -> Result<()> {
     let Some(newest) = archive.backups().last() else { return Ok(()) };
-    newest.ensure_same_data(offer, archive.target)?;
-    let is_here =
+    newest.ensure_same_database(offer, archive.target)?;
+    let is_local =
         |name: &str| offer.files.iter().any(|offered| offered.file.name == name && offered.from > 0);
     let is_own =
-        newest.member == Some(member) && newest.segments().last().is_some_and(|end| is_here(&end.name));
+        newest.member == Some(member) && newest.segments().last().is_some_and(|end| is_local(&end.name));
     let age = Duration::from_micros(offer.taken_us.saturating_sub(newest.taken_us).max(0) as u64);
     ensure!(
-        is_own || newest.member.is_none() || patience.is_none_or(|patience| age >= patience),
-        "another node has backed up to {} at {}. This one begins when that has stopped; if both are to run, give \
-         each a place of its own",
+        is_own
+            || newest.member.is_none()
+            || takeover_delay.is_none_or(|takeover_delay| age >= takeover_delay),
+        "another node has backed up to {} at {}; waiting for it to stop (to back up both nodes, give each \
+         a separate location)",
         archive.target.describe(),
         PointInTime(newest.taken_us)
     );
@@ -158,12 +167,16 @@ impl Worker {
     fn run(&mut self) {
         let mut failures = 0;
         loop {
-            let outcome =
-                self.parts.replication.leadership().tenure.map_or(Ok(()), |tenure| self.lead(tenure));
-            failures = if outcome.is_ok() { 0 } else { PATIENCE_INTERVALS.min(failures + 1) };
-            let pause = LEADERSHIP_EVERY.max(self.parts.config.backup.every() * failures);
+            let outcome = self
+                .parts
+                .replication
+                .leadership()
+                .leader_epoch
+                .map_or(Ok(()), |leader_epoch| self.run_as_leader(leader_epoch));
+            failures = if outcome.is_ok() { 0 } else { WAIT_INTERVALS_MAX.min(failures + 1) };
+            let pause = LEADERSHIP_POLL_INTERVAL.max(self.parts.config.backup.interval() * failures);
             if let Err(error) = outcome {
-                self.fail(&error);
+                self.record_failure(&error);
             }
             if !wait(&self.stopped, clock::now() + pause) {
                 return;
@@ -171,33 +184,42 @@ impl Worker {
         }
     }
 
-    /// Makes backups until the tenure ends or the node stops. An error: it could not begin.
-    fn lead(&mut self, tenure: LeaderEpoch) -> Result<()> {
+    /// Takes backups until the leader epoch ends or the node stops. Returns an error only if setup fails.
+    fn run_as_leader(&mut self, leader_epoch: LeaderEpoch) -> Result<()> {
         let (config, status) = (self.parts.config.clone(), self.parts.status.clone());
         let replication = self.parts.replication.clone();
         {
             let status = &mut *status.lock();
-            (status.last_success_us, status.level_us, status.pruning_error) = (0, 0, None);
+            (status.last_success_us, status.caught_up_us, status.pruning_error) = (0, 0, None);
         }
-        let target = target::to_write(&self.place, &config.backup.s3)?;
+        let target = target::open_for_write(&self.location, &config.backup.s3)?;
         let archive = Archive::open(&*target)?;
         let mut copier = Copier::new(&archive, replication.member(), config.backup.keep_ms.div_ceil(1000));
-        // In a cluster the election says whose turn it is. A node alone may be a copy that was restored.
-        let patience =
-            if config.cluster.is_on() { None } else { Some(config.backup.every() * PATIENCE_INTERVALS) };
-        ensure_turn(&archive, &self.parts.open(&copier.request())?.offer, replication.member(), patience)?;
+        // In a cluster, leader election ensures a single writer. A standalone node may be a restored copy of
+        // a node that is still running.
+        let takeover_delay = if config.cluster.is_enabled() {
+            None
+        } else {
+            Some(config.backup.interval() * WAIT_INTERVALS_MAX)
+        };
+        ensure_sole_writer(
+            &archive,
+            &self.parts.open(&copier.request())?.offer,
+            replication.member(),
+            takeover_delay,
+        )?;
         let (end, ended) = bounded::<()>(0);
         std::thread::scope(|scope| {
-            let leads = || replication.leadership().tenure == Some(tenure);
+            let is_leader = || replication.leadership().leader_epoch == Some(leader_epoch);
             let (config, status, ended) = (&config, &status, &ended);
             let pruner = std::thread::Builder::new().name("backup-pruner".to_string());
-            pruner.spawn_scoped(scope, move || prune(archive, config, status, ended, &leads))?;
+            pruner.spawn_scoped(scope, move || prune(archive, config, status, ended, &is_leader))?;
             let _end = end;
             let mut is_last = false;
-            while self.parts.leads(tenure) {
-                let next = clock::now() + config.backup.every();
-                if let Err(error) = self.back_up(&mut copier, &*target, tenure, next) {
-                    self.fail(&error);
+            while self.parts.is_leader(leader_epoch) {
+                let next = clock::now() + config.backup.interval();
+                if let Err(error) = self.back_up(&mut copier, &*target, leader_epoch, next) {
+                    self.record_failure(&error);
                 }
                 if is_last {
                     break;
@@ -208,52 +230,53 @@ impl Worker {
         })
     }
 
-    /// One backup, then new snapshots until the `next` is due.
+    /// Takes one backup, then uploads new snapshots until the next backup is due at `next`.
     fn back_up(
         &mut self,
         copier: &mut Copier<'_>,
         target: &dyn Target,
-        tenure: LeaderEpoch,
+        leader_epoch: LeaderEpoch,
         next: Instant,
     ) -> Result<()> {
         let BackupParts { config, status, .. } = &self.parts;
         let source = self.parts.open(&copier.request())?;
-        let mut pace = RateLimiter::new(config.snapshot.bytes_per_second);
-        let mut go_on = |bytes| {
+        let mut limiter = RateLimiter::new(config.snapshot.bytes_per_second);
+        let mut on_progress = |bytes| {
             status.lock().written_bytes += bytes;
-            pace.spend(bytes);
-            self.parts.leads(tenure)
+            limiter.spend(bytes);
+            self.parts.is_leader(leader_epoch)
         };
-        let Some(outcome) = copier.back_up(&source, &mut go_on)? else { return Ok(()) };
+        let Some(outcome) = copier.back_up(&source, &mut on_progress)? else { return Ok(()) };
         let lost_pieces = {
             let status = &mut *status.lock();
             if status.last_success_us == 0 || status.error.is_some() {
-                tracing::info!("backups go to {}", target.describe());
+                tracing::info!("backing up to {}", target.describe());
             }
             (status.last_success_us, status.error) = (source.offer.taken_us, None);
-            status.level_us = if outcome.is_level { outcome.taken_us } else { status.level_us };
+            status.caught_up_us = if outcome.is_caught_up { outcome.taken_us } else { status.caught_up_us };
             std::mem::take(&mut status.lost_pieces)
         };
         for name in lost_pieces {
-            let fate = match copier.repair(&source, &name)? {
+            let resolution = match copier.repair(&source, &name)? {
                 true => "it was copied again from the node",
-                false => "the node does not have it any more, so some moments may be missing",
+                false => "the node no longer has it, so some points in time may not be restorable",
             };
-            tracing::warn!("{name} in {} was missing; {fate}", target.describe());
+            tracing::warn!("{name} in {} was missing; {resolution}", target.describe());
         }
         let is_running = || wait(&self.stopped, clock::now());
         if is_running() {
-            copier
-                .copy_snapshots(&source, &mut |bytes| go_on(bytes) && clock::now() < next && is_running())?;
+            copier.copy_snapshots(&source, &mut |bytes| {
+                on_progress(bytes) && clock::now() < next && is_running()
+            })?;
         }
-        self.warned = None;
+        self.warned_at = None;
         Ok(())
     }
 
-    fn fail(&mut self, error: &anyhow::Error) {
-        if self.warned.is_none_or(|warned| warned.elapsed() >= WARN_EVERY) {
-            tracing::warn!("there is no new backup, and it is tried again: {error:#}");
-            self.warned = Some(clock::now());
+    fn record_failure(&mut self, error: &anyhow::Error) {
+        if self.warned_at.is_none_or(|warned_at| warned_at.elapsed() >= WARN_INTERVAL) {
+            tracing::warn!("backup failed and will be retried: {error:#}");
+            self.warned_at = Some(clock::now());
         }
         let status = &mut *self.parts.status.lock();
         status.failures += 1;
@@ -261,33 +284,33 @@ impl Worker {
     }
 }
 
-/// The pruner's thread. It begins when this node has made a backup.
+/// Runs the pruner thread, which is idle until this node has completed a backup.
 fn prune(
     archive: Archive<'_>,
     config: &Config,
     status: &Mutex<BackupStatus>,
     ended: &Receiver<()>,
-    leads: &dyn Fn() -> bool,
+    is_leader: &dyn Fn() -> bool,
 ) {
     lower_priority();
-    let (every, keep) = (config.backup.every(), Duration::from_millis(config.backup.keep_ms));
-    let mut pruner = Pruner::new(archive, GRACE.min(keep).as_micros() as i64);
-    let mut pause = every;
+    let (interval, retention) = (config.backup.interval(), Duration::from_millis(config.backup.keep_ms));
+    let mut pruner = Pruner::new(archive, GRACE_PERIOD.min(retention).as_micros() as i64);
+    let mut pause = interval;
     while wait(ended, clock::now() + pause) {
-        let level_us = status.lock().level_us;
-        if level_us == 0 || !clock::is_trusted() {
+        let caught_up_us = status.lock().caught_up_us;
+        if caught_up_us == 0 || !clock::is_trusted() {
             continue;
         }
-        let outcome = pruner.survey(&clock::wall_us).and_then(|lost_pieces| {
+        let outcome = pruner.scan(&clock::wall_us).and_then(|lost_pieces| {
             status.lock().lost_pieces = lost_pieces;
-            pruner.prune(level_us, &|| leads() && wait(ended, clock::now()))
+            pruner.prune(caught_up_us, &|| is_leader() && wait(ended, clock::now()))
         });
         let error = outcome.err().map(|error| format!("{error:#}"));
-        pause = PRUNE_EVERY.min(keep).max(every);
+        pause = PRUNE_INTERVAL.min(retention).max(interval);
         if let Some(error) = &error {
-            pause = pause.min(every * PATIENCE_INTERVALS);
+            pause = pause.min(interval * WAIT_INTERVALS_MAX);
             if status.lock().pruning_error.is_none() {
-                tracing::warn!("old backups are not removed for now: {error}");
+                tracing::warn!("cannot prune old backups; will retry: {error}");
             }
         }
         status.lock().pruning_error = error;

@@ -1,5 +1,5 @@
-//! AWS's Signature Version 4, as S3 wants it: the path is signed as it is sent, and the body's SHA-256 is a
-//! header, so that the store refuses a body that was changed on its way. Pure.
+//! AWS Signature Version 4 for S3. The path is signed exactly as sent. A header carries the SHA-256 of the
+//! body, so the store rejects a body that was modified in transit.
 
 use super::credentials::Credentials;
 use hmac::{Hmac, Mac};
@@ -7,8 +7,10 @@ use sha2::{Digest, Sha256};
 use tollgate_schema::value::timestamp;
 use tollgate_sys::http_client::Request;
 
-/// The request with the headers that prove who sends it. All of its own headers are signed; their names are
-/// in lower case. Its query has a `=` for each name, and is escaped by [`tollgate_formats::url::escape`].
+/// Adds the authentication headers to a request.
+///
+/// All existing headers are signed and must have lowercase names. Each query parameter must contain `=` and
+/// be escaped with [`tollgate_formats::url::escape`].
 pub(super) fn sign(request: Request, credentials: &Credentials, region: &str, now_us: i64) -> Request {
     let digits: String = timestamp::Display(now_us).to_string().matches(char::is_numeric).collect();
     let (day, time) = (&digits[..8], format!("{}T{}Z", &digits[..8], &digits[8..14]));
@@ -30,9 +32,10 @@ pub(super) fn sign(request: Request, credentials: &Credentials, region: &str, no
     let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{}", hex(&Sha256::digest(canonical)));
     let key = format!("AWS4{}", credentials.secret_key).into_bytes();
     let signature = hex(&[day, region, "s3", "aws4_request", &text].into_iter().fold(key, hmac));
-    let who = format!("Credential={}/{scope}", credentials.key_id);
-    let proof = format!("AWS4-HMAC-SHA256 {who}, SignedHeaders={names}, Signature={signature}");
-    request.header("authorization", &proof)
+    let credential = format!("Credential={}/{scope}", credentials.key_id);
+    let authorization =
+        format!("AWS4-HMAC-SHA256 {credential}, SignedHeaders={names}, Signature={signature}");
+    request.header("authorization", &authorization)
 }
 
 fn hmac(key: Vec<u8>, text: &str) -> Vec<u8> {
@@ -50,7 +53,7 @@ mod tests {
 
     /// The four examples of "Signature Calculations for the Authorization Header" in S3's API reference.
     #[test]
-    fn the_examples_that_aws_publishes() {
+    fn signatures_match_aws_examples() {
         let credentials = Credentials {
             key_id: "AKIAIOSFODNN7EXAMPLE".to_string(),
             secret_key: "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY".to_string(),
@@ -72,9 +75,11 @@ mod tests {
             (list, "34b48302e7b5fa45bde8084f4b7868a86f0a534bc59db6670ed5711ef69dc6f7"),
         ] {
             let now_us = timestamp::parse_timestamp("2013-05-24").unwrap();
-            let (_, proof) = sign(request, &credentials, "us-east-1", now_us).headers.pop().unwrap();
-            assert!(proof.contains("Credential=AKIAIOSFODNN7EXAMPLE/20130524/us-east-1/s3/aws4_request,"));
-            assert!(proof.ends_with(&format!("Signature={signature}")), "{proof}");
+            let (_, authorization) = sign(request, &credentials, "us-east-1", now_us).headers.pop().unwrap();
+            assert!(
+                authorization.contains("Credential=AKIAIOSFODNN7EXAMPLE/20130524/us-east-1/s3/aws4_request,")
+            );
+            assert!(authorization.ends_with(&format!("Signature={signature}")), "{authorization}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Plans for many moments of random pasts, beside what a plain list of all changes says.
+//! Compares restore plans for random histories against a simple reference model.
 
 use super::*;
 use rand::{Rng, SeedableRng, rngs::SmallRng};
@@ -6,17 +6,17 @@ use tollgate_cluster::DatabaseId;
 
 const PARTITIONS: u16 = 3;
 
-/// A block: partition, index in its log, time.
+/// A block's partition, log index and timestamp.
 type Change = (u32, u64, i64);
 
-/// All records there ever were, and snapshots of some positions.
-struct Past {
+/// A complete log, with snapshots at random positions.
+struct History {
     records: Vec<Vec<Change>>,
     snapshots: Vec<Change>,
 }
 
-impl Past {
-    fn new(random: &mut SmallRng) -> Past {
+impl History {
+    fn new(random: &mut SmallRng) -> History {
         let (mut indexes, mut times) = ([FOUNDING_INDEX; 3], [0i64; 3]);
         let (mut records, mut snapshots) = (Vec::new(), Vec::new());
         for number in 0..40 {
@@ -24,7 +24,7 @@ impl Past {
             for group in 0..3 {
                 if random.random_bool(0.4) {
                     indexes[group] += 1;
-                    // Executors do not look at the clock at one time.
+                    // Executors read the clock at slightly different times.
                     times[group] = (number * 10 + random.random_range(0..15)).max(times[group] + 1);
                     record.push((group as u32, indexes[group], times[group]));
                 }
@@ -34,21 +34,21 @@ impl Past {
             }
             records.push(record);
         }
-        Past { records, snapshots }
+        History { records, snapshots }
     }
 
-    /// Index of the last change of a partition in the records before this one.
+    /// Returns the index of a partition's last change before `record`.
     fn last_index(&self, group: u32, record: usize) -> u64 {
         let changes = self.records[..record].iter().flatten().filter(|change| change.0 == group);
         changes.map(|change| change.1).max().unwrap_or(FOUNDING_INDEX)
     }
 
-    /// The log from this record on, as a node that no longer needs the others keeps it.
+    /// Returns the parts of `record` in a log that was compacted up to record `from`.
     fn parts(&self, from: usize, record: usize) -> Vec<GroupAppend> {
         let begins = (0..3).filter(|_| record == from).map(|group| {
             let index = self.last_index(group, from);
-            let members = Membership::of_voters(&[1]);
-            GroupAppend::of_blocks(group, 1, 0, Vec::new()).with_start(LogStart {
+            let members = Membership::from_voters(&[1]);
+            GroupAppend::from_blocks(group, 1, 0, Vec::new()).with_start(LogStart {
                 reset: false,
                 index,
                 term: 1,
@@ -59,7 +59,7 @@ impl Past {
             let mut data = Vec::new();
             block::begin(&mut data);
             block::finish(&mut data, 0, time_us, 1);
-            GroupAppend::of_blocks(group, 1, index, vec![Bytes::from(data)])
+            GroupAppend::from_blocks(group, 1, index, vec![Bytes::from(data)])
         });
         begins.chain(changes).collect()
     }
@@ -68,7 +68,7 @@ impl Past {
         let head = |&(group, index, state_us): &Change| SnapshotHeader {
             database: DatabaseId::UNKNOWN,
             group,
-            meta: SnapshotMeta { index, term: 1, members: Membership::of_voters(&[1]) },
+            meta: SnapshotMeta { index, term: 1, members: Membership::from_voters(&[1]) },
             created_us: 0,
             state_us,
             manifest: Bytes::new(),
@@ -77,21 +77,22 @@ impl Past {
         let mut timeline = Timeline::new(PARTITIONS, snapshots, -1, until_us);
         for record in from..self.records.len() {
             timeline.record(record as u64 + 1, &self.parts(from, record));
-            if timeline.is_settled() {
+            if timeline.is_resolved() {
                 break;
             }
         }
         timeline.finish()
     }
 
-    /// The records up to a moment, and the snapshot each partition is to begin from, if it can.
+    /// Returns the number of records up to `until_us`, and each partition's starting index if it can be
+    /// restored.
     fn expected(&self, from: usize, until_us: i64) -> (usize, Vec<Option<u64>>) {
         let later = |record: &Vec<Change>| record.iter().any(|change| change.2 > until_us);
         let end = self.records[from..].iter().position(later).map_or(self.records.len(), |at| from + at);
         let base = |group| {
-            let whole = self.last_index(group, from)..=self.last_index(group, end.max(from));
+            let available = self.last_index(group, from)..=self.last_index(group, end.max(from));
             let usable =
-                |change: &&Change| change.0 == group && whole.contains(&change.1) && change.2 <= until_us;
+                |change: &&Change| change.0 == group && available.contains(&change.1) && change.2 <= until_us;
             let newest = self.snapshots.iter().filter(usable).map(|change| change.1).max();
             newest
                 .or((self.last_index(group, from) == FOUNDING_INDEX && until_us >= -1)
@@ -102,27 +103,27 @@ impl Past {
 }
 
 #[test]
-fn every_moment_that_the_files_have_is_found_and_no_other() {
-    let (mut found, mut refused) = (0, 0);
+fn plans_match_reference_model() {
+    let (mut found, mut rejected) = (0, 0);
     for seed in 0..60 {
         let mut random = SmallRng::seed_from_u64(seed);
-        let past = Past::new(&mut random);
+        let history = History::new(&mut random);
         let from = random.random_range(0..20);
         let mut earliest = None;
         for until_us in (-2..420).step_by(3) {
-            let (end, bases) = past.expected(from, until_us);
-            match past.plan(from, Some(until_us)) {
+            let (end, bases) = history.expected(from, until_us);
+            match history.plan(from, Some(until_us)) {
                 Ok(plan) => {
                     found += 1;
                     let begins =
-                        plan.bases.iter().map(|base| base.beginning.start().map(|start| start.index));
+                        plan.bases.iter().map(|base| base.start_record.start().map(|start| start.index));
                     assert_eq!(begins.collect::<Vec<_>>(), bases, "seed {seed}, until {until_us}");
                     assert_eq!(plan.last_sequence as usize, if end > from { end } else { 0 });
-                    assert!(plan.moment_us <= until_us && plan.earliest_us <= until_us);
+                    assert!(plan.last_change_us <= until_us && plan.earliest_us <= until_us);
                     assert_eq!(*earliest.get_or_insert(plan.earliest_us), plan.earliest_us);
                 }
                 Err(TimelineError::TooEarly { earliest_us }) => {
-                    refused += 1;
+                    rejected += 1;
                     assert!(until_us < earliest_us && bases.contains(&None), "seed {seed}, until {until_us}");
                     assert_eq!(*earliest.get_or_insert(earliest_us), earliest_us);
                 }
@@ -131,19 +132,19 @@ fn every_moment_that_the_files_have_is_found_and_no_other() {
             }
         }
     }
-    assert!(found > 2_000 && refused > 500, "{found} found, {refused} refused");
+    assert!(found > 2_000 && rejected > 500, "{found} found, {rejected} rejected");
 }
 
 #[test]
-fn without_a_moment_it_is_the_end() {
-    let past = Past::new(&mut SmallRng::seed_from_u64(1));
-    let plan = past.plan(0, None).unwrap();
-    let latest = past.records.iter().flatten().map(|change| change.2).max();
-    assert_eq!((plan.last_sequence, Some(plan.moment_us)), (past.records.len() as u64, latest));
+fn default_target_is_the_end_of_the_log() {
+    let history = History::new(&mut SmallRng::seed_from_u64(1));
+    let plan = history.plan(0, None).unwrap();
+    let latest = history.records.iter().flatten().map(|change| change.2).max();
+    assert_eq!((plan.last_sequence, Some(plan.last_change_us)), (history.records.len() as u64, latest));
 }
 
 #[test]
-fn a_record_in_which_a_member_caught_up_is_cut_at_the_moment() {
+fn catch_up_record_is_split_at_the_target_time() {
     let rounds = |term, offset: u64, times_us: &[i64]| {
         let round = |time_us: &i64| {
             let mut round = round::RoundWriter::new(1, 0);
@@ -154,21 +155,21 @@ fn a_record_in_which_a_member_caught_up_is_cut_at_the_moment() {
             });
             round.finish()
         };
-        GroupAppend::of_blocks(GROUP, term, FOUNDING_INDEX + offset, times_us.iter().map(round).collect())
+        GroupAppend::from_blocks(GROUP, term, FOUNDING_INDEX + offset, times_us.iter().map(round).collect())
     };
-    let founding =
-        LogStart { reset: true, index: FOUNDING_INDEX, term: 1, members: Membership::of_voters(&[1]) };
-    // It led, and nobody else got its last two entries.
+    let initial =
+        LogStart { reset: true, index: FOUNDING_INDEX, term: 1, members: Membership::from_voters(&[1]) };
+    // The member was the leader in term 1, and its last two entries were never replicated.
     let records =
-        [GroupAppend::anew(GROUP, founding), rounds(1, 1, &[10, 20, 30]), rounds(2, 2, &[40, 50, 60])];
+        [GroupAppend::reset(GROUP, initial), rounds(1, 1, &[10, 20, 30]), rounds(2, 2, &[40, 50, 60])];
     let spans = |until_us| {
         let mut timeline = Timeline::new(1, Vec::new(), 0, Some(until_us));
         (1..)
             .zip(&records)
             .for_each(|(sequence, part)| timeline.record(sequence, std::slice::from_ref(part)));
         let plan = timeline.finish().unwrap();
-        let kept = plan.entries(&plan.beginnings(), &records[..plan.last_sequence as usize]);
-        let spans = kept.iter().filter_map(GroupAppend::span);
+        let restored = plan.entries(&plan.start_records(), &records[..plan.last_sequence as usize]);
+        let spans = restored.iter().filter_map(GroupAppend::span);
         Vec::from_iter(spans.map(|(first, last)| (first - FOUNDING_INDEX, last - FOUNDING_INDEX)))
     };
     assert_eq!(spans(35), [(1, 1)]);
@@ -177,8 +178,8 @@ fn a_record_in_which_a_member_caught_up_is_cut_at_the_moment() {
 }
 
 #[test]
-fn what_is_no_block_is_named() {
+fn invalid_block_error_names_the_record() {
     let mut timeline = Timeline::new(1, Vec::new(), 0, None);
-    timeline.record(7, &[GroupAppend::of_blocks(0, 1, 2, vec![Bytes::from_static(b"x")])]);
-    assert!(timeline.finish().unwrap_err().to_string().starts_with("record 7 of the log"));
+    timeline.record(7, &[GroupAppend::from_blocks(0, 1, 2, vec![Bytes::from_static(b"x")])]);
+    assert!(timeline.finish().unwrap_err().to_string().starts_with("log record 7 contains an invalid block"));
 }

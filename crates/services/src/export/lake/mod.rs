@@ -1,10 +1,9 @@
-//! The lake: streams and tables leave as Parquet files, for a directory or a bucket (docs/guides/parquet-export.md).
+//! Exports streams and tables as Parquet files to a directory or bucket (docs/guides/parquet-export.md).
 //!
-//! In reading order: `progress`, the steps by which each row of a stream gets into exactly one file, and
-//! `layout`, what files are called, both without IO; `store`, where they go; `streams` and `tables`, the
-//! two threads of an export.
-//!
-//! It never knows: rows' meaning, the log.
+//! - `progress`: the state machine that puts each stream row in exactly one file.
+//! - `layout`: file naming.
+//! - `store`: atomic file creation at the destination.
+//! - `streams` and `tables`: the two threads of an export.
 
 mod layout;
 mod progress;
@@ -21,7 +20,7 @@ use anyhow::{Result, ensure};
 use tollgate_config::export::ExportConfig;
 use tollgate_schema::catalog::Catalog;
 
-/// Checks an export against the schema; the error names the key.
+/// Validates an export against the schema, including the reserved column names.
 pub(super) fn check(export: &ExportConfig, catalog: &Catalog) -> Result<()> {
     let streams = export.streams(catalog)?.into_iter().map(|stream| stream.id);
     for table in streams.chain(export.tables(catalog)?).map(|id| catalog.table(id)) {
@@ -29,7 +28,7 @@ pub(super) fn check(export: &ExportConfig, catalog: &Catalog) -> Result<()> {
         {
             ensure!(
                 table.column(column).is_none(),
-                "export {}: {} has a column {column}, a name that the lake's files need for themselves",
+                "export {}: {} has a column named {column}, which is reserved for Parquet exports",
                 export.name,
                 table.name
             );

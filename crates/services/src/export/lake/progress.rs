@@ -1,75 +1,77 @@
-//! How each row of one partition of a stream gets into exactly one file. Never knows: clocks, a store, what
-//! is in a row.
+//! The state machine that puts each row of a stream partition in exactly one file. It performs no I/O.
 //!
-//! The rows of a file are *claimed* in their partition, durably, before the file is written, and no other
-//! claim is given before that one is confirmed. Whoever takes over after a crash, and a deposed leader that
-//! has not noticed yet, so write the same rows under the same name, and a store keeps the first such file.
-//! After any failure the export begins anew, by asking what is claimed.
+//! Before a file is written, its offset range is durably *claimed* in the partition. No new claim is granted
+//! until that one is confirmed. A new leader and a deposed one therefore write the same rows under the same
+//! name, and the store keeps the first copy. After any failure, the export restarts by reading the active
+//! claim.
 
 use tollgate_procedures::builtin::exports::FileClaim;
 use tollgate_schema::value::timestamp::MICROS_PER_DAY;
 
-/// What is to be done next.
+/// The next action of the export.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Asks the partition for these rows; a claim of no rows only learns what is in force.
+    /// Claim this range in the partition. An empty range only reads the active claim.
     Claim(FileClaim),
-    /// Looks whether the rows from that offset on are worth a file.
-    Look(u64),
-    /// Looks whether the store has another file with these offsets: the data may have been restored from a
-    /// backup since it was written.
-    Inspect(FileClaim),
+    /// Check whether a file is due for the rows starting at this offset.
+    Poll(u64),
+    /// Check the store for another file with these offsets, which can exist after a restore from backup.
+    CheckOverlap(FileClaim),
+    /// Write the file.
     Write(FileClaim),
-    /// Tells the partition that the file is there, so that its rows may be trimmed.
+    /// Record in the partition that the file exists, so that its rows can be trimmed.
     Confirm(FileClaim),
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct StreamProgress {
     step: Step,
-    /// Once is enough: later files go on from that one.
-    is_inspected: bool,
+    /// Whether the overlap check has passed. It runs only once, because later files continue from the first.
+    is_overlap_checked: bool,
 }
 
 impl StreamProgress {
     pub(super) fn new() -> StreamProgress {
-        StreamProgress { step: Step::Claim(FileClaim::at(0)), is_inspected: false }
+        StreamProgress { step: Step::Claim(FileClaim::at(0)), is_overlap_checked: false }
     }
 
     pub(super) fn step(&self) -> &Step {
         &self.step
     }
 
-    /// The partition has answered a claim with the one that is in force, which may be somebody else's.
-    pub(super) fn on_claim(&mut self, in_force: FileClaim) {
-        self.step = match (in_force.is_open(), self.is_inspected) {
-            (false, _) => Step::Look(in_force.from as u64),
-            (true, false) => Step::Inspect(in_force),
-            (true, true) => Step::Write(in_force),
+    /// Handles the result of a claim. The `active` claim may have been made by another leader.
+    pub(super) fn on_claim(&mut self, active: FileClaim) {
+        self.step = match (active.is_open(), self.is_overlap_checked) {
+            (false, _) => Step::Poll(active.from as u64),
+            (true, false) => Step::CheckOverlap(active),
+            (true, true) => Step::Write(active),
         };
     }
 
-    /// A look has found rows for a file.
+    /// Handles a poll that found rows for a new file.
     pub(super) fn on_rows(&mut self, wanted: FileClaim) {
         self.step = Step::Claim(wanted);
     }
 
-    /// An inspection, a write or a confirmation has succeeded.
+    /// Advances after a successful overlap check, write or confirmation.
     pub(super) fn on_success(&mut self) {
         self.step = match self.step.clone() {
-            Step::Inspect(claim) => {
-                self.is_inspected = true;
+            Step::CheckOverlap(claim) => {
+                self.is_overlap_checked = true;
                 Step::Write(claim)
             }
             Step::Write(claim) => Step::Confirm(claim),
-            Step::Confirm(claim) => Step::Look(claim.to as u64),
-            step @ (Step::Claim(_) | Step::Look(_)) => step,
+            Step::Confirm(claim) => Step::Poll(claim.to as u64),
+            step @ (Step::Claim(_) | Step::Poll(_)) => step,
         };
     }
 }
 
-/// The rows of the next file, if it is time for one. `rows`: offset and time of those that wait, as far as
-/// one file takes them; `end`: the offset behind all that wait. A file has the rows of one day.
+/// Returns the range of the next file if it is full or its first row is at least `wait_us` old. A file never
+/// spans two days.
+///
+/// `rows` yields the offset and timestamp of each pending row that fits in one file. `end` is the stream's
+/// end offset.
 pub(super) fn next_file(
     mut rows: impl ExactSizeIterator<Item = (u64, i64)>,
     end: u64,
@@ -86,8 +88,10 @@ pub(super) fn next_file(
     Some(FileClaim { from: from as i64, to: from as i64 + 1 + more as i64, time_us })
 }
 
-/// When the period began whose picture is to be taken now, if there is one. `last_us`: the same of the last
-/// picture. Periods count from 1970, so every node has the same; those that were missed are not made up for.
-pub(super) fn next_picture(last_us: Option<i64>, now_us: i64, period_us: i64) -> Option<i64> {
+/// Returns the start of the current period if its full table export is still due. `last_us` is the start of
+/// the last exported period.
+///
+/// Periods are aligned to the Unix epoch so that all nodes agree on them. Missed periods are skipped.
+pub(super) fn next_table_export(last_us: Option<i64>, now_us: i64, period_us: i64) -> Option<i64> {
     Some(now_us - now_us.rem_euclid(period_us)).filter(|start_us| Some(*start_us) > last_us)
 }

@@ -1,5 +1,5 @@
-//! Where the files of the lake go. A file is there whole or not at all, and is never replaced. Never knows:
-//! what is in one.
+//! The destination of a Parquet export: a directory or a bucket. Files are created atomically and never
+//! overwritten.
 
 use super::layout::FilePath;
 use crate::backup::{s3::Bucket, target::Target};
@@ -13,8 +13,8 @@ use std::{
 use tollgate_config::{StorageLocation, export::ExportConfig};
 use tollgate_sys::clock;
 
-/// Files are written here first. It is beside the folders that readers name, and hidden from those who name
-/// the whole place.
+/// The staging directory for incomplete files. It is outside the table directories, and the leading dot hides
+/// it from readers of the whole destination.
 const UNFINISHED: &str = ".unfinished";
 
 pub(super) enum FileStore {
@@ -23,10 +23,10 @@ pub(super) enum FileStore {
 }
 
 impl FileStore {
-    /// `writer` tells the threads of an export apart: each removes what it left unfinished in an earlier
-    /// life.
+    /// Opens the destination and deletes incomplete files from earlier runs. `writer` gives each thread of an
+    /// export a separate staging directory.
     pub(super) fn open(export: &ExportConfig, writer: &str) -> Result<FileStore> {
-        match export.to.as_ref().context("the export has no place")? {
+        match export.to.as_ref().context("the export has no destination")? {
             StorageLocation::Bucket { name, prefix } => {
                 Ok(FileStore::Bucket(Box::new(Bucket::new(name, prefix, &export.s3)?)))
             }
@@ -37,49 +37,49 @@ impl FileStore {
                     make_directory(&unfinished)?;
                     fs::read_dir(&unfinished)?.try_for_each(|entry| fs::remove_file(entry?.path()))
                 };
-                clear().with_context(|| format!("{} cannot be written to", root.display()))?;
+                clear().with_context(|| format!("cannot write to {}", root.display()))?;
                 Ok(FileStore::Directory { root, unfinished })
             }
         }
     }
 
-    /// When this returns, the file is there and survives a power cut. False: it was there before.
+    /// Creates a file durably. Returns `false` if it already existed.
     pub(super) fn create(&self, file: &FilePath, content: Vec<u8>) -> Result<bool> {
         match self {
             FileStore::Bucket(bucket) => bucket.create(&file.to_string(), content.into()),
             FileStore::Directory { root, unfinished } => {
-                let path = root.join(&file.folder).join(&file.name);
+                let path = root.join(&file.directory).join(&file.name);
                 let temporary = unfinished.join(format!("{:016x}", clock::entropy()));
                 let outcome = write(&temporary, &content).and_then(|()| publish(&temporary, &path));
-                // If it stays, it goes when the store is opened again.
+                // If this fails, the file is deleted when the store is next opened.
                 let _ = fs::remove_file(&temporary);
-                outcome.with_context(|| format!("{} could not be written", path.display()))
+                outcome.with_context(|| format!("cannot write {}", path.display()))
             }
         }
     }
 
-    /// The names of a folder's files.
-    pub(super) fn names(&self, folder: &str) -> Result<Vec<String>> {
+    /// Returns the names of the files in a directory.
+    pub(super) fn names(&self, directory: &str) -> Result<Vec<String>> {
         match self {
             FileStore::Bucket(bucket) => {
-                let objects = bucket.list(folder)?.into_iter();
-                Ok(objects.map(|(path, _)| path[folder.len() + 1..].to_string()).collect())
+                let objects = bucket.list(directory)?.into_iter();
+                Ok(objects.map(|(path, _)| path[directory.len() + 1..].to_string()).collect())
             }
             FileStore::Directory { root, .. } => {
-                let path = root.join(folder);
+                let path = root.join(directory);
                 let names = match fs::read_dir(&path) {
                     Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
                     entries => entries.and_then(|entries| {
                         entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
                     }),
                 };
-                names.with_context(|| format!("{} could not be listed", path.display()))
+                names.with_context(|| format!("cannot list {}", path.display()))
             }
         }
     }
 }
 
-/// The owner's group may read, unless the umask says otherwise: rows may have personal data.
+/// Creates a directory that only the owner and group can read, because rows may contain personal data.
 fn make_directory(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o750).create(path)
 }
@@ -90,18 +90,19 @@ fn write(path: &Path, content: &[u8]) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Gives a whole file its name. A link, unlike a rename, leaves a file of that name alone.
+/// Gives a complete file its final name, and returns whether that name is new. It uses a hard link because a
+/// rename would overwrite an existing file.
 fn publish(temporary: &Path, path: &Path) -> io::Result<bool> {
-    make_directory(path.parent().expect("a file is in a folder"))?;
+    make_directory(path.parent().expect("a file path has a parent directory"))?;
     let is_new = match fs::hard_link(temporary, path) {
         Ok(()) => true,
         Err(_) if path.try_exists()? => false,
-        // Some file systems have no links.
+        // Some file systems do not support hard links.
         Err(_) => fs::rename(temporary, path).map(|()| true)?,
     };
-    // The day's folder, the table's and the place may all have a new entry.
-    for folder in path.ancestors().skip(1).take(3) {
-        File::open(folder)?.sync_all()?;
+    // Sync the date, table and root directories, each of which may have a new entry.
+    for directory in path.ancestors().skip(1).take(3) {
+        File::open(directory)?.sync_all()?;
     }
     Ok(is_new)
 }

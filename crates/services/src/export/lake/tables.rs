@@ -4,7 +4,7 @@
 
 use super::{
     layout::{self, TIME_COLUMN},
-    progress::next_picture,
+    progress::next_table_export,
     store::FileStore,
 };
 use crate::export::{calls::Caller, retry::Backoff, stats::PartitionExportStats};
@@ -13,15 +13,15 @@ use std::{sync::Arc, time::Duration};
 use tollgate_config::export::ExportConfig;
 use tollgate_engine::partition::PositionedSnapshot;
 use tollgate_formats::columnar::{ColumnarFormat, ColumnarWriter, Field, FieldType, StoredColumns};
-use tollgate_node::runtime::executors::FREEZE_MAX;
-use tollgate_procedures::builtin::exports::{ExportKeep, ExportList};
+use tollgate_node::runtime::executors::READ_SNAPSHOT_TIMEOUT;
+use tollgate_procedures::builtin::exports::{ExportCommit, ExportList};
 use tollgate_schema::value::Value;
 use tollgate_sys::{clock, stop::StopSignal, threads::lower_priority};
 
-/// The wall clock may be set while the thread waits, so it looks at it again after so long.
+/// Maximum sleep before rechecking the wall clock, which may have been adjusted.
 const WAIT_MAX_US: i64 = 10_000_000;
 
-/// The tables of one export.
+/// The worker for the full table exports of one Parquet export.
 pub(crate) struct TableExport {
     pub(crate) export: ExportConfig,
     pub(crate) caller: Caller,
@@ -36,13 +36,13 @@ struct DatabaseSnapshot {
 }
 
 impl TableExport {
-    /// Until told to stop.
+    /// Runs the export until it is stopped.
     pub(crate) fn run(self, stop: &StopSignal) {
         lower_priority();
         let (period_us, mut backoff, mut last_us) = (self.export.tables_every_us(), Backoff::default(), None);
         while !stop.is_stopped() {
             let now_us = clock::wall_us();
-            let Some(start_us) = next_picture(last_us, now_us, period_us) else {
+            let Some(start_us) = next_table_export(last_us, now_us, period_us) else {
                 let wait_us = (period_us - now_us.rem_euclid(period_us)).min(WAIT_MAX_US);
                 stop.wait_until(clock::now() + Duration::from_micros(wait_us as u64));
                 continue;
@@ -53,57 +53,57 @@ impl TableExport {
                     backoff.succeeded();
                 }
                 Err(error) => {
-                    self.tables.iter().for_each(|facts| facts.waits(&format!("{error:#}")));
+                    self.tables.iter().for_each(|stats| stats.record_error(&format!("{error:#}")));
                     stop.wait_until(clock::now() + Duration::from_millis(backoff.failed()));
                 }
             }
         }
     }
 
-    /// Writes the pictures of a period that are not there yet.
+    /// Exports each table that has not been exported for this period yet.
     fn write_period(&self, start_us: i64, stop: &StopSignal) -> Result<()> {
-        // No export has a slash in its name.
+        // Export names cannot contain a slash, so this key cannot collide with one.
         let name = format!("{}/picture", self.export.name);
         let positions = self.caller.call(0, &ExportList {})?;
         let store = FileStore::open(&self.export, "tables")?;
-        let mut moment = None;
-        for facts in &self.tables {
-            let last = positions.iter().find(|last| last.export == name && last.stream == facts.stream_name);
+        let mut snapshot = None;
+        for stats in &self.tables {
+            let last = positions.iter().find(|last| last.export == name && last.stream == stats.stream_name);
             if last.is_some_and(|last| last.next_offset >= start_us) {
-                facts.runs();
+                stats.mark_running();
                 continue;
             }
-            let moment = match &mut moment {
-                Some(moment) => moment,
+            let snapshot = match &mut snapshot {
+                Some(snapshot) => snapshot,
                 None => {
                     let time_us = clock::wall_us();
-                    moment.insert(DatabaseSnapshot {
+                    snapshot.insert(DatabaseSnapshot {
                         time_us,
-                        views: self.caller.node.executors.freeze_all(FREEZE_MAX)?,
+                        views: self.caller.node.executors.freeze_all(READ_SNAPSHOT_TIMEOUT)?,
                     })
                 }
             };
-            let Some((content, rows)) = encode(&facts.stream_name, moment, stop)? else { break };
-            let path = layout::picture(&facts.stream_name, start_us);
+            let Some((content, rows)) = encode(&stats.stream_name, snapshot, stop)? else { break };
+            let path = layout::table_file(&stats.stream_name, start_us);
             store.create(&path, content)?;
-            let (export, stream) = (name.clone(), facts.stream_name.clone());
-            self.caller.call(0, &ExportKeep { export, stream, next_offset: start_us })?;
-            facts.note_file(&path.to_string(), rows);
+            let (export, stream) = (name.clone(), stats.stream_name.clone());
+            self.caller.call(0, &ExportCommit { export, stream, next_offset: start_us })?;
+            stats.record_file(&path.to_string(), rows);
         }
         Ok(())
     }
 }
 
-/// A table's file with the columns that it has at that moment, and how many rows it has. `None`: the export
-/// was stopped meanwhile.
-fn encode(table: &str, moment: &DatabaseSnapshot, stop: &StopSignal) -> Result<Option<(Vec<u8>, u64)>> {
-    let catalog = moment.views[0].rows.catalog();
-    let id = catalog.find(table).with_context(|| format!("there is no table {table}"))?;
+/// Encodes a table as Parquet, using the snapshot's schema. Returns the file and its row count, or `None` if
+/// the export is stopped.
+fn encode(table: &str, snapshot: &DatabaseSnapshot, stop: &StopSignal) -> Result<Option<(Vec<u8>, u64)>> {
+    let catalog = snapshot.views[0].rows.catalog();
+    let id = catalog.find(table).with_context(|| format!("unknown table {table}"))?;
     let columns = StoredColumns::of(catalog.table(id));
     let fields = columns.fields().chain([Field::new(TIME_COLUMN, FieldType::Timestamp)]);
     let mut writer = ColumnarWriter::new(ColumnarFormat::Parquet, fields, Vec::new())?;
-    let views = if catalog.is_replicated(id) { &moment.views[..1] } else { &moment.views };
-    let (time, mut rows) = ([Value::Timestamp(moment.time_us)], 0_u64);
+    let views = if catalog.is_replicated(id) { &snapshot.views[..1] } else { &snapshot.views };
+    let (time, mut rows) = ([Value::Timestamp(snapshot.time_us)], 0_u64);
     for row in views.iter().flat_map(|view| view.rows.scan(id)) {
         if rows.is_multiple_of(4096) && stop.is_stopped() {
             return Ok(None);

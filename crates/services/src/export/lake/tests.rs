@@ -1,8 +1,9 @@
-//! The lake's decisions, with a stream, a partition and a store that are a few fields each.
+//! Tests of the Parquet export's state machine, file names and store. Crashes are simulated with an in-memory
+//! model.
 
 use super::{
     layout::{self, FilePath, StreamFiles},
-    progress::{Step, StreamProgress, next_file, next_picture},
+    progress::{Step, StreamProgress, next_file, next_table_export},
     store::FileStore,
 };
 use rand::{Rng, SeedableRng, rngs::SmallRng};
@@ -14,21 +15,21 @@ use tollgate_schema::value::timestamp::MICROS_PER_DAY;
 const ROWS: usize = 40;
 const FILE_ROWS: usize = 6;
 
-/// Thirteen rows a day.
+/// Returns a row's timestamp, at a rate of 13 rows per day.
 fn time_of(offset: usize) -> i64 {
     offset as i64 * (MICROS_PER_DAY / 13 + 1)
 }
 
 struct World {
-    /// The stream grows with each step, so whoever looks again finds other rows than before.
+    /// The stream's end offset. It grows with each step, so a repeated poll sees different rows.
     end: usize,
-    in_force: FileClaim,
+    active: FileClaim,
     store: BTreeMap<String, FileClaim>,
 }
 
 impl World {
     fn new() -> World {
-        World { end: 0, in_force: FileClaim::at(0), store: BTreeMap::new() }
+        World { end: 0, active: FileClaim::at(0), store: BTreeMap::new() }
     }
 
     fn take_step(&mut self, progress: &mut StreamProgress) {
@@ -36,26 +37,26 @@ impl World {
         self.end = ROWS.min(self.end + 1);
         match progress.step().clone() {
             Step::Claim(wanted) => {
-                self.in_force = self.in_force.clone().after(wanted);
-                return progress.on_claim(self.in_force.clone());
+                self.active = self.active.clone().after(wanted);
+                return progress.on_claim(self.active.clone());
             }
-            Step::Look(from) => {
+            Step::Poll(from) => {
                 let rows = (from as usize..self.end).take(FILE_ROWS).map(|at| (at as u64, time_of(at)));
                 let wanted = next_file(rows, self.end as u64, i64::MAX, 0);
                 return wanted.into_iter().for_each(|wanted| progress.on_rows(wanted));
             }
-            Step::Inspect(claim) => {
+            Step::CheckOverlap(claim) => {
                 assert!(!self.store.values().any(|file| files.overlaps(&files.path(file).name, &claim)));
             }
             Step::Write(claim) => drop(self.store.entry(files.path(&claim).to_string()).or_insert(claim)),
-            Step::Confirm(claim) if claim.to >= self.in_force.to => self.in_force = FileClaim::at(claim.to),
+            Step::Confirm(claim) if claim.to >= self.active.to => self.active = FileClaim::at(claim.to),
             Step::Confirm(_) => {}
         }
         progress.on_success();
     }
 
     fn is_done(&self) -> bool {
-        self.in_force.from == ROWS as i64
+        self.active.from == ROWS as i64
     }
 
     #[track_caller]
@@ -70,7 +71,7 @@ impl World {
 }
 
 #[test]
-fn each_row_is_in_one_file_wherever_the_export_is_killed_twice() {
+fn rows_are_exported_once_despite_two_crashes() {
     for (first, second) in (0..50).flat_map(|first| (first..50).map(move |second| (first, second))) {
         let (mut world, mut progress) = (World::new(), StreamProgress::new());
         for step in 0..200 {
@@ -84,12 +85,12 @@ fn each_row_is_in_one_file_wherever_the_export_is_killed_twice() {
 }
 
 #[test]
-fn each_row_is_in_one_file_while_deposed_leaders_go_on() {
+fn rows_are_exported_once_despite_deposed_leaders() {
     for seed in 0..500 {
         let (mut rng, mut world) = (SmallRng::seed_from_u64(seed), World::new());
         let mut exports = vec![StreamProgress::new(); 3];
         for step in 0.. {
-            assert!(step < 10_000, "seed {seed} comes to an end");
+            assert!(step < 10_000, "seed {seed} does not terminate");
             let progress = &mut exports[rng.random_range(0..3)];
             world.take_step(progress);
             if rng.random_ratio(1, 10) {
@@ -99,14 +100,14 @@ fn each_row_is_in_one_file_while_deposed_leaders_go_on() {
                 break;
             }
         }
-        // What they were about to do arrives late.
+        // Deposed leaders complete their pending steps late.
         exports.iter_mut().for_each(|progress| (0..4).for_each(|_| world.take_step(progress)));
         world.check();
     }
 }
 
 #[test]
-fn a_file_is_due_when_it_is_full_or_its_first_row_has_waited() {
+fn file_is_due_when_full_or_old_enough() {
     let file = |end, now_us| next_file([(7, 100), (8, 150)].into_iter(), end, now_us, 1_000);
     let both = Some(FileClaim { from: 7, to: 9, time_us: 100 });
     assert_eq!((file(9, 1_099), file(9, 1_100), file(10, 100)), (None, both.clone(), both));
@@ -114,17 +115,17 @@ fn a_file_is_due_when_it_is_full_or_its_first_row_has_waited() {
 }
 
 #[test]
-fn a_period_has_one_picture() {
-    assert_eq!(next_picture(None, 250, 100), Some(200));
-    assert_eq!(next_picture(Some(200), 299, 100), None);
-    assert_eq!(next_picture(Some(200), 700, 100), Some(700));
-    assert_eq!(next_picture(Some(200), 150, 100), None, "the clock was set back");
-    let path = layout::picture("CARDS", MICROS_PER_DAY + 3_600_250_000).to_string();
+fn tables_are_exported_once_per_period() {
+    assert_eq!(next_table_export(None, 250, 100), Some(200));
+    assert_eq!(next_table_export(Some(200), 299, 100), None);
+    assert_eq!(next_table_export(Some(200), 700, 100), Some(700));
+    assert_eq!(next_table_export(Some(200), 150, 100), None, "the clock was set back");
+    let path = layout::table_file("CARDS", MICROS_PER_DAY + 3_600_250_000).to_string();
     assert_eq!(path, "cards/tollgate_date=1970-01-02/19700102T010000.250Z.parquet");
 }
 
 #[test]
-fn only_another_file_of_the_same_partition_overlaps() {
+fn overlap_requires_same_cluster_and_partition() {
     let claim = |from, to| FileClaim { from, to, time_us: 0 };
     let files = StreamFiles::new("S", 255, 3);
     let name = files.path(&claim(10, 20)).name;
@@ -137,12 +138,12 @@ fn only_another_file_of_the_same_partition_overlaps() {
 }
 
 #[test]
-fn a_directory_keeps_the_first_file_of_a_name_and_nothing_unfinished() {
+fn directory_store_never_overwrites_and_clears_staging() {
     let root = tempfile::tempdir().unwrap();
     let config =
         Config::parse(&format!("[[export]]\nname = \"e\"\nto = {:?}\nstreams = [\"s\"]", root.path()));
     let open = || FileStore::open(&config.as_ref().unwrap().export[0], "streams").unwrap();
-    let (store, file) = (open(), FilePath { folder: "s/day".to_string(), name: "a".to_string() });
+    let (store, file) = (open(), FilePath { directory: "s/day".to_string(), name: "a".to_string() });
     assert!(store.names("s/day").unwrap().is_empty());
     assert!(store.create(&file, b"first".into()).unwrap() && !store.create(&file, b"second".into()).unwrap());
     assert_eq!(std::fs::read(root.path().join("s/day/a")).unwrap(), b"first");

@@ -1,7 +1,8 @@
-//! The job that forgets somebody: in tables, in streams if that is wanted, and then in every node's files.
+//! The data erasure job. It deletes an entity's rows from tables and optionally from streams, then has every
+//! node replace its log and snapshots.
 
-use super::{Job, STEP, TELL_EVERY};
-use crate::rules::deployment::in_force;
+use super::{BATCH_SIZE, Job, PROGRESS_INTERVAL};
+use crate::rules::deployment::active_pack;
 use anyhow::{Result, bail, ensure};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
@@ -13,60 +14,65 @@ use tollgate_rules::analysis::{
     erasure::{self, Erase, EraseFromStreams, ErasureMatches, Exporter},
 };
 
-/// Who keeps paying while he is erased leaves new rows each time.
+/// Maximum number of search passes. An entity that remains active creates new rows between passes.
 const SEARCHES_MAX: usize = 5;
 
-/// Who is to be forgotten, and where.
+/// The entity to erase and the scope of the erasure.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Erasure {
     entity: String,
     key: String,
-    /// Streams forget all rows up to the last one about him, those about others too.
+    /// Whether to trim streams up to the entity's last row. This also removes other entities' earlier rows.
     #[serde(default)]
     trim_streams: bool,
-    /// The log and the snapshots stay as they are, until a later erasure replaces them for all.
+    /// Whether to skip replacing the log and snapshots, so that a later erasure can do it once for several
+    /// entities.
     #[serde(default)]
     keep_files: bool,
 }
 
 impl Job {
-    /// Deletes until a search finds nothing.
-    pub fn erase(&mut self, pack: &str, whom: &Erasure) -> Result<Json> {
+    /// Deletes the entity's data until a search finds no more, and returns a summary.
+    ///
+    /// # Errors
+    ///
+    /// Fails if new events keep arriving for the entity or the files cannot be replaced.
+    pub fn erase(&mut self, pack: &str, request: &Erasure) -> Result<Json> {
         self.frees_space = true;
         let (mut deleted, mut trimmed) = (BTreeMap::<String, u64>::new(), None);
         for _ in 0..SEARCHES_MAX {
-            let ErasureMatches { fingerprint, rows, in_tables, in_streams, stream_ends, in_audit_trail } =
-                self.search(pack, whom)?;
+            let ErasureMatches { fingerprint, rows, in_tables, in_streams, stream_ends, in_audit_log } =
+                self.search(pack, request)?;
             if !rows.is_empty() {
                 self.begin("deleting", Some(rows.len() as u64));
-                for traces in rows.chunks(STEP) {
-                    self.call(Erase { fingerprint, traces: traces.to_vec() })?;
-                    traces.iter().try_for_each(|_| self.step())?;
+                for batch in rows.chunks(BATCH_SIZE) {
+                    self.call(Erase { fingerprint, matches: batch.to_vec() })?;
+                    batch.iter().try_for_each(|_| self.step())?;
                 }
                 in_tables.into_iter().for_each(|(table, rows)| *deleted.entry(table).or_default() += rows);
-            } else if whom.trim_streams && trimmed.is_none() && !stream_ends.is_empty() {
+            } else if request.trim_streams && trimmed.is_none() && !stream_ends.is_empty() {
                 let exporters = self.exporters();
                 trimmed =
-                    Some(self.call(EraseFromStreams { fingerprint, traces: stream_ends, exporters })?);
+                    Some(self.call(EraseFromStreams { fingerprint, matches: stream_ends, exporters })?);
             } else {
-                let left_on_nodes = (!whom.keep_files).then(|| self.scrub()).transpose()?;
+                let left_on_nodes = (!request.keep_files).then(|| self.scrub()).transpose()?;
                 return Ok(json!({
                     "deleted": deleted,
                     "trimmed_from_streams": trimmed.unwrap_or(0),
                     "left_in_streams": in_streams,
-                    "left_in_audit_trail": in_audit_trail,
+                    "left_in_audit_trail": in_audit_log,
                     "are_files_replaced": left_on_nodes.is_some(),
                     "left_on_nodes": left_on_nodes.unwrap_or_default(),
                 }));
             }
         }
-        bail!("events about this {} keep coming: stop them, and erase it again", whom.entity)
+        bail!("new events keep arriving for this {}; stop them and run the erasure again", request.entity)
     }
 
     fn search(&mut self, pack: &str, Erasure { entity, key, .. }: &Erasure) -> Result<ErasureMatches> {
-        let (views, registry) = self.freeze()?;
-        let pack = in_force(&registry, pack)?;
+        let (views, registry) = self.snapshot()?;
+        let pack = active_pack(&registry, pack)?;
         Ok(erasure::search(&HistorySnapshot::new(&views), registry.policies(), pack, (entity, key), self)?)
     }
 
@@ -79,29 +85,29 @@ impl Job {
         retention
             .exports
             .into_iter()
-            .map(|kept| Exporter { export: kept.export, stream: kept.stream })
+            .map(|retained| Exporter { export: retained.export, stream: retained.stream })
             .collect()
     }
 
-    /// Waits until the nodes that are alive have replaced their files. Answers the names of the others, which
-    /// do it when they are back.
+    /// Waits until all live nodes have replaced their files. Returns the names of the other nodes, which do
+    /// so when they rejoin.
     fn scrub(&mut self) -> Result<Vec<String>> {
         let service = self.service.clone();
         let failures = || service.board.snapshots.lock().failed;
-        let (failures_before, index) = (failures(), service.replication.change(Consensus::want_scrub));
+        let (failures_before, index) = (failures(), service.replication.change(Consensus::request_scrub));
         self.begin("replacing the log and the snapshots", None);
         loop {
-            std::thread::park_timeout(TELL_EVERY);
-            let debtors = service.replication.read(|consensus| consensus.scrub_debtors(index));
-            if !debtors.iter().any(|debtor| debtor.is_at_work) {
-                return Ok(debtors.into_iter().map(|debtor| debtor.name).collect());
+            std::thread::park_timeout(PROGRESS_INTERVAL);
+            let pending = service.replication.read(|consensus| consensus.unscrubbed_members(index));
+            if !pending.iter().any(|member| member.is_in_progress) {
+                return Ok(pending.into_iter().map(|member| member.name).collect());
             }
             ensure!(
                 failures() == failures_before,
-                "the rows are deleted, but they stay in the files until a snapshot succeeds: the server's log says \
-                 why it has failed"
+                "the rows were deleted, but remain on disk until a snapshot succeeds; see the server log \
+                 for the snapshot error"
             );
-            self.tell()?;
+            self.report_progress()?;
         }
     }
 }

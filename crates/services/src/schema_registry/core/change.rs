@@ -1,25 +1,26 @@
-//! What happens to a registry, as bytes to be kept: JSON, one object a change.
+//! Schema registry changes and their stored form, which is one JSON object per change.
 
 use super::level::Level;
 
-/// One thing that happens.
+/// A change to the registry's state.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(tag = "change", rename_all = "snake_case")]
 pub(crate) enum Change {
-    /// A subject has a new version. The schema may be one that another subject has under the same number.
+    /// Adds a version to a subject. The schema and its ID may be shared with other subjects.
     Register { subject: String, version: u32, id: u32, schema: String },
-    /// A version is not shown any more, or is gone for good.
+    /// Soft-deletes or permanently deletes a version.
     DeleteVersion { subject: String, version: u32, permanent: bool },
-    /// The same of all versions of a subject.
+    /// Soft-deletes or permanently deletes all versions of a subject.
     DeleteSubject { subject: String, permanent: bool },
-    /// Of one subject, or of all that have none of their own. `None`: as it was at first.
+    /// Sets a subject's compatibility level, or the global one if `subject` is `None`. A `level` of `None`
+    /// restores the default.
     SetLevel { subject: Option<String>, level: Option<Level> },
 }
 
-/// Why bytes are no change, or a change cannot be made.
+/// An error in decoding or applying a change.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ChangeError {
-    #[error("change: {0}")]
+    #[error("malformed change: {0}")]
     Malformed(String),
     #[error("subject {subject}: schema {id}: {reason}")]
     Schema { subject: String, id: u32, reason: String },
@@ -29,10 +30,10 @@ pub(crate) enum ChangeError {
 
 impl Change {
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("a change has text, numbers and names only")
+        serde_json::to_vec(self).expect("a change always serializes")
     }
 
-    pub(crate) fn of_bytes(bytes: &[u8]) -> Result<Change, ChangeError> {
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Change, ChangeError> {
         serde_json::from_slice(bytes).map_err(|error| ChangeError::Malformed(error.to_string()))
     }
 }

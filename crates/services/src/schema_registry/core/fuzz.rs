@@ -1,9 +1,9 @@
-//! Any bytes as a request to a registry with a subject or two, and as a change.
+//! Fuzz entry points that interpret arbitrary bytes as a registry request or a stored change.
 
 use super::{Change, Registry, change::ChangeError, response::Response};
 
 impl Registry {
-    /// Answers a request and makes its change, for whoever keeps nothing.
+    /// Handles a request and applies its change without persisting it.
     pub(super) fn handle(
         &mut self,
         method: &str,
@@ -11,37 +11,37 @@ impl Registry {
         query: &str,
         body: &[u8],
     ) -> Result<Response, ChangeError> {
-        let answer = self.decide(method, path, query, body);
-        if let Some(change) = &answer.change {
+        let response = self.decide(method, path, query, body);
+        if let Some(change) = &response.change {
             self.apply(change)?;
         }
-        Ok(answer)
+        Ok(response)
     }
 }
 
-/// `Ok` if it is granted, or else the answer. A request is its first line, then its body:
-/// `METHOD PATH QUERY\nBODY`.
+/// Runs a request of the form `METHOD PATH QUERY\nBODY`. Returns the response body as an error unless the
+/// status is 200.
 pub(super) fn request(bytes: &[u8]) -> Result<(), String> {
     let mut registry = Registry::default();
     let schema = br#"{"schema":"{\"type\":\"record\",\"name\":\"r\",\"fields\":[]}"}"#;
-    registry.handle("POST", "/subjects/s/versions", "", schema).expect("it is the first");
+    registry.handle("POST", "/subjects/s/versions", "", schema).expect("the first registration succeeds");
     let (line, body) = bytes.split_at(bytes.iter().position(|byte| *byte == b'\n').unwrap_or(bytes.len()));
     let line = String::from_utf8_lossy(line);
     let mut words = line.split(' ');
     let (method, path) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
     let query = words.next().unwrap_or_default();
-    let answer = registry.handle(method, path, query, body.get(1..).unwrap_or_default());
-    let answer = answer.expect("what is decided can be done");
-    assert!((200..500).contains(&answer.status));
-    assert!(serde_json::from_str::<serde_json::Value>(&answer.body).is_ok());
-    assert!(answer.status == 200 || answer.change.is_none());
-    if answer.status == 200 { Ok(()) } else { Err(answer.body) }
+    let response = registry.handle(method, path, query, body.get(1..).unwrap_or_default());
+    let response = response.expect("a change returned by `decide` can be applied");
+    assert!((200..500).contains(&response.status));
+    assert!(serde_json::from_str::<serde_json::Value>(&response.body).is_ok());
+    assert!(response.status == 200 || response.change.is_none());
+    if response.status == 200 { Ok(()) } else { Err(response.body) }
 }
 
-/// A change as it was kept.
+/// Decodes a stored change and applies it to an empty registry.
 pub(super) fn change(bytes: &[u8]) -> Result<(), ChangeError> {
-    let change = Change::of_bytes(bytes)?;
-    assert_eq!(Change::of_bytes(&change.to_bytes()), Ok(change.clone()));
+    let change = Change::from_bytes(bytes)?;
+    assert_eq!(Change::from_bytes(&change.to_bytes()), Ok(change.clone()));
     let mut registry = Registry::default();
     let applied = registry.apply(&change);
     assert_eq!(registry.changes(), u64::from(applied.is_ok()));

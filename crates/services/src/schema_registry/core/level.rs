@@ -1,19 +1,19 @@
-//! What the next schema of a subject must be able to do for the earlier ones, or they for it.
+//! Compatibility levels, which constrain how a subject's schema may evolve.
 
 use tollgate_formats::avro::{Comparisons, Incompatibility, Schema};
 
-/// A level of compatibility.
+/// A compatibility level. The transitive variants check all earlier versions instead of only the latest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub(crate) enum Level {
     None,
-    /// The new schema reads what the last one wrote.
+    /// The new schema can read data written with the previous one.
     #[default]
     Backward,
-    /// What the new schema writes is read by the last one.
+    /// The previous schema can read data written with the new one.
     Forward,
+    /// Both backward and forward compatible.
     Full,
-    /// As those before, for all earlier versions.
     BackwardTransitive,
     ForwardTransitive,
     FullTransitive,
@@ -34,22 +34,22 @@ impl Level {
         NAMES[self as usize].0
     }
 
-    /// In any case.
-    pub(super) fn of_name(name: &str) -> Option<Level> {
+    /// Parses a level name, ignoring case.
+    pub(super) fn from_name(name: &str) -> Option<Level> {
         NAMES.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, level)| *level)
     }
 
-    /// Whether all earlier versions matter, not only the last.
+    /// Returns whether all earlier versions are checked.
     pub(super) fn is_transitive(self) -> bool {
         matches!(self, Level::BackwardTransitive | Level::ForwardTransitive | Level::FullTransitive)
     }
 
-    /// What stands between a new schema and an earlier one.
+    /// Returns the incompatibilities between a new schema and an earlier one at this level.
     pub(super) fn compare(
         self,
         new: &Schema,
         earlier: &Schema,
-        work: &mut Comparisons,
+        comparisons: &mut Comparisons,
     ) -> Vec<Incompatibility> {
         let (backward, forward) = match self {
             Level::None => (false, false),
@@ -57,9 +57,9 @@ impl Level {
             Level::Forward | Level::ForwardTransitive => (false, true),
             Level::Full | Level::FullTransitive => (true, true),
         };
-        let mut found = if backward { work.incompatibilities(new, earlier) } else { Vec::new() };
+        let mut found = if backward { comparisons.incompatibilities(new, earlier) } else { Vec::new() };
         if forward {
-            found.extend(work.incompatibilities(earlier, new));
+            found.extend(comparisons.incompatibilities(earlier, new));
         }
         found
     }

@@ -1,15 +1,13 @@
-//! A schema registry of Avro schemas, as Confluent's: subjects, versions, numbers, compatibility. Pure: a
-//! request in, an answer and a change out. Never knows HTTP's bytes, where changes are kept, or who asks.
+//! The state machine of a Confluent-compatible Avro schema registry. It performs no I/O or authorization.
 //!
-//! [`Registry::decide`] answers a request and says what it would change; [`Registry::apply`] makes a change.
-//! Between the two the change can be kept, so that nothing is answered that could be lost; whoever finds that
-//! another change came first applies that one and decides anew.
+//! `Registry::decide` returns the response to a request and an optional change. The caller persists that
+//! change and calls `Registry::apply` before responding. If a concurrent change was persisted first, the
+//! caller applies that one and retries the request.
 //!
-//! In reading order: `level`, what compatibility is asked for; `change`, what happens; `subject`, the state;
-//! `routes`, which request is which; `read`, `write` and `settings`, the requests; `response`, what comes
-//! back.
+//! `subject` holds the state, `change` its transitions, and `level` the compatibility rules. `routes`
+//! dispatches requests to `read`, `write` and `settings`.
 //!
-//! Not there: references between schemas, JSON Schema, Protobuf, contexts, modes other than READWRITE.
+//! Schema references, JSON Schema, Protobuf, contexts and modes other than READWRITE are not supported.
 
 mod change;
 mod level;
@@ -26,7 +24,7 @@ mod fuzz;
 #[cfg(test)]
 mod tests;
 
-/// What the bodies of requests and answers are, as Confluent's registry says it over HTTP.
+/// The media type of Confluent Schema Registry requests and responses.
 pub const CONTENT_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 
 pub(crate) use change::Change;

@@ -1,15 +1,15 @@
-//! Requests that only look.
+//! Read-only registry requests: listing and fetching subjects, versions and schemas.
 
 use super::{
     request::Query,
-    response::{Outcome, Rejection, only},
-    subject::{Registry, Stored, Subject, Version},
+    response::{Outcome, Rejection, respond},
+    subject::{Registry, StoredSchema, Subject, Version},
 };
 use serde_json::{Value as Json, json};
 
-/// Memory for a list of schemas. A schema is stored once, but listed for every version that uses it.
+/// Memory limit for a schema listing. A schema is stored once, but listed for every version that uses it.
 const LIST_BYTES_MAX: usize = 32 << 20;
-/// Memory of a list entry without its schema.
+/// Estimated size of a list entry, excluding its schema.
 const ENTRY_BYTES: usize = 1 << 10;
 
 impl Registry {
@@ -18,18 +18,18 @@ impl Registry {
         let shown = self
             .subjects
             .iter()
-            .filter(|(name, subject)| name.starts_with(&prefix) && subject.shown(deleted).next().is_some());
-        only(shown.map(|(name, _)| json!(name)).collect())
+            .filter(|(name, subject)| name.starts_with(&prefix) && subject.visible(deleted).next().is_some());
+        respond(shown.map(|(name, _)| json!(name)).collect())
     }
 
     pub(super) fn list_versions(&self, name: &str, query: Query<'_>) -> Outcome {
         let subject = self.find_subject(name, query.flag("deleted"))?;
-        only(subject.shown(query.flag("deleted")).map(|(number, _)| json!(number)).collect())
+        respond(subject.visible(query.flag("deleted")).map(|(number, _)| json!(number)).collect())
     }
 
     pub(super) fn version(&self, name: &str, version: &str, query: Query<'_>) -> Outcome {
         let (number, version) = self.find_version(name, version, query.flag("deleted"))?;
-        only(self.entry(name, number, version))
+        respond(self.entry(name, number, version))
     }
 
     pub(super) fn version_text(&self, name: &str, version: &str, query: Query<'_>) -> Outcome {
@@ -42,7 +42,7 @@ impl Registry {
         let prefix = query.text("subjectPrefix").unwrap_or_default();
         let (mut list, mut bytes) = (Vec::new(), 0);
         for (name, subject) in self.subjects.iter().filter(|(name, _)| name.starts_with(&prefix)) {
-            let shown: Vec<(u32, Version)> = subject.shown(deleted).collect();
+            let shown: Vec<(u32, Version)> = subject.visible(deleted).collect();
             let first = if latest { shown.len().saturating_sub(1) } else { 0 };
             for (number, version) in &shown[first..] {
                 bytes += ENTRY_BYTES + self.schema(version.id).map_or(0, str::len);
@@ -54,11 +54,11 @@ impl Registry {
                 list.push(self.entry(name, *number, *version));
             }
         }
-        only(Json::Array(list))
+        respond(Json::Array(list))
     }
 
     pub(super) fn schema_of_id(&self, id: &str) -> Outcome {
-        only(json!({ "schema": self.stored(id)?.1.text }))
+        respond(json!({ "schema": self.stored(id)?.1.text }))
     }
 
     pub(super) fn text_of_id(&self, id: &str) -> Outcome {
@@ -66,51 +66,51 @@ impl Registry {
         self.text_of(number, id)
     }
 
-    /// The schema itself, not a text with it in it.
-    fn text_of(&self, id: u32, shown: &str) -> Outcome {
-        let stored = self.schemas.get(&id).ok_or_else(|| Rejection::NoSchemaId(shown.to_owned()))?;
-        only(serde_json::from_str(&stored.text).expect("what is kept is JSON"))
+    /// Returns the schema as the response body itself, rather than as a JSON string field.
+    fn text_of(&self, id: u32, id_text: &str) -> Outcome {
+        let stored = self.schemas.get(&id).ok_or_else(|| Rejection::NoSchemaId(id_text.to_owned()))?;
+        respond(serde_json::from_str(&stored.text).expect("stored schemas are valid JSON"))
     }
 
     pub(super) fn subjects_of_id(&self, id: &str, query: Query<'_>) -> Outcome {
         let (id, _) = self.stored(id)?;
         let mut names: Vec<&str> = self.uses(id, query.flag("deleted")).map(|(name, _)| name).collect();
         names.dedup();
-        only(json!(names))
+        respond(json!(names))
     }
 
     pub(super) fn versions_of_id(&self, id: &str, query: Query<'_>) -> Outcome {
         let (id, _) = self.stored(id)?;
         let uses = self.uses(id, query.flag("deleted"));
-        only(uses.map(|(name, number)| json!({ "subject": name, "version": number })).collect())
+        respond(uses.map(|(name, number)| json!({ "subject": name, "version": number })).collect())
     }
 
-    /// Subjects and versions that have the schema, in order.
+    /// Returns the subjects and versions that use a schema, in order.
     fn uses(&self, id: u32, deleted: bool) -> impl Iterator<Item = (&str, u32)> {
         self.subjects.iter().flat_map(move |(name, subject)| {
-            let of_id = subject.shown(deleted).filter(move |(_, version)| version.id == id);
+            let of_id = subject.visible(deleted).filter(move |(_, version)| version.id == id);
             of_id.map(move |(number, _)| (name.as_str(), number))
         })
     }
 
-    fn stored(&self, id: &str) -> Result<(u32, &Stored), Rejection> {
+    fn stored(&self, id: &str) -> Result<(u32, &StoredSchema), Rejection> {
         let missing = || Rejection::NoSchemaId(id.chars().take(20).collect());
         let number = id.parse().map_err(|_| missing())?;
         self.schemas.get(&number).map(|stored| (number, &**stored)).ok_or_else(missing)
     }
 
-    /// A version as it is told to clients.
+    /// Returns the JSON representation of a version.
     pub(super) fn entry(&self, subject: &str, number: u32, version: Version) -> Json {
         let text = self.schema(version.id).unwrap_or_default();
         json!({ "subject": subject, "version": number, "id": version.id, "schema": text })
     }
 
     pub(super) fn find_subject(&self, name: &str, deleted: bool) -> Result<&Subject, Rejection> {
-        let subject = self.subjects.get(name).filter(|subject| subject.shown(deleted).next().is_some());
+        let subject = self.subjects.get(name).filter(|subject| subject.visible(deleted).next().is_some());
         subject.ok_or_else(|| Rejection::NoSubject(name.to_owned()))
     }
 
-    /// By number, or `latest`, or -1.
+    /// Looks up a version by number. `latest` and `-1` select the latest version.
     pub(super) fn find_version(
         &self,
         name: &str,
@@ -120,7 +120,7 @@ impl Registry {
         let wanted = version_number(version)?;
         let subject = self.find_subject(name, deleted)?;
         let found = match wanted {
-            None => subject.shown(deleted).next_back(),
+            None => subject.visible(deleted).next_back(),
             Some(number) => {
                 let version = subject.versions.get(&number).filter(|version| deleted || !version.is_deleted);
                 version.map(|version| (number, *version))
@@ -130,7 +130,7 @@ impl Registry {
     }
 }
 
-/// `None`: the latest.
+/// Parses a version number. Returns `None` for the latest version.
 fn version_number(version: &str) -> Result<Option<u32>, Rejection> {
     if version == "latest" || version == "-1" {
         return Ok(None);

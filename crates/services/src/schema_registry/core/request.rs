@@ -1,15 +1,16 @@
-//! A request's path, query and body, taken apart.
+//! Parsing of a registry request's path, query string and body.
 
 use super::response::Rejection;
 use serde::de::DeserializeOwned;
 use tollgate_formats::url;
 
-/// A path has at most this many parts that matter.
+/// Maximum number of path segments.
 const SEGMENTS_MAX: usize = 6;
-/// Longer subjects are not taken.
+/// Maximum length of a subject name.
 const SUBJECT_BYTES_MAX: usize = 249;
 
-/// The parts of a path, decoded. `None`: no path of ours is like that.
+/// Splits a path into percent-decoded segments. Returns `None` if there are too many or the encoding is
+/// invalid.
 pub(super) fn segments(path: &str) -> Option<Vec<String>> {
     let path = path.trim_matches('/');
     if path.is_empty() {
@@ -21,7 +22,7 @@ pub(super) fn segments(path: &str) -> Option<Vec<String>> {
     path.split('/').map(|segment| url::unescape(segment, false)).collect()
 }
 
-/// What stands behind the path.
+/// A raw query string.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Query<'a>(pub(super) &'a str);
 
@@ -36,12 +37,12 @@ impl Query<'_> {
     }
 }
 
-/// A body of JSON.
+/// Deserializes a JSON request body.
 pub(super) fn body<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Rejection> {
     serde_json::from_slice(bytes).map_err(|error| Rejection::Body(error.to_string()))
 }
 
-/// Whether a new subject may be called so.
+/// Validates the name of a new subject.
 pub(super) fn check_subject(name: &str) -> Result<(), Rejection> {
     if name.is_empty() || name.len() > SUBJECT_BYTES_MAX || name.chars().any(char::is_control) {
         return Err(Rejection::InvalidSubject(name.chars().take(SUBJECT_BYTES_MAX).collect()));

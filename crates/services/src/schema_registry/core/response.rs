@@ -67,7 +67,7 @@ pub(super) enum Rejection {
 }
 
 impl Rejection {
-    /// The registry's number for it. The first three digits are the status.
+    /// Returns Confluent's error code. Its first three digits are the HTTP status.
     fn code(&self) -> u32 {
         match self {
             Rejection::NoSuchPath => 404,
@@ -93,11 +93,11 @@ impl Rejection {
     }
 }
 
-/// What a request leads to.
+/// The result of a request handler: the response body and an optional change.
 pub(super) type Outcome = Result<(Json, Option<Change>), Rejection>;
 
-/// An answer that changes nothing.
-pub(super) fn only(body: Json) -> Outcome {
+/// Returns a successful outcome without a state change.
+pub(super) fn respond(body: Json) -> Outcome {
     Ok((body, None))
 }
 
@@ -105,10 +105,10 @@ impl From<Outcome> for Response {
     fn from(outcome: Outcome) -> Response {
         match outcome {
             Ok((body, change)) => Response { status: 200, body: body.to_string(), change },
-            Err(refusal) => {
-                let code = refusal.code();
+            Err(rejection) => {
+                let code = rejection.code();
                 let status = if code > 999 { code / 100 } else { code } as u16;
-                let body = json!({ "error_code": code, "message": refusal.to_string() });
+                let body = json!({ "error_code": code, "message": rejection.to_string() });
                 Response { status, body: body.to_string(), change: None }
             }
         }

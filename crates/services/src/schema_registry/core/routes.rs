@@ -1,15 +1,15 @@
-//! Which request is which.
+//! Routes schema registry requests to their handlers.
 
 use super::{
     request::{Query, segments},
-    response::{Outcome, Rejection, Response, only},
+    response::{Outcome, Rejection, Response, respond},
     subject::Registry,
 };
 use serde_json::json;
 
 impl Registry {
-    /// Answers a request and says what it would change; changes nothing. `path`: without the query, encoded
-    /// as it came. `query`: what stands behind the `?`, or nothing.
+    /// Returns the response to a request and the change it requires, without applying that change. `path` is
+    /// percent-encoded, and `query` is the query string without the `?`.
     pub(crate) fn decide(&self, method: &str, path: &str, query: &str, body: &[u8]) -> Response {
         let outcome = match segments(path) {
             Some(segments) => {
@@ -35,7 +35,7 @@ impl Registry {
                 _ => Err(Rejection::Method),
             },
             ["config"] => match method {
-                "GET" => only(json!({ "compatibilityLevel": self.global_level().name() })),
+                "GET" => respond(json!({ "compatibilityLevel": self.global_level().name() })),
                 "PUT" => self.set_level(None, body),
                 "DELETE" => self.clear_global_level(),
                 _ => Err(Rejection::Method),
@@ -48,14 +48,14 @@ impl Registry {
             },
             ["mode"] => self.mode(method, None, query, body),
             ["mode", subject] => self.mode(method, Some(subject), query, body),
-            // There is only the one without a name.
-            ["contexts"] if method == "GET" => only(json!([":.:"])),
+            // Only the default context exists.
+            ["contexts"] if method == "GET" => respond(json!([":.:"])),
             _ => Err(Rejection::NoSuchPath),
         }
     }
 
     fn root(&self, method: &str) -> Outcome {
-        if method == "GET" { only(json!({})) } else { Err(Rejection::Method) }
+        if method == "GET" { respond(json!({})) } else { Err(Rejection::Method) }
     }
 
     fn route_schemas(&self, method: &str, segments: &[&str], query: Query<'_>) -> Outcome {
@@ -64,7 +64,7 @@ impl Registry {
         }
         match segments {
             [] => self.list_schemas(query),
-            ["types"] => only(json!(["AVRO"])),
+            ["types"] => respond(json!(["AVRO"])),
             ["ids", id] => self.schema_of_id(id),
             ["ids", id, "schema"] => self.text_of_id(id),
             ["ids", id, "subjects"] => self.subjects_of_id(id, query),
@@ -86,7 +86,7 @@ impl Registry {
             ([subject, "versions", version, "referencedby"], "GET") => {
                 self.version(subject, version, query)?;
                 // Schemas do not refer to each other.
-                only(json!([]))
+                respond(json!([]))
             }
             (
                 []

@@ -1,10 +1,10 @@
-//! Requests about levels of compatibility and modes. There is one mode, in which all is allowed.
+//! Handlers for compatibility levels (`/config`) and modes (`/mode`). The only supported mode is READWRITE.
 
 use super::{
     change::Change,
     level::Level,
     request::{Query, body, check_subject},
-    response::{Outcome, Rejection, only},
+    response::{Outcome, Rejection, respond},
     subject::Registry,
 };
 use serde::Deserialize;
@@ -12,7 +12,7 @@ use serde_json::json;
 
 const MODE: &str = "READWRITE";
 
-/// Subjects with a level of their own, at most.
+/// Maximum number of subject-level compatibility settings.
 const LEVELS_MAX: usize = 10_000;
 
 #[derive(Deserialize)]
@@ -32,7 +32,7 @@ impl Registry {
             None if query.flag("defaultToGlobal") => self.global_level(),
             None => return Err(Rejection::NoLevel(subject.to_owned())),
         };
-        only(json!({ "compatibilityLevel": level.name() }))
+        respond(json!({ "compatibilityLevel": level.name() }))
     }
 
     pub(super) fn set_level(&self, subject: Option<&str>, bytes: &[u8]) -> Outcome {
@@ -41,22 +41,25 @@ impl Registry {
             && !self.levels.contains_key(name)
             && self.levels.len() >= LEVELS_MAX
         {
-            return Err(Rejection::NotPermitted(format!("{LEVELS_MAX} subjects have levels of their own")));
+            return Err(Rejection::NotPermitted(format!(
+                "at most {LEVELS_MAX} subjects can have their own compatibility level"
+            )));
         }
         let given: LevelBody = body(bytes)?;
-        let level = given.compatibility.as_deref().and_then(Level::of_name).ok_or(Rejection::InvalidLevel)?;
+        let level =
+            given.compatibility.as_deref().and_then(Level::from_name).ok_or(Rejection::InvalidLevel)?;
         let change = Change::SetLevel { subject: subject.map(str::to_owned), level: Some(level) };
         Ok((json!({ "compatibility": level.name() }), Some(change)))
     }
 
-    /// Answers what it was.
+    /// Removes a subject's compatibility level and returns the previous value.
     pub(super) fn clear_level(&self, subject: &str) -> Outcome {
         let level = self.levels.get(subject).ok_or_else(|| Rejection::NoSubject(subject.to_owned()))?;
         let change = Change::SetLevel { subject: Some(subject.to_owned()), level: None };
         Ok((json!({ "compatibilityLevel": level.name() }), Some(change)))
     }
 
-    /// Answers what it was.
+    /// Resets the global compatibility level and returns the previous value.
     pub(super) fn clear_global_level(&self) -> Outcome {
         let change = self.level.map(|_| Change::SetLevel { subject: None, level: None });
         Ok((json!({ "compatibilityLevel": self.global_level().name() }), change))
@@ -73,11 +76,11 @@ impl Registry {
             ("GET", Some(subject)) if !query.flag("defaultToGlobal") => {
                 Err(Rejection::NoMode(subject.to_owned()))
             }
-            ("GET", _) => only(json!({ "mode": MODE })),
+            ("GET", _) => respond(json!({ "mode": MODE })),
             ("PUT", _) => {
                 let given: ModeBody = body(bytes)?;
                 match given.mode {
-                    Some(mode) if mode.eq_ignore_ascii_case(MODE) => only(json!({ "mode": MODE })),
+                    Some(mode) if mode.eq_ignore_ascii_case(MODE) => respond(json!({ "mode": MODE })),
                     _ => Err(Rejection::InvalidMode),
                 }
             }

@@ -1,4 +1,4 @@
-//! The state of a registry, and how a change changes it.
+//! The in-memory state of the schema registry, and the application of changes to it.
 
 use super::{
     change::{Change, ChangeError},
@@ -7,22 +7,22 @@ use super::{
 use serde_json::Value as Json;
 use sha2::{Digest, Sha256};
 use std::{collections::BTreeMap, sync::Arc};
-use tollgate_formats::avro::{Schema, schema::SchemaError, without_redundancy};
+use tollgate_formats::avro::{Schema, normalize_schema, schema::SchemaError};
 
-/// Tells schemas apart: the digest of their text, without what can be written in several ways.
+/// The SHA-256 digest of a schema's normalized JSON.
 pub(super) type Identity = [u8; 32];
 
-/// All that was registered.
+/// All subjects, schemas and compatibility settings.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Registry {
     pub(super) subjects: BTreeMap<String, Subject>,
-    pub(super) schemas: BTreeMap<u32, Arc<Stored>>,
-    /// The first number of each schema. There are registries whose earlier versions told more schemas apart:
-    /// they have several numbers for one.
+    pub(super) schemas: BTreeMap<u32, Arc<StoredSchema>>,
+    /// The lowest ID of each schema. A schema can have several IDs if it was registered by an older release
+    /// that normalized less.
     pub(super) ids: BTreeMap<Identity, u32>,
     pub(super) level: Option<Level>,
     pub(super) levels: BTreeMap<String, Level>,
-    /// Numbers are given once, even if their schemas are deleted.
+    /// The highest assigned ID. IDs are never reused, even after deletion.
     pub(super) last_id: u32,
     changes: u64,
 }
@@ -30,7 +30,7 @@ pub(crate) struct Registry {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Subject {
     pub(super) versions: BTreeMap<u32, Version>,
-    /// Versions are given once, until the subject is gone for good.
+    /// The highest assigned version. Versions are not reused unless the subject is permanently deleted.
     pub(super) last_version: u32,
 }
 
@@ -40,55 +40,55 @@ pub(super) struct Version {
     pub(super) is_deleted: bool,
 }
 
-/// A schema under its number.
+/// A registered schema.
 #[derive(Clone, Debug)]
-pub(super) struct Stored {
+pub(super) struct StoredSchema {
     pub(super) text: String,
     pub(super) schema: Schema,
     identity: Identity,
 }
 
-/// A text as a schema, and what tells it apart.
+/// Parses a schema and computes its identity.
 pub(super) fn parse(
     text: &str,
-    of_json: fn(&Json) -> Result<Schema, SchemaError>,
+    from_json: fn(&Json) -> Result<Schema, SchemaError>,
 ) -> Result<(Schema, Identity), String> {
-    let json: Json = serde_json::from_str(text).map_err(|error| format!("it is no JSON: {error}"))?;
-    let schema = of_json(&json).map_err(|error| error.to_string())?;
-    // The order of members is lost in any case.
-    let plain = serde_json::to_vec(&without_redundancy(json)).expect("it was JSON before");
-    Ok((schema, Sha256::digest(plain).into()))
+    let json: Json = serde_json::from_str(text).map_err(|error| format!("invalid JSON: {error}"))?;
+    let schema = from_json(&json).map_err(|error| error.to_string())?;
+    // Parsing has already normalized the order of object members.
+    let normalized = serde_json::to_vec(&normalize_schema(json)).expect("a JSON value always serializes");
+    Ok((schema, Sha256::digest(normalized).into()))
 }
 
 impl Subject {
-    /// The versions that are shown.
+    /// Returns the versions that are not soft-deleted.
     pub(super) fn live(&self) -> impl DoubleEndedIterator<Item = (u32, Version)> {
-        self.shown(false)
+        self.visible(false)
     }
 
-    pub(super) fn shown(&self, with_deleted: bool) -> impl DoubleEndedIterator<Item = (u32, Version)> {
+    pub(super) fn visible(&self, with_deleted: bool) -> impl DoubleEndedIterator<Item = (u32, Version)> {
         let all = self.versions.iter().map(|(number, version)| (*number, *version));
         all.filter(move |(_, version)| with_deleted || !version.is_deleted)
     }
 }
 
 impl Registry {
-    /// How many changes were made: the number of the next one.
+    /// Returns the number of applied changes, which is also the sequence number of the next one.
     pub(crate) fn changes(&self) -> u64 {
         self.changes
     }
 
-    /// The text of a schema, for whoever decodes messages.
+    /// Returns the text of the schema with this ID.
     pub(crate) fn schema(&self, id: u32) -> Option<&str> {
         self.schemas.get(&id).map(|stored| stored.text.as_str())
     }
 
-    /// Whether a version has that schema.
-    pub(super) fn is(&self, version: Version, identity: &Identity) -> bool {
+    /// Returns whether `version` uses the schema with this identity.
+    pub(super) fn has_schema(&self, version: Version, identity: &Identity) -> bool {
         self.schemas.get(&version.id).is_some_and(|stored| stored.identity == *identity)
     }
 
-    /// Makes a change; on an error nothing is changed.
+    /// Applies a change. The registry is unmodified if this fails.
     pub(crate) fn apply(&mut self, change: &Change) -> Result<(), ChangeError> {
         match change {
             Change::Register { subject, version, id, schema } => {
@@ -100,7 +100,7 @@ impl Registry {
             Change::DeleteSubject { subject, permanent: true } => {
                 self.subjects.remove(subject);
                 self.levels.remove(subject);
-                self.forget_unused();
+                self.remove_unused_schemas();
             }
             Change::DeleteSubject { subject, permanent: false } => {
                 let versions =
@@ -119,22 +119,22 @@ impl Registry {
     }
 
     fn register(&mut self, subject: &str, version: u32, id: u32, text: &str) -> Result<(), ChangeError> {
-        let wrong = |reason| ChangeError::Schema { subject: subject.to_owned(), id, reason };
-        let (schema, identity) = parse(text, Schema::of_stored_json).map_err(wrong)?;
+        let invalid = |reason| ChangeError::Schema { subject: subject.to_owned(), id, reason };
+        let (schema, identity) = parse(text, Schema::from_stored_json).map_err(invalid)?;
         match self.schemas.get(&id) {
-            // What tells schemas apart has changed once; what their records look like has not.
+            // Older releases computed identities differently, so also compare the parsed schemas.
             Some(stored) if stored.identity != identity && stored.schema != schema => {
-                return Err(wrong("the number is another schema's".to_owned()));
+                return Err(invalid("the ID belongs to another schema".to_owned()));
             }
             _ => {}
         }
         if self.subjects.get(subject).is_some_and(|known| known.last_version >= version) {
-            let (subject, reason) = (subject.to_owned(), "it was given before");
+            let (subject, reason) = (subject.to_owned(), "the version number was already used");
             return Err(ChangeError::Version { subject, version, reason });
         }
         self.schemas
             .entry(id)
-            .or_insert_with(|| Arc::new(Stored { text: text.to_owned(), schema, identity }));
+            .or_insert_with(|| Arc::new(StoredSchema { text: text.to_owned(), schema, identity }));
         self.ids.entry(identity).or_insert(id);
         self.last_id = self.last_id.max(id);
         let subject = self.subjects.entry(subject.to_owned()).or_default();
@@ -145,7 +145,7 @@ impl Registry {
 
     fn delete_version(&mut self, name: &str, version: u32, permanent: bool) -> Result<(), ChangeError> {
         let missing =
-            || ChangeError::Version { subject: name.to_owned(), version, reason: "there is no such version" };
+            || ChangeError::Version { subject: name.to_owned(), version, reason: "version not found" };
         let subject = self.subjects.get_mut(name).ok_or_else(missing)?;
         let found = subject.versions.get_mut(&version).ok_or_else(missing)?;
         if !permanent {
@@ -157,19 +157,19 @@ impl Registry {
             self.subjects.remove(name);
             self.levels.remove(name);
         }
-        self.forget_unused();
+        self.remove_unused_schemas();
         Ok(())
     }
 
-    /// Drops schemas that no version has any more.
-    fn forget_unused(&mut self) {
+    /// Removes schemas that no version references.
+    fn remove_unused_schemas(&mut self) {
         let versions = self.subjects.values().flat_map(|subject| subject.versions.values());
         let used: std::collections::BTreeSet<u32> = versions.map(|version| version.id).collect();
         self.schemas.retain(|id, _| used.contains(id));
         self.ids = self.schemas.iter().rev().map(|(id, stored)| (stored.identity, *id)).collect();
     }
 
-    /// The level that holds for a subject.
+    /// Returns the effective compatibility level of a subject.
     pub(super) fn level_of(&self, subject: &str) -> Level {
         self.levels.get(subject).copied().unwrap_or(self.global_level())
     }

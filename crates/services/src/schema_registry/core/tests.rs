@@ -1,4 +1,4 @@
-//! Requests and answers as Confluent's registry gives them; and a naive registry beside this one.
+//! Tests of the registry's Confluent-compatible responses and of replaying its changes.
 
 use super::{level::Level, *};
 use rand::{Rng, SeedableRng, rngs::SmallRng};
@@ -9,58 +9,62 @@ const A_WITH_B: &str = r#"{"type":"record","name":"r","fields":[{"name":"a","typ
 const A_AND_B: &str =
     r#"{"type":"record","name":"r","fields":[{"name":"a","type":"int"},{"name":"b","type":"string"}]}"#;
 
-/// A registry, and all that was changed in it.
+/// A registry and the log of its changes.
 #[derive(Default)]
 struct Server {
     registry: Registry,
-    kept: Vec<Vec<u8>>,
+    stored: Vec<Vec<u8>>,
 }
 
 impl Server {
-    /// After these changes.
-    fn of(changes: impl IntoIterator<Item = Change>) -> Server {
+    /// Creates a server by applying `changes`.
+    fn replay(changes: impl IntoIterator<Item = Change>) -> Server {
         let mut server = Server::default();
         changes.into_iter().for_each(|change| server.registry.apply(&change).unwrap());
         server
     }
 
-    fn ask(&mut self, method: &str, path_and_query: &str, body: &str) -> (u16, Json) {
+    fn request(&mut self, method: &str, path_and_query: &str, body: &str) -> (u16, Json) {
         let (path, query) = path_and_query.split_once('?').unwrap_or((path_and_query, ""));
-        let answer = self.registry.handle(method, path, query, body.as_bytes()).unwrap();
-        self.kept.extend(answer.change.iter().map(Change::to_bytes));
-        (answer.status, serde_json::from_str(&answer.body).unwrap())
+        let response = self.registry.handle(method, path, query, body.as_bytes()).unwrap();
+        self.stored.extend(response.change.iter().map(Change::to_bytes));
+        (response.status, serde_json::from_str(&response.body).unwrap())
     }
 
     #[track_caller]
     fn check(&mut self, method: &str, path: &str, body: &str, expected: Json) {
-        assert_eq!(self.ask(method, path, body), (200, expected), "{method} {path}");
+        assert_eq!(self.request(method, path, body), (200, expected), "{method} {path}");
     }
 
     #[track_caller]
-    fn refused(&mut self, method: &str, path: &str, body: &str, code: u32, message: &str) {
+    fn check_error(&mut self, method: &str, path: &str, body: &str, code: u32, message: &str) {
         let status = if code > 999 { code / 100 } else { code } as u16;
         let expected = json!({ "error_code": code, "message": message });
-        assert_eq!(self.ask(method, path, body), (status, expected), "{method} {path}");
+        assert_eq!(self.request(method, path, body), (status, expected), "{method} {path}");
     }
 
     fn register(&mut self, subject: &str, schema: &str) -> (u16, Json) {
-        self.ask("POST", &format!("/subjects/{subject}/versions"), &with(schema))
+        self.request("POST", &format!("/subjects/{subject}/versions"), &schema_body(schema))
     }
 }
 
-fn with(schema: &str) -> String {
+fn schema_body(schema: &str) -> String {
     json!({ "schema": schema }).to_string()
 }
 
 #[test]
-fn registering_and_looking() {
+fn register_and_look_up_schemas() {
     let mut server = Server::default();
     server.check("GET", "/", "", json!({}));
     server.check("GET", "/subjects", "", json!([]));
     assert_eq!(server.register("s-value", A), (200, json!({ "id": 1 })));
-    assert_eq!(server.register("s-value", &A.replace(':', " : \n")), (200, json!({ "id": 1 })), "the same");
+    assert_eq!(
+        server.register("s-value", &A.replace(':', " : \n")),
+        (200, json!({ "id": 1 })),
+        "whitespace is ignored"
+    );
     assert_eq!(server.register("s-value", A_WITH_B), (200, json!({ "id": 2 })));
-    assert_eq!(server.register("t%2Fu", A), (200, json!({ "id": 1 })), "one number a schema");
+    assert_eq!(server.register("t%2Fu", A), (200, json!({ "id": 1 })), "subjects share schema IDs");
     assert_eq!(server.register("key", "\"int\""), (200, json!({ "id": 3 })));
     assert_eq!(server.register("key", r#"{"type":"int"}"#), (200, json!({ "id": 3 })));
     server.check("GET", "/subjects", "", json!(["key", "s-value", "t/u"]));
@@ -70,7 +74,7 @@ fn registering_and_looking() {
     for version in ["2", "latest", "-1"] {
         server.check("GET", &format!("/subjects/s-value/versions/{version}"), "", second.clone());
     }
-    server.check("POST", "/subjects/s-value", &with(A_WITH_B), second);
+    server.check("POST", "/subjects/s-value", &schema_body(A_WITH_B), second);
     server.check("GET", "/subjects/s-value/versions/1/schema", "", serde_json::from_str(A).unwrap());
     server.check("GET", "/schemas/ids/1", "", json!({ "schema": A }));
     server.check("GET", "/schemas/ids/1/subjects", "", json!(["s-value", "t/u"]));
@@ -78,13 +82,13 @@ fn registering_and_looking() {
     server.check("GET", "/schemas/ids/1/versions", "", uses);
     server.check("GET", "/schemas/types", "", json!(["AVRO"]));
     server.check("GET", "/subjects/s-value/versions/1/referencedby", "", json!([]));
-    let latest = server.ask("GET", "/schemas?latestOnly=true", "").1;
+    let latest = server.request("GET", "/schemas?latestOnly=true", "").1;
     assert_eq!(latest.as_array().map(Vec::len), Some(3));
     assert_eq!(server.registry.schema(2), Some(A_WITH_B));
 }
 
 #[test]
-fn a_schema_written_in_another_way_is_the_same() {
+fn equivalent_schemas_share_an_id() {
     let mut server = Server::default();
     let ride = |name: &str, of_stop: &str| {
         let stop = format!(r#"{{"type":"record","name":"stop",{of_stop}"fields":[]}}"#);
@@ -99,12 +103,12 @@ fn a_schema_written_in_another_way_is_the_same() {
     let entry = json!({ "subject": "s", "version": 1, "id": 1, "schema": plain });
     for other in &others {
         assert_eq!(server.register("s", other), (200, json!({ "id": 1 })));
-        server.check("POST", "/subjects/s", &with(other), entry.clone());
+        server.check("POST", "/subjects/s", &schema_body(other), entry.clone());
     }
     let documented = ride(r#""name":"metro.ride","doc":"a ride""#, "");
     assert_eq!(server.register("s", &documented), (200, json!({ "id": 2 })));
 
-    // As they were kept when each way to write it had a number of its own.
+    // Older releases assigned a separate ID to each spelling of a schema.
     let registered = |version, id, schema: &str| Change::Register {
         subject: format!("s{id}"),
         version,
@@ -112,41 +116,42 @@ fn a_schema_written_in_another_way_is_the_same() {
         schema: schema.to_owned(),
     };
     let changes = [registered(1, 1, &plain), registered(1, 2, &others[0]), registered(2, 2, &others[1])];
-    let mut server = Server::of(changes);
+    let mut server = Server::replay(changes);
     for (subject, id) in [("s1", 1), ("s2", 2), ("s3", 1)] {
         assert_eq!(server.register(subject, &plain), (200, json!({ "id": id })), "{subject}");
     }
 }
 
 #[test]
-fn what_is_refused() {
+fn invalid_requests_return_confluent_error_codes() {
     let mut server = Server::default();
     server.register("s", A);
-    server.refused("GET", "/subjects/x/versions", "", 40401, "Subject 'x' not found.");
-    server.refused("GET", "/subjects/s/versions/7", "", 40402, "Version 7 not found.");
-    server.refused("GET", "/schemas/ids/7", "", 40403, "Schema 7 not found");
-    server.refused("POST", "/subjects/s", &with(A_WITH_B), 40403, "Schema not found");
-    server.refused("POST", "/subjects/x", &with(A), 40401, "Subject 'x' not found.");
-    server.refused("GET", "/nothing", "", 404, "HTTP 404 Not Found");
-    server.refused("GET", "/subjects/%ff/versions", "", 404, "HTTP 404 Not Found");
-    server.refused("PATCH", "/subjects", "", 405, "HTTP 405 Method Not Allowed");
-    let version = "The specified version '0' is not a valid version id. Allowed values are between [1, 2^31-1] and the string \"latest\"";
-    server.refused("GET", "/subjects/s/versions/0", "", 42202, version);
-    let empty = "Invalid schema: it is empty";
-    server.refused("POST", "/subjects/s/versions", "{}", 42201, empty);
-    let missing = "Invalid schema: schema: there is no type \"x\"";
-    server.refused("POST", "/subjects/s/versions", &with("\"x\""), 42201, missing);
+    server.check_error("GET", "/subjects/x/versions", "", 40401, "Subject 'x' not found.");
+    server.check_error("GET", "/subjects/s/versions/7", "", 40402, "Version 7 not found.");
+    server.check_error("GET", "/schemas/ids/7", "", 40403, "Schema 7 not found");
+    server.check_error("POST", "/subjects/s", &schema_body(A_WITH_B), 40403, "Schema not found");
+    server.check_error("POST", "/subjects/x", &schema_body(A), 40401, "Subject 'x' not found.");
+    server.check_error("GET", "/nothing", "", 404, "HTTP 404 Not Found");
+    server.check_error("GET", "/subjects/%ff/versions", "", 404, "HTTP 404 Not Found");
+    server.check_error("PATCH", "/subjects", "", 405, "HTTP 405 Method Not Allowed");
+    let version = "The specified version '0' is not a valid version id. Allowed values are between [1, 2^31-1] and \
+         the string \"latest\"";
+    server.check_error("GET", "/subjects/s/versions/0", "", 42202, version);
+    let empty = "Invalid schema: the schema is empty";
+    server.check_error("POST", "/subjects/s/versions", "{}", 42201, empty);
+    let missing = "Invalid schema: schema: unknown type \"x\"";
+    server.check_error("POST", "/subjects/s/versions", &schema_body("\"x\""), 42201, missing);
     for (member, value) in [("schemaType", json!("JSON")), ("references", json!([{ "name": "x" }]))] {
         let mut body = json!({ "schema": A });
         body[member] = value;
-        let (status, answer) = server.ask("POST", "/subjects/s/versions", &body.to_string());
-        assert_eq!((status, &answer["error_code"]), (422, &json!(42201)));
+        let (status, response) = server.request("POST", "/subjects/s/versions", &body.to_string());
+        assert_eq!((status, &response["error_code"]), (422, &json!(42201)));
     }
-    let (status, answer) = server.ask("POST", "/subjects/s/versions", "{");
-    assert_eq!((status, &answer["error_code"]), (422, &json!(422)));
-    let (status, answer) = server.ask("POST", "/subjects/%00/versions", &with(A));
-    assert_eq!((status, &answer["error_code"]), (422, &json!(42208)));
-    assert_eq!(server.kept.len(), 1);
+    let (status, response) = server.request("POST", "/subjects/s/versions", "{");
+    assert_eq!((status, &response["error_code"]), (422, &json!(422)));
+    let (status, response) = server.request("POST", "/subjects/%00/versions", &schema_body(A));
+    assert_eq!((status, &response["error_code"]), (422, &json!(42208)));
+    assert_eq!(server.stored.len(), 1);
 }
 
 #[test]
@@ -154,35 +159,40 @@ fn compatibility() {
     let mut server = Server::default();
     server.check("GET", "/config", "", json!({ "compatibilityLevel": "BACKWARD" }));
     server.register("s", A);
-    let (status, answer) = server.register("s", A_AND_B);
-    assert_eq!((status, &answer["error_code"]), (409, &json!(409)));
-    let message = answer["message"].as_str().unwrap();
+    let (status, response) = server.register("s", A_AND_B);
+    assert_eq!((status, &response["error_code"]), (409, &json!(409)));
+    let message = response["message"].as_str().unwrap();
     assert!(
         message
             .starts_with("Schema being registered is incompatible with an earlier schema for subject \"s\"")
     );
     assert!(message.contains("READER_FIELD_MISSING_DEFAULT_VALUE") && message.contains("'b'"), "{message}");
     let path = "/compatibility/subjects/s/versions/latest";
-    server.check("POST", path, &with(A_WITH_B), json!({ "is_compatible": true }));
-    server.check("POST", path, &with(A_AND_B), json!({ "is_compatible": false }));
-    let verbose = server.ask("POST", &format!("{path}?verbose=true"), &with(A_AND_B)).1;
+    server.check("POST", path, &schema_body(A_WITH_B), json!({ "is_compatible": true }));
+    server.check("POST", path, &schema_body(A_AND_B), json!({ "is_compatible": false }));
+    let verbose = server.request("POST", &format!("{path}?verbose=true"), &schema_body(A_AND_B)).1;
     assert_eq!(verbose["messages"].as_array().map(Vec::len), Some(1));
-    server.check("POST", "/compatibility/subjects/new/versions", &with(A), json!({ "is_compatible": true }));
-    server.refused(
+    server.check(
+        "POST",
+        "/compatibility/subjects/new/versions",
+        &schema_body(A),
+        json!({ "is_compatible": true }),
+    );
+    server.check_error(
         "POST",
         "/compatibility/subjects/new/versions/1",
-        &with(A),
+        &schema_body(A),
         40401,
         "Subject 'new' not found.",
     );
 
     let unset = "Subject 's' does not have subject-level compatibility configured";
-    server.refused("GET", "/config/s", "", 40408, unset);
+    server.check_error("GET", "/config/s", "", 40408, unset);
     server.check("GET", "/config/s?defaultToGlobal=true", "", json!({ "compatibilityLevel": "BACKWARD" }));
     server.check("PUT", "/config/s", r#"{"compatibility":"forward"}"#, json!({ "compatibility": "FORWARD" }));
     server.check("GET", "/config/s", "", json!({ "compatibilityLevel": "FORWARD" }));
-    assert_eq!(server.register("s", A_AND_B).0, 200, "what has more is read by those that know less");
-    // To the last version, this is a field with a default less; to the first, nothing.
+    assert_eq!(server.register("s", A_AND_B).0, 200, "adding a field is forward compatible");
+    // `A_WITH_B` can read both versions, but the latest version cannot read its nullable field.
     server.check(
         "PUT",
         "/config",
@@ -195,50 +205,50 @@ fn compatibility() {
     assert_eq!(server.register("s", A_WITH_B).0, 200);
     server.check("PUT", "/config/s", r#"{"compatibility":"NONE"}"#, json!({ "compatibility": "NONE" }));
     assert_eq!(server.register("s", "\"int\"").0, 200);
-    let (status, answer) = server.ask("PUT", "/config", r#"{"compatibility":"SOME"}"#);
-    assert_eq!((status, &answer["error_code"]), (422, &json!(42203)));
+    let (status, response) = server.request("PUT", "/config", r#"{"compatibility":"SOME"}"#);
+    assert_eq!((status, &response["error_code"]), (422, &json!(42203)));
     server.check("GET", "/mode", "", json!({ "mode": "READWRITE" }));
-    assert_eq!(server.ask("PUT", "/mode", r#"{"mode":"READONLY"}"#).0, 422);
+    assert_eq!(server.request("PUT", "/mode", r#"{"mode":"READONLY"}"#).0, 422);
 }
 
 #[test]
-fn deleting() {
+fn soft_and_permanent_deletion() {
     let mut server = Server::default();
     server.register("s", A);
     server.register("s", A_WITH_B);
     let live = "Subject 's' Version 1 was not deleted first before being permanently deleted";
-    server.refused("DELETE", "/subjects/s/versions/1?permanent=true", "", 40407, live);
+    server.check_error("DELETE", "/subjects/s/versions/1?permanent=true", "", 40407, live);
     server.check("DELETE", "/subjects/s/versions/1", "", json!(1));
     let gone = "Subject 's' Version 1 was soft deleted.Set permanent=true to delete permanently";
-    server.refused("DELETE", "/subjects/s/versions/1", "", 40406, gone);
+    server.check_error("DELETE", "/subjects/s/versions/1", "", 40406, gone);
     server.check("GET", "/subjects/s/versions", "", json!([2]));
     server.check("GET", "/subjects/s/versions?deleted=true", "", json!([1, 2]));
     server.check("GET", "/schemas/ids/1", "", json!({ "schema": A }));
     server.check("DELETE", "/subjects/s/versions/1?permanent=true", "", json!(1));
-    server.refused("GET", "/schemas/ids/1", "", 40403, "Schema 1 not found");
+    server.check_error("GET", "/schemas/ids/1", "", 40403, "Schema 1 not found");
     let live = "Subject 's' was not deleted first before being permanently deleted";
-    server.refused("DELETE", "/subjects/s?permanent=true", "", 40405, live);
+    server.check_error("DELETE", "/subjects/s?permanent=true", "", 40405, live);
     server.check("DELETE", "/subjects/s", "", json!([2]));
     let gone = "Subject 's' was soft deleted.Set permanent=true to delete permanently";
-    server.refused("DELETE", "/subjects/s", "", 40404, gone);
-    server.refused("GET", "/subjects/s/versions", "", 40401, "Subject 's' not found.");
+    server.check_error("DELETE", "/subjects/s", "", 40404, gone);
+    server.check_error("GET", "/subjects/s/versions", "", 40401, "Subject 's' not found.");
     server.check("GET", "/subjects?deleted=true", "", json!(["s"]));
-    assert_eq!(server.register("s", A_WITH_B), (200, json!({ "id": 2 })), "back, as a new version");
+    assert_eq!(server.register("s", A_WITH_B), (200, json!({ "id": 2 })), "a deleted schema keeps its ID");
     server.check("GET", "/subjects/s/versions", "", json!([3]));
     server.check("DELETE", "/subjects/s", "", json!([3]));
     server.check("DELETE", "/subjects/s?permanent=true", "", json!([2, 3]));
-    server.refused("DELETE", "/subjects/s", "", 40401, "Subject 's' not found.");
-    assert_eq!(server.register("s", A), (200, json!({ "id": 3 })), "numbers are not given twice");
+    server.check_error("DELETE", "/subjects/s", "", 40401, "Subject 's' not found.");
+    assert_eq!(server.register("s", A), (200, json!({ "id": 3 })), "IDs are not reused");
     server.check("GET", "/subjects/s/versions", "", json!([1]));
 }
 
-/// The same answers after all changes were read back, whatever was asked before.
+/// After random requests, replaying the stored changes yields a registry with the same responses.
 #[test]
-fn restored_from_its_changes() {
+fn replaying_changes_restores_the_registry() {
     let mut random = SmallRng::seed_from_u64(41);
     for _ in 0..60 {
         let mut server = Server::default();
-        let mut naive: Vec<(String, &str)> = Vec::new();
+        let mut model: Vec<(String, &str)> = Vec::new();
         for _ in 0..60 {
             let mut pick = |among: &[&'static str]| among[random.random_range(0..among.len())];
             let (subject, schema) = (pick(&["s", "t", "é u"]), pick(&[A, A_WITH_B, A_AND_B, "\"string\""]));
@@ -247,21 +257,23 @@ fn restored_from_its_changes() {
             let permanent = pick(&["", "?permanent=true"]);
             match pick(&["register", "register", "register", "version", "subject", "level"]) {
                 "register" => {
-                    let (status, answer) = server.register(&path, schema);
-                    assert!(status == 200 || status == 409, "{answer}");
+                    let (status, response) = server.register(&path, schema);
+                    assert!(status == 200 || status == 409, "{response}");
                     if status == 200 {
-                        let given = answer["id"].to_string();
-                        naive.retain(|(id, _)| *id != given);
-                        naive.push((given, schema));
+                        let given = response["id"].to_string();
+                        model.retain(|(id, _)| *id != given);
+                        model.push((given, schema));
                     }
                 }
-                "version" => {
-                    drop(server.ask("DELETE", &format!("/subjects/{path}/versions/{version}{permanent}"), ""))
-                }
-                "subject" => drop(server.ask("DELETE", &format!("/subjects/{path}{permanent}"), "")),
+                "version" => drop(server.request(
+                    "DELETE",
+                    &format!("/subjects/{path}/versions/{version}{permanent}"),
+                    "",
+                )),
+                "subject" => drop(server.request("DELETE", &format!("/subjects/{path}{permanent}"), "")),
                 _ => {
                     let level = pick(&["NONE", "FULL", "BACKWARD_TRANSITIVE", "FORWARD"]);
-                    drop(server.ask(
+                    drop(server.request(
                         "PUT",
                         &format!("/config/{path}"),
                         &json!({ "compatibility": level }).to_string(),
@@ -269,27 +281,27 @@ fn restored_from_its_changes() {
                 }
             }
         }
-        for (id, schema) in &naive {
-            let (status, answer) = server.ask("GET", &format!("/schemas/ids/{id}"), "");
+        for (id, schema) in &model {
+            let (status, response) = server.request("GET", &format!("/schemas/ids/{id}"), "");
             assert!(
-                status == 404 || answer["schema"] == json!(schema),
-                "a number stands for one schema for ever"
+                status == 404 || response["schema"] == json!(schema),
+                "an ID always refers to the same schema"
             );
         }
-        let changes = server.kept.iter().map(|bytes| Change::of_bytes(bytes).unwrap());
-        let mut again = Server::of(changes);
-        assert_eq!(again.registry.changes(), server.kept.len() as u64);
+        let changes = server.stored.iter().map(|bytes| Change::from_bytes(bytes).unwrap());
+        let mut replayed = Server::replay(changes);
+        assert_eq!(replayed.registry.changes(), server.stored.len() as u64);
         let paths =
             ["/subjects", "/subjects?deleted=true", "/schemas?deleted=true", "/config/s", "/config/t"];
         for path in paths {
-            assert_eq!(again.ask("GET", path, ""), server.ask("GET", path, ""), "{path}");
+            assert_eq!(replayed.request("GET", path, ""), server.request("GET", path, ""), "{path}");
         }
-        assert_eq!(again.register("w", A), server.register("w", A));
+        assert_eq!(replayed.register("w", A), server.register("w", A));
     }
 }
 
 #[test]
-fn changes_that_cannot_be() {
+fn invalid_changes_are_rejected() {
     let mut registry = Registry::default();
     let change = |version, id, schema: &str| Change::Register {
         subject: "s".to_owned(),
@@ -303,31 +315,30 @@ fn changes_that_cannot_be() {
     }
     assert_eq!(registry.changes(), 1);
     let missing = Change::DeleteVersion { subject: "s".to_owned(), version: 2, permanent: true };
-    assert_eq!(
-        registry.apply(&missing).unwrap_err().to_string(),
-        "subject s: version 2: there is no such version"
+    assert_eq!(registry.apply(&missing).unwrap_err().to_string(), "subject s: version 2: version not found");
+    assert!(
+        Change::from_bytes(b"{\"change\":\"x\"}").unwrap_err().to_string().starts_with("malformed change: ")
     );
-    assert!(Change::of_bytes(b"{\"change\":\"x\"}").unwrap_err().to_string().starts_with("change: "));
 }
 
 #[test]
-fn hostile_requests() {
+fn mutated_input_does_not_panic() {
     let mut random = SmallRng::seed_from_u64(42);
     let requests = [
-        format!("POST /subjects/s/versions normalize=true\n{}", with(A_WITH_B)),
-        format!("POST /compatibility/subjects/s/versions/latest verbose=true\n{}", with(A_AND_B)),
+        format!("POST /subjects/s/versions normalize=true\n{}", schema_body(A_WITH_B)),
+        format!("POST /compatibility/subjects/s/versions/latest verbose=true\n{}", schema_body(A_AND_B)),
         "DELETE /subjects/s/versions/1 permanent=false\n".to_owned(),
         "PUT /config/s \n{\"compatibility\":\"FULL\"}".to_owned(),
         "GET /schemas/ids/1/versions deleted=true\n".to_owned(),
     ];
-    let kept = [
+    let stored = [
         Change::Register { subject: "s".to_owned(), version: 1, id: 1, schema: A.to_owned() },
         Change::SetLevel { subject: None, level: Some(Level::Full) },
     ];
     for round in 0..6_000 {
         let mut bytes = match round % 2 {
             0 => requests[random.random_range(0..requests.len())].clone().into_bytes(),
-            _ => kept[random.random_range(0..kept.len())].to_bytes(),
+            _ => stored[random.random_range(0..stored.len())].to_bytes(),
         };
         for _ in 0..random.random_range(0..4) {
             let at = random.random_range(0..bytes.len());

@@ -1,22 +1,22 @@
-//! Requests about a schema that comes with them, and deletions.
+//! Handlers for schema registration, lookup by schema, compatibility checks and deletion.
 
 use super::{
     change::Change,
     level::Level,
     request::{Query, body, check_subject},
-    response::{Outcome, Rejection, only},
+    response::{Outcome, Rejection, respond},
     subject::{Identity, Registry, Version, parse},
 };
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tollgate_formats::avro::{Comparisons, Incompatibility, Schema};
 
-/// A schema's text is not longer. With each byte escaped it is still a value that a row can have.
+/// Maximum size of a schema. It fits in a column value even if every byte is escaped.
 const SCHEMA_BYTES_MAX: usize = 1 << 18;
 const SUBJECTS_MAX: usize = 10_000;
-/// Of one subject, counting deleted ones that are not gone for good.
+/// Maximum number of versions per subject, including soft-deleted ones.
 const VERSIONS_MAX: usize = 1_000;
-/// Reasons that an answer gives.
+/// Maximum number of incompatibilities in a response.
 const REASONS_MAX: usize = 20;
 
 /// A request body that contains a schema. Unknown members are ignored, because newer clients send more of
@@ -30,40 +30,46 @@ struct SchemaBody {
     id: Option<i64>,
 }
 
-/// A schema that came, checked.
+/// A validated schema from a request.
 struct NewSchema {
     text: String,
     schema: Schema,
     identity: Identity,
 }
 
-fn given(bytes: &[u8]) -> Result<NewSchema, Rejection> {
-    let given: SchemaBody = body(bytes)?;
-    let wrong = |reason: String| Rejection::InvalidSchema(reason);
-    if let Some(other) = given.schema_type.filter(|name| !name.eq_ignore_ascii_case("AVRO")) {
-        return Err(wrong(format!("schemas of type {} are not supported, only AVRO", short(&other))));
+fn parse_schema_body(bytes: &[u8]) -> Result<NewSchema, Rejection> {
+    let request: SchemaBody = body(bytes)?;
+    let invalid = |reason: String| Rejection::InvalidSchema(reason);
+    if let Some(other) = request.schema_type.filter(|name| !name.eq_ignore_ascii_case("AVRO")) {
+        return Err(invalid(format!("schemas of type {} are not supported, only AVRO", truncate(&other))));
     }
-    if given.references.is_some_and(|list| !list.is_empty()) {
-        return Err(wrong("references to other schemas are not supported".to_owned()));
+    if request.references.is_some_and(|list| !list.is_empty()) {
+        return Err(invalid("references to other schemas are not supported".to_owned()));
     }
-    if given.id.is_some_and(|id| id > 0) {
+    if request.id.is_some_and(|id| id > 0) {
         return Err(Rejection::NotPermitted(
-            "a schema's number is given here, mode IMPORT is not supported".to_owned(),
+            "schema IDs are assigned by the registry; IMPORT mode is not supported".to_owned(),
         ));
     }
-    let text = given.schema.filter(|text| !text.is_empty()).ok_or_else(|| wrong("it is empty".to_owned()))?;
+    let text = request
+        .schema
+        .filter(|text| !text.is_empty())
+        .ok_or_else(|| invalid("the schema is empty".to_owned()))?;
     if text.len() > SCHEMA_BYTES_MAX {
-        return Err(wrong(format!("it has {} bytes, {SCHEMA_BYTES_MAX} are allowed", text.len())));
+        return Err(invalid(format!(
+            "the schema is too large ({} bytes); the limit is {SCHEMA_BYTES_MAX}",
+            text.len()
+        )));
     }
-    let (schema, identity) = parse(&text, Schema::of_json).map_err(|reason| wrong(short(&reason)))?;
+    let (schema, identity) = parse(&text, Schema::from_json).map_err(|reason| invalid(truncate(&reason)))?;
     Ok(NewSchema { text: compact(&text), schema, identity })
 }
 
-fn short(text: &str) -> String {
+fn truncate(text: &str) -> String {
     text.chars().take(200).collect()
 }
 
-/// A JSON text without the blanks between its parts; the order of members stays.
+/// Removes insignificant whitespace from JSON, preserving the order of members.
 fn compact(text: &str) -> String {
     let (mut in_string, mut is_escaped) = (false, false);
     text.chars()
@@ -82,17 +88,19 @@ fn compact(text: &str) -> String {
 impl Registry {
     pub(super) fn register_schema(&self, name: &str, bytes: &[u8]) -> Outcome {
         check_subject(name)?;
-        let new = given(bytes)?;
+        let new = parse_schema_body(bytes)?;
         let known_id = self.ids.get(&new.identity).copied();
         let subject = self.subjects.get(name);
         let live: Vec<(u32, Version)> = subject.into_iter().flat_map(|subject| subject.live()).collect();
-        if let Some((_, version)) = live.iter().find(|(_, version)| self.is(*version, &new.identity)) {
-            return only(json!({ "id": version.id }));
+        if let Some((_, version)) = live.iter().find(|(_, version)| self.has_schema(*version, &new.identity))
+        {
+            return respond(json!({ "id": version.id }));
         }
-        let kept = subject.map_or(0, |subject| subject.versions.len());
-        if (subject.is_none() && self.subjects.len() >= SUBJECTS_MAX) || kept >= VERSIONS_MAX {
+        let version_count = subject.map_or(0, |subject| subject.versions.len());
+        if (subject.is_none() && self.subjects.len() >= SUBJECTS_MAX) || version_count >= VERSIONS_MAX {
             return Err(Rejection::NotPermitted(format!(
-                "there may be {SUBJECTS_MAX} subjects, and {VERSIONS_MAX} versions of each"
+                "limit reached: at most {SUBJECTS_MAX} subjects and {VERSIONS_MAX} versions per subject \
+                 are allowed"
             )));
         }
         let level = self.level_of(name);
@@ -105,7 +113,7 @@ impl Registry {
         Ok((json!({ "id": id }), Some(change)))
     }
 
-    /// The earlier versions that a schema does not go with, and why.
+    /// Returns the earlier versions that are incompatible with `new`, and the reasons.
     fn conflicts(
         &self,
         level: Level,
@@ -116,10 +124,12 @@ impl Registry {
             return Vec::new();
         }
         let first = if level.is_transitive() { 0 } else { earlier.len().saturating_sub(1) };
-        let mut work = Comparisons::default();
+        let mut comparisons = Comparisons::default();
         let compare = |entry: &(u32, Version)| {
-            let found =
-                self.schemas.get(&entry.1.id).map(|stored| level.compare(new, &stored.schema, &mut work));
+            let found = self
+                .schemas
+                .get(&entry.1.id)
+                .map(|stored| level.compare(new, &stored.schema, &mut comparisons));
             found.filter(|found| !found.is_empty()).map(|found| (*entry, found))
         };
         earlier[first..].iter().filter_map(compare).collect()
@@ -132,7 +142,7 @@ impl Registry {
         earlier: (u32, Version),
         found: &[Incompatibility],
     ) -> String {
-        let mut details: Vec<String> = found.iter().take(REASONS_MAX).map(described).collect();
+        let mut details: Vec<String> = found.iter().take(REASONS_MAX).map(describe).collect();
         details.push(format!("{{oldSchemaVersion: {}}}", earlier.0));
         details.push(format!("{{oldSchema: '{}'}}", self.schema(earlier.1.id).unwrap_or_default()));
         details.push(format!("{{compatibility: '{}'}}", level.name()));
@@ -146,26 +156,27 @@ impl Registry {
     pub(super) fn look_up(&self, name: &str, query: Query<'_>, bytes: &[u8]) -> Outcome {
         let deleted = query.flag("deleted");
         let subject = self.find_subject(name, deleted)?;
-        let new = given(bytes)?;
-        let found = subject.shown(deleted).rfind(|(_, version)| self.is(*version, &new.identity));
+        let new = parse_schema_body(bytes)?;
+        let found = subject.visible(deleted).rfind(|(_, version)| self.has_schema(*version, &new.identity));
         let (number, version) = found.ok_or(Rejection::NoSchema)?;
-        only(self.entry(name, number, version))
+        respond(self.entry(name, number, version))
     }
 
-    /// Against one version.
+    /// Checks a schema's compatibility with one version.
     pub(super) fn check_one(&self, name: &str, version: &str, query: Query<'_>, bytes: &[u8]) -> Outcome {
-        let new = given(bytes)?;
+        let new = parse_schema_body(bytes)?;
         let earlier = self.find_version(name, version, false)?;
         let found = self.conflicts(self.level_of(name), &new.schema, &[earlier]);
-        verdict(&found, query)
+        compatibility_response(&found, query)
     }
 
-    /// Against those that the subject's level says. A subject that is not there has nothing against it.
+    /// Checks a schema's compatibility with the versions that the subject's level requires. Any schema is
+    /// compatible with an unknown subject.
     pub(super) fn check_all(&self, name: &str, query: Query<'_>, bytes: &[u8]) -> Outcome {
-        let new = given(bytes)?;
+        let new = parse_schema_body(bytes)?;
         let subject = self.subjects.get(name);
         let live: Vec<(u32, Version)> = subject.into_iter().flat_map(|subject| subject.live()).collect();
-        verdict(&self.conflicts(self.level_of(name), &new.schema, &live), query)
+        compatibility_response(&self.conflicts(self.level_of(name), &new.schema, &live), query)
     }
 
     pub(super) fn delete_subject(&self, name: &str, query: Query<'_>) -> Outcome {
@@ -178,13 +189,13 @@ impl Registry {
         if !permanent && !is_live {
             return Err(Rejection::SubjectSoftDeleted(name.to_owned()));
         }
-        let numbers: Json = subject.shown(permanent).map(|(number, _)| json!(number)).collect();
+        let numbers: Json = subject.visible(permanent).map(|(number, _)| json!(number)).collect();
         Ok((numbers, Some(Change::DeleteSubject { subject: name.to_owned(), permanent })))
     }
 
     pub(super) fn delete_one(&self, name: &str, version: &str, query: Query<'_>) -> Outcome {
         let permanent = query.flag("permanent");
-        // What was deleted already is told apart from what was never there; the latest is one that is shown.
+        // Include soft-deleted versions to report a specific error, except when soft-deleting `latest`.
         let is_number = version.parse::<u32>().is_ok();
         let (number, found) = self.find_version(name, version, is_number || permanent)?;
         if permanent && !found.is_deleted {
@@ -198,16 +209,16 @@ impl Registry {
     }
 }
 
-fn verdict(conflicts: &[((u32, Version), Vec<Incompatibility>)], query: Query<'_>) -> Outcome {
+fn compatibility_response(conflicts: &[((u32, Version), Vec<Incompatibility>)], query: Query<'_>) -> Outcome {
     let mut body = json!({ "is_compatible": conflicts.is_empty() });
     if query.flag("verbose") {
         let all = conflicts.iter().flat_map(|(_, found)| found).take(REASONS_MAX);
-        body["messages"] = all.map(|found| json!(described(found))).collect();
+        body["messages"] = all.map(|found| json!(describe(found))).collect();
     }
-    only(body)
+    respond(body)
 }
 
-fn described(found: &Incompatibility) -> String {
+fn describe(found: &Incompatibility) -> String {
     format!(
         "{{errorType:'{}', description:'{}', additionalInfo:'{}'}}",
         found.kind, found.description, found.path

@@ -1,12 +1,11 @@
-//! Random values, conditions, aggregates and window functions, each of a known kind. None of them can fail.
-//! It never knows where in a query they stand.
+//! Generates random typed values, conditions, aggregates and window functions that cannot fail at run time.
 
 use super::generator::{Generator, Kind, Term, either};
 
 const COMPARISONS: [&str; 8] = ["=", "=", "=", "<>", "<", "<=", ">", ">="];
 
 impl Generator {
-    /// A term of that kind if there is one, else a literal.
+    /// Returns a term of type `kind` from `scope`, or a literal if there is none.
     pub(super) fn term(&mut self, scope: &[Term], kind: Kind) -> String {
         let fitting: Vec<&Term> = scope.iter().filter(|term| term.kind == kind).collect();
         if fitting.is_empty() { self.literal(kind) } else { self.pick(&fitting).text.clone() }
@@ -64,14 +63,15 @@ impl Generator {
         }
     }
 
-    /// What an index or a hash table may answer: a term beside a literal, or beside one of `others`.
+    /// Returns a condition that an index or hash join could serve. It compares one of `terms` with a literal
+    /// or one of `others`.
     pub(super) fn plain_condition(&mut self, terms: &[Term], others: &[Term]) -> String {
         // The first terms of a table are its keys.
         let Term { text, kind, .. } = if self.one_in(3) { terms[0].clone() } else { self.pick(terms) };
         let other = |this: &mut Self| match (this.below(12), kind) {
             (0, Kind::Integer) => this.term(others, Kind::Fraction),
             (0, Kind::Fraction) => this.term(others, Kind::Integer),
-            // No narrow column can hold these.
+            // These values are out of range for the narrow column types.
             (1, Kind::Integer) => this.pick(&["300", "(-128)", "(-40000)", "5000000000"]).to_string(),
             (1, Kind::Text) => "'abcdefgh'".to_string(),
             (2, _) => this.literal(kind),
@@ -125,18 +125,20 @@ impl Generator {
     fn condition_with_query(&mut self, scope: &[Term], kind: Kind, not: &str) -> String {
         let (value, query) = (self.leaf(scope, kind), self.query(scope, &[kind]));
         match self.below(5) {
-            // SQLite 3.40 forgets a DISTINCT before an OFFSET right below EXISTS.
+            // SQLite 3.40 ignores DISTINCT with OFFSET directly inside EXISTS.
             0 | 1 if query.contains("SELECT DISTINCT") => {
                 format!("{not}EXISTS ({})", either(&query, &format!("SELECT 1 FROM ({query})")))
             }
             0 | 1 => format!("{not}EXISTS ({query})"),
-            // SQLite has neither ANY nor ALL; it takes no aggregate into the subqueries that stand for them.
+            // SQLite lacks ANY and ALL. They are emulated with subqueries, which cannot reference outer
+            // aggregates.
             2 if scope.iter().all(|term| term.is_column) => {
                 let (word, decisive) = self.pick(&[("ANY", "TRUE"), ("ALL", "FALSE")]);
                 let (comparison, alias) = (self.pick(&COMPARISONS), self.alias());
                 let any = |truth| {
                     format!(
-                        "EXISTS (SELECT 1 FROM ({query}) {alias} WHERE ({value} {comparison} {alias}.c0) IS {truth})"
+                        "EXISTS (SELECT 1 FROM ({query}) {alias} WHERE ({value} {comparison} {alias}.c0) \
+                         IS {truth})"
                     )
                 };
                 let theirs = format!(
@@ -150,7 +152,7 @@ impl Generator {
         }
     }
 
-    /// A value without a subquery.
+    /// Returns a value expression without subqueries.
     pub(super) fn local_value(&mut self, scope: &[Term], kind: Kind) -> String {
         let reads_left = std::mem::take(&mut self.reads_left);
         let value = self.value(scope, kind, 1);
@@ -158,7 +160,7 @@ impl Generator {
         value
     }
 
-    /// `over`: the window, or nothing.
+    /// Returns an aggregate call. `over` is an OVER clause or an empty string.
     pub(super) fn aggregate(&mut self, scope: &[Term], kind: Kind, over: &str) -> String {
         let distinct = if over.is_empty() && self.one_in(4) { "DISTINCT " } else { "" };
         let condition = if self.one_in(6) { self.plain_condition(scope, &[]) } else { String::new() };
@@ -174,7 +176,7 @@ impl Generator {
                 &format!("({} / {})", call("SUM", &value), call("COUNT", &value)),
             ),
             (..5, Kind::Integer | Kind::Fraction) => call("SUM", &value),
-            // SQLite 3.40 loses track of FILTER when rows leave the frame of these two.
+            // SQLite 3.40 mishandles FILTER on MIN and MAX when rows leave the window frame.
             _ if !over.is_empty() && !condition.is_empty() => {
                 let name = self.pick(&["MIN", "MAX"]);
                 either(&call(name, &value), &format!("{name}(CASE WHEN {condition} THEN {value} END){over}"))
@@ -187,8 +189,10 @@ impl Generator {
         format!("{}{}", self.pick(&["", " DESC"]), self.pick(&["", "", " NULLS FIRST", " NULLS LAST"]))
     }
 
-    /// `may_count_rows`: it may be one that tells equal rows apart. Those are ordered by all terms, and two
-    /// of them in one query could pair their values in either way.
+    /// Returns a window function call.
+    ///
+    /// `may_count_rows` allows functions that distinguish identical rows, such as `ROW_NUMBER`. These are
+    /// ordered by all terms. A query may have only one, because two could break ties differently.
     pub(super) fn window(&mut self, scope: &[Term], kind: Kind, may_count_rows: bool) -> String {
         let partition = match self.one_in(3) {
             true => String::new(),

@@ -1,35 +1,36 @@
-//! What makes random statements, and how one text stands for both dialects. It never knows an answer.
+//! Random generator state, and a notation that encodes the Tollgate and SQLite forms of a statement in one
+//! string.
 
 use super::tables::Table;
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 
-/// The types that both engines compute alike with.
+/// A type whose operations behave the same in both engines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Integer,
-    /// FLOAT and DECIMAL. All are multiples of a small power of a half, so no sum depends on its order.
+    /// FLOAT and DECIMAL. Values are exact binary fractions, so sums do not depend on row order.
     Fraction,
     Text,
-    /// SQLite has the microseconds.
+    /// TIMESTAMP, represented as microseconds in SQLite.
     Time,
 }
 
-/// Something that an expression may name: a column, or after GROUP BY a key or an aggregate.
+/// An operand that is in scope: a column or, after GROUP BY, a grouping key or an aggregate.
 #[derive(Clone)]
 pub(super) struct Term {
     pub(super) text: String,
     pub(super) kind: Kind,
-    /// Only columns are named in subqueries.
+    /// Whether this is a plain column. Subqueries reference only those.
     pub(super) is_column: bool,
 }
 
 pub(super) struct Generator {
     random: SmallRng,
-    /// Views are last.
+    /// Tables, followed by views.
     pub(super) tables: Vec<Table>,
-    /// What WITH has named in this statement.
+    /// The CTEs of the current statement.
     pub(super) named_queries: Vec<Table>,
-    /// So many more tables may be read in this statement, which bounds its rows.
+    /// Number of table references that the current statement may still add. This bounds its row count.
     pub(super) reads_left: usize,
     aliases: usize,
 }
@@ -67,12 +68,12 @@ impl Generator {
         format!("r{}", self.aliases)
     }
 
-    /// From one to `most` of them, with commas between.
-    pub(super) fn list(&mut self, most: usize, mut one: impl FnMut(&mut Self) -> String) -> String {
-        (0..=self.below(most)).map(|_| one(self)).collect::<Vec<_>>().join(", ")
+    /// Returns a comma-separated list of 1 to `max` items.
+    pub(super) fn list(&mut self, max: usize, mut item: impl FnMut(&mut Self) -> String) -> String {
+        (0..=self.below(max)).map(|_| item(self)).collect::<Vec<_>>().join(", ")
     }
 
-    /// There are few of each kind, so that keys meet.
+    /// Returns a literal from a small set, so that keys often match.
     pub(super) fn literal(&mut self, kind: Kind) -> String {
         match kind {
             Kind::Integer => {
@@ -90,22 +91,22 @@ impl Generator {
     }
 }
 
-/// A part of a statement that is written differently for the two.
+/// Encodes a fragment that is `ours` in Tollgate and `theirs` in SQLite.
 pub(super) fn either(ours: &str, theirs: &str) -> String {
     format!("«{}¦{}»", dialects(ours)[0], dialects(theirs)[1])
 }
 
-/// Our text, and SQLite's.
+/// Expands `text` into its Tollgate and SQLite forms.
 pub(super) fn dialects(text: &str) -> [String; 2] {
     let mut texts = [String::new(), String::new()];
     let mut only = None;
-    for letter in text.chars() {
-        match (letter, only) {
+    for character in text.chars() {
+        match (character, only) {
             ('«', _) => only = Some(0),
             ('¦', _) => only = Some(1),
             ('»', _) => only = None,
-            (_, Some(one)) => texts[one].push(letter),
-            (_, None) => texts.iter_mut().for_each(|text| text.push(letter)),
+            (_, Some(one)) => texts[one].push(character),
+            (_, None) => texts.iter_mut().for_each(|text| text.push(character)),
         }
     }
     texts

@@ -1,25 +1,27 @@
-//! Random statements on random tables, whose answers have to be SQLite's. Each query runs with indexes and on
-//! frozen views, in one to five partitions; after each change the table is compared.
+//! Differential test against SQLite, using random statements on random tables.
 //!
-//! `TOLLGATE_SEEDS=4000` makes it a million statements, and `TOLLGATE_SEED=n` runs one seed again; with
-//! both, so many are run from that one on.
+//! Each query runs both with indexes and on read snapshots, on one to five partitions. Table contents are
+//! compared after each write.
 //!
-//! Where the dialects differ, SQLite gets another text, or is not asked:
+//! `TOLLGATE_SEEDS=4000` runs a million statements, and `TOLLGATE_SEED=n` reruns one seed. Together they set
+//! the number of seeds and the first seed.
 //!
-//! | we | SQLite |
+//! Dialect differences are handled as follows:
+//!
+//! | Difference in Tollgate | Handling |
 //! |---|---|
-//! | TIMESTAMP and INTERVAL | microseconds |
-//! | DECIMAL | doubles, so only multiples of a quarter are stored, and fractions are not divided |
-//! | AVG of integers is an integer | `SUM(x) / COUNT(x)` |
-//! | a division by zero and a value too large for its column are errors | they are none, so none is made |
-//! | LIKE tells capitals apart | with `case_sensitive_like` |
-//! | ANY, ALL, INTERSECT ALL, EXCEPT ALL | EXISTS, and numbered rows |
-//! | UPSERT, CHAR_LENGTH | REPLACE, LENGTH |
-//! | INTERSECT binds more than UNION, and JOIN more than a comma | all from the left, so they are not mixed |
-//! | a constant NULL for a NOT NULL column is refused though no row is updated | it is not, so none is set |
-//! | a statement sees none of its own changes | it changes a copy of the table |
-//! | a subquery with several rows is no value | it takes the first, so there is never a second |
-//! | `IN ((SELECT …))` is a subquery | it is a list of one value, so such a list gets a second one |
+//! | TIMESTAMP and INTERVAL | SQLite uses microseconds |
+//! | DECIMAL | SQLite uses doubles, so values are multiples of 0.25 and are never divided |
+//! | AVG of integers is an integer | SQLite runs `SUM(x) / COUNT(x)` |
+//! | division by zero and column overflow are errors | not generated |
+//! | LIKE is case-sensitive | SQLite enables `case_sensitive_like` |
+//! | ANY, ALL, INTERSECT ALL, EXCEPT ALL | emulated with EXISTS and row numbers |
+//! | `UPSERT`, `CHAR_LENGTH` | SQLite runs `REPLACE`, `LENGTH` |
+//! | INTERSECT binds tighter than UNION, and JOIN tighter than a comma | never mixed |
+//! | assigning a literal NULL to a NOT NULL column fails even if no row matches | not generated |
+//! | a statement does not see its own writes | SQLite writes to a copy of the table |
+//! | a scalar subquery with several rows is an error | not generated |
+//! | `IN ((SELECT …))` is a subquery, not a one-element list | a second element is added |
 
 mod expressions;
 mod generator;
@@ -34,9 +36,9 @@ use sqlite::Sqlite;
 use std::ops::Range;
 
 const SEEDS: u64 = 12;
-const STATEMENTS_A_SEED: usize = 250;
-/// So many of a seed's first statements are changes, which fill its tables.
-const FIRST_CHANGES: usize = 15;
+const STATEMENTS_PER_SEED: usize = 250;
+/// Number of writes that populate the tables at the start of each seed.
+const INITIAL_WRITES: usize = 15;
 
 #[derive(Clone, Debug, PartialEq, PartialOrd)]
 enum Cell {
@@ -46,35 +48,39 @@ enum Cell {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-enum Answer {
-    /// A change answers with one number: how many rows it has changed.
+enum Outcome {
+    /// Result rows. For a write, this is a single value: the number of affected rows.
     Rows(Vec<Vec<Cell>>),
-    /// A key is there already, or NULL is where it may not be.
+    /// A unique or NOT NULL constraint violation.
     Violation,
-    /// The statement needs more than the tests' database allows one, or is nested too deeply for SQLite.
-    Excess,
+    /// The statement exceeds a limit of the test database, or is nested too deeply for SQLite.
+    LimitExceeded,
     Error(String),
 }
 
-impl Answer {
-    fn sorted(mut self) -> Answer {
-        if let Answer::Rows(rows) = &mut self {
-            rows.sort_by(|one, other| one.partial_cmp(other).expect("nothing makes a NaN"));
+impl Outcome {
+    fn sorted(mut self) -> Outcome {
+        if let Outcome::Rows(rows) = &mut self {
+            rows.sort_by(|one, other| {
+                one.partial_cmp(other).expect("generated expressions never produce NaN")
+            });
         }
         self
     }
 
-    fn of(rows: Result<Vec<Vec<Datum>>, SqlError>) -> Answer {
+    fn of(rows: Result<Vec<Vec<Datum>>, SqlError>) -> Outcome {
         let cell = |datum: &Datum| match datum {
             Datum::Null => Cell::Null,
             Datum::Text(text) => Cell::Text(text.to_string()),
             number => Cell::Number(number.float()),
         };
         match rows {
-            Ok(rows) => Answer::Rows(rows.iter().map(|row| row.iter().map(cell).collect()).collect()),
-            Err(error) if matches!(error.kind, ErrorKind::Constraint(_)) => Answer::Violation,
-            Err(error) if matches!(error.kind, ErrorKind::Limit | ErrorKind::Cancellation) => Answer::Excess,
-            Err(error) => Answer::Error(error.to_string()),
+            Ok(rows) => Outcome::Rows(rows.iter().map(|row| row.iter().map(cell).collect()).collect()),
+            Err(error) if matches!(error.kind, ErrorKind::Constraint(_)) => Outcome::Violation,
+            Err(error) if matches!(error.kind, ErrorKind::Limit | ErrorKind::Cancellation) => {
+                Outcome::LimitExceeded
+            }
+            Err(error) => Outcome::Error(error.to_string()),
         }
     }
 }
@@ -87,27 +93,30 @@ struct Pair<'a> {
 
 impl Pair<'_> {
     fn run_ours(&mut self, text: &str, has_indexes: bool) -> Result<Vec<Vec<Datum>>, SqlError> {
-        let (script, catalog) =
-            (Script::parse(text, &Default::default())?.expect("it is no DDL"), self.ours.catalog.clone());
-        let setting = PlanContext { has_indexes, values: Some(&[]), ..PlanContext::new(&catalog) };
-        match plan(&script, &setting)?.statements.remove(0) {
-            Statement::Query(query) => Ok(self.ours.ask(&query, !has_indexes)?.rows),
+        let (script, catalog) = (
+            Script::parse(text, &Default::default())?.expect("the statement is not DDL"),
+            self.ours.catalog.clone(),
+        );
+        let context = PlanContext { has_indexes, values: Some(&[]), ..PlanContext::new(&catalog) };
+        match plan(&script, &context)?.statements.remove(0) {
+            Statement::Query(query) => Ok(self.ours.run_query(&query, !has_indexes)?.rows),
             Statement::Write(write) => Ok(vec![vec![Datum::Integer(self.ours.write(write)? as i64)]]),
         }
     }
 
-    /// The answer that both give, or how they differ. `ways`: whether ours has its indexes, for each run.
-    fn compare(&mut self, text: &str, is_ordered: bool, ways: &[bool]) -> Result<Answer, String> {
+    /// Runs `text` on both engines and returns the common outcome, or describes the difference. Tollgate runs
+    /// it once for each `has_indexes` value in `index_modes`.
+    fn compare(&mut self, text: &str, is_ordered: bool, index_modes: &[bool]) -> Result<Outcome, String> {
         let [ours, theirs] = dialects(text);
-        let comparable = |answer: Answer| if is_ordered { answer } else { answer.sorted() };
+        let comparable = |result: Outcome| if is_ordered { result } else { result.sorted() };
         let expected = comparable(self.theirs.run(&theirs));
-        for &has_indexes in ways.iter().filter(|_| expected != Answer::Excess) {
-            match comparable(Answer::of(self.run_ours(&ours, has_indexes))) {
-                answer if answer == expected => {}
-                Answer::Excess => return Ok(Answer::Excess),
-                answer => {
+        for &has_indexes in index_modes.iter().filter(|_| expected != Outcome::LimitExceeded) {
+            match comparable(Outcome::of(self.run_ours(&ours, has_indexes))) {
+                result if result == expected => {}
+                Outcome::LimitExceeded => return Ok(Outcome::LimitExceeded),
+                result => {
                     return Err(format!(
-                        "{ours};\n  with indexes: {has_indexes}\n  ours:   {answer:?}\n  SQLite: {expected:?}"
+                        "{ours};\n  with indexes: {has_indexes}\n  ours:   {result:?}\n  SQLite: {expected:?}"
                     ));
                 }
             }
@@ -115,13 +124,13 @@ impl Pair<'_> {
         Ok(expected)
     }
 
-    /// How many rows the table has afterwards.
+    /// Applies a write to both engines, compares the table contents and returns the new row count.
     fn change(&mut self, text: &str, table: &str) -> Result<usize, String> {
         self.compare(text, false, &[true])?;
         self.theirs.run(&format!("DELETE FROM main.{table}"));
         self.theirs.run(&format!("INSERT INTO main.{table} SELECT * FROM next.{table}"));
         match self.compare(&format!("SELECT * FROM {table}"), false, &[true]) {
-            Ok(Answer::Rows(rows)) => Ok(rows.len()),
+            Ok(Outcome::Rows(rows)) => Ok(rows.len()),
             Ok(other) => unreachable!("{other:?}"),
             Err(difference) => Err(format!("after {}: {difference}", dialects(text)[0])),
         }
@@ -129,44 +138,44 @@ impl Pair<'_> {
 }
 
 #[derive(Default)]
-struct Tally {
+struct Stats {
     queries: usize,
     queries_with_rows: usize,
-    excesses: usize,
+    over_limit: usize,
     changes: usize,
-    /// Each with the rows that it takes to see it again.
+    /// Each mismatch, with the schema and data needed to reproduce it.
     differences: Vec<(String, String)>,
 }
 
-fn run(seed: u64, sqlite: &mut Sqlite, tally: &mut Tally) {
+fn run(seed: u64, sqlite: &mut Sqlite, stats: &mut Stats) {
     let mut generator = Generator::new(seed);
     let (schema, partitions) = (generator.schema(), generator.pick(&[1, 2, 3, 5]));
     let ddl = schema.ours.join(";\n");
-    sqlite.forget_all();
+    sqlite.reset();
     schema.theirs.iter().for_each(|statement| drop(sqlite.run(statement)));
     let (mut pair, mut rows) = (Pair { ours: Database::new(&ddl, partitions), theirs: sqlite }, [0; 3]);
-    for number in 0..STATEMENTS_A_SEED {
-        let is_change = number < FIRST_CHANGES || generator.one_in(5);
+    for number in 0..STATEMENTS_PER_SEED {
+        let is_change = number < INITIAL_WRITES || generator.one_in(5);
         let outcome = if is_change {
             let at = generator.below(rows.len());
             let table = generator.tables[at].clone();
-            tally.changes += 1;
+            stats.changes += 1;
             pair.change(&generator.change(&table, rows[at]), &table.name).map(|count| rows[at] = count)
         } else {
-            let (text, is_ordered) = generator.question();
-            tally.queries += 1;
-            let answer = pair.compare(&text, is_ordered, &[true, false]);
-            answer.map(|answer| match answer {
-                Answer::Rows(rows) => tally.queries_with_rows += usize::from(!rows.is_empty()),
-                _ => tally.excesses += 1,
+            let (text, is_ordered) = generator.top_level_query();
+            stats.queries += 1;
+            let result = pair.compare(&text, is_ordered, &[true, false]);
+            result.map(|result| match result {
+                Outcome::Rows(rows) => stats.queries_with_rows += usize::from(!rows.is_empty()),
+                _ => stats.over_limit += 1,
             })
         };
         let Err(difference) = outcome else { continue };
         let tables = ["ta", "tb", "tc"].map(|name| pair.ours.run(&format!("SELECT * FROM {name}"), &[]));
         let tables = tables.map(|lines| lines.unwrap_or_default().join("\n")).join("\n");
-        let setting = format!("seed {seed}, statement {number}, {partitions} partitions:\n{ddl};\n{tables}");
+        let context = format!("seed {seed}, statement {number}, {partitions} partitions:\n{ddl};\n{tables}");
         println!("seed {seed}, statement {number} differs");
-        tally.differences.push((difference, setting));
+        stats.differences.push((difference, context));
         if is_change {
             return;
         }
@@ -181,26 +190,27 @@ fn seeds() -> Range<u64> {
 
 #[test]
 #[ignore = "requires Python with SQLite; run by `cargo xtask compat`"]
-fn random_statements_are_answered_as_sqlite_answers() {
-    let (mut sqlite, mut tally) = (Sqlite::start(), Tally::default());
+fn random_statements_match_sqlite() {
+    let (mut sqlite, mut stats) = (Sqlite::start(), Stats::default());
     for seed in seeds() {
         let ran =
-            std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| run(seed, &mut sqlite, &mut tally)));
-        ran.unwrap_or_else(|_| panic!("seed {seed} panics"));
+            std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| run(seed, &mut sqlite, &mut stats)));
+        ran.unwrap_or_else(|_| panic!("seed {seed} panicked"));
     }
-    let Tally { queries, queries_with_rows, excesses, changes, mut differences } = tally;
+    let Stats { queries, queries_with_rows, over_limit, changes, mut differences } = stats;
     println!(
-        "{queries} queries, {queries_with_rows} of them with rows and {excesses} too large, and {changes} changes"
+        "{queries} queries, {queries_with_rows} of them with rows and {over_limit} too large, and \
+         {changes} changes"
     );
     differences.sort_by_key(|(difference, _)| difference.find('\n'));
     let shortest =
-        differences.iter().take(10).map(|(difference, setting)| format!("{difference}\n{setting}\n\n"));
+        differences.iter().take(10).map(|(difference, context)| format!("{difference}\n{context}\n\n"));
     assert!(
         differences.is_empty(),
-        "{} differ; the shortest:\n\n{}",
+        "{} statements differ; the shortest are:\n\n{}",
         differences.len(),
         shortest.collect::<String>()
     );
-    assert!(100 * excesses < queries, "{excesses} queries were too large to be compared");
-    assert!(5 * queries_with_rows > queries, "most queries find nothing, and so show nothing");
+    assert!(100 * over_limit < queries, "{over_limit} queries were too large to be compared");
+    assert!(5 * queries_with_rows > queries, "too few queries returned rows for a meaningful comparison");
 }

@@ -1,6 +1,6 @@
-"""SQLite behind a pipe. Each line that comes is a statement as a JSON string; each answer is a line of JSON.
+"""Runs SQLite over a pipe. Each input line is a statement as a JSON string, and each output line is JSON.
 
-An empty statement begins a new database. Beside `main` there is `next`, in which rows are changed.
+An empty statement resets the database. Writes go to the attached database `next`, a copy of `main`.
 """
 
 import json
@@ -14,13 +14,13 @@ for line in sys.stdin:
     statement = json.loads(line)
     if not statement:
         database = sqlite3.connect(":memory:", isolation_level=None, cached_statements=0)
-        # Without indexes of its own making, SQLite takes the plainest way to each answer.
+        # Disable automatic indexes so that SQLite uses the simplest plan.
         database.executescript(
             "ATTACH ':memory:' AS next; PRAGMA case_sensitive_like = ON; PRAGMA automatic_index = OFF"
         )
     try:
         cursor = database.execute(statement)
-        answer = {"rows": cursor.fetchall() if cursor.description else [[cursor.rowcount]]}
+        response = {"rows": cursor.fetchall() if cursor.description else [[cursor.rowcount]]}
     except sqlite3.Error as error:
-        answer = {"error": str(error), "is_constraint": isinstance(error, sqlite3.IntegrityError)}
-    print(json.dumps(answer), flush=True)
+        response = {"error": str(error), "is_constraint": isinstance(error, sqlite3.IntegrityError)}
+    print(json.dumps(response), flush=True)

@@ -1,5 +1,5 @@
-//! Random queries and changes, each of which has one right answer: whatever is limited is ordered by all of
-//! its columns first. It never knows that answer.
+//! Generates random queries and writes with deterministic results. Every LIMIT follows an ORDER BY on all
+//! columns.
 
 use super::{
     generator::{Generator, Kind, Term, either},
@@ -7,8 +7,8 @@ use super::{
 };
 
 impl Generator {
-    /// A whole query, and whether its rows have an order.
-    pub(super) fn question(&mut self) -> (String, bool) {
+    /// Returns a top-level query and whether it has an ORDER BY.
+    pub(super) fn top_level_query(&mut self) -> (String, bool) {
         self.begin_statement();
         let with = if self.reads_left > 1 && self.one_in(6) { self.with() } else { String::new() };
         let kinds = self.kinds();
@@ -48,8 +48,10 @@ impl Generator {
         format!(" LIMIT {}{}", self.below(5), self.pick(&["", "", " OFFSET 1", " OFFSET 3"]))
     }
 
-    /// A query in another one. Its columns are `c0`, `c1` and so on. An OFFSET keeps SQLite from merging it
-    /// into the other one, which version 3.40 gets wrong where a FULL JOIN is part of a UNION ALL.
+    /// Returns a subquery with the columns `c0`, `c1` and so on.
+    ///
+    /// The SQLite form gets an OFFSET to prevent subquery flattening, which version 3.40 gets wrong for a
+    /// FULL JOIN inside UNION ALL.
     pub(super) fn query(&mut self, outer: &[Term], kinds: &[Kind]) -> String {
         let query = self.set_operation(outer, kinds);
         if self.one_in(8) {
@@ -59,7 +61,7 @@ impl Generator {
         }
     }
 
-    /// One value in one row at most.
+    /// Returns a query with one column and at most one row.
     pub(super) fn scalar_query(&mut self, outer: &[Term], kind: Kind) -> String {
         if self.one_in(3) {
             return format!("{}{} LIMIT 1", self.select(outer, &[kind]), self.order(1));
@@ -82,7 +84,8 @@ impl Generator {
         let Some(plain) = operator.strip_suffix(" ALL").filter(|plain| *plain != "UNION") else {
             return ours;
         };
-        // SQLite lacks these two. Equal rows that are numbered are a set.
+        // SQLite lacks INTERSECT ALL and EXCEPT ALL. Emulate them by numbering duplicates to make them
+        // distinct.
         let names = Table::of_query(String::new(), kinds).column_names();
         let numbered = |query| format!("SELECT *, ROW_NUMBER() OVER (PARTITION BY {names}) FROM ({query})");
         either(&ours, &format!("SELECT {names} FROM ({} {plain} {})", numbered(left), numbered(right)))
@@ -107,7 +110,7 @@ impl Generator {
             };
             columns.push(format!("{value} AS c{at}"));
         }
-        // Without an aggregate among its columns, a query without GROUP BY would have no groups.
+        // HAVING without GROUP BY needs an aggregate in the select list.
         if groups.starts_with(" HAVING") {
             columns[0] = format!("{} AS c0", own[0].text);
         }
@@ -115,7 +118,8 @@ impl Generator {
         format!("SELECT {distinct}{} FROM {source}{groups}", columns.join(", "))
     }
 
-    /// GROUP BY and HAVING, and what can be named behind them; first an aggregate for each of the kinds.
+    /// Returns the GROUP BY and HAVING clauses and the terms available after grouping. The terms start with
+    /// one aggregate per element of `kinds`.
     fn groups(&mut self, own: &[Term], kinds: &[Kind]) -> (String, Vec<Term>) {
         let aggregate = |&kind: &Kind| Term { text: self.aggregate(own, kind, ""), kind, is_column: false };
         let mut terms: Vec<Term> = kinds.iter().map(aggregate).collect();
@@ -137,7 +141,8 @@ impl Generator {
         (text, terms)
     }
 
-    /// What follows FROM, with WHERE; its own terms; and those together with the columns of outer queries.
+    /// Returns the FROM list with its WHERE clause, the terms that it provides, and those terms plus the
+    /// outer columns.
     fn source(&mut self, outer: &[Term]) -> (String, Vec<Term>, Vec<Term>) {
         let outer: Vec<Term> = outer.iter().filter(|term| term.is_column).cloned().collect();
         let (mut text, mut own) = self.joins(&outer);
@@ -177,7 +182,7 @@ impl Generator {
             own.extend(terms);
             if self.one_in(3) {
                 on.extend(self.conditions(&own, &own));
-                // In SQLite 3.40 a part that is constant and not true empties a RIGHT JOIN further on.
+                // In SQLite 3.40, a constant false or NULL conjunct wrongly empties a later RIGHT JOIN.
                 let all = on.join(" AND ");
                 on = vec![either(&all, &format!("({all}) IS TRUE"))];
             }
@@ -203,12 +208,13 @@ impl Generator {
         (format!("{} {alias}", table.name), table.terms(&alias))
     }
 
-    /// A change of a table that has so many rows, which keeps it at about eight.
+    /// Returns a write to `table`, which currently has `rows` rows. Writes are chosen to keep the table at
+    /// about eight rows.
     pub(super) fn change(&mut self, table: &Table, rows: usize) -> String {
         self.begin_statement();
         self.reads_left = self.reads_left.min(3);
         let (name, own) = (&table.name, table.terms(&table.name));
-        // SQLite lets subqueries see the rows that their statement has changed, so it changes a copy.
+        // In SQLite, subqueries see their own statement's writes, so SQLite writes to a copy of the table.
         let target = either(name, &format!("next.{name} AS {name}"));
         let goal = 4 + self.below(8);
         match self.below(3) {
@@ -230,8 +236,8 @@ impl Generator {
                 let query = self.query(&[], &kinds);
                 let value = |(at, column)| storable(column, &format!("c{at}"));
                 let values: Vec<String> = table.columns.iter().enumerate().map(value).collect();
-                let (values, order, most) = (values.join(", "), self.order(kinds.len()), 1 + self.below(3));
-                format!("INSERT INTO {target} SELECT {values} FROM ({query}) q{order} LIMIT {most}")
+                let (values, order, limit) = (values.join(", "), self.order(kinds.len()), 1 + self.below(3));
+                format!("INSERT INTO {target} SELECT {values} FROM ({query}) q{order} LIMIT {limit}")
             }
             _ => {
                 let is_upsert = table.key_columns > 0 && !self.one_in(3);
@@ -262,7 +268,7 @@ fn where_clause(conditions: &[String]) -> String {
     if conditions.is_empty() { String::new() } else { format!(" WHERE {}", conditions.join(" AND ")) }
 }
 
-/// SQLite's columns take anything, so a value is made to fit the narrowest of ours.
+/// Restricts a value to fit Tollgate's narrowest column type, because SQLite does not enforce type limits.
 fn storable(column: &Column, value: &str) -> String {
     match column.kind {
         Kind::Integer => format!("{value} % 8"),

@@ -1,13 +1,14 @@
-//! Random tables, in each way that a store keeps rows, with indexes and views. It never knows their rows.
+//! Generates random schemas that cover every table organization, with indexes and materialized views.
 
 use super::generator::{Generator, Kind, Term};
 
 #[derive(Clone, Default)]
 pub(super) struct Table {
     pub(super) name: String,
-    /// Of a table: `k`, which partitions it if anything does, `t`, and the others.
+    /// For a base table: the candidate partitioning column `k`, the timestamp `t`, then the remaining
+    /// columns.
     pub(super) columns: Vec<Column>,
-    /// So many of the first columns are its primary key.
+    /// Number of leading columns that form the primary key.
     pub(super) key_columns: usize,
 }
 
@@ -19,7 +20,7 @@ pub(super) struct Column {
 }
 
 impl Table {
-    /// The result of a query, whose columns are `c0`, `c1` and so on.
+    /// Describes a query result with the columns `c0`, `c1` and so on.
     pub(super) fn of_query(name: String, kinds: &[Kind]) -> Table {
         let column = |(at, &kind)| Column { name: format!("c{at}"), kind, is_nullable: true };
         Table { name, columns: kinds.iter().enumerate().map(column).collect(), key_columns: 0 }
@@ -39,11 +40,11 @@ impl Table {
     }
 }
 
-/// Statements that make the tables.
+/// The DDL statements for each engine.
 #[derive(Default)]
 pub(super) struct Schema {
     pub(super) ours: Vec<String>,
-    /// SQLite gets no indexes and no partitions.
+    /// DDL for SQLite, without indexes or partitioning.
     pub(super) theirs: Vec<String>,
 }
 
@@ -85,7 +86,7 @@ impl Generator {
         if !self.one_in(3) {
             schema.ours.push(format!("PARTITION TABLE {name} ON COLUMN k"));
         }
-        // This index makes a history of a table without a key.
+        // An index on (k, t) turns a table without a primary key into a history table.
         let mut indexes = if key_columns == 0 && !self.one_in(3) { vec!["k, t"] } else { Vec::new() };
         let others = ["i", "s", "f", "t", "i, j", "j, s", "k, i", "s, t", "i, f, k"];
         indexes.extend(others.into_iter().filter(|_| self.one_in(5)));
@@ -95,7 +96,7 @@ impl Generator {
         self.tables.push(Table { name: name.to_string(), columns, key_columns });
     }
 
-    /// Ours is kept up to date with each change; SQLite computes its own when it is read.
+    /// Adds a view, which is materialized in Tollgate and computed on each read in SQLite.
     fn view(&mut self, name: &str, schema: &mut Schema) {
         let number = self.below(3);
         let source = self.tables[number].clone();

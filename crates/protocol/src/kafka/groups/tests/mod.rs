@@ -1,10 +1,10 @@
-//! The coordinator's rules one by one, a model with clients that crash, and bytes that lie.
+//! Tests of the group coordinator, and their shared helpers.
 
 mod joining;
 mod model;
 mod persisted;
 mod presence;
-mod statics;
+mod static_members;
 mod syncing;
 mod timing;
 
@@ -42,7 +42,7 @@ pub(super) fn static_join(instance_id: &str) -> JoinGroup {
     JoinGroup { instance_id: Some(instance_id.into()), ..join_request("") }
 }
 
-/// The id a member without one is given under this suffix.
+/// Returns the member ID that the coordinator generates for `suffix`.
 pub(super) fn id(suffix: u128) -> String {
     format!("c-{suffix:032x}")
 }
@@ -72,7 +72,7 @@ pub(super) fn joined(effects: &[Effect], waiter: u64) -> Option<Result<JoinResul
 }
 
 pub(super) fn join_error(effects: &[Effect], waiter: u64) -> GroupError {
-    joined(effects, waiter).expect("the join is answered").expect_err("it is refused").error
+    joined(effects, waiter).expect("the join completes").expect_err("the join is rejected").error
 }
 
 pub(super) fn synced(effects: &[Effect], waiter: u64) -> Option<Result<Bytes, GroupError>> {
@@ -94,7 +94,9 @@ pub(super) fn persist(effects: &[Effect]) -> Option<(u64, Option<Vec<u8>>)> {
 pub(super) fn heartbeat(groups: &mut Groups, identity: &Identity, now_ms: u64) -> Result<(), GroupError> {
     groups.heartbeat(identity, 9_999, now_ms);
     let effects = groups.drain();
-    let [Effect::Answer { waiter: 9_999, result }] = &effects[..] else { panic!("one answer: {effects:?}") };
+    let [Effect::Heartbeat { waiter: 9_999, result }] = &effects[..] else {
+        panic!("expected one response: {effects:?}")
+    };
     *result
 }
 
@@ -105,22 +107,22 @@ pub(super) fn leave(groups: &mut Groups, member_id: &str, now_ms: u64) -> (Vec<L
         Effect::Left { waiter: 8_888, members } => Some(members.clone()),
         _ => None,
     });
-    (left.expect("a leave is answered at once"), effects)
+    (left.expect("a leave completes immediately"), effects)
 }
 
 pub(super) fn state_of(groups: &Groups) -> &'static str {
     groups.describe("g").map_or("Dead", |description| description.state.name())
 }
 
-/// A stable group of members 1..=count, member 1 its leader, each assigned its own number. Returns the
-/// generation and the state persisted.
+/// Creates a stable group of members `1..=count`, led by member 1. Each member's assignment is its own
+/// number. Returns the generation and the persisted state.
 pub(super) fn stable(groups: &mut Groups, count: u64, now_ms: u64) -> (i32, Vec<u8>) {
     groups.join(join_request(""), 1, 1, now_ms);
     groups.drain();
     for number in 2..=count {
         groups.join(join_request(""), u128::from(number), number, now_ms);
     }
-    // Everyone who has an id joins again, until all are in one generation.
+    // Existing members rejoin so that all end up in the same generation.
     if count > 1 {
         groups.join(join_request(&id(1)), 0, 1, now_ms);
         for number in 2..count {
@@ -128,7 +130,7 @@ pub(super) fn stable(groups: &mut Groups, count: u64, now_ms: u64) -> (i32, Vec<
         }
     }
     groups.drain();
-    let generation = groups.describe("g").expect("it is here").generation;
+    let generation = groups.describe("g").expect("the group exists").generation;
     assert_eq!(state_of(groups), "CompletingRebalance");
     for number in 2..=count {
         groups.sync(sync_request(generation, &id(u128::from(number)), &[]), number, now_ms);
@@ -144,5 +146,5 @@ pub(super) fn stable(groups: &mut Groups, count: u64, now_ms: u64) -> (i32, Vec<
         assert_eq!(synced(&effects, number), Some(Ok(Bytes::from(number.to_string()))));
     }
     assert_eq!(state_of(groups), "Stable");
-    (generation, state.expect("a state"))
+    (generation, state.expect("the change includes a state"))
 }

@@ -1,4 +1,4 @@
-//! A group's bytes: there and back, one example pinned, and bytes that lie.
+//! Tests of persisted group state: its encoding, restoration and handling of corrupt data.
 
 use super::*;
 use rand::{Rng, SeedableRng, rngs::SmallRng};
@@ -13,7 +13,7 @@ fn example() -> Vec<u8> {
 }
 
 #[test]
-fn the_bytes_of_one_group_are_these() {
+fn encoding_matches_golden_bytes() {
     let mut expected = vec![1];
     expected.extend([0, 0, 0, 1]); // generation
     expected.extend([0, 0, 4, 1]); // reserved up to 1025
@@ -33,7 +33,7 @@ fn the_bytes_of_one_group_are_these() {
 }
 
 #[test]
-fn members_go_on_after_a_restart_without_a_rebalance() {
+fn restored_group_does_not_rebalance() {
     let mut before = groups();
     let (generation, state) = stable(&mut before, 3, 0);
     let mut groups = groups();
@@ -47,11 +47,11 @@ fn members_go_on_after_a_restart_without_a_rebalance() {
     }
     assert_eq!(state_of(&groups), "Stable");
     groups.tick(62_000);
-    assert_ne!(state_of(&groups), "Stable", "sessions run from the restart on");
+    assert_ne!(state_of(&groups), "Stable", "restored sessions must expire");
 }
 
 #[test]
-fn after_a_restart_no_generation_is_told_before_it_is_reserved() {
+fn restored_group_reserves_generation_before_use() {
     let mut groups = groups();
     let (generation, state) = stable(&mut groups, 1, 0);
     let mut highest = generation;
@@ -63,21 +63,21 @@ fn after_a_restart_no_generation_is_told_before_it_is_reserved() {
         groups.join(join_request(&known.unwrap_or_default()), 77, 5, 0);
         let effects = groups.drain();
         assert_eq!(joined(&effects, 5), None);
-        let (change, state) = persist(&effects).expect("the reservation");
-        // Its time runs out meanwhile: the join goes on waiting.
+        let (change, state) = persist(&effects).expect("a reservation is persisted");
+        // The join keeps waiting even if its deadline passes while the write is in flight.
         groups.tick(20_000);
         assert!(groups.drain().is_empty());
         durable = state.unwrap();
         groups.persisted("g", change, true, 20_000);
-        let answer = joined(&groups.drain(), 5).unwrap().unwrap();
-        assert!(answer.generation > highest);
-        highest = answer.generation;
-        // It never syncs; the next life knows the reservation only.
+        let response = joined(&groups.drain(), 5).unwrap().unwrap();
+        assert!(response.generation > highest);
+        highest = response.generation;
+        // The member never syncs, so the next iteration restores only the reservation.
     }
 }
 
 #[test]
-fn a_reservation_that_fails_is_tried_again() {
+fn failed_reservation_is_retried() {
     let mut groups = groups();
     let (_, state) = stable(&mut groups, 1, 0);
     groups = Groups::new(config(0));
@@ -93,7 +93,7 @@ fn a_reservation_that_fails_is_tried_again() {
 }
 
 #[test]
-fn a_later_change_never_takes_a_reservation_back() {
+fn later_change_preserves_reservation() {
     let reserved = |state: &[u8]| i32::from_be_bytes(state[5..9].try_into().unwrap());
     let mut groups = groups();
     let (_, state) = stable(&mut groups, 1, 0);
@@ -101,7 +101,7 @@ fn a_later_change_never_takes_a_reservation_back() {
     groups.restore("g", &state, 0).unwrap();
     groups.join(join_request(&id(1)), 0, 5, 0);
     let (change, reservation) = persist(&groups.drain()).unwrap();
-    // The group becomes empty while the reservation is on its way.
+    // The group becomes empty while the reservation is in flight.
     let (_, effects) = leave(&mut groups, &id(1), 100);
     assert_eq!(join_error(&effects, 5), GroupError::UnknownMemberId);
     let (_, empty) = persist(&effects).unwrap();
@@ -111,20 +111,20 @@ fn a_later_change_never_takes_a_reservation_back() {
 }
 
 #[test]
-fn a_group_is_restored_once_and_within_bounds() {
+fn restore_rejects_invalid_duplicate_and_excess_groups() {
     let mut groups = Groups::new(Config { groups_max: 1, ..config(0) });
     assert_eq!(groups.restore("", &example(), 0), Err(StateError::GroupId));
     groups.restore("g", &example(), 0).unwrap();
-    assert_eq!(groups.restore("g", &example(), 0), Err(StateError::AlreadyHere("g".into())));
+    assert_eq!(groups.restore("g", &example(), 0), Err(StateError::AlreadyExists("g".into())));
     assert_eq!(groups.restore("h", &example(), 0), Err(StateError::TooManyGroups));
 }
 
 #[test]
-fn bytes_that_lie_are_refused_and_named() {
+fn corrupt_state_error_names_field() {
     let restore = |state: &[u8]| groups().restore("g", state, 0);
     let good = example();
     for length in 0..good.len() {
-        assert!(restore(&good[..length]).is_err(), "{length} bytes of it");
+        assert!(restore(&good[..length]).is_err(), "truncated to {length} bytes");
     }
     let mut longer = good.clone();
     longer.push(0);
@@ -150,10 +150,10 @@ fn bytes_that_lie_are_refused_and_named() {
 }
 
 #[test]
-fn any_bytes_are_either_refused_or_a_group_that_works() {
+fn mutated_state_does_not_panic() {
     let mut rng = SmallRng::seed_from_u64(5);
     let (_, good) = stable(&mut groups(), 3, 0);
-    let mut taken = 0;
+    let mut accepted = 0;
     for _ in 0..30_000 {
         let mut state = good.clone();
         for _ in 0..rng.random_range(1..4) {
@@ -162,12 +162,12 @@ fn any_bytes_are_either_refused_or_a_group_that_works() {
         }
         let mut groups = groups();
         if groups.restore("g", &state, 0).is_ok() {
-            taken += 1;
+            accepted += 1;
             groups.join(join_request(""), 9, 1, 0);
             groups.tick(u64::MAX);
             groups.describe("g");
             groups.drain();
         }
     }
-    assert!(taken > 1_000, "most changes touch what may be anything: {taken}");
+    assert!(accepted > 1_000, "too few mutated states were accepted: {accepted}");
 }

@@ -1,9 +1,9 @@
-//! Heartbeats, commits, leaves, and what operators see.
+//! Tests of heartbeats, offset commits, leaving and administrative requests.
 
 use super::*;
 
 #[test]
-fn heartbeats_call_to_a_join_only_while_joins_are_taken() {
+fn heartbeat_reports_rebalance_only_in_join_phase() {
     let mut groups = groups();
     let unknown = Err(GroupError::UnknownMemberId);
     assert_eq!(heartbeat(&mut groups, &identity(1, &id(1)), 0), unknown);
@@ -15,7 +15,7 @@ fn heartbeats_call_to_a_join_only_while_joins_are_taken() {
     groups.join(join_request(&id(1)), 0, 10, 0);
     let member = identity(generation, &id(2));
     assert_eq!(heartbeat(&mut groups, &member, 0), Err(GroupError::RebalanceInProgress));
-    assert_eq!(groups.check_commit(&member, 0), Ok(()), "a rebalance begins with a commit");
+    assert_eq!(groups.check_commit(&member, 0), Ok(()), "commits are allowed in the join phase");
     groups.join(join_request(&id(2)), 0, 11, 0);
     groups.drain();
     assert_eq!(state_of(&groups), "CompletingRebalance");
@@ -25,7 +25,7 @@ fn heartbeats_call_to_a_join_only_while_joins_are_taken() {
 }
 
 #[test]
-fn commits_from_outside_are_taken_only_without_members() {
+fn non_member_commit_requires_empty_group() {
     let mut groups = groups();
     let outside = identity(-1, "");
     assert_eq!(groups.check_commit(&outside, 0), Ok(()));
@@ -41,7 +41,7 @@ fn commits_from_outside_are_taken_only_without_members() {
 }
 
 #[test]
-fn a_commit_is_a_sign_of_life() {
+fn commit_renews_session() {
     let mut groups = groups();
     let (generation, _) = stable(&mut groups, 1, 0);
     groups.check_commit(&identity(generation, &id(1)), 9_000).unwrap();
@@ -52,12 +52,12 @@ fn a_commit_is_a_sign_of_life() {
 }
 
 #[test]
-fn an_empty_group_keeps_its_generation_and_is_persisted() {
+fn empty_group_is_persisted_with_generation() {
     let mut groups = groups();
     let (generation, _) = stable(&mut groups, 1, 0);
     let (left, effects) = leave(&mut groups, &id(1), 0);
     assert_eq!(left[0].result, Ok(()));
-    let (_, state) = persist(&effects).expect("that it is empty is persisted");
+    let (_, state) = persist(&effects).expect("the empty state is persisted");
     assert_eq!(state_of(&groups), "Empty");
     assert_eq!(groups.describe("g").unwrap().generation, generation + 1);
     let mut later = super::groups();
@@ -66,7 +66,7 @@ fn an_empty_group_keeps_its_generation_and_is_persisted() {
 }
 
 #[test]
-fn a_group_nobody_was_told_of_leaves_no_trace() {
+fn group_without_generation_is_not_persisted() {
     let mut groups = Groups::new(config(3_000));
     groups.join(join_request(""), 1, 1, 0);
     let (_, effects) = leave(&mut groups, &id(1), 100);
@@ -75,7 +75,7 @@ fn a_group_nobody_was_told_of_leaves_no_trace() {
 }
 
 #[test]
-fn those_who_stay_share_what_a_leaver_had() {
+fn leave_triggers_rebalance() {
     let mut groups = groups();
     stable(&mut groups, 3, 0);
     groups.join(join_request(&id(2)), 0, 10, 0);
@@ -88,9 +88,9 @@ fn those_who_stay_share_what_a_leaver_had() {
     assert_eq!(results, [Ok(()), Err(GroupError::UnknownMemberId), Err(GroupError::UnknownMemberId)]);
     assert_eq!(state_of(&groups), "PreparingRebalance");
     groups.leave("nowhere", vec![leaving("x")], 12, 0);
-    let refused =
+    let rejected =
         LeaveResult { member_id: "x".into(), instance_id: None, result: Err(GroupError::UnknownMemberId) };
-    assert_eq!(groups.drain(), [Effect::Left { waiter: 12, members: vec![refused] }]);
+    assert_eq!(groups.drain(), [Effect::Left { waiter: 12, members: vec![rejected] }]);
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn only_groups_without_members_are_deleted() {
 }
 
 #[test]
-fn operators_see_metadata_only_while_it_holds() {
+fn describe_includes_metadata_only_when_stable() {
     let mut groups = groups();
     stable(&mut groups, 2, 0);
     let seen = groups.describe("g").unwrap();
@@ -124,7 +124,7 @@ fn operators_see_metadata_only_while_it_holds() {
 }
 
 #[test]
-fn a_group_handed_over_answers_whoever_waits() {
+fn hand_over_fails_pending_requests() {
     let mut groups = groups();
     stable(&mut groups, 2, 0);
     groups.join(join_request(&id(1)), 0, 10, 0);
@@ -136,7 +136,7 @@ fn a_group_handed_over_answers_whoever_waits() {
 }
 
 #[test]
-fn each_error_is_one_code_of_the_protocol() {
+fn errors_map_to_kafka_codes() {
     let codes = [
         (GroupError::CoordinatorNotAvailable, 15),
         (GroupError::NotCoordinator, 16),
@@ -159,30 +159,30 @@ fn each_error_is_one_code_of_the_protocol() {
 }
 
 #[test]
-fn offsets_of_a_topic_stay_while_members_want_it() {
+fn offset_delete_is_rejected_for_subscribed_topic() {
     let metadata = Bytes::from_static(b"\0\0\0\0\0\x01\0\x06wanted\xff\xff\xff\xff");
     let mut groups = groups();
-    assert_eq!(groups.check_forget("g", "wanted"), Ok(()), "nobody is in it");
+    assert_eq!(groups.check_offset_delete("g", "wanted"), Ok(()), "the group has no members");
     let join = JoinGroup { protocols: vec![("range".into(), metadata)], ..join_request("") };
     groups.join(join, 1, 1, 0);
-    assert_eq!(groups.check_forget("g", "wanted"), Err(GroupError::SubscribedToTopic));
-    assert_eq!(groups.check_forget("g", "other"), Ok(()));
+    assert_eq!(groups.check_offset_delete("g", "wanted"), Err(GroupError::SubscribedToTopic));
+    assert_eq!(groups.check_offset_delete("g", "other"), Ok(()));
     leave(&mut groups, &id(1), 0);
-    assert_eq!(groups.check_forget("g", "wanted"), Ok(()));
+    assert_eq!(groups.check_offset_delete("g", "wanted"), Ok(()));
     let join = JoinGroup { protocol_type: "connect".into(), ..join_request("") };
     groups.join(join, 2, 2, 0);
-    assert_eq!(groups.check_forget("g", "other"), Err(GroupError::NonEmptyGroup));
+    assert_eq!(groups.check_offset_delete("g", "other"), Err(GroupError::NonEmptyGroup));
 }
 
 #[test]
-fn a_group_is_forgotten_unless_somebody_is_in_it() {
+fn expiry_removes_only_empty_group() {
     let mut groups = groups();
     stable(&mut groups, 1, 0);
-    groups.forgotten("g");
+    groups.on_expired("g");
     assert_eq!(state_of(&groups), "Stable");
     let (_, effects) = leave(&mut groups, &id(1), 0);
-    let is_told = |effect: &Effect| matches!(effect, Effect::Persist { has_members: false, .. });
-    assert!(effects.iter().any(is_told), "that nobody is in it is kept");
-    groups.forgotten("g");
+    let is_marked_empty = |effect: &Effect| matches!(effect, Effect::Persist { has_members: false, .. });
+    assert!(effects.iter().any(is_marked_empty), "the empty state must be persisted");
+    groups.on_expired("g");
     assert_eq!(state_of(&groups), "Dead");
 }

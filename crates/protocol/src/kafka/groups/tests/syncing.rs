@@ -1,9 +1,9 @@
-//! Assignments, and what stands between a leader's sync and everyone's answer.
+//! Tests of SyncGroup validation and assignment durability.
 
 use super::*;
 
 #[test]
-fn no_assignment_is_told_before_it_is_durable() {
+fn assignment_is_sent_only_after_it_is_durable() {
     let mut groups = groups();
     groups.join(join_request(""), 1, 1, 0);
     groups.drain();
@@ -14,15 +14,15 @@ fn no_assignment_is_told_before_it_is_durable() {
     assert_eq!((effects.len(), state_of(&groups)), (1, "CompletingRebalance"));
     groups.persisted("g", change + 1, true, 0);
     groups.persisted("other", change, true, 0);
-    assert!(groups.drain().is_empty(), "another change says nothing");
+    assert!(groups.drain().is_empty(), "unrelated changes must be ignored");
     groups.persisted("g", change, true, 0);
     assert_eq!(synced(&groups.drain(), 2), Some(Ok(Bytes::from_static(b"all"))));
     groups.persisted("g", change, true, 0);
-    assert!(groups.drain().is_empty(), "no answer twice");
+    assert!(groups.drain().is_empty(), "the response must be sent only once");
 }
 
 #[test]
-fn what_could_not_be_persisted_is_told_to_nobody() {
+fn persist_failure_fails_sync_and_rebalances() {
     let mut groups = groups();
     groups.join(join_request(""), 1, 1, 0);
     groups.sync(sync_request(1, &id(1), &[(&id(1), "all")]), 2, 0);
@@ -35,7 +35,7 @@ fn what_could_not_be_persisted_is_told_to_nobody() {
 }
 
 #[test]
-fn a_generation_has_one_assignment() {
+fn first_assignment_of_generation_wins() {
     let mut groups = groups();
     groups.join(join_request(""), 1, 1, 0);
     groups.drain();
@@ -68,29 +68,29 @@ fn members_without_an_assignment_get_an_empty_one() {
 }
 
 #[test]
-fn a_sync_that_does_not_fit_is_refused() {
+fn invalid_sync_is_rejected() {
     let mut groups = groups();
     let (generation, _) = stable(&mut groups, 2, 0);
-    let mut refused = |change: &dyn Fn(&mut SyncGroup)| {
+    let mut rejection = |change: &dyn Fn(&mut SyncGroup)| {
         let mut request = sync_request(generation, &id(2), &[]);
         change(&mut request);
         groups.sync(request, 20, 0);
-        synced(&groups.drain(), 20).expect("answered").expect_err("refused")
+        synced(&groups.drain(), 20).expect("the sync completes").expect_err("the sync is rejected")
     };
-    assert_eq!(refused(&|r| r.group.clear()), GroupError::InvalidGroupId);
-    assert_eq!(refused(&|r| r.group = "other".into()), GroupError::UnknownMemberId);
-    assert_eq!(refused(&|r| r.member_id = "who".into()), GroupError::UnknownMemberId);
-    assert_eq!(refused(&|r| r.generation -= 1), GroupError::IllegalGeneration);
-    assert_eq!(refused(&|r| r.generation += 1), GroupError::IllegalGeneration);
-    assert_eq!(refused(&|r| r.protocol_type = Some("x".into())), GroupError::InconsistentGroupProtocol);
-    assert_eq!(refused(&|r| r.protocol_name = Some("x".into())), GroupError::InconsistentGroupProtocol);
+    assert_eq!(rejection(&|r| r.group.clear()), GroupError::InvalidGroupId);
+    assert_eq!(rejection(&|r| r.group = "other".into()), GroupError::UnknownMemberId);
+    assert_eq!(rejection(&|r| r.member_id = "who".into()), GroupError::UnknownMemberId);
+    assert_eq!(rejection(&|r| r.generation -= 1), GroupError::IllegalGeneration);
+    assert_eq!(rejection(&|r| r.generation += 1), GroupError::IllegalGeneration);
+    assert_eq!(rejection(&|r| r.protocol_type = Some("x".into())), GroupError::InconsistentGroupProtocol);
+    assert_eq!(rejection(&|r| r.protocol_name = Some("x".into())), GroupError::InconsistentGroupProtocol);
     groups.join(join_request(&id(1)), 0, 21, 0);
     groups.sync(sync_request(generation, &id(2), &[]), 22, 0);
     assert_eq!(synced(&groups.drain(), 22), Some(Err(GroupError::RebalanceInProgress)));
 }
 
 #[test]
-fn too_large_an_assignment_is_refused() {
+fn oversized_assignment_is_rejected() {
     let mut groups = groups();
     groups.join(join_request(""), 1, 1, 0);
     groups.drain();
@@ -105,7 +105,7 @@ fn too_large_an_assignment_is_refused() {
 }
 
 #[test]
-fn a_rebalance_ends_syncs_that_wait_even_when_the_change_is_on_its_way() {
+fn rebalance_fails_syncs_awaiting_persistence() {
     let mut groups = groups();
     groups.join(join_request(""), 1, 1, 0);
     groups.sync(sync_request(1, &id(1), &[(&id(1), "all")]), 2, 0);

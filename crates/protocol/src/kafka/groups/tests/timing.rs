@@ -1,9 +1,9 @@
-//! What ends when.
+//! Tests of session, join and sync timeouts.
 
 use super::*;
 
 #[test]
-fn the_first_join_phase_is_extended_while_members_arrive_within_its_bound() {
+fn initial_delay_extends_up_to_rebalance_timeout() {
     let mut groups = Groups::new(config(3_000));
     groups.join(join_request(""), 1, 1, 0);
     assert_eq!(groups.next_deadline_ms(), Some(3_000));
@@ -16,18 +16,18 @@ fn the_first_join_phase_is_extended_while_members_arrive_within_its_bound() {
         }
         groups.join(join_request(""), u128::from(number), number, now_ms);
     }
-    assert_eq!(now_ms, 20_000, "the rebalance timeout bounds it");
+    assert_eq!(now_ms, 20_000, "the rebalance timeout limits the delay");
     let mut groups = Groups::new(config(3_000));
     groups.join(join_request(""), 1, 1, 0);
     groups.join(join_request(""), 2, 2, 1_000);
     groups.tick(3_000);
-    assert!(groups.drain().is_empty(), "one arrived: it is extended");
+    assert!(groups.drain().is_empty(), "a new member must extend the delay");
     groups.tick(6_000);
-    assert_eq!(groups.drain().len(), 2, "none arrived since");
+    assert_eq!(groups.drain().len(), 2, "the delay must end when no new member joins");
 }
 
 #[test]
-fn a_silent_member_is_given_up_after_its_session() {
+fn member_is_removed_after_session_timeout() {
     let mut groups = groups();
     let (generation, _) = stable(&mut groups, 2, 0);
     for now_ms in [3_000, 6_000, 9_000] {
@@ -42,23 +42,23 @@ fn a_silent_member_is_given_up_after_its_session() {
 }
 
 #[test]
-fn a_member_that_exceeds_the_rebalance_timeout_costs_one_rebalance() {
+fn slow_member_causes_one_extra_rebalance() {
     let mut groups = groups();
     let (generation, _) = stable(&mut groups, 2, 0);
     groups.join(join_request(&id(1)), 0, 10, 0);
-    // Member 2 goes on with heartbeats but does not join.
+    // Member 2 keeps sending heartbeats but does not rejoin.
     for now_ms in (0..20_000).step_by(3_000) {
         groups.tick(now_ms);
-        let answer = heartbeat(&mut groups, &identity(generation, &id(2)), now_ms);
-        assert_eq!(answer, Err(GroupError::RebalanceInProgress));
+        let response = heartbeat(&mut groups, &identity(generation, &id(2)), now_ms);
+        assert_eq!(response, Err(GroupError::RebalanceInProgress));
     }
     groups.tick(20_000);
-    let answer = joined(&groups.drain(), 10).unwrap().unwrap();
-    assert_eq!((answer.generation, answer.members.len()), (generation + 1, 1));
+    let response = joined(&groups.drain(), 10).unwrap().unwrap();
+    assert_eq!((response.generation, response.members.len()), (generation + 1, 1));
     groups.sync(sync_request(generation + 1, &id(1), &[(&id(1), "all")]), 11, 20_000);
     let (change, _) = persist(&groups.drain()).unwrap();
     groups.persisted("g", change, true, 20_000);
-    // It comes too late, learns that it is out, and joins as a new member: the one rebalance it costs.
+    // Member 2 rejoins too late and is rejected. It then joins as a new member, causing one more rebalance.
     groups.join(join_request(&id(2)), 0, 12, 21_000);
     assert_eq!(join_error(&groups.drain(), 12), GroupError::UnknownMemberId);
     assert_eq!(state_of(&groups), "Stable");
@@ -70,7 +70,7 @@ fn a_member_that_exceeds_the_rebalance_timeout_costs_one_rebalance() {
 }
 
 #[test]
-fn a_leader_that_never_syncs_is_given_up() {
+fn leader_is_removed_after_sync_timeout() {
     let mut groups = groups();
     let (generation, _) = stable(&mut groups, 2, 0);
     groups.join(join_request(&id(1)), 0, 10, 0);
@@ -88,7 +88,7 @@ fn a_leader_that_never_syncs_is_given_up() {
 }
 
 #[test]
-fn a_new_members_join_does_not_wait_forever() {
+fn new_member_join_times_out() {
     let mut groups = groups();
     let long = JoinGroup { rebalance_timeout_ms: i32::MAX, ..join_request("") };
     groups.join(long, 1, 1, 0);
@@ -106,7 +106,7 @@ fn a_new_members_join_does_not_wait_forever() {
 }
 
 #[test]
-fn time_at_its_end_overflows_nothing() {
+fn deadlines_do_not_overflow() {
     let mut groups = groups();
     let (generation, _) = stable(&mut groups, 2, u64::MAX - 1);
     heartbeat(&mut groups, &identity(generation, &id(1)), u64::MAX).unwrap();

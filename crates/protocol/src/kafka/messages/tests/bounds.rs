@@ -1,8 +1,8 @@
-//! Lengths that lie, frames that end early, bytes that mean nothing.
+//! Tests with invalid lengths, truncated frames and random bytes.
 
 use super::{
     super::{
-        ApiKey, HeadError, Out, ProtocolError, Reader, Request, head::ReadError, read_any,
+        ApiKey, HeaderError, Out, ProtocolError, Reader, Request, head::ReadError, read_any,
         reader::ELEMENTS_MAX, sync_group::SyncGroupResponse, write_response,
     },
     frames, seeds,
@@ -22,19 +22,18 @@ fn truncation_at_every_length() {
     }
 }
 
-/// Bytes behind a message may be there.
 #[test]
-fn more_than_a_message() {
+fn trailing_bytes_are_ignored() {
     for (api, version, frame) in frames() {
         let longer = [frame.as_ref(), b"more"].concat();
         assert_eq!(read_any(Bytes::from(longer)), read_any(frame), "{api:?} {version}");
     }
 }
 
-/// Every place that could hold a length gets one that lies: none may be believed, whatever else happens.
+/// Overwrites every position with invalid lengths, none of which may cause a panic or a huge allocation.
 #[test]
-fn lies_everywhere() {
-    let lies: [&[u8]; 7] = [
+fn invalid_lengths_at_every_offset() {
+    let invalid_lengths: [&[u8]; 7] = [
         &[0x7f, 0xff, 0xff, 0xff],
         &[0xff, 0xff, 0xff, 0xff],
         &[0x80, 0, 0, 0],
@@ -43,17 +42,17 @@ fn lies_everywhere() {
         &[0xff, 0xff, 0xff, 0xff, 0x0f],
         &[0xff, 0xff, 0xff, 0xff, 0xff],
     ];
-    let mut refused = 0;
+    let mut rejected = 0;
     for (_, _, frame) in frames() {
-        for lie in lies {
-            for at in 8..frame.len().saturating_sub(lie.len()) {
+        for invalid_length in invalid_lengths {
+            for at in 8..frame.len().saturating_sub(invalid_length.len()) {
                 let mut bytes = frame.to_vec();
-                bytes[at..at + lie.len()].copy_from_slice(lie);
-                refused += usize::from(read_any(Bytes::from(bytes)).is_err());
+                bytes[at..at + invalid_length.len()].copy_from_slice(invalid_length);
+                rejected += usize::from(read_any(Bytes::from(bytes)).is_err());
             }
         }
     }
-    assert!(refused > 10_000, "{refused}");
+    assert!(rejected > 10_000, "{rejected}");
 }
 
 #[test]
@@ -94,13 +93,13 @@ fn count_error(count: usize, left: usize) -> Result<Request, ProtocolError> {
 }
 
 #[test]
-fn counts_are_checked_before_there_is_room() {
+fn counts_are_checked_before_allocation() {
     let metadata = ApiKey::Metadata;
     assert_eq!(body(metadata, 1, &[0x7f, 0xff, 0xff, 0xff]), count_error(0x7fff_ffff, 0));
     assert_eq!(body(metadata, 12, &[0xff, 0xff, 0xff, 0xff, 0x0f]), count_error(0xffff_fffe, 0));
-    // A topic of version 1 is a string, of two bytes at least.
+    // In version 1, a topic is a string of at least two bytes.
     assert_eq!(body(metadata, 1, &[0, 0, 0, 3, 0, 0, 0, 0, 0]), count_error(3, 5));
-    // One of version 12 is an id, a string, the count of tagged fields.
+    // In version 12, a topic is an ID, a string and a tagged field count.
     assert_eq!(body(metadata, 12, &[[3].as_slice(), &[0; 35]].concat()), count_error(2, 35));
     assert!(body(metadata, 12, &[[3].as_slice(), &[0; 36 + 3]].concat()).is_ok());
     let value = |value| Err(ProtocolError::Value { field: "MetadataRequest.topics", value });
@@ -142,8 +141,8 @@ fn tagged_fields_are_bounded() {
 }
 
 #[test]
-fn elements_are_bounded_over_all_arrays() {
-    // Empty names of groups, a byte each.
+fn element_count_is_limited() {
+    // Each empty group name takes one byte.
     let groups = |count: u32| {
         let mut out = Out::default();
         super::super::writer::Writer::new(&mut out, 2, true).unsigned_varint(count + 1);
@@ -158,28 +157,28 @@ fn elements_are_bounded_over_all_arrays() {
 }
 
 #[test]
-fn heads() {
+fn invalid_headers_are_rejected() {
     let head = |bytes: &'static [u8]| match read_any(Bytes::from_static(bytes)) {
         Err(ReadError::Head(error)) => error,
         other => panic!("{other:?}"),
     };
-    // Nothing behind the correlation id is looked at.
+    // These errors are detected without reading past the correlation ID.
     assert_eq!(
         head(b"\x03\xe7\0\x01\0\0\0\x09"),
-        HeadError::UnknownApi { key: 999, version: 1, correlation_id: 9 }
+        HeaderError::UnknownApi { key: 999, version: 1, correlation_id: 9 }
     );
-    let fetch = HeadError::UnsupportedVersion { api: ApiKey::Fetch, version: 18, correlation_id: 9 };
+    let fetch = HeaderError::UnsupportedVersion { api: ApiKey::Fetch, version: 18, correlation_id: 9 };
     assert_eq!(head(b"\0\x01\0\x12\0\0\0\x09\xff"), fetch);
-    assert!(fetch.answer().is_none());
-    let negative = HeadError::UnsupportedVersion { api: ApiKey::Metadata, version: -1, correlation_id: 9 };
+    assert!(fetch.response_frame().is_none());
+    let negative = HeaderError::UnsupportedVersion { api: ApiKey::Metadata, version: -1, correlation_id: 9 };
     assert_eq!(head(b"\0\x03\xff\xff\0\0\0\x09\xff"), negative);
     let field = "RequestHeader.client_id";
-    let truncated = HeadError::Broken(ProtocolError::Truncated { field, needed: 32767, left: 0 });
+    let truncated = HeaderError::Malformed(ProtocolError::Truncated { field, needed: 32767, left: 0 });
     assert_eq!(head(b"\0\x12\0\0\0\0\0\x09\x7f\xff"), truncated);
 }
 
 #[test]
-fn what_cannot_be_written_leaves_no_trace() {
+fn failed_write_leaves_output_unchanged() {
     let long = SyncGroupResponse { protocol_name: Some("n".repeat(40_000)), ..SyncGroupResponse::default() };
     let mut out = Out::from(vec![1, 2, 3]);
     write_response(&mut out, ApiKey::SyncGroup, 5, 1, &long.into()).unwrap();

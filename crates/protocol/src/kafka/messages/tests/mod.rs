@@ -1,4 +1,4 @@
-//! The codec against hostile and against known bytes.
+//! Tests of the Kafka message codec with valid and malformed input.
 
 mod bounds;
 mod golden;
@@ -7,7 +7,7 @@ mod versions;
 use super::{ApiKey, Out, Request, read_any, seeds, write_request};
 use bytes::Bytes;
 
-/// A frame of every version of every API, without its length. Lower versions say less.
+/// Returns a request frame, without its length prefix, for every advertised version of every API.
 fn frames() -> Vec<(ApiKey, i16, Bytes)> {
     let mut frames = Vec::new();
     for (_, seed) in seeds::seeds() {

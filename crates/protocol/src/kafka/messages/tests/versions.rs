@@ -1,4 +1,4 @@
-//! What differs between versions, seen from a server.
+//! Tests of differences between API versions.
 
 use super::{
     super::{
@@ -15,9 +15,8 @@ use super::{
 };
 use bytes::Bytes;
 
-/// What is written of a request in a version that has less, is all there is to read of it.
 #[test]
-fn requests_come_back_as_they_were() {
+fn requests_round_trip_in_every_version() {
     for (api, version, frame) in frames() {
         let request = read_any(frame.clone()).unwrap();
         assert_eq!(request.api(), api);
@@ -26,7 +25,7 @@ fn requests_come_back_as_they_were() {
 }
 
 #[test]
-fn empty_responses_come_back_as_they_were() {
+fn empty_responses_round_trip() {
     for &api in ApiKey::ALL {
         for version in api.advertised().min..=api.advertised().max {
             let mut out = Out::default();
@@ -46,8 +45,8 @@ fn empty_responses_come_back_as_they_were() {
 fn produce_is_advertised_from_zero() {
     let versions = |api: ApiKey| {
         let response = ApiVersionsResponse::new(ErrorCode::None);
-        let said = response.api_keys.iter().find(|said| said.api_key == api.key()).unwrap();
-        Versions { min: said.min_version, max: said.max_version }
+        let entry = response.api_keys.iter().find(|entry| entry.api_key == api.key()).unwrap();
+        Versions { min: entry.min_version, max: entry.max_version }
     };
     assert_eq!(versions(ApiKey::Produce), Versions { min: 0, max: 11 });
     assert_eq!(ApiKey::Produce.served(), Versions { min: 3, max: 11 });
@@ -56,7 +55,7 @@ fn produce_is_advertised_from_zero() {
 }
 
 #[test]
-fn null_where_a_version_has_none_is_written_as_empty() {
+fn null_is_written_as_empty_in_non_nullable_versions() {
     let read = |version| {
         let mut out = Out::default();
         Response::from(JoinGroupResponse::default()).write(version, &mut out).unwrap();
@@ -73,7 +72,7 @@ fn null_where_a_version_has_none_is_written_as_empty() {
 }
 
 #[test]
-fn error_codes_are_their_numbers() {
+fn error_codes_round_trip() {
     for &code in ErrorCode::ALL {
         assert_eq!(ErrorCode::of_code(code.code()), Some(code));
     }

@@ -1,16 +1,16 @@
-//! One correct client: joins, syncs, sends heartbeats, and starts over when told to.
+//! A simulated well-behaved client, which joins, syncs, sends heartbeats and rejoins after errors.
 
 use super::super::*;
 
-/// What it is about.
+/// The client's current step in the group protocol.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Doing {
-    /// Not running, until then.
+pub(super) enum ClientState {
+    /// Stopped until `until_ms`.
     Down {
         until_ms: u64,
     },
-    /// It will join then.
-    ToJoin {
+    /// Scheduled to join at `at_ms`.
+    WaitingToJoin {
         at_ms: u64,
     },
     Joining {
@@ -21,7 +21,7 @@ pub(super) enum Doing {
         waiter: u64,
         since_ms: u64,
     },
-    /// Its part is known; the next heartbeat is due then.
+    /// Holding an assignment and sending heartbeats.
     Working {
         heartbeat_at_ms: u64,
     },
@@ -34,11 +34,11 @@ pub(super) struct Client {
     pub(super) metadata: u64,
     pub(super) member_id: String,
     pub(super) generation: i32,
-    pub(super) part: Bytes,
-    pub(super) doing: Doing,
+    pub(super) assignment: Bytes,
+    pub(super) state: ClientState,
 }
 
-/// Past this a client believes its request lost.
+/// The time after which a client treats its request as lost.
 pub(super) const REQUEST_TIMEOUT_MS: u64 = 30_000;
 
 impl Client {
@@ -49,8 +49,8 @@ impl Client {
             metadata: 0,
             member_id: String::new(),
             generation: -1,
-            part: Bytes::new(),
-            doing: Doing::ToJoin { at_ms: number * 10 },
+            assignment: Bytes::new(),
+            state: ClientState::WaitingToJoin { at_ms: number * 10 },
         }
     }
 
@@ -68,8 +68,8 @@ impl Client {
         Identity { instance_id: self.instance_id.clone(), ..identity(self.generation, &self.member_id) }
     }
 
-    /// It was refused: what it does next.
-    pub(super) fn refused(&mut self, error: GroupError, now_ms: u64) {
+    /// Handles an error response by scheduling a rejoin.
+    pub(super) fn on_error(&mut self, error: GroupError, now_ms: u64) {
         match error {
             GroupError::UnknownMemberId | GroupError::FencedInstanceId => self.member_id.clear(),
             GroupError::MemberIdRequired
@@ -77,8 +77,8 @@ impl Client {
             | GroupError::IllegalGeneration
             | GroupError::CoordinatorNotAvailable
             | GroupError::NotCoordinator => {}
-            other => panic!("a correct client is never told {other}"),
+            other => panic!("unexpected error for a well-behaved client: {other}"),
         }
-        self.doing = Doing::ToJoin { at_ms: now_ms + 100 };
+        self.state = ClientState::WaitingToJoin { at_ms: now_ms + 100 };
     }
 }

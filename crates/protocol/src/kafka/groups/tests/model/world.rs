@@ -1,12 +1,12 @@
-//! The world around the coordinator, and the rules held against each of its answers.
+//! The simulated clients, network and storage, and the invariants checked on each coordinator response.
 
 use super::super::*;
-use super::client::{Client, Doing, REQUEST_TIMEOUT_MS};
+use super::client::{Client, ClientState, REQUEST_TIMEOUT_MS};
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 use rustc_hash::{FxHashMap, FxHashSet};
 use std::collections::VecDeque;
 
-/// How much goes wrong, each as one in so many; 0 is never.
+/// Fault rates. Each fault occurs with probability 1/N, and 0 disables it.
 #[derive(Clone)]
 pub(super) struct Chaos {
     lose: u32,
@@ -35,53 +35,53 @@ enum Request {
     Leave(LeavingMember),
 }
 
-/// An answer owed: to whom, for what.
-struct Owed {
+/// A request that is awaiting a response.
+struct PendingRequest {
     client: usize,
     request: Request,
 }
 
-/// One set of parts a leader brought.
-struct Brought {
+/// The assignments that a leader submitted in one sync.
+struct Proposal {
     generation: i32,
-    parts: FxHashMap<String, Bytes>,
+    assignments: FxHashMap<String, Bytes>,
 }
 
 pub(super) struct World {
     pub(super) now_ms: u64,
-    pub(super) syncs_told: u64,
+    pub(super) syncs_completed: u64,
     pub(super) restarts: u64,
-    pub(super) generations_told: u64,
+    pub(super) generations_started: u64,
     rng: SmallRng,
     chaos: Chaos,
     groups: Groups,
     clients: Vec<Client>,
-    /// On the way to the coordinator, each with the time it arrives.
+    /// Requests in transit, as (arrival time, waiter, request).
     requests: Vec<(u64, u64, Request)>,
-    /// On the way back.
-    answers: Vec<(u64, Effect)>,
-    /// On the way into the log, in order.
+    /// Responses in transit, with their arrival times.
+    responses: Vec<(u64, Effect)>,
+    /// Pending log writes in order, as (completion time, change, state).
     persists: VecDeque<(u64, u64, Option<Vec<u8>>)>,
     durable: Option<Vec<u8>>,
-    owed: FxHashMap<u64, Owed>,
-    /// Whose an answer on its way is.
-    answered: FxHashMap<u64, usize>,
+    pending: FxHashMap<u64, PendingRequest>,
+    /// The client index of each response in transit, by waiter.
+    recipients: FxHashMap<u64, usize>,
     waiters: u64,
-    /// What leaders brought, by a number that stands in each part.
-    brought: Vec<Brought>,
-    /// Which of them a generation was told. None: its parts were all empty so far.
-    told: FxHashMap<i32, usize>,
-    /// Of all lives of the coordinator.
+    /// All proposals so far. Each assignment starts with the index of its proposal.
+    proposals: Vec<Proposal>,
+    /// The proposal delivered in each generation. Absent until a non-empty assignment is delivered.
+    accepted: FxHashMap<i32, usize>,
+    /// The highest generation across all coordinator restarts.
     highest_generation: i32,
-    /// After a restart it is the durable one again, whatever was told and came to nothing.
+    /// The current generation, which reverts to the last durable one on restart.
     current_generation: i32,
     durable_generations: FxHashSet<i32>,
-    /// Whose place a member id inherited.
+    /// The instance ID of each static member, by member ID.
     instances: FxHashMap<String, String>,
 }
 
 fn generation_of(state: &[u8]) -> i32 {
-    i32::from_be_bytes(state[1..5].try_into().expect("four bytes"))
+    i32::from_be_bytes(state[1..5].try_into().expect("slice has 4 bytes"))
 }
 
 impl World {
@@ -91,22 +91,22 @@ impl World {
         let count = rng.random_range(1..6);
         World {
             now_ms: 0,
-            syncs_told: 0,
+            syncs_completed: 0,
             restarts: 0,
-            generations_told: 0,
+            generations_started: 0,
             rng,
             chaos,
             groups: Groups::new(config(delay_ms)),
             clients: (0..count).map(Client::new).collect(),
             requests: Vec::new(),
-            answers: Vec::new(),
+            responses: Vec::new(),
             persists: VecDeque::new(),
             durable: None,
-            owed: FxHashMap::default(),
-            answered: FxHashMap::default(),
+            pending: FxHashMap::default(),
+            recipients: FxHashMap::default(),
             waiters: 0,
-            brought: Vec::new(),
-            told: FxHashMap::default(),
+            proposals: Vec::new(),
+            accepted: FxHashMap::default(),
             highest_generation: 0,
             current_generation: 0,
             durable_generations: FxHashSet::default(),
@@ -127,7 +127,7 @@ impl World {
             self.act(client);
         }
         let (due, later) =
-            std::mem::take(&mut self.requests).into_iter().partition(|one| one.0 <= self.now_ms);
+            std::mem::take(&mut self.requests).into_iter().partition(|entry| entry.0 <= self.now_ms);
         self.requests = later;
         let due: Vec<(u64, u64, Request)> = due;
         for (_, waiter, request) in due {
@@ -143,8 +143,8 @@ impl World {
             assert!(self.groups.next_deadline_ms().is_none_or(|deadline_ms| deadline_ms > self.now_ms));
         }
         let (due, later) =
-            std::mem::take(&mut self.answers).into_iter().partition(|one| one.0 <= self.now_ms);
-        self.answers = later;
+            std::mem::take(&mut self.responses).into_iter().partition(|entry| entry.0 <= self.now_ms);
+        self.responses = later;
         let due: Vec<(u64, Effect)> = due;
         for (_, effect) in due {
             self.deliver(effect);
@@ -157,11 +157,11 @@ impl World {
         if self.happens(self.chaos.lose) {
             return waiter;
         }
-        // Some come very late, when their sender has long gone on.
+        // Some requests arrive long after the client has given up on them.
         let late = self.chaos.lose > 0 && self.rng.random_ratio(1, 50);
         let delay_ms = if late { self.rng.random_range(0..40_000) } else { self.rng.random_range(0..300) };
-        let owed = Owed { client, request: request.clone() };
-        self.owed.insert(waiter, owed);
+        let pending = PendingRequest { client, request: request.clone() };
+        self.pending.insert(waiter, pending);
         self.requests.push((self.now_ms + delay_ms, waiter, request));
         waiter
     }
@@ -172,38 +172,40 @@ impl World {
             let until_ms = now_ms + self.rng.random_range(0..30_000);
             let client = &mut self.clients[index];
             client.member_id.clear();
-            client.doing = Doing::Down { until_ms };
+            client.state = ClientState::Down { until_ms };
         }
         let (change, leave) = (self.happens(self.chaos.change), self.happens(self.chaos.leave));
         let client = &mut self.clients[index];
-        if change && matches!(client.doing, Doing::Working { .. }) {
+        if change && matches!(client.state, ClientState::Working { .. }) {
             client.metadata += 1;
-            client.doing = Doing::ToJoin { at_ms: now_ms };
+            client.state = ClientState::WaitingToJoin { at_ms: now_ms };
         }
-        if leave && !client.member_id.is_empty() && matches!(client.doing, Doing::Working { .. }) {
+        if leave && !client.member_id.is_empty() && matches!(client.state, ClientState::Working { .. }) {
             let leaving = LeavingMember {
                 member_id: client.member_id.clone(),
                 instance_id: client.instance_id.clone(),
             };
             client.member_id.clear();
-            client.doing = Doing::Down { until_ms: now_ms + 5_000 };
+            client.state = ClientState::Down { until_ms: now_ms + 5_000 };
             self.send(index, Request::Leave(leaving));
             return;
         }
-        match client.doing {
-            Doing::Down { until_ms } if until_ms <= now_ms => client.doing = Doing::ToJoin { at_ms: now_ms },
-            Doing::ToJoin { at_ms } if at_ms <= now_ms => {
+        match client.state {
+            ClientState::Down { until_ms } if until_ms <= now_ms => {
+                client.state = ClientState::WaitingToJoin { at_ms: now_ms }
+            }
+            ClientState::WaitingToJoin { at_ms } if at_ms <= now_ms => {
                 let request = Request::Join(client.join());
                 let waiter = self.send(index, request);
-                self.clients[index].doing = Doing::Joining { waiter, since_ms: now_ms };
+                self.clients[index].state = ClientState::Joining { waiter, since_ms: now_ms };
             }
-            Doing::Joining { since_ms, .. } | Doing::Syncing { since_ms, .. }
+            ClientState::Joining { since_ms, .. } | ClientState::Syncing { since_ms, .. }
                 if since_ms + REQUEST_TIMEOUT_MS <= now_ms =>
             {
-                client.doing = Doing::ToJoin { at_ms: now_ms };
+                client.state = ClientState::WaitingToJoin { at_ms: now_ms };
             }
-            Doing::Working { heartbeat_at_ms } if heartbeat_at_ms <= now_ms => {
-                client.doing = Doing::Working { heartbeat_at_ms: now_ms + 3_000 };
+            ClientState::Working { heartbeat_at_ms } if heartbeat_at_ms <= now_ms => {
+                client.state = ClientState::Working { heartbeat_at_ms: now_ms + 3_000 };
                 let identity = client.identity();
                 self.send(index, Request::Heartbeat(identity));
             }
@@ -226,7 +228,7 @@ impl World {
     fn persist_next(&mut self) {
         let Some((_, change, state)) = self.persists.pop_front() else { return };
         let ok = !self.happens(self.chaos.fail_persist);
-        // One that fails may be durable all the same.
+        // A write that reports failure may still have become durable.
         if ok || self.rng.random_ratio(1, 2) {
             if let Some(state) = &state {
                 self.durable_generations.insert(generation_of(state));
@@ -237,7 +239,7 @@ impl World {
         self.take_effects();
     }
 
-    /// The coordinator is gone with all it knew; of the changes on their way some became durable.
+    /// Restarts the coordinator from durable state. A random prefix of the pending writes survives.
     fn restart(&mut self) {
         self.restarts += 1;
         let count = self.rng.random_range(0..=self.persists.len());
@@ -250,29 +252,29 @@ impl World {
         self.groups = Groups::new(config(if self.rng.random_ratio(1, 2) { 0 } else { 3_000 }));
         match &self.durable {
             Some(state) => {
-                self.groups.restore("g", state, self.now_ms).expect("our own bytes");
+                self.groups.restore("g", state, self.now_ms).expect("the persisted state is valid");
                 self.current_generation = generation_of(state);
             }
-            // Nothing was ever made durable: nobody has a member id that will be known.
+            // Without durable state, all old member IDs are unknown, so generations may safely start over.
             None => {
                 self.highest_generation = 0;
                 self.current_generation = 0;
-                self.told.clear();
+                self.accepted.clear();
             }
         }
-        // Connections end: nobody waits for anything any more.
-        self.owed.clear();
+        // The restart closes all connections, which drops every message in transit.
+        self.pending.clear();
         self.requests.clear();
-        self.answers.clear();
-        self.answered.clear();
+        self.responses.clear();
+        self.recipients.clear();
         for client in &mut self.clients {
-            if matches!(client.doing, Doing::Joining { .. } | Doing::Syncing { .. }) {
-                client.doing = Doing::ToJoin { at_ms: self.now_ms + 500 };
+            if matches!(client.state, ClientState::Joining { .. } | ClientState::Syncing { .. }) {
+                client.state = ClientState::WaitingToJoin { at_ms: self.now_ms + 500 };
             }
         }
     }
 
-    /// Each answer is checked when the coordinator gives it, whether or not it will arrive.
+    /// Checks and schedules the coordinator's effects. Responses are checked even if they are then lost.
     fn take_effects(&mut self) {
         for effect in self.groups.drain() {
             let waiter = match &effect {
@@ -285,11 +287,12 @@ impl World {
                 }
                 Effect::Joined { waiter, .. }
                 | Effect::Synced { waiter, .. }
-                | Effect::Answer { waiter, .. }
+                | Effect::Heartbeat { waiter, .. }
                 | Effect::Left { waiter, .. } => *waiter,
             };
-            let owed = self.owed.remove(&waiter).unwrap_or_else(|| panic!("{waiter} waits for no answer"));
-            match (&effect, &owed.request) {
+            let pending =
+                self.pending.remove(&waiter).unwrap_or_else(|| panic!("unexpected response for {waiter}"));
+            match (&effect, &pending.request) {
                 (Effect::Joined { result: Ok(joined), .. }, Request::Join(request)) => {
                     self.check_joined(joined, request);
                 }
@@ -298,25 +301,22 @@ impl World {
                 }
                 (Effect::Joined { .. }, Request::Join(_))
                 | (Effect::Synced { .. }, Request::Sync(_))
-                | (Effect::Answer { .. }, Request::Heartbeat(_))
+                | (Effect::Heartbeat { .. }, Request::Heartbeat(_))
                 | (Effect::Left { .. }, Request::Leave(_)) => {}
-                _ => panic!("an answer of another kind: {effect:?}"),
+                _ => panic!("response does not match the request type: {effect:?}"),
             }
             if self.happens(self.chaos.lose) {
                 continue;
             }
-            self.answered.insert(waiter, owed.client);
-            self.answers.push((self.now_ms + self.rng.random_range(0..300), effect));
+            self.recipients.insert(waiter, pending.client);
+            self.responses.push((self.now_ms + self.rng.random_range(0..300), effect));
         }
     }
 
     fn check_joined(&mut self, joined: &JoinResult, request: &JoinGroup) {
         if joined.generation != self.current_generation {
-            assert!(
-                joined.generation > self.highest_generation,
-                "a generation goes backwards or is used twice"
-            );
-            self.generations_told += 1;
+            assert!(joined.generation > self.highest_generation, "generation decreased or was reused");
+            self.generations_started += 1;
             self.current_generation = joined.generation;
             self.highest_generation = joined.generation;
         }
@@ -331,83 +331,94 @@ impl World {
     }
 
     fn check_synced(&mut self, synced: &SyncResult, request: &SyncGroup) {
-        self.syncs_told += 1;
+        self.syncs_completed += 1;
         let generation = request.generation;
-        assert!(self.durable_generations.contains(&generation), "{generation} is told before it is durable");
-        let told = self.told.get(&generation).copied();
+        assert!(
+            self.durable_generations.contains(&generation),
+            "generation {generation} was synced before it was durable"
+        );
+        let accepted = self.accepted.get(&generation).copied();
         if synced.assignment.is_empty() {
-            if let Some(number) = told {
+            if let Some(number) = accepted {
                 assert!(
-                    self.part(number, &request.member_id).is_none_or(Bytes::is_empty),
-                    "its part is lost"
+                    self.assignment(number, &request.member_id).is_none_or(Bytes::is_empty),
+                    "the member's assignment was lost"
                 );
             }
             return;
         }
-        let text = std::str::from_utf8(&synced.assignment).expect("text");
-        let number: usize = text.split('/').next().expect("a number").parse().expect("a number");
-        assert_eq!(told.unwrap_or(number), number, "generation {generation} has two assignments");
-        self.told.insert(generation, number);
-        assert_eq!(self.brought[number].generation, generation, "an assignment of another generation");
-        assert_eq!(self.part(number, &request.member_id), Some(&synced.assignment), "someone else's part");
+        let text = std::str::from_utf8(&synced.assignment).expect("valid UTF-8");
+        let number: usize = text.split('/').next().expect("non-empty").parse().expect("proposal index");
+        assert_eq!(accepted.unwrap_or(number), number, "generation {generation} has two assignments");
+        self.accepted.insert(generation, number);
+        assert_eq!(self.proposals[number].generation, generation, "assignment is from another generation");
+        assert_eq!(
+            self.assignment(number, &request.member_id),
+            Some(&synced.assignment),
+            "wrong member's assignment"
+        );
     }
 
-    /// What the leader meant for this member, or for the one whose place it took over.
-    fn part(&self, number: usize, member_id: &str) -> Option<&Bytes> {
-        let parts = &self.brought[number].parts;
+    /// Returns a proposal's assignment for this member or for the static member that it replaced.
+    fn assignment(&self, number: usize, member_id: &str) -> Option<&Bytes> {
+        let assignments = &self.proposals[number].assignments;
         let instance = self.instances.get(member_id);
         let same = |other: &String| instance.is_some() && self.instances.get(other) == instance;
-        parts.get(member_id).or_else(|| parts.iter().find(|(other, _)| same(other)).map(|(_, part)| part))
+        assignments
+            .get(member_id)
+            .or_else(|| assignments.iter().find(|(other, _)| same(other)).map(|(_, assignment)| assignment))
     }
 
     fn deliver(&mut self, effect: Effect) {
         let now_ms = self.now_ms;
         match effect {
             Effect::Joined { waiter, result } => {
-                let Some(index) = self.answered.remove(&waiter) else { return };
+                let Some(index) = self.recipients.remove(&waiter) else { return };
                 let client = &mut self.clients[index];
-                if !matches!(client.doing, Doing::Joining { waiter: waits, .. } if waits == waiter) {
+                if !matches!(client.state, ClientState::Joining { waiter: current, .. } if current == waiter)
+                {
                     return;
                 }
                 match result {
                     Ok(joined) => self.sync(index, &joined),
-                    Err(refused) => {
-                        if refused.error == GroupError::MemberIdRequired {
-                            client.member_id = refused.member_id;
+                    Err(rejection) => {
+                        if rejection.error == GroupError::MemberIdRequired {
+                            client.member_id = rejection.member_id;
                         }
-                        client.refused(refused.error, now_ms);
+                        client.on_error(rejection.error, now_ms);
                     }
                 }
             }
             Effect::Synced { waiter, result } => {
-                let Some(index) = self.answered.remove(&waiter) else { return };
+                let Some(index) = self.recipients.remove(&waiter) else { return };
                 let client = &mut self.clients[index];
-                if !matches!(client.doing, Doing::Syncing { waiter: waits, .. } if waits == waiter) {
+                if !matches!(client.state, ClientState::Syncing { waiter: current, .. } if current == waiter)
+                {
                     return;
                 }
                 match result {
                     Ok(synced) => {
-                        client.part = synced.assignment;
-                        client.doing = Doing::Working { heartbeat_at_ms: now_ms + 3_000 };
+                        client.assignment = synced.assignment;
+                        client.state = ClientState::Working { heartbeat_at_ms: now_ms + 3_000 };
                     }
-                    Err(error) => client.refused(error, now_ms),
+                    Err(error) => client.on_error(error, now_ms),
                 }
             }
-            Effect::Answer { waiter, result } => {
-                let Some(index) = self.answered.remove(&waiter) else { return };
+            Effect::Heartbeat { waiter, result } => {
+                let Some(index) = self.recipients.remove(&waiter) else { return };
                 let client = &mut self.clients[index];
-                if let (Err(error), Doing::Working { .. }) = (result, &client.doing) {
-                    client.refused(error, now_ms);
+                if let (Err(error), ClientState::Working { .. }) = (result, &client.state) {
+                    client.on_error(error, now_ms);
                 }
             }
             Effect::Left { waiter, .. } => {
-                self.answered.remove(&waiter);
+                self.recipients.remove(&waiter);
             }
-            Effect::Persist { .. } => unreachable!("it is no answer"),
+            Effect::Persist { .. } => unreachable!("not a response"),
         }
     }
 
-    /// It joined: now it asks for its part, and brings everyone's if it leads.
+    /// Sends the SyncGroup request that follows a join. A leader includes the assignments of all members.
     fn sync(&mut self, index: usize, joined: &JoinResult) {
         let client = &mut self.clients[index];
         client.member_id.clone_from(&joined.member_id);
@@ -417,41 +428,42 @@ impl World {
         request.protocol_type = Some(joined.protocol_type.clone());
         request.protocol_name = Some(joined.protocol_name.clone());
         if joined.leader == joined.member_id && !joined.skip_assignment {
-            let number = self.brought.len();
+            let number = self.proposals.len();
             for member in &joined.members {
-                // More members than partitions: some get nothing.
+                // Skip some members, as happens when there are more members than partitions.
                 if !self.rng.random_ratio(1, 8) {
-                    let part = format!("{number}/{}", member.member_id);
-                    request.assignments.push((member.member_id.clone(), Bytes::from(part)));
+                    let assignment = format!("{number}/{}", member.member_id);
+                    request.assignments.push((member.member_id.clone(), Bytes::from(assignment)));
                 }
                 if let Some(instance_id) = &member.instance_id {
                     self.instances.insert(member.member_id.clone(), instance_id.clone());
                 }
             }
-            let parts = request.assignments.iter().cloned().collect();
-            self.brought.push(Brought { generation: joined.generation, parts });
+            let assignments = request.assignments.iter().cloned().collect();
+            self.proposals.push(Proposal { generation: joined.generation, assignments });
         }
         let waiter = self.send(index, Request::Sync(request));
-        self.clients[index].doing = Doing::Syncing { waiter, since_ms: self.now_ms };
+        self.clients[index].state = ClientState::Syncing { waiter, since_ms: self.now_ms };
     }
 
-    /// From here on nothing goes wrong.
-    pub(super) fn calm_down(&mut self) {
+    pub(super) fn stop_faults(&mut self) {
         self.chaos = Chaos::none();
     }
 
-    pub(super) fn check_calm(&self) {
-        let group = self.groups.describe("g").expect("there are clients, so there is a group");
+    pub(super) fn check_converged(&self) {
+        let group = self.groups.describe("g").expect("the group exists");
         assert_eq!(group.state, GroupState::Stable, "{group:?} {:?}", self.clients);
         assert_eq!(group.members.len(), self.clients.len(), "{group:?} {:?}", self.clients);
         for client in &self.clients {
-            assert!(matches!(client.doing, Doing::Working { .. }), "{client:?}");
+            assert!(matches!(client.state, ClientState::Working { .. }), "{client:?}");
             assert_eq!(client.generation, group.generation, "{client:?}");
             let member = group.members.iter().find(|member| member.member_id == client.member_id);
-            assert_eq!(member.expect("it is a member").assignment, client.part);
+            assert_eq!(member.expect("the client is a member").assignment, client.assignment);
         }
-        let waiting =
-            self.owed.values().filter(|owed| matches!(owed.request, Request::Join(_) | Request::Sync(_)));
-        assert_eq!(waiting.count(), 0, "someone was never answered");
+        let waiting = self
+            .pending
+            .values()
+            .filter(|pending| matches!(pending.request, Request::Join(_) | Request::Sync(_)));
+        assert_eq!(waiting.count(), 0, "a join or sync never received a response");
     }
 }

@@ -1,4 +1,4 @@
-//! Calls that are several: one to every partition, and batch calls.
+//! All-partition calls and batch calls.
 
 use super::{RawConnection, Server, render};
 use expect_test::expect;
@@ -13,10 +13,11 @@ use tollgate_schema::{
 const PARTITIONS: i32 = 4;
 
 fn raw(server: &Server) -> RawConnection {
-    RawConnection::open(server.node.as_ref().expect("the node runs").volt_address)
+    RawConnection::open(server.node.as_ref().expect("the node is running").volt_address)
 }
 
-/// Calls as clients call every partition: named, and with the same integer in front.
+/// Sends one part of an all-partition call as VoltDB clients do: with an explicit destination, and the same
+/// integer key as the first parameter for every partition.
 fn call_partition(
     connection: &mut RawConnection,
     name: &str,
@@ -39,24 +40,24 @@ fn call_partition(
 }
 
 #[test]
-fn a_key_that_belongs_elsewhere_gives_way_to_one_of_the_partition() {
+fn all_partition_call_substitutes_local_key() {
     let mut server = Server::start();
     let mut connection = raw(&server);
     for partition in 0..PARTITIONS {
-        let answer = call_partition(&mut connection, "WORDS.insert", partition, &[]);
-        assert!(answer.is_success(), "{answer:?}");
+        let reply = call_partition(&mut connection, "WORDS.insert", partition, &[]);
+        assert!(reply.is_success(), "{reply:?}");
         let name = Value::Varchar("Ann".to_string());
-        let answer = call_partition(
+        let reply = call_partition(
             &mut connection,
             "CARDS.insert",
             partition,
             &[name, Value::Integer(0), Value::Null],
         );
-        assert!(answer.is_success(), "{answer:?}");
+        assert!(reply.is_success(), "{reply:?}");
         let words = call_partition(&mut connection, "WordsHere", partition, &[Value::Integer(10)]);
         assert_eq!(words.tables[0].rows, [[Value::BigInt(10)]], "one word, in this partition");
     }
-    // One of them was in the partition it was sent to, and stayed.
+    // The key 7 is preserved in the partition that it belongs to.
     expect![[r#"
         CARD_ID
           0
@@ -66,10 +67,10 @@ fn a_key_that_belongs_elsewhere_gives_way_to_one_of_the_partition() {
     "#]]
     .assert_eq(&server.sql("SELECT card_id FROM cards ORDER BY card_id"));
     for partition in [-1, PARTITIONS] {
-        let answer = call_partition(&mut connection, "CARDS.select", partition, &[]);
-        assert!(!answer.is_success() && answer.status_text.contains("partition"), "{answer:?}");
+        let reply = call_partition(&mut connection, "CARDS.select", partition, &[]);
+        assert!(!reply.is_success() && reply.status_text.contains("partition"), "{reply:?}");
     }
-    // Without the flag a destination says nothing to a procedure that has a key of its own.
+    // Without the all-partitions flag, a partitioned procedure ignores the destination.
     let mut params = Vec::new();
     let mut writer = ParamWriter::new(&mut params);
     writer.put_i32(7);
@@ -80,7 +81,7 @@ fn a_key_that_belongs_elsewhere_gives_way_to_one_of_the_partition() {
     }
 }
 
-/// A batch call with these rows of (card, name).
+/// Sends a batch call with one row per (card, name) pair.
 fn batch(name: &str, rows: &[(Option<i32>, &str)], connection: &mut RawConnection) -> CallResponse {
     let header = TableHeader::new([
         ("A", Type::Integer),
@@ -104,18 +105,18 @@ fn batch(name: &str, rows: &[(Option<i32>, &str)], connection: &mut RawConnectio
 }
 
 #[test]
-fn each_row_of_a_batch_call_is_a_call() {
+fn batch_call_runs_each_row_separately() {
     let mut server = Server::start();
     let mut connection = raw(&server);
     let rows = [(Some(1), "Ann"), (Some(2), "Bob"), (None, "Nobody"), (Some(1), "Again"), (Some(3), "Cleo")];
-    let answer = batch("CARDS.insert", &rows, &mut connection);
-    let table = &answer.tables[0];
+    let reply = batch("CARDS.insert", &rows, &mut connection);
+    let table = &reply.tables[0];
     let statuses: Vec<_> = table.rows.iter().map(|row| table.integer(row, "STATUS").unwrap()).collect();
-    assert_eq!(statuses, [1, 1, -2, -2, 1], "in the order of the rows");
+    assert_eq!(statuses, [1, 1, -2, -2, 1], "statuses are in row order");
     assert!(table.text(&table.rows[2], "STATUS_STRING").unwrap().contains("NULL"));
-    assert!(table.text(&table.rows[3], "STATUS_STRING").unwrap().contains("already has a row"));
-    // The one table that the procedure answers, as a response has it.
-    let Value::Varbinary(result) = &table.rows[0][2] else { panic!("{answer:?}") };
+    assert!(table.text(&table.rows[3], "STATUS_STRING").unwrap().contains("duplicate key in CARDS"));
+    // The procedure's result table is embedded in wire format.
+    let Value::Varbinary(result) = &table.rows[0][2] else { panic!("{reply:?}") };
     let tables = Tables { count: 1, bytes: &result[2..] };
     assert_eq!(result[..2], [0, 1]);
     let only = tables.iter().next().unwrap().unwrap();
@@ -130,20 +131,23 @@ fn each_row_of_a_batch_call_is_a_call() {
     .assert_eq(&server.sql("SELECT card_id, name FROM cards ORDER BY card_id"));
 
     assert_eq!(batch("CARDS.insert", &[], &mut connection).tables[0].rows.len(), 0);
-    let answer = batch("Moon.insert", &rows, &mut connection);
-    assert!(render(&answer).contains("Moon.insert was not found"), "{answer:?}");
+    let reply = batch("Moon.insert", &rows, &mut connection);
+    assert!(render(&reply).contains("Moon.insert was not found"), "{reply:?}");
     let wrong = batch("CARDS.delete", &rows, &mut connection);
-    assert!(wrong.tables[0].rows.iter().all(|row| row[0] == Value::TinyInt(-2)), "each with four parameters");
-    // Many, over all partitions and executors.
+    assert!(
+        wrong.tables[0].rows.iter().all(|row| row[0] == Value::TinyInt(-2)),
+        "each row has too many parameters"
+    );
+    // A large batch spans all partitions and executors.
     let many: Vec<_> = (100..5_000).map(|card| (Some(card), "one of many")).collect();
-    let answer = batch("CARDS.insert", &many, &mut connection);
-    assert!(answer.tables[0].rows.iter().all(|row| row[0] == Value::TinyInt(1)));
+    let reply = batch("CARDS.insert", &many, &mut connection);
+    assert!(reply.tables[0].rows.iter().all(|row| row[0] == Value::TinyInt(1)));
     assert_eq!(server.sql("SELECT COUNT(*) FROM cards"), "C1\n  4903\n");
     assert_eq!(server.sum("INITIATOR", 0, "INVOCATIONS", ("PROCEDURE_NAME", "CARDS.insert")), 4_905);
 }
 
 #[test]
-fn what_is_no_batch_call_is_refused_as_a_whole() {
+fn malformed_batch_call_is_rejected() {
     let server = Server::start();
     let mut connection = raw(&server);
     let mut check = |values: &[Value], table: Option<&[u8]>, text: &str| {
@@ -156,14 +160,14 @@ fn what_is_no_batch_call_is_refused_as_a_whole() {
             writer.put_table(table);
         }
         writer.finish();
-        let answer =
+        let reply =
             connection.call(&Invocation { batch: true, ..Invocation::new("CARDS.select", 3, &params) });
-        assert!(!answer.is_success() && answer.status_text.contains(text), "{answer:?}");
+        assert!(!reply.is_success() && reply.status_text.contains(text), "{reply:?}");
     };
     check(&[], None, "one parameter");
     check(&[Value::Integer(1)], None, "one parameter");
     check(&[Value::Integer(1), Value::Integer(2)], None, "one parameter");
-    check(&[], Some(&[0, 0, 0, 3, 1, 2, 3]), "cannot be read");
+    check(&[], Some(&[0, 0, 0, 3, 1, 2, 3]), "malformed table in batch call");
     let mut bytes = Vec::new();
     let header = TableHeader::new([("A", Type::TinyInt)]);
     let mut table = TableWriter::new(&mut bytes, &header);
@@ -173,5 +177,5 @@ fn what_is_no_batch_call_is_refused_as_a_whole() {
         });
     }
     table.finish();
-    check(&[], Some(&bytes), "at most 16384 rows");
+    check(&[], Some(&bytes), "20000 rows, but the limit is 16384");
 }

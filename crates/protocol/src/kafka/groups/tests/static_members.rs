@@ -1,8 +1,8 @@
-//! Members with an instance id keep their place when they are started anew.
+//! Tests of static members, which keep their membership across restarts.
 
 use super::*;
 
-/// A stable group of one static member and one other; returns the generation.
+/// Creates a stable group with one static and one dynamic member, and returns its generation.
 fn with_static(groups: &mut Groups, leads: bool) -> i32 {
     let (first, second) =
         if leads { (static_join("i"), join_request("")) } else { (join_request(""), static_join("i")) };
@@ -25,20 +25,23 @@ fn instance(suffix: u128) -> String {
 }
 
 #[test]
-fn a_static_member_is_started_anew_without_a_rebalance() {
+fn static_member_restarts_without_rebalance() {
     let mut groups = groups();
     let generation = with_static(&mut groups, false);
     groups.join(static_join("i"), 9, 10, 1_000);
-    let (change, state) = persist(&groups.drain()).expect("its new id is persisted first");
+    let (change, state) = persist(&groups.drain()).expect("the new member ID is persisted first");
     groups.persisted("g", change, true, 1_100);
-    let answer = joined(&groups.drain(), 10).unwrap().unwrap();
-    assert_eq!((answer.generation, &answer.member_id, &answer.leader), (generation, &instance(9), &id(1)));
+    let response = joined(&groups.drain(), 10).unwrap().unwrap();
+    assert_eq!(
+        (response.generation, &response.member_id, &response.leader),
+        (generation, &instance(9), &id(1))
+    );
     assert_eq!(state_of(&groups), "Stable");
     let mut sync = sync_request(generation, &instance(9), &[]);
     sync.instance_id = Some("i".into());
     groups.sync(sync, 11, 1_200);
     assert_eq!(synced(&groups.drain(), 11), Some(Ok(Bytes::from_static(b"two"))));
-    // Whoever had its place is fenced, with and without naming the instance.
+    // The previous instance is rejected whether or not it sends its instance ID.
     let mut earlier = identity(generation, &instance(2));
     assert_eq!(heartbeat(&mut groups, &earlier, 1_300), Err(GroupError::UnknownMemberId));
     earlier.instance_id = Some("i".into());
@@ -50,24 +53,24 @@ fn a_static_member_is_started_anew_without_a_rebalance() {
 }
 
 #[test]
-fn a_static_leader_is_told_not_to_assign() {
+fn restarted_static_leader_skips_assignment() {
     for supports_skip_assignment in [false, true] {
         let mut groups = groups();
         with_static(&mut groups, true);
         groups.join(JoinGroup { supports_skip_assignment, ..static_join("i") }, 9, 10, 1_000);
         let (change, _) = persist(&groups.drain()).unwrap();
         groups.persisted("g", change, true, 1_000);
-        let answer = joined(&groups.drain(), 10).unwrap().unwrap();
-        assert_eq!(answer.skip_assignment, supports_skip_assignment);
-        // Without that it must not find itself to be the leader.
+        let response = joined(&groups.drain(), 10).unwrap().unwrap();
+        assert_eq!(response.skip_assignment, supports_skip_assignment);
+        // A client that cannot skip assignment must not be named as the leader.
         let leader = if supports_skip_assignment { instance(9) } else { instance(1) };
-        assert_eq!(answer.leader, leader);
-        assert_eq!(answer.members.len(), if supports_skip_assignment { 2 } else { 0 });
+        assert_eq!(response.leader, leader);
+        assert_eq!(response.members.len(), if supports_skip_assignment { 2 } else { 0 });
     }
 }
 
 #[test]
-fn a_place_that_could_not_be_persisted_is_not_given() {
+fn takeover_fails_if_not_persisted() {
     let mut groups = groups();
     with_static(&mut groups, false);
     groups.join(static_join("i"), 9, 10, 1_000);
@@ -78,33 +81,33 @@ fn a_place_that_could_not_be_persisted_is_not_given() {
 }
 
 #[test]
-fn a_rebalance_answers_a_static_member_whose_place_is_on_its_way() {
+fn rebalance_completes_pending_takeover() {
     let mut groups = groups();
     let generation = with_static(&mut groups, false);
     groups.join(static_join("i"), 9, 10, 1_000);
     let (change, _) = persist(&groups.drain()).unwrap();
     groups.join(join_request(&id(1)), 0, 11, 1_000);
-    let answer = joined(&groups.drain(), 10).unwrap().unwrap();
-    assert_eq!((answer.generation, answer.member_id), (generation + 1, instance(9)));
+    let response = joined(&groups.drain(), 10).unwrap().unwrap();
+    assert_eq!((response.generation, response.member_id), (generation + 1, instance(9)));
     groups.persisted("g", change, true, 1_000);
     assert!(groups.drain().is_empty());
 }
 
 #[test]
-fn a_place_that_became_durable_during_a_join_phase_is_told_by_the_next_generation() {
+fn takeover_persisted_during_rebalance_waits_for_next_generation() {
     let mut groups = groups();
     let generation = with_static(&mut groups, false);
     groups.join(static_join("i"), 9, 10, 1_000);
     let (change, _) = persist(&groups.drain()).unwrap();
     groups.join(join_request(""), 3, 11, 1_000);
     groups.persisted("g", change, true, 1_000);
-    assert!(groups.drain().is_empty(), "the generation it would be told of is ending");
+    assert!(groups.drain().is_empty(), "the join must not complete with the old generation");
     groups.join(join_request(&id(1)), 0, 12, 1_500);
     assert_eq!(joined(&groups.drain(), 10).unwrap().unwrap().generation, generation + 1);
 }
 
 #[test]
-fn a_second_claim_to_the_same_instance_fences_the_first() {
+fn duplicate_instance_id_fences_previous_member() {
     let mut groups = Groups::new(config(3_000));
     groups.join(static_join("i"), 1, 1, 0);
     groups.join(static_join("i"), 2, 2, 100);
@@ -116,7 +119,7 @@ fn a_second_claim_to_the_same_instance_fences_the_first() {
 }
 
 #[test]
-fn an_absent_static_member_keeps_its_place_through_a_rebalance_until_its_session_ends() {
+fn absent_static_member_survives_rebalance() {
     let mut groups = groups();
     let long = JoinGroup { session_timeout_ms: 60_000, ..static_join("i") };
     groups.join(join_request(""), 1, 1, 0);
@@ -129,13 +132,13 @@ fn an_absent_static_member_keeps_its_place_through_a_rebalance_until_its_session
         JoinGroup { protocols: vec![("range".into(), Bytes::from_static(b"more"))], ..join_request(&id(1)) };
     groups.join(leader_changed, 0, 5, 1_000);
     groups.tick(21_000);
-    let answer = joined(&groups.drain(), 5).unwrap().unwrap();
-    assert_eq!(answer.members.len(), 2);
-    assert_eq!(answer.members[1].instance_id.as_deref(), Some("i"));
+    let response = joined(&groups.drain(), 5).unwrap().unwrap();
+    assert_eq!(response.members.len(), 2);
+    assert_eq!(response.members[1].instance_id.as_deref(), Some("i"));
 }
 
 #[test]
-fn an_operator_sends_a_static_member_away_by_its_instance() {
+fn static_member_can_be_removed_by_instance_id() {
     let mut groups = groups();
     with_static(&mut groups, false);
     let leaving = |member_id: &str, instance_id: &str| LeavingMember {

@@ -1,4 +1,4 @@
-//! The Kafka port: more connections than there may be, and clients that take nothing.
+//! Overload on the Kafka port: too many connections, large requests, and clients that do not read.
 
 use super::{kafka, request_memory::wait_for_reserved, resident_bytes, under_attack, under_attack_with};
 use crate::support::{
@@ -24,40 +24,40 @@ use tollgate_protocol::kafka::{
 };
 use tollgate_schema::value::Value;
 
-/// How many connections each port takes, as the server says itself.
+/// Returns the per-port connection limit that the server reports.
 fn connections_max(server: &Server) -> usize {
     let text = http::get(server.http, "/metrics").unwrap().body;
-    let most = text.lines().find_map(|line| line.strip_prefix("tollgate_connections_max "));
-    most.and_then(|most| most.parse().ok()).expect("a number")
+    let limit = text.lines().find_map(|line| line.strip_prefix("tollgate_connections_max "));
+    limit.and_then(|limit| limit.parse().ok()).expect("a number")
 }
 
 #[test]
-fn kafka_ten_thousand_connections_at_once() {
+fn connection_flood_evicts_oldest_idle_connections() {
     let count = files::allow_open_up_to(10_500).saturating_sub(500) as usize;
     under_attack(|server| {
         let before = resident_bytes(server);
         let mut clients: Vec<KafkaClient> = (0..count).map(|_| KafkaClient::connect(server)).collect();
         let versions = Request::ApiVersions(ApiVersionsRequest::default());
-        // None of them asks for anything: those that came first gave way.
-        let gone = count.saturating_sub(connections_max(server));
-        for client in clients.iter_mut().skip(gone).step_by(97) {
-            client.ask(3, &versions);
+        // All connections are idle, so the oldest ones have been evicted.
+        let evicted = count.saturating_sub(connections_max(server));
+        for client in clients.iter_mut().skip(evicted).step_by(97) {
+            client.request(3, &versions);
         }
-        for client in clients.iter_mut().take(gone).step_by(97) {
+        for client in clients.iter_mut().take(evicted).step_by(97) {
             let _ = client.socket.write_all(&kafka_client::frame(3, &versions));
-            assert!(client.is_closed_by_server(), "there are {count}");
+            assert!(client.is_closed_by_server(), "not evicted with {count} connections");
         }
         let grown = resident_bytes(server).saturating_sub(before);
         assert!(grown < 600 << 20, "{} MiB for {count} connections", grown >> 20);
         drop(clients);
-        let again = wait::until(|| KafkaClient::connect(server).try_ask(3, &versions).ok());
-        assert!(again.is_some(), "there is room again");
-        kafka::is_served(server);
+        let again = wait::until(|| KafkaClient::connect(server).try_request(3, &versions).ok());
+        assert!(again.is_some(), "new connections are accepted again");
+        kafka::assert_serving(server);
     });
 }
 
-/// Waits for half a minute.
-fn fetch_that_waits() -> Vec<u8> {
+/// Returns a fetch request that waits for 30 seconds.
+fn long_poll_fetch() -> Vec<u8> {
     let partition = FetchPartition { partition_max_bytes: 1 << 20, ..FetchPartition::default() };
     let topic = FetchTopic {
         topic: "CARD_ALERT_EXPORT".to_string(),
@@ -80,57 +80,56 @@ fn sync_of_30_mib() -> Vec<u8> {
     kafka_client::frame(3, &Request::SyncGroup(sync))
 }
 
-/// A request that waits, and behind it as much as one cares to send: little of it is read before that is
-/// answered.
+/// The server reads only a bounded amount of pipelined data while an earlier request is pending.
 #[test]
-fn kafka_requests_behind_one_that_waits() {
+fn requests_behind_long_poll_get_backpressure() {
     under_attack(|server| {
         let before = resident_bytes(server);
-        let (fetch, sync) = (fetch_that_waits(), sync_of_30_mib());
+        let (fetch, sync) = (long_poll_fetch(), sync_of_30_mib());
         let mut client = KafkaClient::connect(server);
         client.socket.write_all(&fetch).unwrap();
         client.socket.set_write_timeout(Some(Duration::from_millis(1500))).unwrap();
         let stuck = (0..60).find_map(|_| client.socket.write_all(&sync).err());
         let grown = resident_bytes(server).saturating_sub(before);
-        assert!(grown < 600 << 20, "{} MiB for requests that wait", grown >> 20);
+        assert!(grown < 600 << 20, "{} MiB allocated for queued requests", grown >> 20);
         assert!(stuck.is_some(), "the server stops reading");
         drop(client);
-        kafka::is_served(server);
+        kafka::assert_serving(server);
     });
 }
 
 /// Leaves at most 350 MiB for requests.
 const MEMORY_LIMIT: &str = "[limits]\nmemory_bytes = '700MiB'\n";
 
-/// Many of them at once: their requests together stay in bounds, and small ones do not wait for them.
+/// Large requests share one memory limit across connections and do not block small requests.
 #[test]
-fn kafka_large_requests_on_many_connections() {
+fn large_requests_share_memory_limit() {
     under_attack_with(MEMORY_LIMIT, |server| {
         let before = resident_bytes(server);
-        let (fetch, sync) = (fetch_that_waits(), sync_of_30_mib());
+        let (fetch, sync) = (long_poll_fetch(), sync_of_30_mib());
         let clients: Vec<(KafkaClient, bool)> = (0..30)
             .map(|_| {
                 let mut client = KafkaClient::connect(server);
                 client.socket.write_all(&fetch).unwrap();
                 client.socket.set_write_timeout(Some(Duration::from_millis(300))).unwrap();
-                let is_taken = client.socket.write_all(&sync).is_ok();
-                (client, is_taken)
+                let is_accepted = client.socket.write_all(&sync).is_ok();
+                (client, is_accepted)
             })
             .collect();
         let grown = resident_bytes(server).saturating_sub(before);
-        // As much again is asked for ahead.
-        assert!(grown < 700 << 20, "{} MiB for requests that wait", grown >> 20);
-        let taken = clients.iter().filter(|(_, is_taken)| *is_taken).count();
-        assert!(taken < 20, "{taken} of them were read");
-        kafka::is_served(server);
+        // Allow twice the request memory, because memory is also allocated in advance.
+        assert!(grown < 700 << 20, "{} MiB allocated for queued requests", grown >> 20);
+        let accepted = clients.iter().filter(|(_, is_accepted)| *is_accepted).count();
+        assert!(accepted < 20, "{accepted} large requests were read");
+        kafka::assert_serving(server);
         drop(clients);
-        kafka::is_served(server);
+        kafka::assert_serving(server);
     });
 }
 
 /// Clients that reserve memory and then stall do not block small requests, and are disconnected.
 #[test]
-fn kafka_large_requests_that_do_not_come() {
+fn stalled_large_requests_time_out() {
     under_attack_with(MEMORY_LIMIT, |server| {
         let claim = (32_i32 << 20).to_be_bytes();
         let mut stalling: Vec<KafkaClient> = (0..12)
@@ -141,24 +140,25 @@ fn kafka_large_requests_that_do_not_come() {
             })
             .collect();
         wait_for_reserved(server, |bytes| bytes >= 128 << 20);
-        kafka::is_served(server);
+        kafka::assert_serving(server);
         let records: Vec<String> = (0..5).map(|_| "x".repeat(40 << 10)).collect();
         let large = batch(&records, Compression::None, None);
-        let answer = KafkaClient::connect(server).produce("RECHARGE", 0, large.into());
-        assert_eq!(answer.error, ErrorCode::None, "they go to the dead letters");
+        let response = KafkaClient::connect(server).produce("RECHARGE", 0, large.into());
+        assert_eq!(response.error, ErrorCode::None, "invalid records become dead letters");
         wait_for_reserved(server, |bytes| bytes >= 128 << 20);
         for client in &mut stalling {
-            client.socket.set_read_timeout(Some(3 * wait::PATIENCE)).unwrap();
+            client.socket.set_read_timeout(Some(3 * wait::TIMEOUT)).unwrap();
             assert!(client.is_closed_by_server());
         }
         wait_for_reserved(server, |bytes| bytes < 1 << 20);
-        kafka::is_served(server);
+        kafka::assert_serving(server);
     });
 }
 
-/// They ask for more and more: the server stops reading them, and keeps its memory.
+/// Clients send requests without reading the responses. The server stops reading, so its memory stays
+/// bounded.
 #[test]
-fn kafka_clients_that_never_read() {
+fn clients_that_never_read_get_backpressure() {
     under_attack(|server| {
         let before = resident_bytes(server);
         let request = Request::Metadata(MetadataRequest { topics: None, ..MetadataRequest::default() });
@@ -176,25 +176,25 @@ fn kafka_clients_that_never_read() {
             .collect();
         let grown = resident_bytes(server).saturating_sub(before);
         assert!(grown < 300 << 20, "{} MiB for clients that do not read", grown >> 20);
-        // What was asked for first is there, for whoever reads at last.
-        clients[0].answer(ApiKey::Metadata, 9).unwrap();
+        // A client that finally reads still gets its first response.
+        clients[0].receive(ApiKey::Metadata, 9).unwrap();
         drop(clients);
-        kafka::is_served(server);
+        kafka::assert_serving(server);
     });
 }
 
-/// The throttle time of the next response, whose records were all taken.
-fn told_to(client: &mut KafkaClient) -> i32 {
-    let answer = client.answer(ApiKey::Produce, PRODUCE_VERSION).unwrap();
-    let Response::Produce(answer) = answer else { panic!("an answer to another request") };
-    assert_eq!(answer.responses[0].partition_responses[0].error, ErrorCode::None, "{answer:?}");
-    answer.throttle_time_ms
+/// Reads a successful produce response and returns its throttle time.
+fn read_throttle_ms(client: &mut KafkaClient) -> i32 {
+    let response = client.receive(ApiKey::Produce, PRODUCE_VERSION).unwrap();
+    let Response::Produce(response) = response else { panic!("unexpected response type") };
+    assert_eq!(response.responses[0].partition_responses[0].error, ErrorCode::None, "{response:?}");
+    response.throttle_time_ms
 }
 
-/// Producers that send more than is carried out are told to slow down, all they sent is carried out, and one
-/// that comes later is told nothing of it.
+/// Producers that outpace the server are throttled, but all their records are applied. A producer that
+/// connects afterward is not throttled.
 #[test]
-fn kafka_more_than_is_carried_out() {
+fn fast_producers_are_throttled() {
     const CONNECTIONS: usize = 12;
     const REQUESTS: usize = 60;
     const RECHARGES: usize = 120;
@@ -206,17 +206,17 @@ fn kafka_more_than_is_carried_out() {
         let flood = |_| {
             let mut client = KafkaClient::connect(server);
             client.socket.write_all(&request.repeat(REQUESTS)).unwrap();
-            (0..REQUESTS).map(|_| told_to(&mut client)).max().unwrap()
+            (0..REQUESTS).map(|_| read_throttle_ms(&mut client)).max().unwrap()
         };
-        let told: Vec<i32> = thread::scope(|scope| {
+        let throttle_times: Vec<i32> = thread::scope(|scope| {
             let threads: Vec<_> = (0..CONNECTIONS).map(|number| scope.spawn(move || flood(number))).collect();
             threads.into_iter().map(|thread| thread.join().unwrap()).collect()
         });
-        assert!(told.iter().any(|&ms| ms > 0), "{told:?}");
+        assert!(throttle_times.iter().any(|&ms| ms > 0), "{throttle_times:?}");
         let all = i32::try_from(CONNECTIONS * REQUESTS * RECHARGES).unwrap();
         assert_eq!(kafka::balance(server, 2), Some(Value::Integer(all)));
         let mut client = KafkaClient::connect(server);
         client.socket.write_all(&request).unwrap();
-        assert_eq!(told_to(&mut client), 0);
+        assert_eq!(read_throttle_ms(&mut client), 0);
     });
 }

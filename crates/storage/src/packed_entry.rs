@@ -1,5 +1,6 @@
-//! An entry of an index as one number, where its columns are integers or times of at most 16 bytes together.
-//! A number is put together and compared in registers. Knows nothing of where entries are kept.
+//! Packing of index entries into a `u128`, so that they can be built and compared in registers.
+//!
+//! This applies to entries of at most 16 bytes whose columns are all integers or timestamps.
 
 use crate::key::KeyColumn;
 use tollgate_schema::{
@@ -7,13 +8,14 @@ use tollgate_schema::{
     types::Type,
 };
 
-/// Where the parts of an entry are in a row, and in the number.
+/// The mapping from row columns to the bits of a packed entry.
 #[derive(Debug)]
-pub(crate) struct NumberLayout {
+pub(crate) struct PackedLayout {
     parts: Vec<Part>,
-    /// How far the row's own number is shifted, if entries end with it.
+    /// The bit position of the row ID, if entries end with one.
     id_shift: Option<u32>,
-    /// The entry of zeros. Added to a signed value, it turns its sign bit as the encoding of keys does.
+    /// The packed entry whose columns are all zero. Adding it flips each sign bit, as the key encoding
+    /// requires.
     zeros: u128,
 }
 
@@ -24,9 +26,9 @@ struct Part {
     shift: u32,
 }
 
-impl NumberLayout {
-    /// `None` unless such entries are numbers.
-    pub(crate) fn new(columns: &[KeyColumn], has_id: bool) -> Option<NumberLayout> {
+impl PackedLayout {
+    /// Returns the layout, or `None` if the entries cannot be packed.
+    pub(crate) fn new(columns: &[KeyColumn], has_id: bool) -> Option<PackedLayout> {
         let (mut parts, mut zeros, mut shift) = (Vec::new(), 0, u128::BITS);
         for column in columns {
             let Slot::Fixed { offset } = column.slot else { return None };
@@ -37,12 +39,12 @@ impl NumberLayout {
             parts.push(Part { offset: offset as usize, width, shift });
         }
         let id_shift = if has_id { Some(shift.checked_sub(u32::BITS)?) } else { None };
-        Some(NumberLayout { parts, id_shift, zeros })
+        Some(PackedLayout { parts, id_shift, zeros })
     }
 
-    /// The row's entry in the upper bytes, and zeros behind it.
+    /// Returns the row's entry in the most significant bytes, padded with zeros.
     #[inline]
-    pub(crate) fn number(&self, row: RowRef<'_>, id: u32) -> u128 {
+    pub(crate) fn pack(&self, row: RowRef<'_>, id: u32) -> u128 {
         let id = self.id_shift.map_or(0, |shift| u128::from(id) << shift);
         let value = |part: &Part| i128::from(row.integer(part.offset, part.width)).wrapping_shl(part.shift);
         self.parts.iter().map(value).fold(self.zeros | id, u128::wrapping_add_signed)
@@ -60,7 +62,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_number_has_the_bytes_of_its_entry(
+        fn packed_entry_matches_key_encoding(
             types in collection::vec(sample::select(TYPES), 1..5),
             fixed in collection::vec(sample::select(&[0u8, 1, 0x7F, 0x80, 0xFF][..]), 32),
             id: Option<u32>,
@@ -70,11 +72,11 @@ mod tests {
             let row = RowRef { fixed: &fixed, tail: &[] };
             let mut entry = key::of_row(row, &columns);
             entry.extend(id.into_iter().flat_map(u32::to_be_bytes));
-            let is_number = entry.len() <= 16 && !types.contains(&Type::Float);
+            let is_packable = entry.len() <= 16 && !types.contains(&Type::Float);
             entry.resize(16, 0);
-            let layout = NumberLayout::new(&columns, id.is_some());
-            let number = layout.map(|layout| layout.number(row, id.unwrap_or(7)).to_be_bytes().to_vec());
-            prop_assert_eq!(number, is_number.then_some(entry));
+            let layout = PackedLayout::new(&columns, id.is_some());
+            let number = layout.map(|layout| layout.pack(row, id.unwrap_or(7)).to_be_bytes().to_vec());
+            prop_assert_eq!(number, is_packable.then_some(entry));
         }
     }
 }

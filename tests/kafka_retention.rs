@@ -1,4 +1,4 @@
-//! How long records of a plain topic stay: by age, by size, by key; told through rdkafka.
+//! Time-based retention, size-based retention and compaction of plain Kafka topics, tested with rdkafka.
 
 use crate::support::{Server, Settings, wait};
 use rdkafka::{
@@ -17,79 +17,85 @@ fn client(server: &Server) -> ClientConfig {
     config
 }
 
-/// Makes a topic of one partition with these settings.
-fn make(server: &Server, name: &str, settings: &[(&str, &str)]) {
-    let admin: AdminClient<DefaultClientContext> = client(server).create().expect("a client");
+/// Creates a single-partition topic with the given settings.
+fn create_topic(server: &Server, name: &str, settings: &[(&str, &str)]) {
+    let admin: AdminClient<DefaultClientContext> =
+        client(server).create().expect("valid client configuration");
     let mut topic = NewTopic::new(name, 1, TopicReplication::Fixed(1));
     for (setting, value) in settings {
         topic = topic.set(setting, value);
     }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    let made = runtime.block_on(admin.create_topics([&topic], &AdminOptions::new()));
-    assert_eq!(made.expect("an answer"), [Ok(name.to_string())]);
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().expect("the runtime starts");
+    let created = runtime.block_on(admin.create_topics([&topic], &AdminOptions::new()));
+    assert_eq!(created.expect("the server responds"), [Ok(name.to_string())]);
 }
 
-/// Sends records, a batch each, and waits until all are there.
+/// Sends each record in its own batch and waits for delivery.
 fn send(server: &Server, topic: &str, records: &[(String, Option<Vec<u8>>)]) {
     let mut config = client(server);
-    let producer: BaseProducer = config.set("batch.num.messages", "1").create().expect("a client");
+    let producer: BaseProducer =
+        config.set("batch.num.messages", "1").create().expect("valid client configuration");
     for (key, value) in records {
         let mut record = BaseRecord::to(topic).key(key).partition(0);
         record.payload = value.as_ref();
-        producer.send(record).map_err(|(error, _)| error).expect("it is taken");
+        producer.send(record).map_err(|(error, _)| error).expect("the record is queued");
     }
-    producer.flush(wait::PATIENCE).expect("they arrive");
+    producer.flush(wait::TIMEOUT).expect("the records are delivered");
 }
 
-fn bounds(server: &Server, topic: &str) -> (i64, i64) {
-    let consumer: BaseConsumer = client(server).create().expect("a client");
-    consumer.fetch_watermarks(topic, 0, wait::PATIENCE).expect("an answer")
+fn watermarks(server: &Server, topic: &str) -> (i64, i64) {
+    let consumer: BaseConsumer = client(server).create().expect("valid client configuration");
+    consumer.fetch_watermarks(topic, 0, wait::TIMEOUT).expect("the server responds")
 }
 
 #[test]
-fn by_age() {
+fn retention_by_age() {
     let server = Server::start();
-    make(&server, "aged", &[("retention.ms", "1")]);
+    create_topic(&server, "aged", &[("retention.ms", "1")]);
     send(&server, "aged", &[("key".to_string(), Some(b"value".to_vec()))]);
-    assert!(wait::until(|| (bounds(&server, "aged") == (1, 1)).then_some(())).is_some());
+    assert!(wait::until(|| (watermarks(&server, "aged") == (1, 1)).then_some(())).is_some());
 }
 
 #[test]
-fn by_size_and_for_good() {
+fn retention_by_size_survives_restart() {
     let mut server = Server::start();
-    make(&server, "sized", &[("retention.bytes", "100000")]);
+    create_topic(&server, "sized", &[("retention.bytes", "100000")]);
     let records: Vec<_> = (0..100).map(|n| (n.to_string(), Some(vec![n; 10_000]))).collect();
     send(&server, "sized", &records);
     let (first, end) =
-        wait::until(|| Some(bounds(&server, "sized")).filter(|bounds| bounds.0 > 80)).expect("the oldest go");
+        wait::until(|| Some(watermarks(&server, "sized")).filter(|watermarks| watermarks.0 > 80))
+            .expect("the oldest records are deleted");
     assert!(end == 100 && first < 100, "{first} to {end}");
     server.kill();
     server.restart();
-    assert_eq!(bounds(&server, "sized"), (first, end), "the same after a restart");
+    assert_eq!(watermarks(&server, "sized"), (first, end), "the watermarks changed after a restart");
 }
 
-/// What a new consumer reads of a topic: each key with its offset and value.
+/// Consumes a topic from the beginning and returns the key and value at each offset.
 fn read(server: &Server, topic: &str) -> BTreeMap<i64, (String, Option<Vec<u8>>)> {
-    let consumer: BaseConsumer = client(server).create().expect("a client");
+    let consumer: BaseConsumer = client(server).create().expect("valid client configuration");
     let mut list = TopicPartitionList::new();
-    list.add_partition_offset(topic, 0, Offset::Beginning).expect("an offset");
-    consumer.assign(&list).expect("it is there");
-    let (_, end) = bounds(server, topic);
+    list.add_partition_offset(topic, 0, Offset::Beginning).expect("valid offset");
+    consumer.assign(&list).expect("the partition is assigned");
+    let (_, end) = watermarks(server, topic);
     let mut all = BTreeMap::new();
     while all.last_key_value().is_none_or(|(&offset, _)| offset + 1 < end) {
-        let message = consumer.poll(wait::PATIENCE).expect("a record in time").expect("a record");
-        let key = String::from_utf8(message.key().expect("a key").to_vec()).expect("a text");
+        let message =
+            consumer.poll(wait::TIMEOUT).expect("a record arrives before the timeout").expect("valid record");
+        let key =
+            String::from_utf8(message.key().expect("the record has a key").to_vec()).expect("valid UTF-8");
         all.insert(message.offset(), (key, message.payload().map(<[u8]>::to_vec)));
     }
     all
 }
 
-/// A naive map beside it: after compaction exactly the last record of each key is left, where it was.
+/// Compaction must leave exactly the latest record of each key, at its original offset.
 #[test]
-fn by_key() {
+fn compaction_retains_latest_record_per_key() {
     let settings = Settings { partitions: 2, ..Settings::default() };
     let mut server = Server::with(&settings);
-    make(&server, "kept", &[("cleanup.policy", "compact"), ("delete.retention.ms", "0")]);
+    create_topic(&server, "kept", &[("cleanup.policy", "compact"), ("delete.retention.ms", "0")]);
     let mut records: Vec<_> =
         (0..200_u8).map(|n| (format!("key {}", n % 7), (n % 30 != 29).then(|| vec![n; 10]))).collect();
     records.push(("key 3".to_string(), None));
@@ -105,9 +111,9 @@ fn by_key() {
     assert!(wait::until(|| (read(&server, "kept") == expected).then_some(())).is_some(), "{expected:?}");
     server.kill();
     server.restart();
-    assert_eq!(read(&server, "kept"), expected, "the same after a restart");
+    assert_eq!(read(&server, "kept"), expected, "the records changed after a restart");
     send(&server, "kept", &[("last".to_string(), Some(b"two".to_vec()))]);
-    let end = expected.pop_last().expect("the last one").0 + 1;
+    let end = expected.pop_last().expect("at least one record remains").0 + 1;
     expected.insert(end, ("last".to_string(), Some(b"two".to_vec())));
     assert!(wait::until(|| (read(&server, "kept") == expected).then_some(())).is_some(), "{expected:?}");
 }

@@ -1,4 +1,4 @@
-//! Peers that send too much, too little, or many things at once.
+//! HTTP connection handling: pipelining, size limits, incomplete requests and the connection limit.
 
 use super::{Client, Server};
 use std::{io::Read, net::Shutdown};
@@ -7,7 +7,7 @@ use tollgate_config::limits;
 const JSON: &str = "Content-Type: application/json\r\n";
 
 #[test]
-fn a_connection_is_kept_and_requests_may_be_pipelined() {
+fn keep_alive_and_pipelining() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     let mut client = server.connect();
@@ -20,7 +20,7 @@ fn a_connection_is_kept_and_requests_may_be_pipelined() {
 }
 
 #[test]
-fn a_body_is_bounded_whether_its_length_is_told_or_not() {
+fn body_limit_applies_with_and_without_content_length() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     let announced = format!(
@@ -43,7 +43,7 @@ fn a_body_is_bounded_whether_its_length_is_told_or_not() {
     client.write(b" ");
     assert_eq!(client.read().error().0, 413);
 
-    // Who reads nothing before all is sent gets the answer as well.
+    // A client that sends the whole body before reading also gets the response.
     let mut client = server.connect();
     let too_many = (limits::HTTP_BODY_BYTES_MAX + 1).to_string();
     client.write(announced.replace(&too_many, &(12 << 20).to_string()).as_bytes());
@@ -53,7 +53,7 @@ fn a_body_is_bounded_whether_its_length_is_told_or_not() {
 }
 
 #[test]
-fn what_is_not_http_is_refused() {
+fn invalid_http_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     let mut client = server.connect();
@@ -67,16 +67,20 @@ fn what_is_not_http_is_refused() {
 }
 
 #[test]
-fn a_peer_that_only_stops_sending_gets_its_answer() {
+fn half_closed_client_receives_response() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     let mut client = server.connect();
     client.write(b"GET /api/v1/health HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     client.stream.get_ref().shutdown(Shutdown::Write).unwrap();
     assert_eq!(client.read().status, 200);
-    assert_eq!(client.stream.read(&mut [0]).unwrap(), 0, "the server hangs up after it");
+    assert_eq!(
+        client.stream.read(&mut [0]).unwrap(),
+        0,
+        "the server closes the connection after the response"
+    );
     server.call("ACCOUNTS.insert", r#"[1, "Ada", 10]"#);
-    // A call that waits for the log: that no more comes is known long before its answer.
+    // This call waits for the WAL, so the server sees the EOF long before the response is ready.
     let mut client = server.connect();
     let body = r#"{"parameters":[1,3]}"#;
     let head = format!(
@@ -89,8 +93,8 @@ fn a_peer_that_only_stops_sending_gets_its_answer() {
     assert_eq!(client.read().status, 200);
 }
 
-/// A connection whose call waits for its body.
-fn calling(server: &Server) -> Client {
+/// Opens a connection with a pending call whose body has not been sent.
+fn start_pending_call(server: &Server) -> Client {
     let head = format!(
         "POST /api/v1/procedures/Pay HTTP/1.1\r\nHost: localhost\r\n{JSON}Content-Length: 20\r\n\
          Expect: 100-continue\r\n\r\n"
@@ -106,21 +110,21 @@ fn calling(server: &Server) -> Client {
 }
 
 #[test]
-fn operators_get_in_when_every_place_is_taken() {
+fn health_and_metrics_are_served_at_connection_limit() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::with(directory.path(), |config| config.limits.connections = 1);
-    let mut caller = calling(&server);
-    let refused = server.get("/openapi.json");
-    assert_eq!((refused.error().0, refused.header("connection")), (503, Some("close")));
+    let mut caller = start_pending_call(&server);
+    let rejected = server.get("/openapi.json");
+    assert_eq!((rejected.error().0, rejected.header("connection")), (503, Some("close")));
     let metrics = server.get("/metrics");
     assert_eq!((metrics.status, metrics.header("connection")), (200, Some("close")));
     assert_eq!(server.get("/api/v1/health").status, 200);
     caller.write(br#"{"parameters":[9,1]}"#);
-    assert_eq!(caller.read().error().0, 409, "it kept its place");
+    assert_eq!(caller.read().error().0, 409, "the active connection was not evicted");
 }
 
 #[test]
-fn half_sent_requests_shut_nobody_out() {
+fn incomplete_requests_do_not_block_new_clients() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::with(directory.path(), |config| config.limits.connections = 4);
     let mut silent: Vec<Client> = (0..40)
@@ -130,9 +134,9 @@ fn half_sent_requests_shut_nobody_out() {
             client
         })
         .collect();
-    assert_eq!(server.get("/openapi.json").status, 200, "this is not for operators only");
-    let gone = silent[0].stream.read(&mut [0]);
-    assert!(gone.is_err() || gone.is_ok_and(|read| read == 0), "the oldest gave way");
-    let cut = "tollgate_connections_refused_total{protocol=\"http\",reason=\"gave_way\"}";
-    assert!(super::prometheus::read(&server.get("/metrics").body)[cut] >= 36.0);
+    assert_eq!(server.get("/openapi.json").status, 200, "regular endpoints stay available");
+    let result = silent[0].stream.read(&mut [0]);
+    assert!(result.is_err() || result.is_ok_and(|read| read == 0), "the oldest connection is evicted");
+    let evictions = "tollgate_connections_refused_total{protocol=\"http\",reason=\"gave_way\"}";
+    assert!(super::prometheus::read(&server.get("/metrics").body)[evictions] >= 36.0);
 }

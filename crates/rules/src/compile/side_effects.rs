@@ -1,6 +1,6 @@
-//! What rules write when they hit, and the ledgers and lists that they write to.
+//! Compiles the side effects of rules, and the ledgers and lists that they write to.
 
-use super::{NAME_RULE, PolicyCompiler, event::EventColumns, is_name, length_us};
+use super::{NAME_RULE, PolicyCompiler, event::EventColumns, is_name, parse_duration_us};
 use crate::{
     compile::definition::{LedgerDefinition, Members, PolicyDefinition},
     model::{EntityPath, Ledger, LedgerKind, Rule, SideEffect, SystemTables},
@@ -11,13 +11,13 @@ use tollgate_procedures::{builtin::tables::TollgateLedgers, json};
 use tollgate_schema::{catalog::PackDef, suggest::did_you_mean, value::convert};
 use toml::Spanned;
 
-/// What a holder can have unless the ledger says.
-const MOST: i64 = 100;
+/// The default cap on a holder's points.
+const DEFAULT_MAX_POINTS: i64 = 100;
 
 /// A byte offset in the source file, and the result of compiling the item at that offset.
 type Located<T> = (usize, Result<T, String>);
 
-/// The ledgers that a policy declares.
+/// Compiles the ledgers that a policy declares.
 pub(super) fn ledgers_of(
     policy: &PolicyDefinition,
     pack: &PackDef,
@@ -27,26 +27,26 @@ pub(super) fn ledgers_of(
         let LedgerDefinition { of, lasts, decays, most, most_a_day, counterpart } = definition;
         let entities = || policy.entities.0.iter().map(|(name, _)| name.as_str());
         if !is_name(name) {
-            return Err(format!("'{name}' is no name: {NAME_RULE}"));
+            return Err(format!("invalid ledger name '{name}': {NAME_RULE}"));
         } else if !entities().any(|entity| entity == of) {
-            return Err(format!("{of} is none of the policy's [entities]{}", did_you_mean(of, entities())));
+            return Err(format!("entity {of} is not declared in [entities]{}", did_you_mean(of, entities())));
         } else if most.iter().chain(most_a_day).any(|most| !(1..=POINTS_MAX).contains(most)) {
-            return Err(format!("`most` and `most_a_day` are from 1 to {POINTS_MAX}"));
+            return Err(format!("`most` and `most_a_day` must be between 1 and {POINTS_MAX}"));
         } else if kind == LedgerKind::Tag && (*decays || most.or(*most_a_day).is_some()) {
-            return Err("a tag has no points: only `of` and `lasts`".to_string());
+            return Err("a tag has no points and supports only `of` and `lasts`".to_string());
         } else if kind != LedgerKind::Reward && counterpart.is_some() {
-            return Err("only a reward has a counterpart".to_string());
+            return Err("`counterpart` is only valid for rewards".to_string());
         }
         Ok(Ledger {
-            table: tables.number(TollgateLedgers::ID),
+            table: tables.table_id(TollgateLedgers::ID),
             name: name.clone(),
             full_name: format!("{}.{name}", pack.name),
             entity: of.clone(),
             kind,
-            lasts_us: length_us(lasts)?,
+            duration_us: parse_duration_us(lasts)?,
             decays: *decays,
-            most: most.unwrap_or(MOST),
-            most_a_day: *most_a_day,
+            max_points: most.unwrap_or(DEFAULT_MAX_POINTS),
+            max_points_per_day: *most_a_day,
             counterpart: counterpart.clone(),
         })
     };
@@ -63,16 +63,19 @@ pub(super) fn ledgers_of(
 
 impl PolicyCompiler<'_> {
     pub(super) fn check_ledgers(&mut self) {
-        let around = self.surroundings;
-        for (at, ledger) in ledgers_of(self.definition, around.pack, &around.own_tables) {
+        let context = self.context;
+        for (at, ledger) in ledgers_of(self.definition, context.pack, &context.system_tables) {
             let count =
-                |name| around.ledgers.iter().filter(|known| known.name.eq_ignore_ascii_case(name)).count();
+                |name| context.ledgers.iter().filter(|known| known.name.eq_ignore_ascii_case(name)).count();
             match &ledger {
-                Err(message) => self.findings.error(at, message),
+                Err(message) => self.diagnostics.error(at, message),
                 Ok(Ledger { name, .. }) if count(name) > 1 => {
-                    self.findings.error(
+                    self.diagnostics.error(
                         at,
-                        format!("{name} is declared twice: once is enough for all policies of the pack"),
+                        format!(
+                            "ledger {name} is declared more than once; one declaration applies to all \
+                             policies in the pack"
+                        ),
                     );
                 }
                 Ok(_) => {}
@@ -83,18 +86,19 @@ impl PolicyCompiler<'_> {
     pub(super) fn check_lists(&mut self) {
         for (_, list) in &self.definition.lists.0 {
             let (at, list) = (list.span().start, &list.get_ref().0);
-            self.accept(list.first.iter().map(|entry| (at, list.matching.entry(entry))).collect());
+            self.report_errors(list.first.iter().map(|entry| (at, list.matching.entry(entry))).collect());
         }
     }
 
-    /// Gives the rules their consequences, and returns those of `[otherwise]`.
-    pub(super) fn consequences(
+    /// Attaches side effects to the rules, and returns the side effects of `[otherwise]`.
+    pub(super) fn side_effects(
         &mut self,
         event: &EventColumns,
         entities: &[EntityPath],
         rules: &mut [Rule],
     ) -> Vec<SideEffect> {
-        let definitions: FxHashMap<_, _> = self.own_rules().map(|rule| (rule.name.get_ref(), rule)).collect();
+        let definitions: FxHashMap<_, _> =
+            self.current_rules().map(|rule| (rule.name.get_ref(), rule)).collect();
         for rule in rules {
             let Some(definition) = definitions.get(&rule.name) else { continue };
             let mut all = self.sets(event, entities, &definition.set);
@@ -107,21 +111,21 @@ impl PolicyCompiler<'_> {
             for (name, lasts) in &definition.list.0 {
                 all.push((lasts.span().start, self.list(event, name, lasts.get_ref())));
             }
-            rule.consequences = self.accept(all);
+            rule.side_effects = self.report_errors(all);
         }
         let otherwise = self.definition.otherwise.as_ref().filter(|_| self.delay_us.is_none());
         let sets = otherwise.map_or_else(Vec::new, |otherwise| self.sets(event, entities, &otherwise.set));
-        self.accept(sets)
+        self.report_errors(sets)
     }
 
-    /// Tells the errors, and returns the rest.
-    fn accept<T>(&mut self, all: Vec<Located<T>>) -> Vec<T> {
+    /// Reports the errors and returns the successful values.
+    fn report_errors<T>(&mut self, all: Vec<Located<T>>) -> Vec<T> {
         all.into_iter()
-            .filter_map(|(at, one)| one.map_err(|message| self.findings.error(at, message)).ok())
+            .filter_map(|(at, one)| one.map_err(|message| self.diagnostics.error(at, message)).ok())
             .collect()
     }
 
-    /// `points`: `None` for a tag.
+    /// Compiles a `give` or `tag` side effect. `points` is `None` for a tag.
     fn give(
         &self,
         event: &EventColumns,
@@ -136,24 +140,32 @@ impl PolicyCompiler<'_> {
             let names = entities.iter().flat_map(|path| &path.ledgers).map(|ledger| ledger.name.as_str());
             let hint = did_you_mean(name, names);
             return Err(format!(
-                "{name} is none of the [penalties], [rewards] or [tags] of these entities{hint}"
+                "{name} is not declared in [penalties], [rewards] or [tags] for this policy's \
+                 entities{hint}"
             ));
         };
         let declared = &entities[entity].ledgers[ledger];
         let points = match (declared.kind, points) {
             (LedgerKind::Tag, None) => 1,
-            (LedgerKind::Tag, Some(_)) => return Err(format!("{name} has no points: tag = [\"{name}\"]")),
+            (LedgerKind::Tag, Some(_)) => {
+                return Err(format!("{name} is a tag and has no points; use tag = [\"{name}\"]"));
+            }
             (_, Some(points @ 1..=POINTS_MAX)) => points,
-            _ => return Err(format!("{name} takes from 1 to {POINTS_MAX} points: give = {{ {name} = 1 }}")),
+            _ => {
+                return Err(format!(
+                    "{name} requires 1 to {POINTS_MAX} points, for example give = {{ {name} = 1 }}"
+                ));
+            }
         };
         let counterpart = match &declared.counterpart {
             _ if declared.kind != LedgerKind::Reward || self.definition.event.is_none() => None,
             Some(other) => {
-                Some(event.value(other).ok_or(format!("the counterpart {other} is no value of the event"))?)
+                Some(event.value(other).ok_or(format!("counterpart {other} is not a column of the event"))?)
             }
             None => {
                 return Err(format!(
-                    "who pays himself would earn {name}: say in its `counterpart` which value names the other side"
+                    "customers could earn {name} by paying themselves; set its `counterpart` to the \
+                     column that identifies the other party"
                 ));
             }
         };
@@ -164,14 +176,15 @@ impl PolicyCompiler<'_> {
         let lists = &self.definition.lists.0;
         let list = lists.iter().position(|(known, _)| known == name).ok_or_else(|| {
             format!(
-                "there is no list {name}{}",
+                "unknown list {name}{}",
                 did_you_mean(name, lists.iter().map(|(known, _)| known.as_str()))
             )
         })?;
         let of = &lists[list].1.get_ref().0.of;
-        let value =
-            event.value(of).ok_or(format!("{name} is a list of {of}, which is no value of the event"))?;
-        Ok(SideEffect::List { list, value, lasts_us: length_us(lasts)? })
+        let value = event
+            .value(of)
+            .ok_or(format!("list {name} holds values of {of}, which is not a column of the event"))?;
+        Ok(SideEffect::List { list, value, duration_us: parse_duration_us(lasts)? })
     }
 
     fn sets(
@@ -180,11 +193,12 @@ impl PolicyCompiler<'_> {
         entities: &[EntityPath],
         set: &Members<Spanned<toml::Value>>,
     ) -> Vec<Located<SideEffect>> {
-        let names_a_value = |text: &&str| event.value(text.trim_matches(['{', '}'])).is_some();
+        let is_column_name = |text: &&str| event.value(text.trim_matches(['{', '}'])).is_some();
         for (name, value) in &set.0 {
-            if let Some(text) = value.get_ref().as_str().filter(names_a_value) {
-                let message = format!("{name} gets the very text {text:?}: `set` takes constants only");
-                self.findings.warning(value.span().start, message);
+            if let Some(text) = value.get_ref().as_str().filter(is_column_name) {
+                let message =
+                    format!("{name} is set to the literal string {text:?}; `set` accepts only constants");
+                self.diagnostics.warning(value.span().start, message);
             }
         }
         set.0
@@ -196,11 +210,11 @@ impl PolicyCompiler<'_> {
     fn set(&self, entities: &[EntityPath], name: &str, value: &toml::Value) -> Result<SideEffect, String> {
         let found = name.split_once('.').and_then(|(entity, column)| {
             let entity = entities.iter().position(|path| path.name == entity)?;
-            let table = self.surroundings.catalog.table(entities[entity].row?);
+            let table = self.context.catalog.table(entities[entity].row?);
             Some((entity, table, table.column(column).filter(|column| !table.columns[*column].hidden)?))
         });
         let (entity, table, column) = found.ok_or(format!(
-            "{name} is no column of an entity's `row`, such as \"account.risk_level\", in quotes"
+            "{name} is not a column of an entity's `row`; use a quoted key such as \"account.risk_level\""
         ))?;
         let key = table.primary_key.as_ref().expect("an entity's row has a key").columns[0];
         let is_unique = !table.uniques.is_empty()
@@ -208,14 +222,15 @@ impl PolicyCompiler<'_> {
             || table.indexes.iter().any(|index| index.unique);
         if column == key || table.partition_column != Some(key) || is_unique {
             return Err(format!(
-                "{name} can't be set: it is the key, or {} is not partitioned by that or has another unique one",
+                "cannot set {name}: it must be a non-key column, and {} must be partitioned by its \
+                 primary key and have no other unique constraint",
                 table.name
             ));
         }
         let mut others = table.columns.iter().enumerate().filter(|(other, _)| ![key, column].contains(other));
         if let Some((_, needed)) = others.find(|(_, other)| !other.nullable && !other.has_default()) {
             return Err(format!(
-                "{}.{} needs a DEFAULT, for the rows that this makes",
+                "{}.{} needs a DEFAULT, because `set` inserts the row if it is missing",
                 table.name, needed.name
             ));
         }
@@ -223,7 +238,7 @@ impl PolicyCompiler<'_> {
             (serde_json::to_string(value).unwrap_or_default(), table.columns[column].column_type);
         let value = json::value_of(&text, column_type)
             .and_then(|value| convert(&value, column_type).map_err(|error| error.to_string()));
-        let value = value.map_err(|reason| format!("{name}: {reason} (`set` takes constants only)"))?;
+        let value = value.map_err(|reason| format!("{name}: {reason} (`set` accepts only constants)"))?;
         Ok(SideEffect::Set { entity, column, name: name.to_string(), value })
     }
 }

@@ -1,12 +1,11 @@
-//! Bytes from outside: effects and snapshot sections that are cut, changed or made up give an error or a
-//! store, never a panic.
+//! Fuzz tests: truncated, mutated or random effects and snapshot sections must never cause a panic.
 
 use crate::generate;
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 use tollgate_schema::catalog::TableId;
 use tollgate_storage::{LoadError, Store};
 
-/// A store with some rows of each table, and the effects that made it.
+/// Returns a store with a few rows in each table, and the effects that produced it.
 fn filled(random: &mut SmallRng) -> (Store, Vec<u8>) {
     let catalog = generate::catalog();
     let mut store = Store::new(catalog.clone());
@@ -22,14 +21,14 @@ fn filled(random: &mut SmallRng) -> (Store, Vec<u8>) {
         }
     }
     for stream in ["alerts", "ticks"] {
-        store.trim_stream(catalog.find(stream).expect("it is declared"), 3);
+        store.trim_stream(catalog.find(stream).expect("the table exists"), 3);
     }
     store.release_to(store.mark());
     let effects = store.take_effects();
     (store, effects)
 }
 
-/// Changes some bytes, or cuts some out, or repeats some.
+/// Randomly changes, inserts, removes or duplicates bytes.
 fn mutate(bytes: &mut Vec<u8>, random: &mut SmallRng) {
     for _ in 0..random.random_range(1..4) {
         if bytes.is_empty() {
@@ -44,19 +43,19 @@ fn mutate(bytes: &mut Vec<u8>, random: &mut SmallRng) {
             4 => bytes[at] = [0, 1, 0x7F, 0x80, 0xFF][random.random_range(0..5)],
             _ => {
                 let end = random.random_range(at..=bytes.len().min(at + 200));
-                let again = bytes[at..end].to_vec();
-                bytes.splice(at..at, again);
+                let duplicate = bytes[at..end].to_vec();
+                bytes.splice(at..at, duplicate);
             }
         }
     }
 }
 
 #[test]
-fn effects_of_any_bytes_apply_or_fail() {
+fn corrupt_effects_do_not_panic() {
     let mut random = SmallRng::seed_from_u64(21);
     let (full, effects) = filled(&mut random);
     let mut whole = Store::new(full.catalog().clone());
-    whole.apply(&effects).expect("what a store gave applies");
+    whole.apply(&effects).expect("the effects apply");
     assert_eq!(whole.state_digest(), full.state_digest());
     let (mut failed, mut applied) = (0, 0);
     for _ in 0..3000 {
@@ -66,7 +65,7 @@ fn effects_of_any_bytes_apply_or_fail() {
         match store.apply(&mutated) {
             Ok(()) => {
                 applied += 1;
-                // What was let in is whole: it is read, frozen and written without harm.
+                // Accepted input must leave a store that can be read and serialized.
                 store.state_digest();
                 write(&store);
             }
@@ -86,19 +85,19 @@ fn write(store: &Store) -> Vec<(u32, Vec<u8>)> {
         sections.push((kind, bytes.to_vec()));
         Ok(())
     });
-    result.expect("the sink takes everything");
+    result.expect("the sink never fails");
     sections
 }
 
 #[test]
-fn sections_of_any_bytes_load_or_fail() {
+fn corrupt_sections_do_not_panic() {
     let mut random = SmallRng::seed_from_u64(22);
     let (full, _) = filled(&mut random);
     let sections = write(&full);
     let catalog = full.catalog();
-    let loaded = Store::load(catalog.clone(), sections.clone()).expect("what was written loads");
+    let loaded = Store::load(catalog.clone(), sections.clone()).expect("the snapshot loads");
     assert_eq!(loaded.state_digest(), full.state_digest());
-    let (mut failed, mut came) = (0, 0);
+    let (mut failed, mut succeeded) = (0, 0);
     for _ in 0..3000 {
         let mut mutated = sections.clone();
         let at = random.random_range(0..mutated.len());
@@ -106,25 +105,25 @@ fn sections_of_any_bytes_load_or_fail() {
             0 => drop(mutated.remove(at)),
             1 => mutated[at].0 = random.random_range(0..8),
             2 => {
-                let again = mutated[at].clone();
-                mutated.insert(at, again);
+                let duplicate = mutated[at].clone();
+                mutated.insert(at, duplicate);
             }
             _ => mutate(&mut mutated[at].1, &mut random),
         }
         match Store::load(catalog.clone(), mutated) {
             Ok(store) => {
-                came += 1;
+                succeeded += 1;
                 store.state_digest();
                 write(&store);
             }
             Err(_) => failed += 1,
         }
     }
-    assert!(failed > 1000 && came > 100, "{failed} failed, {came} loaded");
+    assert!(failed > 1000 && succeeded > 100, "{failed} failed, {succeeded} loaded");
 }
 
 #[test]
-fn a_snapshot_that_is_cut_is_incomplete() {
+fn truncated_snapshot_is_incomplete() {
     let mut random = SmallRng::seed_from_u64(23);
     let (full, _) = filled(&mut random);
     let mut sections = write(&full);

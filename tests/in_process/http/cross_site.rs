@@ -1,9 +1,9 @@
-//! What a hostile web page had Chromium 156 send, as it came: the page read rows by a script, recharged a
-//! card by an image, and sent a call that needs no question beforehand.
+//! Cross-site requests captured from Chromium 156. The malicious page tries to read rows through a script
+//! tag, to write through an image tag, and to send a POST that needs no CORS preflight.
 
 use super::{Client, Server};
 
-/// The lines about the browser itself are left out. `{}`: the port.
+/// A JSONP request. All captures omit the user agent headers and use `{}` for the port.
 const SCRIPT: &str =
     "GET /api/1.0/?Procedure=@AdHoc&Parameters=[%22select%20*%20from%20accounts%22]&jsonp=steal HTTP/1.1
 Host: 127.0.0.1:{}
@@ -38,7 +38,7 @@ Referer: http://127.0.0.1:24000/
 
 {\"parameters\":[1,1]}";
 
-/// The same call as a form of a page whose browser says nothing of it.
+/// The same call as a form submission from a browser that sends no origin headers.
 const FORM: &str = "POST /api/v1/procedures/Pay HTTP/1.1
 Host: 127.0.0.1:{}
 Content-Length: 20
@@ -47,13 +47,12 @@ Content-Type: text/plain
 {\"parameters\":[1,1]}";
 
 #[test]
-fn a_page_of_another_site_reads_and_changes_nothing() {
+fn cross_site_requests_cannot_read_or_write() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     server.call("ACCOUNTS.insert", r#"[1, "Ada", 10]"#);
-    // Old browsers, and all of them where the address is not that of their own machine, leave those lines
-    // out.
-    let without = |request: &str| {
+    // Old browsers omit these headers, and all browsers do so for plain HTTP to a remote address.
+    let strip_headers = |request: &str| {
         let is_kept = |line: &&str| !line.starts_with("Sec-Fetch") && !line.starts_with("Referer");
         request.split('\n').filter(is_kept).collect::<Vec<_>>().join("\n")
     };
@@ -62,20 +61,20 @@ fn a_page_of_another_site_reads_and_changes_nothing() {
         (SCRIPT.replace("&jsonp=steal", "").replace("Dest: script", "Dest: document"), 403),
         (IMAGE.to_string(), 403),
         (CALL.to_string(), 403),
-        (without(SCRIPT), 403),
-        (without(IMAGE), 405),
-        (without(CALL), 403),
+        (strip_headers(SCRIPT), 403),
+        (strip_headers(IMAGE), 405),
+        (strip_headers(CALL), 403),
         (FORM.to_string(), 415),
     ];
     for (request, status) in requests {
         let port = server.address().port().to_string();
         let mut client = Client::to(server.address());
         client.write(request.replace("{}", &port).replace('\n', "\r\n").as_bytes());
-        let answer = client.read();
-        assert_eq!(answer.status, status, "{request}\n{answer:?}");
-        assert!(!answer.body.contains("Ada"), "{answer:?}");
-        assert_eq!(answer.header("cross-origin-resource-policy"), Some("same-origin"));
-        assert_eq!(answer.header("x-content-type-options"), Some("nosniff"));
+        let response = client.read();
+        assert_eq!(response.status, status, "{request}\n{response:?}");
+        assert!(!response.body.contains("Ada"), "{response:?}");
+        assert_eq!(response.header("cross-origin-resource-policy"), Some("same-origin"));
+        assert_eq!(response.header("x-content-type-options"), Some("nosniff"));
     }
-    assert_eq!(server.call("Pay", "[1, 0]").scalar(), 10, "nobody paid");
+    assert_eq!(server.call("Pay", "[1, 0]").scalar(), 10, "the balance is unchanged");
 }

@@ -1,9 +1,9 @@
-//! Schemas, rules, topics, groups and backups: nothing of them is in one node's memory or file alone.
+//! Schemas, rules, topics, consumer groups, exports and backups survive a change of leader.
 
 use super::{CARDS, load, sql};
 use crate::support::{
     Server, Settings,
-    cluster::{Cluster, ask, failovers, report, transfer},
+    cluster::{Cluster, failovers, report, run_cli, transfer},
     files, http,
     kafka_client::KafkaClient,
     line, programs, wait,
@@ -28,17 +28,17 @@ fn post(node: &Server, path: &str, body: &Json) -> Json {
 }
 
 #[test]
-fn tables_rules_and_message_schemas_go_from_leader_to_leader_and_into_a_backup() {
+fn schemas_and_rules_survive_leader_changes_and_restore() {
     let mut cluster = Cluster::start(&Settings::default());
     load(&cluster.nodes[1]);
     let directory = tempfile::tempdir().unwrap();
     let copy = files::copy_pack("bonus", directory.path());
-    ask(&cluster.nodes[2], &["rules", "deploy", copy.to_str().unwrap()]);
+    run_cli(&cluster.nodes[2], &["rules", "deploy", copy.to_str().unwrap()]);
     for (round, leader) in ["0", "1", "2", "0"].into_iter().enumerate() {
         cluster.leader();
         let node = &cluster.nodes[1];
         transfer(node, leader);
-        // The device is in another partition than most players.
+        // The device is in a different partition from most players.
         let claim = json!({ "player_id": round, "claim_id": round.to_string(), "bonus": "welcome", "device_id": "d" });
         assert_eq!(
             post(node, "/api/v1/bonus/claims", &claim)["action"],
@@ -49,9 +49,10 @@ fn tables_rules_and_message_schemas_go_from_leader_to_leader_and_into_a_backup()
         post(node, &format!("/subjects/s{round}/versions"), &json!({ "schema": "\"int\"" }));
     }
     cluster.fail_over();
-    // The founder's log has the changes of members, a joiner's begins behind another node's snapshots.
+    // The first node's log includes the membership changes. The second node's log starts after the snapshots
+    // that it received when it joined.
     for node in &cluster.nodes[..2] {
-        ask(node, &["backup", "copy"]);
+        run_cli(node, &["backup", "copy"]);
         let mut restored = Server::prepare(&Settings::default());
         programs::run(node.command(&["restore", "copy", "--data-dir"]).arg(restored.data_directory()));
         restored.restart();
@@ -60,7 +61,7 @@ fn tables_rules_and_message_schemas_go_from_leader_to_leader_and_into_a_backup()
 }
 
 #[test]
-fn a_leader_with_older_files_takes_back_nothing_and_one_with_unfit_files_goes_on() {
+fn outdated_or_incompatible_schema_files_leave_schema_unchanged() {
     let mut cluster =
         Cluster::prepare(3, &Settings { keys: "schema = [\"own.sql\"]", ..Settings::default() });
     let declare = |node: &Server, name: &str| {
@@ -68,7 +69,7 @@ fn a_leader_with_older_files_takes_back_nothing_and_one_with_unfit_files_goes_on
         fs::write(node.data_directory().with_file_name("own.sql"), ddl).unwrap();
     };
     cluster.nodes.iter().for_each(|node| declare(node, "VARCHAR(2)"));
-    cluster.found();
+    cluster.bootstrap();
     assert!(cluster.nodes[1].stop().success());
     declare(&cluster.nodes[1], "VARCHAR(20)");
     cluster.nodes[1].restart();
@@ -79,7 +80,7 @@ fn a_leader_with_older_files_takes_back_nothing_and_one_with_unfit_files_goes_on
     }
     assert_eq!(report(&cluster.nodes[1]).nodes[1].differs_in, ["schema and packs"]);
 
-    // The two rows have one name.
+    // Both rows have the same name, so the UNIQUE constraint cannot be added.
     assert!(cluster.nodes[1].stop().success());
     declare(&cluster.nodes[1], "VARCHAR(20) UNIQUE");
     cluster.nodes[1].restart();
@@ -87,28 +88,28 @@ fn a_leader_with_older_files_takes_back_nothing_and_one_with_unfit_files_goes_on
     transfer(&cluster.nodes[0], "1");
     assert_eq!(sql(&cluster.nodes[0], "SELECT COUNT(*) FROM own"), Some(Value::BigInt(2)));
     let warnings = report(&cluster.nodes[1]).nodes[0].view.warnings.concat();
-    assert!(warnings.starts_with("the schema stays as it was"), "{warnings}");
+    assert!(warnings.starts_with("the schema was not changed"), "{warnings}");
 }
 
 #[test]
-fn files_that_wait_for_their_node_to_lead_replace_no_later_deployment() {
+fn pending_pack_files_do_not_replace_later_deployment() {
     let mut cluster = Cluster::prepare(3, &Settings { packs: vec!["limit".into()], ..Settings::default() });
-    let folder = |node: &Server| node.data_directory().with_file_name("limit");
-    let write = |folder: PathBuf, action: &str| {
+    let pack_directory = |node: &Server| node.data_directory().with_file_name("limit");
+    let write = |pack_directory: PathBuf, action: &str| {
         let schema = "CREATE TABLE visits (k BIGINT NOT NULL, at TIMESTAMP NOT NULL, action VARCHAR(8));
             PARTITION TABLE visits ON COLUMN k; CREATE INDEX visits_of_k ON visits (k, at);";
         let policy = format!(
             "policy = 'visit'\nevent = {{ table = 'visits', time = 'at' }}\nentities = {{ k = 'k' }}
              otherwise = {{ action = '{action}' }}\nhttp = {{ path = '/visit' }}"
         );
-        fs::create_dir_all(&folder).unwrap();
-        fs::write(folder.join("schema.sql"), schema).unwrap();
-        fs::write(folder.join("visit.toml"), policy).unwrap();
-        folder.display().to_string()
+        fs::create_dir_all(&pack_directory).unwrap();
+        fs::write(pack_directory.join("schema.sql"), schema).unwrap();
+        fs::write(pack_directory.join("visit.toml"), policy).unwrap();
+        pack_directory.display().to_string()
     };
-    let give = |cluster: &mut Cluster, node: usize, action: &str| {
+    let restart_with_action = |cluster: &mut Cluster, node: usize, action: &str| {
         assert!(cluster.nodes[node].stop().success());
-        write(folder(&cluster.nodes[node]), action);
+        write(pack_directory(&cluster.nodes[node]), action);
         cluster.nodes[node].restart();
     };
     let action_under = |cluster: &mut Cluster, leader: &str| {
@@ -116,42 +117,42 @@ fn files_that_wait_for_their_node_to_lead_replace_no_later_deployment() {
         transfer(&cluster.nodes[0], leader);
         post(&cluster.nodes[0], "/visit", &json!({ "k": 1 }))["action"].clone()
     };
-    cluster.nodes.iter().for_each(|node| drop(write(folder(node), "PASS")));
-    cluster.found();
+    cluster.nodes.iter().for_each(|node| drop(write(pack_directory(node), "PASS")));
+    cluster.bootstrap();
 
-    give(&mut cluster, 1, "REVIEW");
+    restart_with_action(&mut cluster, 1, "REVIEW");
     cluster.leader();
     let elsewhere = tempfile::tempdir().unwrap();
     let (node, pack) = (&cluster.nodes[0], write(elsewhere.path().join("limit"), "BLOCK"));
     let deployed =
         node.command(&["rules", "deploy", &pack, "--http", &node.http.to_string()]).output().unwrap();
     assert!(deployed.status.success(), "{deployed:?}");
-    // Only a leader with older files warns, and a busy machine may have elected another.
+    // Only a leader with older files warns. On a busy machine, node 1 may have become the leader.
     let is_warned = String::from_utf8_lossy(&deployed.stderr).contains("started with newer schemas");
     if !is_warned {
-        cluster.nodes[1].wait_for_log("replace ruleset");
+        cluster.nodes[1].wait_for_log("from this node's files: ruleset");
     }
-    // The same files are no newer for coming to another node, or for being read again.
-    give(&mut cluster, 2, "REVIEW");
+    // Copying the same files to another node, or reloading them, does not make them newer.
+    restart_with_action(&mut cluster, 2, "REVIEW");
     cluster.leader();
-    give(&mut cluster, 1, "REVIEW");
+    restart_with_action(&mut cluster, 1, "REVIEW");
     assert_eq!(["2", "1", "0"].map(|leader| action_under(&mut cluster, leader)), ["BLOCK"; 3]);
 
-    give(&mut cluster, 1, "REJECT");
+    restart_with_action(&mut cluster, 1, "REJECT");
     assert_eq!(action_under(&mut cluster, "1"), "REJECT");
 
-    // The leader's files are the older ones until the other node is given them again.
+    // The leader's files count as outdated until node 1 is reverted to the same files.
     assert_eq!(action_under(&mut cluster, "0"), "REJECT");
-    give(&mut cluster, 1, "PASS");
+    restart_with_action(&mut cluster, 1, "PASS");
     let passes = || {
         let reply = http::post(cluster.nodes[0].http, "/visit", "application/json", r#"{ "k": 1 }"#).ok()?;
         (reply.json()["action"] == "PASS").then_some(())
     };
-    wait::until(passes).expect("they come into force without a failover");
+    wait::until(passes).expect("the files are activated without a failover");
 }
 
 #[test]
-fn an_export_begins_at_a_leader_in_office_when_the_last_file_has_it() {
+fn export_starts_without_failover_once_all_nodes_configure_it() {
     let (mut cluster, lake) = (Cluster::start(&Settings::default()), tempfile::tempdir().unwrap());
     load(&cluster.nodes[0]);
     let recharge = json!({ "parameters": { "card_id": 1, "amount": 100, "station_id": 4 } });
@@ -171,11 +172,11 @@ fn an_export_begins_at_a_leader_in_office_when_the_last_file_has_it() {
         let status = http::get(cluster.nodes[0].http, "/api/v1/exports").unwrap().json();
         status["exports"].as_array()?.iter().any(|export| export["acknowledged"] == 1).then_some(())
     };
-    wait::until(sent).expect("the alert is in the lake");
+    wait::until(sent).expect("the alert is exported");
 }
 
 #[test]
-fn a_producer_and_a_consumer_group_go_on_across_failovers() {
+fn producer_and_consumer_group_survive_failovers() {
     const RECORDS: usize = 100;
     let mut cluster = Cluster::start(&Settings::default());
     load(&cluster.nodes[0]);
@@ -186,7 +187,8 @@ fn a_producer_and_a_consumer_group_go_on_across_failovers() {
     let producer: BaseProducer =
         config.clone().set("enable.idempotence", "true").set("batch.num.messages", "5").create().unwrap();
     config.set("group.id", "alerts").set("auto.offset.reset", "earliest").set("enable.auto.commit", "false");
-    // librdkafka 2.12 does not ask again for metadata that a join waits for: docs/operations/cluster.md.
+    // librdkafka 2.12 does not retry a metadata request that blocks a group join. See
+    // docs/operations/cluster.md.
     config.set("topic.metadata.refresh.interval.ms", "2000");
     let consumer: BaseConsumer = config.create().unwrap();
     consumer.subscribe(&["CARD_ALERT_EXPORT"]).unwrap();
@@ -196,7 +198,7 @@ fn a_producer_and_a_consumer_group_go_on_across_failovers() {
             producer.send(BaseRecord::<(), _>::to("RECHARGE").payload(&format!("{card},1,4"))).unwrap();
         }
         cluster.fail_over();
-        producer.flush(wait::PATIENCE).unwrap();
+        producer.flush(wait::TIMEOUT).unwrap();
         let has_all = wait::until(|| {
             while let Some(Ok(alert)) = consumer.poll(Duration::ZERO) {
                 assert!(read.insert((alert.partition(), alert.offset())), "an alert is read once");
@@ -211,25 +213,25 @@ fn a_producer_and_a_consumer_group_go_on_across_failovers() {
 }
 
 #[test]
-fn a_leader_without_followers_tells_no_end_of_a_stream() {
+fn isolated_leader_does_not_report_end_offsets() {
     let mut cluster = Cluster::start(&Settings::default());
     let leader = cluster.leader();
     let mut client = KafkaClient::connect(&cluster.nodes[leader]);
     let partitions = vec![ListOffsetsPartition { timestamp: -1, ..Default::default() }];
     let topics = vec![ListOffsetsTopic { name: "CARD_ALERT_EXPORT".to_string(), partitions }];
     let request = Request::ListOffsets(ListOffsetsRequest { topics, ..Default::default() });
-    let mut is_told = || match client.try_ask(2, &request) {
-        Ok(Response::ListOffsets(answer)) => !answer.topics[0].partitions[0].error.is_error(),
+    let mut returns_offset = || match client.try_request(2, &request) {
+        Ok(Response::ListOffsets(response)) => !response.topics[0].partitions[0].error.is_error(),
         _ => false,
     };
-    assert!(is_told());
-    // They may have elected another one, for all that it knows.
+    assert!(returns_offset());
+    // The leader cannot rule out that the followers have elected a new leader.
     (1..3).for_each(|offset| cluster.nodes[(leader + offset) % 3].pause());
-    assert!(!is_told());
+    assert!(!returns_offset());
 }
 
 #[test]
-fn a_pause_lasts_through_failovers_until_writes_are_resumed() {
+fn pause_persists_across_failovers() {
     let mut cluster = Cluster::start(&Settings::default());
     load(&cluster.nodes[0]);
     let body = json!({ "parameters": { "card_id": 1, "amount": 100, "station_id": 4 } }).to_string();
@@ -240,8 +242,8 @@ fn a_pause_lasts_through_failovers_until_writes_are_resumed() {
     for _ in 0..2 {
         cluster.fail_over();
         let leader = cluster.leader();
-        let refusal = recharge(&cluster.nodes[leader]).body;
-        assert!(refusal.contains("an operator paused it"), "{refusal}");
+        let rejection = recharge(&cluster.nodes[leader]).body;
+        assert!(rejection.contains("paused by an operator"), "{rejection}");
         assert_eq!(report(&cluster.nodes[leader]).nodes[0].view.warnings, [""; 0]);
     }
     line::succeed(&mut cluster.nodes[2].connect(), "@Resume", &[]);

@@ -1,0 +1,107 @@
+//! Builds the book, and runs the README and the tutorial as a reader would.
+//!
+//! In a `console` block, `$ ` starts a command and the following lines are its expected output, where `...`
+//! matches any text. A block introduced by "Create `PATH`:" or "Append to `PATH`:" is written to that file.
+//! Each page runs in its own network namespace, so its commands can use the default ports.
+
+use super::tools;
+use crate::support::{documents, programs};
+use std::{path::Path, process::Command};
+
+const SEPARATOR: &str = "--- end of step ---";
+
+/// Substitutes the binary under test for both documented ways to run Tollgate.
+const PRELUDE: &str = r#"
+exec 2>&1
+ip link set lo up
+tollgate() { "$TOLLGATE" "$@"; }
+cargo() { test "$1" = tollgate && "$TOLLGATE" "${@:2}"; }
+curl() { command curl --silent --show-error --noproxy '*' "$@"; }
+wait_for_server() { curl --fail --retry 180 --retry-delay 1 --retry-all-errors 127.0.0.1:8080/api/v1/health; }
+"#;
+
+struct Step {
+    command: String,
+    expected: String,
+}
+
+fn parse_steps(page: &str) -> Vec<Step> {
+    let mut steps = Vec::new();
+    for pair in Vec::from_iter(page.split("```")).chunks_exact(2) {
+        let (language, block) = pair[1].split_once('\n').unwrap();
+        for (instruction, redirect) in [("Create `", ">"), ("Append to `", ">>")] {
+            let prose = pair[0].trim_end().strip_suffix("`:");
+            if let Some((_, path)) = prose.and_then(|prose| prose.rsplit_once(instruction)) {
+                let command = format!("cat {redirect} {path} <<'EOF'\n{block}EOF");
+                steps.push(Step { command, expected: String::new() });
+            }
+        }
+        if language == "console" {
+            for step in format!("\n{block}").replace("\\\n", "").split("\n$ ").skip(1) {
+                let (command, expected) = step.split_once('\n').unwrap_or((step, ""));
+                steps.push(Step { command: command.to_owned(), expected: expected.to_owned() });
+            }
+        }
+    }
+    steps
+}
+
+/// Returns whether `output` contains the parts of `expected` in order, ignoring the amount of whitespace.
+fn output_matches(output: &str, expected: &str) -> bool {
+    let normalize = |text: &str| Vec::from_iter(text.split_whitespace()).join(" ");
+    let output = normalize(output);
+    expected
+        .split("...")
+        .try_fold(output.as_str(), |rest, part| Some(rest.split_once(&normalize(part))?.1))
+        .is_some()
+}
+
+fn run_page(page: &str, directory: &Path) {
+    let steps = parse_steps(&documents::read(page));
+    assert!(steps.iter().any(|step| !step.expected.is_empty()), "{page} has no output to check");
+    let mut script = PRELUDE.to_owned();
+    for Step { command, .. } in &steps {
+        // The reader leaves these commands running and continues in a second terminal.
+        let is_server = command.contains("tollgate serve") || command.contains("tollgate demo");
+        let suffix = if is_server { " >server.log 2>&1 & wait_for_server" } else { "" };
+        script += &format!("{command}{suffix}\necho '{SEPARATOR}'\n");
+    }
+    let mut shell = Command::new("unshare");
+    // The PID namespace stops the server when the script exits.
+    shell.args(["--map-root-user", "--net", "--pid", "--kill-child", "--mount-proc", "bash", "-ec", &script]);
+    let output = programs::run(shell.env("TOLLGATE", env!("CARGO_BIN_EXE_tollgate")).current_dir(directory));
+    for (Step { command, expected }, output) in steps.iter().zip(output.split(SEPARATOR)) {
+        assert!(output_matches(output, expected), "$ {command}\nexpected:\n{expected}\nfound:{output}");
+    }
+}
+
+#[test]
+fn wildcards_match_in_order() {
+    assert!(output_matches("a  b\nc d", "a b ... d"));
+    assert!(!output_matches("a b c d", "d ... a"));
+    assert!(!output_matches("a b c d", "a c"));
+}
+
+#[test]
+fn readme_commands_print_the_documented_output() {
+    let directory = tempfile::tempdir().unwrap();
+    let examples = concat!(env!("CARGO_MANIFEST_DIR"), "/examples");
+    programs::run(Command::new("cp").args(["-r", examples]).arg(directory.path()));
+    run_page("README.md", directory.path());
+}
+
+#[test]
+fn tutorial_commands_print_the_documented_output() {
+    run_page("docs/getting-started/tutorial.md", tempfile::tempdir().unwrap().path());
+}
+
+#[test]
+fn book_builds_without_warnings() {
+    let installed = tools::directory().join("mdbook/environment/bin/mdbook");
+    let mut mdbook = Command::new(if installed.exists() { installed } else { "mdbook".into() });
+    let directory = tempfile::tempdir().unwrap();
+    mdbook.args(["build", env!("CARGO_MANIFEST_DIR"), "--dest-dir"]).arg(directory.path());
+    let output = mdbook.output().unwrap();
+    let log = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && !log.contains("WARN"), "{log}");
+}
