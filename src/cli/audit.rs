@@ -3,7 +3,7 @@
 
 use super::{
     options,
-    output::{Grid, grouped, print_json, print_line, sanitized, time_text},
+    output::{Grid, counted, grouped, print_json, print_line, sanitized, time_text},
     rules::api::{Api, progress_bar},
 };
 use anyhow::{Context, Result, anyhow, ensure};
@@ -125,9 +125,9 @@ fn verify(api: &Api, file: Option<PathBuf>, anchor: Option<(u64, String)>) -> Re
     };
     let anchor = format!("{}:{}", last.serial, last.hash);
     api.print(&json!({ "first": first, "last": last.serial, "anchor": anchor }), |_| {
-        let rows = grouped(last.serial - first + 1);
+        let rows = counted(grouped(last.serial - first + 1), "row");
         format!(
-            "verified {rows} rows ({first} to {}). Store this anchor outside the server for the next \
+            "verified {rows} ({first} to {}). Store this anchor outside the server for the next \
              verification:\n--anchor {anchor}",
             last.serial
         )

@@ -81,7 +81,7 @@ impl Status {
 
 fn text(partition_exports: &[PartitionExport]) -> String {
     if partition_exports.is_empty() {
-        return "the configuration has no [[export]]".to_string();
+        return "no exports are configured; add an [[export]] section to the configuration".to_string();
     }
     let headings = [
         "export",

@@ -39,7 +39,7 @@ impl Init {
                 let path = self.dir.join("tollgate.toml");
                 let data_dir =
                     write_sample(&self.dir, &path, binary.enables_compiled_schemas(self.example)?)?;
-                print_line(&format!("{} written", path.display()))?;
+                print_line(&format!("created configuration file {}", path.display()))?;
                 (path, data_dir)
             }
         };

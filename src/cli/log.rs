@@ -2,7 +2,7 @@
 
 use super::{
     options,
-    output::{Grid, bytes_text, grouped, print_line},
+    output::{Grid, bytes_text, counted, grouped, print_line},
 };
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
@@ -105,8 +105,8 @@ impl Verify {
         }
         let (records, entries) = (grouped(report.records), grouped(report.entries));
         print_line(&format!(
-            "log is valid: {} segments, {records} records, {entries} entries",
-            report.segments.len()
+            "log is valid: {}, {records} records, {entries} entries",
+            counted(report.segments.len(), "segment")
         ))?;
         if let Some((file, offset)) = &report.torn {
             print_line(&torn_text(file, *offset))?;

@@ -164,8 +164,7 @@ pub(super) fn table_text(table: &ResultTable) -> String {
     for row in &table.rows {
         grid.row(row.iter().map(value_text).collect());
     }
-    let rows = table.rows.len();
-    format!("{}({rows} row{})\n", grid.render(), if rows == 1 { "" } else { "s" })
+    format!("{}({})\n", grid.render(), counted(table.rows.len(), "row"))
 }
 
 pub(super) fn value_text(value: &Value) -> String {
@@ -215,6 +214,12 @@ pub(super) fn grouped(number: u64) -> String {
         out.push(digit);
     }
     out
+}
+
+/// Formats a count with a noun that has a regular plural, such as "1 row" or "2 rows".
+pub(super) fn counted(count: impl std::fmt::Display, noun: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
 }
 
 /// Formats a duration using its two largest units.

@@ -3,7 +3,7 @@
 use super::{
     backup::{Bar, Destination, NOTES},
     options,
-    output::{grouped, print_line, program},
+    output::{counted, grouped, print_line, program},
     time,
 };
 use anyhow::Result;
@@ -55,9 +55,9 @@ impl Restore {
                 print_line(&format!("backup is valid: restorable to any point from {earliest} to {latest}"))?
             }
             Some((data_dir, contents)) => {
-                let (rows, tables) = (grouped(contents.rows), contents.tables);
+                let (rows, tables) = (counted(grouped(contents.rows), "row"), counted(contents.tables, "table"));
                 print_line(&format!(
-                    "restored to {}, the time of the last change: {rows} rows in {tables} tables and streams",
+                    "restored to {}, the time of the last change: {rows} in {tables} (including streams)",
                     PointInTime(plan.last_change_us)
                 ))?;
                 print_line(

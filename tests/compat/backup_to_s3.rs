@@ -186,7 +186,7 @@ fn kill_command_at_each_step(store: &Store) {
         if step == 1 {
             let until = PointInTime(first_us).to_string();
             let restore = ["restore", "--from", location, "--data-dir", "first", "--until", &until];
-            assert!(programs::run(&mut store.command(&server, &restore)).contains(": 1 rows in 1 tables"));
+            assert!(programs::run(&mut store.command(&server, &restore)).contains(": 1 row in 1 table"));
         }
     }
     assert!(was_complete.contains(&false) && was_complete.contains(&true), "{was_complete:?}");

@@ -9,7 +9,9 @@ from decimal import Decimal
 from voltdbclient import FastSerializer, VoltProcedure
 
 import checks
-from checks import GRACEFUL_FAILURE, UNEXPECTED_FAILURE, USER_ABORT, equal, expect_error, scalar, succeeded, true
+from checks import (
+    GRACEFUL_FAILURE, UNEXPECTED_FAILURE, USER_ABORT, equal, expect_error, scalar, succeeded, true
+)
 
 S = FastSerializer
 TYPES = [S.VOLTTYPE_INTEGER, S.VOLTTYPE_TINYINT, S.VOLTTYPE_SMALLINT, S.VOLTTYPE_INTEGER, S.VOLTTYPE_BIGINT,

@@ -66,7 +66,7 @@ fn erasure_purges_the_log_spare_segments_and_snapshots() {
     assert!(printed.contains("TOLLGATE_SESSIONS: 450 deleted") && files_contain(&server, JANE), "{printed}");
     let printed = erase(&server, &["--trim-streams"]);
     assert!(printed.contains("was purged from the log"), "{printed}");
-    assert!(!printed.contains("remaining") && !printed.contains("still contain"), "{printed}");
+    assert!(!printed.contains("remaining") && !printed.contains("the key remains"), "{printed}");
     server.kill();
     assert_eq!((files_contain(&server, JANE), files_contain(&server, JOHN)), (false, true));
     server.restart();
@@ -92,7 +92,7 @@ fn erasure_preserves_decisions_and_points_of_others() {
     let printed = rules("erase wallet wallet ruth --keep-files");
     assert!(
         printed.contains("TOLLGATE_DECISIONS: 1 deleted")
-            && printed.contains("audit log: 1 rows still contain"),
+            && printed.contains("audit log: the key remains in 1 row;"),
         "{printed}"
     );
     assert!(run_cli(&server, &["explain", "3"]).contains("BLOCK"));

@@ -251,7 +251,7 @@ fn inserted_row_with_the_same_key_and_time_is_not_mistaken_for_the_event() {
     post(&server, "/uses", &json!({ "who": 7, "at": at, "id": "b", "size": 9 }));
     sql(&server, &format!("INSERT INTO uses VALUES (7, '{at}', 'c', 1)"));
     let verified = run_cli(&server, &["rules", "verify", "uses"]);
-    assert!(verified.contains("1 decisions, 0 differ"), "{verified}");
+    assert!(verified.contains("1 decision, 0 differ"), "{verified}");
 }
 
 #[test]

@@ -101,10 +101,10 @@ fn invalid_packs_are_rejected() {
     with(&rule("deep", &format!("{}true", "!".repeat(50_000))), "things.toml:8:");
     with(&format!("x = {}{}", "[".repeat(50_000), "]".repeat(50_000)), "things.toml:6:");
     with(&format!("{} = 1", vec!["a"; 50_000].join(".")), "recursion limit");
-    with("policy = \"again\"", "things.toml:6:1");
+    with("policy = \"again\"", "things.toml:6:1: error: duplicate key `policy`; merge");
     with("lots = 99999999999999999999999999", "things.toml:6:");
     let score = "[score]\n[[level]]\nfrom = 0\nlevel = \"LOW\"\naction = \"PASS\"\n";
-    with(&format!("{}points = {}\n{score}", rule("r", "true"), i64::MAX), "more than 100000 points");
+    with(&format!("{}points = {}\n{score}", rule("r", "true"), i64::MAX), "add up to more than 100000");
     with(&(rule("r", "true") + &rule("r", "false")), "duplicate rule name r");
     with("\u{0}", "things.toml:6:");
     with("[http]\npath = \"no path\"", "invalid path 'no path'");

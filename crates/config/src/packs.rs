@@ -22,6 +22,7 @@ pub fn name_of(directory: &Path) -> String {
 pub fn read(directory: &Path) -> Result<PackDef> {
     let display_path = directory.display();
     let canonical = directory.canonicalize().with_context(|| format!("cannot read pack {display_path}"))?;
+    ensure!(canonical.is_dir(), "{display_path} is not a directory; specify the directory of the pack");
     let name = name_of(&canonical);
     ensure!(
         tollgate_rules::is_name(&name),
@@ -95,6 +96,7 @@ mod tests {
         for name in ["b.toml", "a.csv", "notes.md"] {
             fs::write(directory.join(name), name).unwrap();
         }
+        assert!(read(&directory.join("b.toml")).unwrap_err().to_string().contains("is not a directory"));
         let pack = read(&directory).unwrap();
         assert_eq!(pack.name, "my_shop");
         assert_eq!(pack.files, [("a.csv", "a.csv"), ("b.toml", "b.toml")].map(|(a, b)| (a.into(), b.into())));

@@ -1,6 +1,6 @@
 //! Workload-independent statistics of the in-process server.
 
-use crate::cli::output::{bytes_text, grouped};
+use crate::cli::output::{bytes_text, counted, grouped};
 use serde_json::{Map, Value as Json, json};
 use tollgate_services::status::node_status::NodeStatus;
 
@@ -41,12 +41,12 @@ impl NodeStats {
     pub(super) fn log_text(&self) -> String {
         let mean_us = self.sync_us.checked_div(self.syncs).unwrap_or(0);
         format!(
-            "{} in {} segments, {} syncs of {:.2} ms, {} snapshots",
+            "{} in {}, {} syncs of {:.2} ms, {}",
             bytes_text(self.log_bytes),
-            self.log_segments,
+            counted(self.log_segments, "segment"),
             grouped(self.syncs),
             mean_us as f64 / 1e3,
-            self.snapshots
+            counted(self.snapshots, "snapshot"),
         )
     }
 

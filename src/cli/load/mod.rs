@@ -9,7 +9,7 @@ mod rejects;
 use super::{
     csv_reader::{ReadError, Records},
     options::{self, Server},
-    output::{grouped, print_line, sanitized},
+    output::{counted, grouped, print_line, sanitized},
     source::Source,
 };
 use anyhow::{Context, Result, ensure};
@@ -216,8 +216,8 @@ impl Load {
         stop: &StopSignal,
         progress: &mut Progress,
     ) -> Result<()> {
-        let counted = outcome.clone();
-        let on_reply = move |row: Row, reply: Reply<'_>| record_reply(&mut counted.lock(), row, &reply);
+        let totals = outcome.clone();
+        let on_reply = move |row: Row, reply: Reply<'_>| record_reply(&mut totals.lock(), row, &reply);
         let mut pipeline = Pipeline::open(&self.server.server, self.window, on_reply)?;
         let mut rows = 0_u64;
         let read = loop {
@@ -351,9 +351,9 @@ fn record_reply(outcome: &mut Outcome, row: Row, reply: &Reply<'_>) {
 fn summary(table: &str, outcome: &Outcome, seconds: f64) -> String {
     let per_second = (outcome.loaded as f64 / seconds.max(1e-9)) as u64;
     let mut text = format!(
-        "{}: {} rows loaded in {seconds:.1} s ({} rows/s), {} failed",
+        "{}: {} loaded in {seconds:.1} s ({} rows/s), {} failed",
         table,
-        grouped(outcome.loaded),
+        counted(grouped(outcome.loaded), "row"),
         grouped(per_second),
         grouped(outcome.rejects.count)
     );

@@ -1,6 +1,6 @@
 //! Load progress on standard error: a progress bar on a terminal, otherwise a periodic line.
 
-use crate::cli::output::grouped;
+use crate::cli::output::{counted, grouped};
 use indicatif::{ProgressBar, ProgressStyle};
 use std::{
     sync::{
@@ -51,7 +51,7 @@ impl Progress {
 }
 
 fn counts(loaded: u64, failed: u64) -> String {
-    format!("{} rows loaded, {} failed", grouped(loaded), grouped(failed))
+    format!("{} loaded, {} failed", counted(grouped(loaded), "row"), grouped(failed))
 }
 
 fn line(read: u64, total: Option<u64>, loaded: u64, failed: u64) -> String {
@@ -66,7 +66,7 @@ mod tests {
     #[test]
     fn formats_progress_line() {
         assert_eq!(line(500, Some(1_000), 1_234, 5), "50 %: 1,234 rows loaded, 5 failed");
-        assert_eq!(line(500, None, 1, 0), "1 rows loaded, 0 failed");
+        assert_eq!(line(500, None, 1, 0), "1 row loaded, 0 failed");
         assert_eq!(line(0, Some(0), 0, 0), "0 rows loaded, 0 failed");
     }
 }

@@ -142,6 +142,23 @@ pub(in crate::cli) fn items(json: &Json) -> &[Json] {
     json.as_array().map_or(&[], Vec::as_slice)
 }
 
+/// Returns the heading for a `table` column, which defaults to its field name.
+fn heading(column: &str) -> String {
+    let name = match column {
+        "at" => "time",
+        "until" => "expires",
+        "holder" => "entity",
+        "ruling" => "resolution",
+        "ruled_by" => "resolved by",
+        ">worth" => ">current value",
+        ">money" => ">amount",
+        ">fraud_money" => ">fraud amount",
+        ">frauds_alone" => ">unique catches",
+        _ => column.rsplit('/').next().unwrap_or(column),
+    };
+    name.replace('_', " ")
+}
+
 /// Formats JSON objects as a table and omits empty columns. Each column is a field name or a `/`-separated
 /// path. A `>` prefix right-aligns it.
 pub(in crate::cli) fn table(rows: &[Json], columns: &[&str]) -> String {
@@ -150,8 +167,7 @@ pub(in crate::cli) fn table(rows: &[Json], columns: &[&str]) -> String {
     };
     let columns: Vec<_> =
         columns.iter().filter(|column| rows.iter().any(|row| !value(row, column).is_empty())).collect();
-    let headings: Vec<_> =
-        columns.iter().filter_map(|column| Some(column.rsplit('/').next()?.replace('_', " "))).collect();
+    let headings: Vec<_> = columns.iter().map(|column| heading(column)).collect();
     let mut grid = Grid::new(&headings.iter().map(String::as_str).collect::<Vec<_>>());
     rows.iter().for_each(|row| grid.row(columns.iter().map(|column| value(row, column)).collect()));
     if rows.is_empty() { "none\n".to_string() } else { grid.render() }

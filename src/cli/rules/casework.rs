@@ -1,6 +1,7 @@
 //! The `tollgate rules` commands for individual entities and events: suppressions, ledgers, reviews, erasure.
 
 use super::api::{Api, Attribution, QualifiedName, cell, escape, items, path, table};
+use crate::cli::output::counted;
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand, builder::PossibleValue};
 use serde_json::{Value as Json, json};
@@ -289,7 +290,7 @@ fn erasure(response: &Json, trims_streams: bool) -> String {
         false => "verified that no matching rows remain in the pack's tables\n",
     };
     if response["trimmed_from_streams"] != 0 {
-        text += &format!("trimmed the oldest {} rows from streams\n", response["trimmed_from_streams"]);
+        text += &format!("trimmed the oldest {} from streams\n", counted(&response["trimmed_from_streams"], "row"));
     }
     text.extend(counts("left_in_streams").map(|(stream, rows)| format!("{stream}: {rows} remaining\n")));
     if counts("left_in_streams").next().is_some() {
@@ -301,9 +302,9 @@ fn erasure(response: &Json, trims_streams: bool) -> String {
     }
     if response["left_in_audit_trail"] != 0 {
         text += &format!(
-            "audit log: {} rows still contain the key; declare its column PERSONAL to keep it out of \
+            "audit log: the key remains in {}; declare its column PERSONAL to keep it out of \
              future rows\n",
-            response["left_in_audit_trail"]
+            counted(&response["left_in_audit_trail"], "row")
         );
     }
     let nodes = response["left_on_nodes"].as_array().into_iter().flatten().filter_map(Json::as_str);

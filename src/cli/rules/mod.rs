@@ -11,7 +11,7 @@ mod uploads;
 
 use super::{
     options,
-    output::print_line,
+    output::{counted, print_line},
     program::{Example, Program},
 };
 use anyhow::{Result, bail};
@@ -143,6 +143,6 @@ fn test(registry: &Registry, directories: &[PathBuf]) -> Result<ExitCode> {
         print_line(&format!("{}: {}: {result}", outcome.file, outcome.name))?;
     }
     let failed = outcomes.iter().filter(|outcome| outcome.failure.is_some()).count();
-    print_line(&format!("{} cases, {failed} failed", outcomes.len()))?;
+    print_line(&format!("{}, {failed} failed", counted(outcomes.len(), "case")))?;
     Ok(exit_code(failed == 0))
 }

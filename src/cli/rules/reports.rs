@@ -1,6 +1,7 @@
 //! Formats backtests and reports for the terminal.
 
 use super::api::{cell, items, table};
+use crate::cli::output::counted;
 use serde_json::{Value as Json, json};
 
 const RULE_COLUMNS: [&str; 9] = [
@@ -34,8 +35,8 @@ pub(super) fn verification(response: &Json) -> String {
             false => "This usually means that rows were added, changed or deleted outside the policy.\n",
         };
         format!(
-            "{} decisions, {} differ in their action, score, rules or reasons\n{cause}{}",
-            policy["before"]["decisions"],
+            "{}, {} differ in their action, score, rules or reasons\n{cause}{}",
+            counted(&policy["before"]["decisions"], "decision"),
             policy["differing"],
             changes(policy)
         )
@@ -50,7 +51,7 @@ pub(super) fn report(response: &Json) -> String {
         }
         let mut text = scorecard(all) + &capacity_warning(all, capacity);
         if all["declined"]["frauds_missed"] != 0 {
-            text += &format!("frauds that were accepted: {}\n", examples(&all["missed"]));
+            text += &format!("some fraud was accepted, {}\n", examples(&all["missed"]));
         }
         if !items(&policy["idle_rules"]).is_empty() {
             text +=
@@ -87,9 +88,10 @@ pub(super) fn report(response: &Json) -> String {
 fn period_summary(scorecard: &Json) -> String {
     let [decisions, from, to, frauds] =
         ["decisions", "from", "to", "frauds"].map(|member| cell(&scorecard[member]));
+    let decisions = counted(decisions, "decision");
     match from.is_empty() {
         true => "no decisions\n".to_string(),
-        false => format!("{decisions} decisions from {from:.19} to {to:.19}, {frauds} known to be fraud\n"),
+        false => format!("{decisions} from {from:.19} to {to:.19}, {frauds} known to be fraud\n"),
     }
 }
 
@@ -137,9 +139,8 @@ fn changes(comparison: &Json) -> String {
     for change in items(&comparison["changes"]) {
         let [from, to, decisions, entities, money] =
             ["from", "to", "decisions", "entities", "money"].map(|member| cell(&change[member]));
-        text += &format!(
-            "{from} would be {to}: {decisions} decisions for {entities} customers, amount {money}\n"
-        );
+        let (decisions, entities) = (counted(decisions, "decision"), counted(entities, "customer"));
+        text += &format!("{from} would be {to}: {decisions} for {entities}, amount {money}\n");
         for part in items(&change["labels"]) {
             let label =
                 if part["label"].is_null() { "without a label".to_string() } else { cell(&part["label"]) };

@@ -8,7 +8,9 @@ import kafka_checks
 from kafka_checks import Record, equal, true, until
 from scenarios import scenarios
 
-REBALANCE_ERRORS = (KafkaError.REBALANCE_IN_PROGRESS, KafkaError.ILLEGAL_GENERATION, KafkaError.UNKNOWN_MEMBER_ID)
+REBALANCE_ERRORS = (
+    KafkaError.REBALANCE_IN_PROGRESS, KafkaError.ILLEGAL_GENERATION, KafkaError.UNKNOWN_MEMBER_ID
+)
 
 
 class RebalanceError(Exception):

@@ -129,7 +129,8 @@ def group(client):
 
     def all_committed():
         committed = [
-            max(member.committed.get(partition, 0) for member in (remaining, leaving)) for partition in range(4)
+            max(member.committed.get(partition, 0) for member in (remaining, leaving))
+            for partition in range(4)
         ]
         return sum(committed) == 400
 

@@ -134,6 +134,16 @@ pub fn error_lines(found: &[Diagnostic]) -> String {
     errors.map(ToString::to_string).collect::<Vec<_>>().join("\n")
 }
 
+/// Formats an error from parsing `text` on one line. Names a duplicate key, which the TOML parser omits.
+pub fn toml_error_message(text: &str, error: &toml::de::Error) -> String {
+    match (error.message().trim(), error.span().and_then(|span| text.get(span))) {
+        ("duplicate key", Some(key)) => {
+            format!("duplicate key `{key:.80}`; merge it with the earlier definition")
+        }
+        (message, _) => message.replace('\n', "; "),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

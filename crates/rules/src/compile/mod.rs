@@ -27,7 +27,7 @@ pub use models::model_files;
 use crate::{
     compile::{
         definition::{HttpDefinition, PolicyDefinition},
-        diagnostic::{Diagnostic, Diagnostics},
+        diagnostic::{Diagnostic, Diagnostics, toml_error_message},
     },
     is_attachment,
     model::{
@@ -113,8 +113,7 @@ fn compile_policies(catalog: &Catalog, pack: &PackDef) -> Result<CompiledPack, V
             Ok(definition) => definitions.push((file, text, definition)),
             Err(error) => {
                 let at = error.span().map_or(0, |span| span.start);
-                let message = error.message().trim().replace('\n', "; ");
-                Diagnostics::new(file, text, &mut found).error(at, message);
+                Diagnostics::new(file, text, &mut found).error(at, toml_error_message(text, &error));
             }
         }
     }

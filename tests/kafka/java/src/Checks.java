@@ -80,7 +80,8 @@ final class Checks {
                 }
             }
             List<String> found = new ArrayList<>();
-            received.stream().filter(r -> r.partition() == current).forEach(record -> found.add(toJson(record)));
+            received.stream().filter(r -> r.partition() == current)
+                    .forEach(record -> found.add(toJson(record)));
             equal(found.size(), expected.size(), "records in partition " + partition);
             for (int position = 0; position < expected.size(); position++) {
                 equal(found.get(position), expected.get(position), "partition " + partition);

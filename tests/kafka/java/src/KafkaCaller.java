@@ -287,7 +287,8 @@ public final class KafkaCaller {
         admin.deleteTopics(List.of(topic)).all().get();
     }
 
-    private static OffsetAndMetadata committed(KafkaConsumer<byte[], byte[]> consumer, TopicPartition partition)
+    private static OffsetAndMetadata committed(
+            KafkaConsumer<byte[], byte[]> consumer, TopicPartition partition)
             throws Exception {
         try {
             Method bySet = KafkaConsumer.class.getMethod("committed", Set.class);
