@@ -55,7 +55,8 @@ impl Restore {
                 print_line(&format!("backup is valid: restorable to any point from {earliest} to {latest}"))?
             }
             Some((data_dir, contents)) => {
-                let (rows, tables) = (counted(grouped(contents.rows), "row"), counted(contents.tables, "table"));
+                let (rows, tables) =
+                    (counted(grouped(contents.rows), "row"), counted(contents.tables, "table"));
                 print_line(&format!(
                     "restored to {}, the time of the last change: {rows} in {tables} (including streams)",
                     PointInTime(plan.last_change_us)

@@ -52,7 +52,8 @@ fn first_user_enables_authentication_and_passwords_are_not_stored() {
     printed(&command(&server, &["role", "set", "gate", "call:ValidateEntry", "read:FRAUD"], ""), true);
     printed(&add(&server, "gate-1", "gate", PASSWORD), true);
     assert!(
-        printed(&command(&server, &["user", "disable", "gate1"], ""), false).contains("user gate1 does not exist")
+        printed(&command(&server, &["user", "disable", "gate1"], ""), false)
+            .contains("user gate1 does not exist")
     );
     assert!(printed(&command(&server, &["user", "remove", "ann"], ""), false).contains("would be left"));
     let logged = server.log();

@@ -16,8 +16,9 @@ const REMOVED_KEYS: [(&str, &str); 3] = [
 ];
 
 pub(crate) fn parse(text: &str) -> Result<Config, String> {
-    let mut root = DeTable::parse(text)
-        .map_err(|error| format!("line {}: {}", line_of(text, &error), tollgate_rules::toml_error_message(text, &error)))?;
+    let mut root = DeTable::parse(text).map_err(|error| {
+        format!("line {}: {}", line_of(text, &error), tollgate_rules::toml_error_message(text, &error))
+    })?;
     let mut warnings = Vec::new();
     for (key, advice) in REMOVED_KEYS {
         if remove(root.get_mut(), key).is_some() {

@@ -290,7 +290,10 @@ fn erasure(response: &Json, trims_streams: bool) -> String {
         false => "verified that no matching rows remain in the pack's tables\n",
     };
     if response["trimmed_from_streams"] != 0 {
-        text += &format!("trimmed the oldest {} from streams\n", counted(&response["trimmed_from_streams"], "row"));
+        text += &format!(
+            "trimmed the oldest {} from streams\n",
+            counted(&response["trimmed_from_streams"], "row")
+        );
     }
     text.extend(counts("left_in_streams").map(|(stream, rows)| format!("{stream}: {rows} remaining\n")));
     if counts("left_in_streams").next().is_some() {
