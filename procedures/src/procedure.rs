@@ -2,7 +2,7 @@
 //!
 //! A procedure is created from a plain function:
 //!
-//! ```ignore
+//! ```text
 //! fn top_up(tx: &mut Tx<'_>, card_id: i32, amount: i32) -> Result<i64, Abort> { … }
 //! Procedure::single("TopUp", ["card_id", "amount"], top_up)
 //! ```

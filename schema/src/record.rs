@@ -180,7 +180,7 @@ fn conversion_error(table: &TableDef, column: &ColumnDef, error: ConvertError) -
     RowError::Convert { table: table.name.clone(), column: column.name.clone(), error }
 }
 
-/// Returns whether `value` can be stored without calling [`convert`]. Returns `false` for numbers that could
+/// Returns whether `value` can be stored without calling `convert`. Returns `false` for numbers that could
 /// be a NULL sentinel. The caller must still check string and binary lengths.
 #[inline(always)]
 pub fn is_of_type(value: &Value, column_type: Type) -> bool {

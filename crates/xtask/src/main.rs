@@ -85,7 +85,7 @@ fn main() -> ExitCode {
 fn lint(steps: &mut Steps<'_>) {
     steps.cargo("formatting", &["fmt", "--all", "--check"]);
     steps.cargo("lints", &["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]);
-    steps.cargo("API documentation", &["doc", "--workspace", "--no-deps", "--lib"]);
+    steps.cargo("API documentation", &["doc", "--workspace", "--no-deps", "--keep-going"]);
 }
 
 /// Runs the tests that are marked `#[ignore]` because they require a third-party program or a dataset. They

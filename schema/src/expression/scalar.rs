@@ -14,7 +14,7 @@ use crate::{
     },
 };
 
-/// Implements `CAST`. Unlike [`convert`], it truncates fractions, and parses ISO 8601 timestamps and
+/// Implements `CAST`. Unlike `convert`, it truncates fractions, and parses ISO 8601 timestamps and
 /// PostgreSQL's `\x` binary format.
 ///
 /// # Errors

@@ -2,7 +2,7 @@
 //! They are batched per executor, and the results are returned once all have completed. Calls and results are
 //! always typed values; see [`system_call`].
 //!
-//! [`system_call`]: tollgate_procedures::system_call
+//! [`system_call`]: mod@tollgate_procedures::system_call
 
 use super::{
     CallError,

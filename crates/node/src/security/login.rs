@@ -32,7 +32,7 @@ pub(super) const PASSWORD_LOGIN: &str = "password";
 #[derive(Clone, Copy)]
 pub enum PasswordProof {
     Password(PasswordHash),
-    /// The result of a SCRAM exchange using the keys from [`Security::scram_keys`].
+    /// The result of a SCRAM exchange using the keys from `Security::scram_keys`.
     Scram {
         is_valid: bool,
     },
